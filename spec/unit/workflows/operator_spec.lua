@@ -266,6 +266,69 @@ describe("a bug that a timeout or a parent's cancel has overtaken", function()
     end
   )
 
+  it("stays listed if it is the name of a child's action, which no worker serves", function()
+    local app = workflows.new(ORDER:format 'flow:call "shipp"')
+    app:start "w"
+    settle(app)
+    app:pass(1000)
+    settle(app)
+    assert.equal("refund", app:notes())
+    assert_kept(app, "child", "no worker has ever taken the action shipp")
+  end)
+
+  it(
+    "is not assumed for a call that was given up at once, or whose action is served",
+    function()
+      local app = workflows.new [[function flows.define.main(flow, ms)
+      flow:first { function() flow:call "act" end, function() flow:sleep(ms) end }
+    end]]
+      app:start("at once", 0)
+      app:pass()
+      app:start("taken", 1000)
+      app:take "act"
+      app:start("queued", 1000)
+      app:pass(1000)
+      assert.same({ "done", {} }, { app:get("queued").status, listed(app) })
+    end
+  )
+
+  for cause, step in pairs { ["a lost race"] = "first", ["a failed sibling"] = "all" } do
+    it("stays listed if the last attempt reports it after " .. cause, function()
+      local app = workflows.new(([[function flows.define.main(flow)
+        flow:%s {
+          function() flow:call("act", 1, { attempts = 1, compensation = "note" }) end,
+          function() flow:sleep(1000) error { code = "late" } end,
+        }
+      end]]):format(step))
+      app:start "w"
+      local call = app:take("act")[1]
+      app:pass(1000)
+      app:answer(call, bug_answer())
+      assert_kept(app, "w", "typo")
+    end)
+  end
+
+  it("stays listed if the race is lost before the workflow sees the last attempt", function()
+    local app = workflows.new [[
+      function flows.define.main(flow)
+        flow:first {
+          function() flow:call("act", 1, { attempts = 1 }) end,
+          function() flow:wait "stop" end,
+        }
+      end
+      function flows.define.both(flow, answer)
+        flow:command("flows.signal", { id = "w", name = "stop" })
+        flow:command("flows.work", { answers = { answer } })
+      end]]
+    app:start "w"
+    local call, answer = app:take("act")[1], bug_answer()
+    answer.key, answer.token = call.key, call.token
+    app:must("flows.start", { id = "both", name = "both", input = answer })
+    settle(app)
+    assert.equal("done", app:get("w").status)
+    assert_kept(app, "w", "typo")
+  end)
+
   it("stays listed if the child's action reports it after the timeout", function()
     local app = workflows.new(ORDER:format 'flow:call("act", 1, { attempts = 1 })')
     app:start "w"

@@ -63,6 +63,11 @@ function M.is_exhausted(world, event)
   return event.unknown or not runner.has_attempts_left(world, event.call)
 end
 
+---Returns the text of the bug if an event reports one in the last attempt of a call.
+function M.final_bug(event)
+  return event.call and event.unknown and values.text_of(values.decode(event.error))
+end
+
 ---Takes back the call of an event that reports a bug, and holds it. Returns its key. A call that
 ---has used up its attempts gets them all again, for the operator's retry.
 function M.hold(world, run, event)

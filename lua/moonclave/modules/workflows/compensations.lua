@@ -16,6 +16,8 @@ local M = {}
 
 -- The place, in a child's history, of the compensation that its parent has declared.
 local OF_PARENT = "+0"
+-- A worker that has an action takes its first call within this time.
+local TAKEN_WITHIN_MS = 250
 
 -- ---- registering ----
 
@@ -52,17 +54,31 @@ function M.settle(run, steps, step, outcome)
   steps[#steps + 1] = new
 end
 
+-- Returns the text of the bug that a pending call has met, or nil. An action that no worker has
+-- ever served is probably misspelled.
+local function bug_of_call(world, run, step, call)
+  local state = world.state
+  if call and call.ticket and M.is_unserved(state, step) then
+    local waited_ms = world.ctx.time - (state.lanes[call.lane].since or world.ctx.time)
+    local text = "no worker has ever taken the action %s: correct its name, or start its worker"
+    return waited_ms >= TAKEN_WITHIN_MS and text:format(step.name) or nil
+  elseif call then
+    local has_bug = calls.is_stuck(run, call)
+    return has_bug and ("%s failed: %s"):format(history.title(step), call.failure) or nil
+  end
+  for _, event in range(state.events, { prefix = key(run.id) }) do
+    if event.place == step.place then return calls.final_bug(event) end
+  end
+end
+
 ---Drops a pending call. If it has begun and declares a compensation, it is settled when its running
 ---attempt has stopped, so that the compensation cannot overtake that attempt.
 function M.abandon_call(world, run, steps, step)
   local call_key = calls.key(run, step)
-  local call = not run.cancel and world.state.calls[call_key]
-  if call and calls.is_stuck(run, call) then
-    kept_runs.note_overtaken(
-      world.state,
-      run,
-      ("%s failed: %s"):format(history.title(step), call.failure)
-    )
+  local group = run.group and world.state.groups[run.group]
+  if not run.cancel or group and group.cancel then -- It is not a client that has given up.
+    local text = bug_of_call(world, run, step, world.state.calls[call_key])
+    if text then kept_runs.note_overtaken(world.state, run, text) end
   end
   step.dropped = true
   if step.compensation and calls.has_begun(world, call_key) then

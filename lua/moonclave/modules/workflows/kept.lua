@@ -1,7 +1,7 @@
 -- The workflows that `moonclave failures` lists: the suspended ones, those that are retrying a
 -- call after a bug, and the *kept* ones, which have failed although the app has not rejected them,
 -- and do not expire. A workflow is also listed, and kept when it ends, if a timeout or its parent
--- has given up work that had met a bug.
+-- has given up work that had met a bug, or a call of an action that no worker has ever served.
 --
 --   state.kept[id]    the time at which a kept workflow has ended
 --   state.listed[id]  true for each listed workflow

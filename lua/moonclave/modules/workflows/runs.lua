@@ -177,7 +177,19 @@ end
 
 local function is_timer(step) return step.kind == "sleep" or step.kind == "wait" end
 
+-- Returns true if the workflow has gone on without a step, because another branch has decided.
+local function is_given_up(steps, step)
+  for _, other in ipairs(steps) do
+    if other.decided and step.place:sub(1, #other.place + 1) == other.place .. "." then
+      return true
+    end
+  end
+  return false
+end
+
 local function complete(world, run, steps, step, event, position)
+  local bug = not run.cancel and calls.final_bug(event)
+  if bug and is_given_up(steps, step) then kept_runs.note_overtaken(world.state, run, bug) end
   if step.timer then world.ctx.cancel(step.timer) end
   history.finish(step, event)
   if event.call then step.bug = { event = position, is_uncatchable = event.unknown } end
