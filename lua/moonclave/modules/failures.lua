@@ -64,10 +64,9 @@ end
 function M.describe_bug(err)
   local text = tostring(err.message or err.code)
   if not err.from_module or M.kind_of(err) ~= "rejection" then return text end
-  return ('%s. Catch this rejection, or add "%s" to fsm.expected_errors'):format(
-    text,
-    M.full_name(err)
-  )
+  local advice = "%s. To go on, catch this rejection with moonclave.try. If you add "
+    .. '"%s" to fsm.expected_errors, it ends the work, and a workflow runs its compensations'
+  return advice:format(text, M.full_name(err))
 end
 
 -- ---- texts that can be stored in the state ----

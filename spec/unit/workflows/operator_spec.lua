@@ -130,6 +130,34 @@ describe("an action that has no attempts left", function()
   end)
 end)
 
+describe("a lock that is gone", function()
+  it(
+    "suspends with the advice to catch the rejection, which lets the workflow go on",
+    function()
+      local source = [[fsm.use("locks", require "moonclave.locks")
+      function flows.define.main(flow)
+        flow:add_compensation("note", { text = "refund" })
+        %s(flow.command, flow, "locks.release", { name = "a", owner = "w" })
+      end]]
+      local app = workflows.new(source:format "local _ = (function(f, ...) f(...) end)")
+      app:start "w"
+      assert.matches("moonclave.try.*locks.not_held.*compensations", listed(app)[1].error)
+      assert(app:deploy(source:format "moonclave.try"))
+      assert.same({ "done", "" }, { app:get("w").status, app:notes() })
+    end
+  )
+
+  it("does not stop a compensation that releases it with moonclave.try", function()
+    local app = workflows.new [[local locks = fsm.use("locks", require "moonclave.locks")
+      function fsm.commands.unlock(_, lock) moonclave.try(locks.release, lock) end
+      function flows.define.main(flow)
+        flow:add_compensation("unlock", { name = "a", owner = "w" })
+        error { code = "no" }
+      end]]
+    assert.equal("failed", app:start("w").status)
+  end)
+end)
+
 describe("an accepted input", function()
   local CALL = [[function flows.define.main(flow)
     flow:call("mail", { %s = "ann" }, { attempts = 2, retry_ms = 1, compensation = "undo" })
