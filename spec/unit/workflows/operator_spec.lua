@@ -199,6 +199,35 @@ describe("an accepted input", function()
     end
   )
 
+  describe("of a workflow that is suspended again", function()
+    local TWO = [[function flows.define.main(flow)
+      flow:command("note", { text = "%s" })
+      flow:call("mail", "%s")
+    end]]
+    local function retry(app, name)
+      return app:must("flows.retry", { id = "w", accept = { name } }).status
+    end
+    local function suspended_twice()
+      local app = workflows.new(TWO:format("old", "old"))
+      app:start "w"
+      assert(app:deploy(TWO:format("new", "new")))
+      assert.equal("suspended", retry(app, "note"))
+      return app
+    end
+
+    it("stays accepted", function()
+      local app = suspended_twice()
+      assert.equal("running", retry(app, "mail"))
+      assert.equal("new", app:take("mail")[1].input)
+    end)
+
+    it("does not cover the input of a later deploy", function()
+      local app = suspended_twice()
+      assert(app:deploy(TWO:format("newer", "old")))
+      assert.equal("suspended", app:get("w").status)
+    end)
+  end)
+
   it("reaches the next attempt of a compensation", function()
     local source = [[function flows.define.main(flow)
       flow:add_compensation("mail", { %s = "ann" }, { attempts = 1 })

@@ -159,7 +159,7 @@ local function accept_inputs(run, names)
       run.status
     )
   end
-  local accepted = {}
+  local accepted = copy(run.accepted or {})
   for _, name in ipairs(names) do
     accepted[name] = true
   end

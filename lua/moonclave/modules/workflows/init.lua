@@ -109,6 +109,7 @@ return function(name, given)
       on_bug = runs.on_bug,
       is_suspended = runs.is_suspended,
       replayed = 0,
+      accepted = {}, -- see compare_input in replay.lua
     }
   end
 

@@ -127,11 +127,18 @@ local function encode(pass, step, what, value)
 end
 
 -- Ends the pass with a bug if a recorded step is reached with another input, unless the operator
--- has accepted that for steps of this name (flows.retry).
+-- has accepted that (flows.retry). run.accepted[name] is true for any input of the steps with that
+-- name. If the workflow is suspended again, it is narrowed to the inputs that the pass has seen,
+-- which are noted in world.accepted[id][name], so that it does not cover a later deploy.
 local function compare_input(pass, step, fingerprint)
   if step.fingerprint == fingerprint then return end
-  local accepted = pass.run.accepted
-  if not (accepted and accepted[step.name or step.kind]) then
+  local name, input = step.name or step.kind, key(step.place, fingerprint or "")
+  local accepted = pass.run.accepted and pass.run.accepted[name]
+  if accepted == true then
+    local seen = pass.world.accepted[pass.run.id] or {}
+    pass.world.accepted[pass.run.id], seen[name] = seen, seen[name] or {}
+    seen[name][input] = true
+  elseif not (accepted and accepted[input]) then
     local change = history.describe_change(step.fingerprint, fingerprint)
     local advice = pass.branch ~= "" and SHARED_VARIABLE or ""
     misfit(pass, "step %s, %s, %s%s", step.place, history.title(step), change, advice)

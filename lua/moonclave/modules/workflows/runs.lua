@@ -131,6 +131,17 @@ local function move(state, run, status)
   return moved
 end
 
+-- Keeps only those accepted inputs that a pass has seen (compare_input in replay.lua).
+local function narrow_accepted(world, run)
+  if not run.accepted then return end
+  local accepted, seen = {}, world.accepted[run.id] or {}
+  for name, inputs in pairs(run.accepted) do
+    if inputs == true then inputs = seen[name] end
+    accepted[name] = inputs and copy(inputs)
+  end
+  run.accepted = next(accepted) and accepted or nil
+end
+
 ---Suspends a workflow. `bug` has a `message`. It may have a `traceback`, the `step` that has
 ---failed, and a `detail` for the log, which may differ between nodes. With `awaits_worker`, the
 ---answer of a call wakes the workflow. With `is_exhausted`, an action has no attempts left, and no
@@ -140,7 +151,8 @@ function M.suspend(world, run, bug)
   postponed.forget(world.state, run)
   run.repeated = nil
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
-  run.accepted, run.awaits_worker, run.is_exhausted = nil, bug.awaits_worker, bug.is_exhausted
+  run.awaits_worker, run.is_exhausted = bug.awaits_worker, bug.is_exhausted
+  narrow_accepted(world, run)
   run.traceback = failures.positions(bug.traceback, true)
   moonclave.report_bug("workflow", run.name, run.problem, run.traceback)
   log(
@@ -729,8 +741,9 @@ function M.wake_now(world, run)
   run = fine and outcome or M.find(state, id)
   if run.repeated then run.repeated = nil end
   if fine then
+    if run.status == "suspended" then return run end
     if run.accepted then run.accepted = nil end
-    return run.status == "suspended" and run or pause_if_postponed(world, run)
+    return pause_if_postponed(world, run)
   end
   if outcome.is_temporary then return pause_if_postponed(world, run, true) end
   if outcome.event then return take_back_call(world, run, outcome) end
