@@ -210,9 +210,10 @@ describe("a workflow", function()
     assert.same({ 2, 0, {} }, { #keys(), c:query("flows.counts").calls, listed() })
   end)
 
-  it("is compensated if a bug follows the rejection of another branch", function()
+  it("is compensated and listed if a bug follows the rejection of another branch", function()
     start(group("all", call { ms = 500 }, call { raises = { code = "declined" } }))
-    assert.same({ "failed: charge undo refund", {} }, { outcome(), listed() })
+    assert.same({ "failed: charge undo refund", 1 }, { outcome(), #listed() })
+    assert.matches("^given up after a bug: .*missing", listed()[1].error)
   end)
 
   it("is suspended by a bug in a compensation, and completes it after a correction", function()
