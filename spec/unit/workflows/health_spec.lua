@@ -34,6 +34,19 @@ describe("the health of workflows", function()
     assert.equal("", (problems.of(c)))
   end)
 
+  it("does not advise a retry of a child whose bug a timeout has overtaken", function()
+    local c <close> = start [[
+      function flows.define.ship() error "typo" end
+      function flows.define.order(flow)
+        flow:first { function() flow:child "ship" end, function() flow:sleep(1000) end }
+      end]]
+    begin(c, "order", "ann")
+    c:run(2000)
+    local all, first = problems.of(c)
+    assert.equal("flows.failed 1", all)
+    assert.matches("dismiss each there.*is not a child", first.text)
+  end)
+
   it("names a workflow whose compensation fails, until it is skipped", function()
     local c <close> = start [[
       function fsm.commands.refund() error "no account" end

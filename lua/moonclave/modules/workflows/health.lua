@@ -8,7 +8,8 @@ local NAMES_MAX = 10 -- the suspended workflows of further names are reported to
 local REMEDY = "%s.get shows why. Deploy a correction, or use %s.retry (with `skip` for a "
   .. "compensation that cannot succeed) or %s.cancel"
 local KEPT = "workflows have ended after a step could not succeed: `moonclave failures %s` shows "
-  .. "why. Dismiss each there, or start it again with %s.retry"
+  .. "why. Correct the cause, and dismiss each there. One that has failed and is not a child can "
+  .. "instead be started again with %s.retry"
 
 local function add_suspended(problems, state, ctx)
   local remedy, left = REMEDY:format(ctx.name, ctx.name, ctx.name), count(state.runs.suspended)
