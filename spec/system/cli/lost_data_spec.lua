@@ -562,3 +562,32 @@ describe("the preview of a restore", function()
     assert.not_matches("erased:", must("restore", path "after", "--dry-run"))
   end)
 end)
+
+describe("a call that has no attempts left", function()
+  lazy_setup(function()
+    folder = shell.folder()
+    shell.must("mkdir %s", shell.quote(path "stuck"))
+    shell.write(
+      path "stuck/fsm.lua",
+      [[local fsm = require "moonclave.fsm" { version = 1 }
+      local flows = fsm.use("flows", require "moonclave.workflows")
+      function flows.define.pay(flow, action) flow:call(action, nil, { attempts = 1 }) end
+      return fsm]]
+    )
+    shell.write(path "stuck/api.lua", "return { actions = { broken = function() typo() end } }")
+    start(path "stuck")
+  end)
+  lazy_teardown(stop)
+
+  cluster.it("is not counted among the calls that a restore will make", function()
+    for _, action in ipairs { "broken", "external" } do
+      ask("POST", "command/flows.start", { id = action, name = "pay", input = action })
+    end
+    cluster.eventually(
+      "a workflow is suspended",
+      function() return ask("GET", "query/flows.counts").suspended == 1 end
+    )
+    must("backup", path "backup")
+    assert_has(must("restore", path "backup", "--dry-run"), "flows: 1 call of workflows will")
+  end)
+end)

@@ -26,6 +26,18 @@ local function find_overdue(...)
   return { timers = fsm.object(due.timers), expiries = expiries, rows = fsm.object(due.rows) }
 end
 
+-- Counts the calls of workflows, except those that have no attempts left. Such a call is held with
+-- no failures, until an operator retries it (modules/workflows/calls.lua).
+local function count_calls(machine, state, name)
+  local total = 0
+  for _, call in tree.entries(machine, state, name, "calls") do
+    local function field(key) return (tree.get(machine, call, key)) end
+    local is_held = field "timer" and field "timer" == field "hold_timer"
+    if not (is_held and field "failures" == 0) then total = total + 1 end
+  end
+  return total
+end
+
 -- Returns a list of { module, kind, count } for the open work of the shipped modules that act on
 -- the outside world.
 local function find_open_work(machine, state)
@@ -38,7 +50,7 @@ local function find_open_work(machine, state)
     add(name, "schedule", count(name, "schedules"))
   end
   for _, name in ipairs(modules.named(machine, "workflows")) do
-    add(name, "call", count(name, "calls"))
+    add(name, "call", count_calls(machine, state, name))
     add(name, "workflow", count(name, "runs", "running") + count(name, "runs", "compensating"))
   end
   for _, name in ipairs(modules.named(machine, "queue")) do
