@@ -422,25 +422,4 @@ describe("a bug that a timeout or a parent's cancel has overtaken", function()
     assert.equal("done", app:get("w").status)
     assert_kept(app, "w", "typo")
   end)
-
-  it("stays listed if the parent uses the child's id again", function()
-    local app = workflows.new [[
-      function flows.define.ship(flow, try) return try == 1 and typo() end
-      function flows.define.main(flow)
-        for try = 1, 2 do
-          flow:first {
-            function() flow:child("ship", try, { id = "child" }) end,
-            function() flow:sleep(1000) end,
-          }
-          flow:sleep(1000)
-        end
-      end]]
-    app:start "w"
-    for _ = 1, 4 do
-      settle(app)
-      app:pass(1000)
-    end
-    assert.same({ "done", "done" }, { app:get("w").status, app:get("child").status })
-    assert_kept(app, "child", "typo")
-  end)
 end)

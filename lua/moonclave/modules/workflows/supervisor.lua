@@ -23,7 +23,6 @@ local function start_child(world, group_key, group, item)
   local other = runs.find(state, id)
   -- The parent may have used the id in an earlier step, or before it was restarted or retried.
   local is_sibling = other and other.parent == group.parent
-  local overtaken = is_sibling and other.overtaken or nil -- Its bug stays listed under this id.
   if is_sibling and other.ended and not other.held then
     if other.overtaken then
       local text = ("child %s: %s"):format(id, other.overtaken)
@@ -57,7 +56,6 @@ local function start_child(world, group_key, group, item)
     depth = group.depth,
     group = group_key,
     item = item,
-    overtaken = overtaken,
   }
   runs.add(state, run)
   state.children[key(group.parent, id)] = true
