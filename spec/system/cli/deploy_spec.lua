@@ -182,6 +182,7 @@ describe("moonclave deploy", function()
         commands = {},
         timers = { before = 0, after = 0 },
         retryable = {},
+        exhausted = {},
         rows = {},
         sql = require "moonclave.sandbox.schema".compare({}, {}),
       },

@@ -141,13 +141,13 @@ describe("an app's clients", function()
         local answer = http("GET", path .. "?form=10")
         assert.equal(400, answer.status)
         assert.matches(
-          [["code":"bad_request","message":"range has no argument 'form': it takes from and on"]],
+          [["rule":"unknown"}],"message":"range has no argument 'form': it takes from and on"]],
           answer.body,
           1,
           true
         )
         assert.matches(
-          "'from' must be an integer, not the text \\\"ten\\\"",
+          "'from' must be an integer, not a string",
           http("GET", path .. "?from=ten").body
         )
       end

@@ -215,7 +215,7 @@ describe("moonclave.http", function()
     answer = response(200, "12345")
     local code = [[local answer = require "moonclave.worker.runner.action"(
         http.request, { input = { %s }, action = "fetch" })
-      return answer.failure:match "^[%%w_]+" .. (answer.bug and " bug" or "")]]
+      return answer.failure:match "^[%%w_]+" .. (answer.status == 500 and " bug" or "")]]
     for options, expected in pairs {
       ["url = '127.0.0.1'"] = "http_failed bug",
       ["url = 'http://127.0.0.1:port'"] = "http_failed bug",
