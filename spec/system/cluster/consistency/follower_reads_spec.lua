@@ -28,6 +28,7 @@ describe("a follower #extra", function()
 
   cluster.it("forwards the app's SELECTs while its tables lag, but no ad hoc SELECT", function()
     local c <close> = cluster.started { app = "spec/support/notes", wrap = shim.wrap }
+    c.headers = { authorization = "Bearer mct1.admin.dev" } -- The app requires a sign-in.
     local leader = c:leader()
     local slow = c:others(leader)[1]
     local function post(name, path, body)

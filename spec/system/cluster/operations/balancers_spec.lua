@@ -27,7 +27,7 @@ local api = { routes = { ["POST /orders"] = function() return 201 end } }
 api.routes["GET /node"] = function() return 200, cluster.status().id end
 local function held(request)
   local id, node = request.params.id, cluster.status().id
-  local count = cluster.command("add", { id = id, node = node })
+  local count = cluster.command("add", { id = id, node = node }, { may_differ = { "node" } })
   if count == 1 and cluster.query("node", { id = id }) == node then sleep(3600 * 1000) end
   return 200, { count }
 end
