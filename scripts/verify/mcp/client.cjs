@@ -13,13 +13,38 @@ const timeout = 3600000;
 const stopping = once(process, "SIGTERM");
 let resumed = 0;
 
+// Returns a response whose first piece has arrived, and whose body ends normally if the node breaks
+// off. The SDK forgets its position if it reads no event from a resumed stream
+// (findings/mcp-sdk-forgets-last-event-id.sh), and a broken body loses the pieces that are unread.
+async function relay(response) {
+  if (!response.body) return response;
+  const reader = response.body.getReader();
+  let piece = await reader.read();
+  if (piece.done && response.headers.get("content-type") === "text/event-stream") return null;
+  async function pull(controller) {
+    piece ??= await reader.read().catch(() => ({ done: true }));
+    if (piece.done) controller.close();
+    else controller.enqueue(piece.value);
+    piece = null;
+  }
+  const cancel = () => reader.cancel().catch(() => {});
+  return new Response(new ReadableStream({ pull, cancel }), response);
+}
+
 // Acts as a load balancer that prefers one node, and retries on the next after a failure.
 function balancer(preferred) {
+  let gets = 0;
   return async (_, init) => {
     for (let node = preferred; ; node++, await sleep(50)) {
       init.signal.throwIfAborted();
-      const response = await fetch(nodes[node % nodes.length] + "/mcp", init).catch(() => null);
+      const url = nodes[node % nodes.length] + "/mcp";
+      const response = await fetch(url, init).then(relay).catch(() => null);
       if (!response || response.status >= 500) continue;
+      // The SDK would wait for ever. Only its first GET, for messages outside of calls, may fail.
+      if (!response.ok && (init.method !== "GET" || gets++ > 0)) {
+        console.log(`${init.method} got ${response.status}: ${await response.text()}`);
+        process.exit(1);
+      }
       if (init.headers.has("last-event-id")) resumed++;
       return response;
     }
