@@ -154,7 +154,7 @@ describe("renamed_from", function()
       fsm.feed("first", { table = "followed" })
       fsm.feed("second", { table = "followed" })
       return fsm]]
-    local library = assert(package.searchpath("moonclave.modules.app", package.path))
+    local library = assert(package.searchpath("moonclave.modules.fsm", package.path))
     local files =
       { ["fsm.lua"] = source, ["moonclave/fsm.lua"] = shell.must("cat '%s'", library) }
     assert.equal("contacts,followed", indexed_after(fsm.bundle(files))) -- One is dormant.
