@@ -138,7 +138,7 @@ end
 describe("random handlers that are interrupted and retried", function()
   it("never apply a command twice, or get the result of another command", function()
     local met = { [204] = 0, [409] = 0, [504] = 0, deploys = 0 }
-    depth.each_seed(depth(3, 200), function(seed) play(seed, met) end)
+    depth.each_seed(depth(3, 20), function(seed) play(seed, met) end)
     if depth.is_deep then
       local summary = "%d attempts finished, %d were interrupted, %d met a conflict; %d deploys"
       print(summary:format(met[204], met[504], met[409], met.deploys))

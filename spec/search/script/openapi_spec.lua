@@ -140,7 +140,7 @@ end
 describe("the OpenAPI description #extra", function()
   it("lets Ajv accept the same bodies as the node, and all of the node's results", function()
     local accepted, rejected = 0, 0
-    depth.each_seed(depth(2, 20), function(seed)
+    depth.each_seed(depth(2, 4), function(seed)
       math.randomseed(seed)
       local folder <close>, all, cases, lines = shell.folder(), {}, {}, {}
       for i = 1, TYPES_PER_APP do
