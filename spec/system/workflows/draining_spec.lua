@@ -23,7 +23,7 @@ function api.actions.quick() return VERSION end
 function api.actions.faulty() return assert(VERSION == "new") end
 function api.actions.enters()
   local command = require("moonclave.cluster").command
-  note(select(2, command("enter", {}, { timeout_ms = 300 })) and "refused")
+  note(not pcall(command, "enter", {}, { timeout_ms = 300 }) and "refused")
   return command "enter"
 end
 function api.actions.waits(_, call)
@@ -117,11 +117,12 @@ describe("running attempts", function()
     assert_finish "n1"
   end)
 
-  cluster.it("use the new version when a deploy retries their bug #extra", function()
+  cluster.it("use the new version when they are retried after a deploy #extra", function()
     local _ <close> = begin(1, 60000)
     start("n1", "faulty")
     cluster.eventually("it is suspended", function() return get("n1", "faulty").problem end)
     deploy()
+    post("n1", "/v1/command/flows.retry", { id = "faulty" }) -- It has no attempts left.
     assert.is_true(result_of("n1", "faulty"))
     assert_finish "n1"
   end)
