@@ -48,6 +48,8 @@ local rules = {
     out(moonclave.savepoint(function() moonclave.as_app() state.x=$v $x end,type)) out(state.x);
     out(moonclave.savepoint(function() moonclave.on_rollback(function() state.x=$d end) $x end,type)) out(state.x);
     out(moonclave.deferrable(function() $x end,type));
+    out(moonclave.try(function() $x end)) out(moonclave.try(error,{code="no"}));
+    out(moonclave.with_fresh_libraries(function() $x end)) out(pcall(moonclave.report_bug,"job","a",$v));
     out(moonclave.limited(1000,function() for n=1,$d$d do $x end end,type));
     out(moonclave.stoppable(function() out(moonclave.pure($v)) $x pcall(moonclave.stop,$v) $x end,type));
     out(range({$t},{fields={$i,$v}})());
