@@ -2,7 +2,8 @@
 -- description. It must accept exactly the bodies that the node accepts, and all of its responses.
 --
 -- The bodies leave out what the node accepts beyond the description (guide/reference/clients.md):
--- numbers and booleans as text, {"$bytes": ...} for a string, and [] for an object in a command.
+-- numbers and booleans as text, {"$bytes": ...} for a string, and in a command, [] for an object
+-- and {} for a list, because a client in Lua has only one empty table.
 local depth = require "support.depth"
 local json = require "moonclave.json"
 local shell = require "support.shell"
@@ -101,7 +102,8 @@ local function random_value(declared, is_for_command)
   local kind = declared.type:match "%l+"
   local function inner(of) return random_value(of, is_for_command) end
   if kind == "any" or random(12) == 1 then
-    return STRANGE[random(#STRANGE - (is_for_command and 1 or 0))]
+    local strange = STRANGE[random(#STRANGE - (is_for_command and 1 or 0))]
+    return is_for_command and kind == "list" and strange == "{}" and '{"a":1}' or strange
   elseif kind == "boolean" then
     return pick { "true", "false" }
   elseif kind == "integer" or kind == "number" then
