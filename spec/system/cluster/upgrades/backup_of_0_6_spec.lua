@@ -192,7 +192,10 @@ return api
 -- The same app, for the present interfaces.
 local PAYMENTS = {
   ["fsm.lua"] = PAYMENTS_OF_0_6["fsm.lua"]:gsub("moonclave%.app", "moonclave.fsm"),
-  ["api.lua"] = PAYMENTS_OF_0_6["api.lua"]:gsub("assert(%b())", function(call) return call:sub(2, -2) end),
+  ["api.lua"] = PAYMENTS_OF_0_6["api.lua"]:gsub(
+    "assert(%b())",
+    function(call) return call:sub(2, -2) end
+  ),
 }
 
 describe("a route's idempotency key from a real node of release 0.6.0", function()
