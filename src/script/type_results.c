@@ -114,7 +114,8 @@ static bool shape_items(struct type_shaping *shaping, const struct type_rule *ru
 
 static bool is_whole(double number)
 {
-    return number >= -0x1p63 && number < 0x1p63 && number == (double)(int64_t)number;
+    lua_Integer whole;
+    return lua_numbertointeger(number, &whole) && number == (double)whole;
 }
 
 static bool shape(struct type_shaping *shaping, const struct type_rule *rule, struct slice value,
