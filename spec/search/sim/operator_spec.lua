@@ -378,7 +378,9 @@ local function play(seed, counts, mistake)
   run.model = models.new(run.count)
   run.versions, run.running = {}, { mistake = mistake, reuses = seed % 7 < 3 }
   local patch = versions.PATCHES[mistake]
-  run.running.work = patch and patch[1]:match "%a+" or not mistake and MODULES[seed % 13] or nil
+  run.running.work = patch and (patch.work or patch[1]:match "%a+")
+    or not mistake and MODULES[seed % 13]
+    or nil
   run.running, run.imports = new_version(run), {}
   local folder <close> = shell.folder()
   for name, text in pairs(versions.files(run.running)) do

@@ -143,8 +143,14 @@ local function source_of(value)
 end
 
 -- The mistakes that are planted in built-in modules: the file, its text, and the replacement.
+-- The app uses the module `work`, which by default is the one that has the file.
 M.PATCHES = {
-  ["wrong arguments fail a workflow"] = { "failures", " or blames_code(err)", "" },
+  ["wrong arguments fail a workflow"] = {
+    "failures",
+    " or blames_code(err)",
+    "",
+    work = "workflows",
+  },
   ["a deploy resumes no workflow"] = {
     "workflows/deploy",
     "next(world.state.runs.suspended)",
