@@ -22,15 +22,15 @@ function api.authenticate(request)
   if name == "invented" then error { code = "unauthorized" } end
   return name and { id = name, rate_per_node = tonumber(name) }
 end
-local function route(pattern, handler)
-  api.routes[pattern] = { access = "public", handler = handler }
+local function route(pattern, handler, limits)
+  api.routes[pattern] = { access = "public", handler = handler, limits = limits }
 end
 route("POST /address", function(request) return 200, request.address end)
 route("POST /calls", function() return 200, calls end)
 route("POST /crash", function() error "a bug" end)
 local function ok() return 200 end
-route("POST /upload", { limits = { body_bytes = 8e6 }, handler = ok })
-route("POST /hook", { limits = { rate_per_node = 1000 }, handler = ok })
+route("POST /upload", ok, { body_bytes = 8e6 })
+route("POST /hook", ok, { rate_per_node = 1000 })
 api.routes["POST /closed"] = { limits = { rate_per_node = 1000 }, handler = ok }
 
 local function check(log_n)
