@@ -272,6 +272,19 @@ describe("failed background work", function()
     end
   )
 
+  it(
+    "is previewed with the workflows that a dismissal can compensate, and stays listed",
+    function()
+      local c <close> = start { code = "broken", status = 500 }
+      assert(c:command("flows.start", { id = "a", name = "once" }))
+      assert(c:command("flows.start", { id = "b", name = "once" }))
+      local b = { id = "b", name = "once", children = 0 }
+      assert.same({ b }, c:preview_dismissal("flows", "b"))
+      assert.equal(2, #c:preview_dismissal "flows")
+      assert.equal("flows 2", kinds(c))
+    end
+  )
+
   it("of a queue does not include a job that ends with an expected error", function()
     local c <close> = start()
     for _, code in ipairs { "already_paid", "no_stock" } do
