@@ -44,7 +44,10 @@ describe("an app with names such as `after` and `count` #extra", function()
     local broken = write_app(folder, "broken.lua", 'if name == "after" then return {} + 1 end')
     local tried =
       json.decode(run(1, "deploy", broken, "--dry-run", "--json"):match "[^\n]+").tried
-    assert.same({ 15, 0, 1 }, { tried.commands, tried.failed_before, tried.failed_after })
+    assert.same(
+      { 15, 14, "after" },
+      { tried.commands, tried.succeeded, tried.findings[1].name }
+    )
     run(0, "deploy", write_app(folder, "second.lua", "-- the next version"), "--yes")
     run(0, "rollback", "--yes")
     run(0, "export", folder.path .. "/export")

@@ -50,7 +50,7 @@ describe("the caller of a call", function()
       local function printed(...) return (select(2, shell.moonclave { ... })) end
       shell.write(app, APP .. "-- changed")
       assert.matches(
-        "last 1 command: none fails",
+        "last 1 command: 1 succeeded",
         printed("deploy", app, "--dry-run", "--addr", c:address "n1", "--secret-file", file)
       )
       c:kill "n1"

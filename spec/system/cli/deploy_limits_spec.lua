@@ -57,10 +57,10 @@ describe("the dry run of a deploy", function()
     "does not repeat a command that reads many rows, but tries the others",
     function()
       check(1, "LOOKUPS_MAX = 10", "function fsm.commands.small() error 'bug' end", {
-        "tried     2 of the log's last 4 commands: 1 fail, and 0 with the version that runs\n",
+        "tried     2 of the log's last 4 commands: 1 succeeded, 1 failed\n",
         "skipped   2 calls of bulk: reads many rows",
         "skipped   1 timer of bulk: reads many rows",
-        "every small fails",
+        "small fails with the new version",
       })
     end
   )
@@ -69,7 +69,7 @@ describe("the dry run of a deploy", function()
     "abandons a call that reads for too long, and undoes its writes",
     function()
       check(0, "CALL_S = -1", "", {
-        "1 of the log's last 4 commands: none fails\nskipped   3 calls of bulk: out of time\n",
+        "1 of the log's last 4 commands: 1 succeeded\nskipped   3 calls of bulk: out of time\n",
         "2 pending; 0 tried\nskipped   2 timers of bulk: out of time\n",
         "rollback  possible",
       })
@@ -77,12 +77,11 @@ describe("the dry run of a deploy", function()
   )
 
   cluster.it(
-    "objects to a broken command whose running version is too slow to try",
+    "only reports a broken command whose running version is too slow to try",
     function()
-      check(1, "CALL_S = -1", "function fsm.commands.bulk() error 'bug' end", {
-        "3 fail, and 0 with the version that runs, which skipped 3 of them",
-        "every bulk fails",
-        "pending timers of bulk fail",
+      check(0, "CALL_S = -1", "function fsm.commands.bulk() error 'bug' end", {
+        "! bulk  3 of 3: fsm.lua:12: bug\n            the running version was too slow",
+        "2 pending; 2 tried\n          ! bulk  2 of 2",
       })
     end
   )
@@ -90,18 +89,17 @@ describe("the dry run of a deploy", function()
   cluster.it("does not count a rejection that the running version may share", function()
     local rejects = "function fsm.commands.bulk(_, from) "
       .. "if from < 1000 then error { code = 'no', message = 'no' } end end"
-    check(0, "CALL_S = -1", rejects, { "3 calls of bulk: rejected, but not compared" })
+    check(0, "CALL_S = -1", rejects, { "1 succeeded, 3 did not get past a check" })
   end)
 
   cluster.it(
     "does not claim that commands work if it has tried none",
     function()
-      check(
-        0,
-        "TOTAL_S = -1",
-        "",
-        { "0 of the log's last 4 commands\n", "1 call of small: out of" }
-      )
+      check(0, "TOTAL_S = -1", "", {
+        "0 of the log's last 4 commands: 0 succeeded\n",
+        "1 call of small: out of",
+        "here: bulk, small\n",
+      })
     end
   )
 end)

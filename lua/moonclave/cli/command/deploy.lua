@@ -395,7 +395,7 @@ to confirm. If the cluster would reject the app, nothing is sent and the exit co
 
 The deploy needs --force in these cases, and then lists them as `forced`:
 
-  - A command from the recent log works with the running version, but always fails with the new one.
+  - A recent command works with the running version, but the new one fails or always rejects it.
   - A pending timer fails only with the new version. The ten earliest of each command are tested.
   - Open workflows do not fit the new code and would be suspended, unless `version` is lower.
   - api.lua does not load here, perhaps because it needs something that only the nodes have.

@@ -1,9 +1,9 @@
 -- The findings that stop a deploy unless it has --force. report.lua describes `found`.
 local channel = require "moonclave.channel"
+local commands = require "moonclave.cli.deploy.commands"
 local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.deploy.modules"
 local plural = require "moonclave.cli.base.format".plural
-local trials = require "moonclave.cli.deploy.trial"
 
 local M = {}
 
@@ -12,24 +12,24 @@ local function add(list, text, ...) list[#list + 1] = text:format(...) end
 -- The previous app is expected to fail on commands and timers that use the newer one's features.
 local function add_trial(list, trial, is_previous)
   local is_rollback = is_previous or trial.round_trip
-  for _, broken in ipairs(is_previous and {} or trials.broken(trial)) do
+  for _, one in ipairs(is_rollback and {} or commands.blocking(trial.commands)) do
     add(
       list,
-      "every %s fails with the new version, %d of %d, and %d with the one that runs: %s: "
-        .. "correct the code, or add a migration if the state lacks something",
-      broken.name,
-      broken.after,
-      broken.tried,
-      broken.before,
-      broken.error
+      "%s %s with the new version, in %d of %d calls that were tried, where the running version "
+        .. "succeeds: %s: correct the code, or add a migration if the state lacks something",
+      one.name,
+      one.kind == "breaks" and "fails" or "never succeeds, and is rejected",
+      one.count,
+      one.tried,
+      one.error
     )
   end
-  for _, timers in ipairs(is_previous and {} or trial.timers.failing) do
+  for _, timers in ipairs(is_rollback and {} or trial.timers.failing) do
     if not timers.is_allowed then
       add(
         list,
-        "pending timers of %s fail only with the new version, %d of the %d that were tried: %s: "
-          .. "the command must still handle the arguments that the running version has stored",
+        "pending timers of %s fail only with the new version (%d of the %d that were tried fail): "
+          .. "%s: the command must still handle the arguments that the running version has stored",
         timers.name,
         timers.failed,
         timers.tried,

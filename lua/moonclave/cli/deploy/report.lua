@@ -39,15 +39,6 @@ local function missing(of, without)
   return list
 end
 
--- Returns the commands that fail more often with the new version.
-local function failing(trial)
-  local list = {}
-  for _, one in ipairs(trial.commands) do
-    list[#list + 1] = one.after > one.before and one or nil
-  end
-  return list
-end
-
 local function count_of(changes) return changes.added + changes.removed + changes.changed end
 
 -- Summarizes the differences in { state, rows }, with an example for the state and for each table.
@@ -168,7 +159,7 @@ function M.complete(found)
     report.sql =
       { added = sql.adds, renamed = sql.renames, changed = sql.changes, removed = sql.drops }
   end
-  local changes, commands, worst = trial.changes, trial.commands, failing(trial)[1]
+  local changes = trial.changes
   report.state = {
     added = changes.added,
     removed = changes.removed,
@@ -212,14 +203,7 @@ function M.complete(found)
   end
   report.takes_ms, report.suspends = trial.took_ms, trial.unfit
   report.leaves_suspended = trial.still_unfit
-  report.tried = {
-    commands = commands.tried,
-    failed_after = commands.after,
-    failed_before = commands.before,
-    error = worst and worst.error,
-    skipped = commands.skipped,
-    uncompared = commands.uncompared,
-  }
+  report.tried = trial.commands
 end
 
 -- ---- the lines ----
@@ -310,28 +294,55 @@ local function add_skipped(lines, skipped, noun)
   add_all(lines, "skipped", texts)
 end
 
-local function add_commands(lines, found)
-  local tried = found.report.tried
-  local total, result = tried.commands, tried.commands > 0 and ": none fails" or ""
-  for _, one in ipairs(tried.skipped or {}) do
-    total = total + one.count
+-- What the running version does with the calls of a finding of commands.lua, by the finding's kind.
+local COMPARISONS = {
+  breaks = "the running version succeeds",
+  fails_for_rejection = "probably a new bug: the running version rejects them without failing",
+  fails_uncompared = "the running version was too slow to compare",
+  rejects = "newly rejected: the running version succeeds",
+  fails_in_both = "the running version fails too",
+}
+
+-- Lists the app's own commands by name, and then those of each module.
+local function add_untested(lines, names)
+  local own, by_module = {}, {}
+  for _, name in ipairs(names) do
+    local module, command = name:match "^(.-)%.(.*)$"
+    if module then by_module[module] = by_module[module] or {} end
+    table.insert(module and by_module[module] or own, command or name)
   end
+  local texts = { own[1] and table.concat(own, ", ") }
+  for _, module in ipairs(collections.keys(by_module)) do
+    texts[#texts + 1] = ("%s.{%s}"):format(module, table.concat(by_module[module], ", "))
+  end
+  if texts[1] then texts[1] = "no call has succeeded here: " .. texts[1] end
+  add_all(lines, "untested", texts)
+end
+
+local function add_commands(lines, tried)
+  local total = tried.commands + collections.sum(tried.skipped or {}, "count")
+  local failed = collections.sum(tried.findings, "count")
+  local rejected = tried.commands - tried.succeeded - failed
   if total == 0 then
-    return add(lines, "tried     no commands: the node has none in memory that can be repeated")
-  end
-  if tried.failed_after > 0 then
-    result = (": %d fail, and %d with the version that runs%s"):format(
-      tried.failed_after,
-      tried.failed_before,
-      tried.uncompared and (", which skipped %d of them"):format(tried.uncompared) or ""
+    add(lines, "tried     no commands: the node has none in memory that can be repeated")
+  else
+    add(
+      lines,
+      "tried     %sthe log's last %s: %d succeeded%s%s",
+      tried.skipped and tried.commands .. " of " or "",
+      format.plural(total, "command"),
+      tried.succeeded,
+      failed > 0 and (", %d failed"):format(failed) or "",
+      rejected > 0 and (", %d did not get past a check"):format(rejected) or ""
     )
   end
-  local part = tried.skipped and tried.commands .. " of " or ""
-  add(lines, "tried     %sthe log's last %s%s", part, format.plural(total, "command"), result)
-  for _, one in ipairs(failing(found.trial)) do
-    add(lines, "          ! %s  %d of %d: %s", one.name, one.after, one.tried, one.error)
+  for _, one in ipairs(tried.findings) do
+    add(lines, "          ! %s  %d of %d: %s", one.name, one.count, one.tried, one.error)
+    local varied = one.is_varied and " (some arguments were replaced by made-up values)" or ""
+    add(lines, "            %s%s", COMPARISONS[one.kind], varied)
   end
   add_skipped(lines, tried.skipped, "call")
+  add_untested(lines, tried.untested)
 end
 
 local function add_timers(lines, timers)
@@ -476,7 +487,7 @@ function M.text(found)
         or ""
     )
     if report.takes_ms >= LONG_MS then add(lines, "          %s", NOT_MEASURED) end
-    if version then add_commands(lines, found) end
+    if version then add_commands(lines, report.tried) end
     if report.timers then add_timers(lines, report.timers) end
     if report.suspends then
       add_suspended(lines, report.suspends, "suspends", "open workflow")

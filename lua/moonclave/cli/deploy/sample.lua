@@ -9,15 +9,21 @@ M.TOTAL_S = 5 -- After this time, no call begins.
 M.CALL_S = 4 -- After this time, a call ends at its next lookup.
 M.LOOKUPS_MAX = 5000 -- A command is not repeated once its successful calls have made as many.
 
--- Begins a sample of calls on machines that read from `cache` (../rows/cache.lua).
-function M.new(cache)
-  local deadline = channel.clock() + M.TOTAL_S
+local function new(cache, total_s)
+  local deadline = channel.clock() + total_s
   return setmetatable({ cache = cache, deadline = deadline, lookups = {}, is_slow = {} }, M)
 end
 
--- Calls call(), which runs the command `name` on a machine. Returns its code, and the message if
--- it has failed. If a limit prevents or ends the call, or if it needs an index that a dry run does
--- not build, returns "skipped" and the reason.
+-- Begins the samples of the new version and the running one, whose machines read from `cache`
+-- (../rows/cache.lua). The second has no deadline, since it only repeats the calls of the first.
+function M.pair(cache) return new(cache, M.TOTAL_S), new(cache, math.huge) end
+
+-- Returns true during the first half of the time. Optional calls must leave the rest to the others.
+function M:has_spare_time() return channel.clock() + M.TOTAL_S / 2 <= self.deadline end
+
+-- Calls call(), which runs the command `name` on a machine. Returns its code, and its result or
+-- the message of its error. If a limit prevents or ends the call, or if it needs an index that a
+-- dry run does not build, returns "skipped" and the reason.
 function M:try(name, call)
   local cache, used, now = self.cache, self.lookups[name] or 0, channel.clock()
   if used >= M.LOOKUPS_MAX then return "skipped", "reads many rows, and has already worked" end
@@ -31,7 +37,7 @@ function M:try(name, call)
     return "skipped", "out of time"
   end
   if code == "ok" then self.lookups[name] = used + cache.lookups - before end
-  if code == "ok" or type(reply) ~= "table" then return code end
+  if code == "ok" or type(reply) ~= "table" then return code, reply end
   if code == "rejected" and reply.code == "index_not_ready" then
     return "skipped", "needs an index that is not ready"
   end

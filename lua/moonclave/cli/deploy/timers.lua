@@ -74,18 +74,20 @@ local function is_failure(code) return code and code ~= "ok" and code ~= "skippe
 
 -- Runs the earliest timers of each command on both machines, each at its own time, within the
 -- limits of sample.lua. `last` is the entry of the deploy. `old` is nil if the old version cannot
--- run, and a rejection then does not count as a failure. Returns a table with these fields:
+-- run, and a rejection then does not count as a failure. Returns a table with these fields,
+-- and the set of the commands that have succeeded with the new version:
 --   before, after  the number of pending timers with each version
 --   tried          the number of timers that were run
 --   skipped        nil, or those of the earliest timers that were not run (sample.lua)
---   failing        a list of { name, tried, failed, error }, for each command whose timers fail
---                  only with the new version. `is_allowed` is true if the new version only lacks
---                  the command or rejects the arguments, which the deploy's options have allowed
+--   failing        a list of { name, tried, failed, error, is_allowed }, for each command whose
+--                  timers fail with the new version. `is_allowed` is true if the running version
+--                  succeeds with none of those timers, or if the new version only lacks the command
+--                  or rejects the arguments, which the deploy's options have allowed
 function M.try(old, new, last, cache)
   local _, earliest, total = M.pending(new)
   local found =
     { before = old and select(3, M.pending(old)), after = total, tried = 0, failing = {} }
-  local commands, new_sample, old_sample = {}, samples.new(cache), samples.new(cache)
+  local commands, succeeded, new_sample, old_sample = {}, {}, samples.pair(cache)
   for i, timer in ipairs(earliest) do
     local entry = {
       index = last.index + i,
@@ -113,15 +115,19 @@ function M.try(old, new, last, cache)
     elseif code then
       found.tried, one.tried = found.tried + 1, one.tried + 1
     end
-    -- A failure counts unless the running version is known to fail too.
-    if is_failure(code) and not is_failure(old_code) and (old or code ~= "rejected") then
+    if code == "ok" then succeeded[timer.command] = true end
+    if is_failure(code) and (code ~= "rejected" or old and not is_failure(old_code)) then
+      local is_allowed = code == "no_such_command"
+        or code == "bad_request"
+        or old ~= nil and old_code ~= "ok"
       if one.failed == 0 then table.insert(found.failing, one) end
-      one.is_allowed = one.is_allowed ~= false
-        and (code == "no_such_command" or code == "bad_request")
-      one.failed, one.error = one.failed + 1, one.error or text
+      if one.failed == 0 or one.is_allowed and not is_allowed then
+        one.is_allowed, one.error = is_allowed, text
+      end
+      one.failed = one.failed + 1
     end
   end
-  return found
+  return found, succeeded
 end
 
 return M

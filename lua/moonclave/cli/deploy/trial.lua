@@ -1,11 +1,11 @@
 -- Tries the new version of an app on a copy of the cluster's state, in this process: with the same
--- code as on the nodes, and with the cluster's settings. Then it repeats the last commands of the
--- log, since a version whose code does not fit the state may load without errors, and then fail in
--- every write.
+-- code as on the nodes, and with the cluster's settings. Then it tries the pending timers
+-- (timers.lua) and the last commands of the log (commands.lua).
 local backfills = require "moonclave.cli.deploy.backfills"
 local changes = require "moonclave.cli.stored.changes"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
+local commands = require "moonclave.cli.deploy.commands"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.base.errors".fail
 local failures = require "moonclave.modules.failures"
@@ -13,7 +13,6 @@ local fsm = require "moonclave.fsmcore"
 local round_trip = require "moonclave.cli.deploy.round_trip"
 local row_caches = require "moonclave.cli.rows.cache"
 local rows = require "moonclave.cli.deploy.rows"
-local samples = require "moonclave.cli.deploy.sample"
 local schema = require "moonclave.sandbox.schema"
 local timers = require "moonclave.cli.deploy.timers"
 local workflows = require "moonclave.cli.deploy.workflows"
@@ -100,75 +99,6 @@ local function calls_of(log, last)
     end
   end
   return calls
-end
-
--- Returns the results of sample:try.
-local function apply(sample, machine, call)
-  return sample:try(
-    call.name,
-    function()
-      return machine:apply(call.entry, call.name, call.arguments, call.user, call.caller)
-    end
-  )
-end
-
--- Sets `code` in each call, and `text`, which says why the call has failed or was skipped. If any
--- call fails with the new version, also sets `old_code` in the calls that were not skipped.
-local function apply_all(old, new, calls, cache)
-  local sample, has_failed = samples.new(cache), false
-  for _, call in ipairs(calls) do
-    call.code, call.text = apply(sample, new, call)
-    check_outcome(call.code)
-    has_failed = has_failed or call.code ~= "ok" and call.code ~= "skipped"
-  end
-  sample = samples.new(cache)
-  for _, call in ipairs(has_failed and calls or {}) do
-    if call.code ~= "skipped" then call.old_code = apply(sample, old, call) end
-    check_outcome(call.old_code)
-    if call.code == "rejected" and call.old_code == "skipped" then
-      call.code, call.text = "skipped", "rejected, but not compared with the version that runs"
-    end
-  end
-end
-
--- Adds a call that was tried to the counts of try_commands.
-local function count_call(counts, call)
-  local code, old_code = call.code, call.old_code or "ok"
-  counts.tried = counts.tried + 1
-  if old_code == "skipped" then
-    counts.uncompared = (counts.uncompared or 0) + 1
-  elseif old_code ~= "ok" and old_code ~= "rejected" then
-    counts.before = counts.before + 1
-  end
-  if code == "ok" or code == "rejected" and old_code == "rejected" then return end
-  counts.after = counts.after + 1
-  if not counts.error or not counts.raised and code ~= "rejected" then
-    counts.error = call.text
-  end
-  counts.raised = counts.raised or code ~= "rejected"
-end
-
--- Tries the calls on both machines. Both states already include these calls, so a call that both
--- machines reject now does not count as failed. Returns a list of { name, tried, before, after,
--- uncompared, error }: `before` and `after` count the failures with each version, `uncompared` is
--- nil or counts the calls that the old version has skipped, and `error` is the first error. The
--- list itself has the totals in the same fields, and `skipped` (sample.lua).
-local function try_commands(old, new, calls, cache)
-  local list, by_name = { tried = 0, before = 0, after = 0 }, {}
-  apply_all(old, new, calls, cache)
-  for _, call in ipairs(calls) do
-    if call.code == "skipped" then
-      samples.note_skipped(list, call.name, call.text)
-    else
-      if not by_name[call.name] then
-        list[#list + 1] = { name = call.name, tried = 0, before = 0, after = 0 }
-        by_name[call.name] = list[#list]
-      end
-      count_call(by_name[call.name], call)
-      count_call(list, call)
-    end
-  end
-  return list
 end
 
 -- ---- going back ----
@@ -273,8 +203,15 @@ local function run(reader, about, bundle, log, options, cache)
   })
   trial.fills = backfills.try_fills(old, new, entry, cache)
   trial.retryable, trial.exhausted = timers.retryable(new), workflows.exhausted(new)
-  trial.timers = timers.try(old, new, entry, cache)
-  trial.commands = try_commands(old, new, trial.had_app and calls_of(log, entry) or {}, cache)
+  local succeeded
+  trial.timers, succeeded = timers.try(old, new, entry, cache)
+  trial.commands = commands.try(trial.had_app and calls_of(log, entry) or {}, {
+    old = old,
+    new = new,
+    cache = cache,
+    check_outcome = check_outcome,
+    succeeded = succeeded,
+  })
   return trial
 end
 
@@ -287,7 +224,7 @@ end
 --   before, after              the names that each version serves
 --   changes                    the differences between the states, as in ../stored/changes.lua
 --   bytes_before, bytes_after  the sizes of the states
---   commands                   the result of try_commands
+--   commands                   the result of commands.try
 --   timers                     the result of timers.try
 --   retryable                  the result of timers.retryable
 --   exhausted                  the result of workflows.exhausted
@@ -317,19 +254,6 @@ function M.run(reader, about, bundle, log, options, select)
   if not done then error(err or result, 0) end
   result.has_read_rows = cache.lookups > 0
   return result
-end
-
--- Returns the commands that worked before and always fail with the new version. Commands that the
--- new version does not have were removed on purpose.
-function M.broken(trial)
-  local list = {}
-  local there = collections.set(trial.after.commands)
-  for _, one in ipairs(trial.commands) do
-    if there[one.name] and one.after == one.tried and one.before < one.tried then
-      list[#list + 1] = one
-    end
-  end
-  return list
 end
 
 return M

@@ -113,7 +113,7 @@ describe("a declared backfill", function()
     run("failures", "fill:t.n", "--retry", "--all", "--yes")
     local report = deploy ""
     assert.matches("discards the computed column t.n", report)
-    assert.matches("the log's last 1 command: none fails", report)
+    assert.matches("the log's last 1 command: 1 succeeded", report)
     deploy(MARKED)
     run("rollback", "--yes")
     assert.matches("t.mark keeps its existing values", deploy((MARKED:gsub("<", "["))))
