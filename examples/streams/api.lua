@@ -3,7 +3,9 @@ local cluster = require "moonclave.cluster"
 local http = require "moonclave.http"
 local wire = require "wire"
 
-local LIMITS = { body_bytes = 1024 * 1024, rate_per_node = 5000 }
+-- The official producer's batches exceed 1 MiB. With its headers, a body must fit in 2 MiB, which
+-- is the default of entry_bytes_max.
+local LIMITS = { body_bytes = 1920 * 1024, rate_per_node = 5000 }
 local WAIT_MS = 3000 -- for new data, in a long poll and between two events
 local EVENTS_S = 50 -- A stream of events ends before the node's user_stream_ms would truncate it.
 
@@ -103,8 +105,8 @@ route("HEAD", "read", function(request)
   return 200, nil, headers_of(stream, headers)
 end)
 
-local function read(path, offset, id)
-  local page = cluster.query("read", { path = path, offset = offset, id = id })
+local function read(path, offset, id, stop)
+  local page = cluster.query("read", { path = path, offset = offset, id = id, stop = stop })
   if page.config.ttl then cluster.command("renew", { path = path }, { key = false }) end
   return page
 end
@@ -132,6 +134,17 @@ local function send_events(path, page, cursor)
   return 200, moonclave.raw_stream(produce), headers
 end
 
+-- Returns a body with this page and all later ones, up to the offset `stop`.
+local function all_pages(path, page, stop)
+  return moonclave.raw_stream(function(write)
+    write(wire.body(page, { continues = true }))
+    while page.offset ~= stop do
+      page = read(path, page.offset, page.id, stop)
+      write(wire.body(page, { follows = true, continues = page.offset ~= stop }))
+    end
+  end)
+end
+
 route("GET", "read", function(request)
   local offsets = assert(http.parse_query(request.query_string)).offset or {}
   local live, cursor = request.query.live, wire.integer(request.query, "cursor")
@@ -142,15 +155,19 @@ route("GET", "read", function(request)
   local page = read(request.path, offsets[1] or "-1")
   if live == "sse" then return send_events(request.path, page, cursor) end
   if live and page.data == "" and not page.closed then page = read_next(request.path, page) end
-  local headers = headers_of(page, { ["stream-up-to-date"] = page.at_end and "true" or nil })
+  -- The protocol allows a partial response, but the official client with `live: false` would take
+  -- it for the whole stream.
+  local is_long = not live and not page.at_end
+  local last = is_long and read(request.path, "now", page.id) or page
+  local headers = headers_of(last, { ["stream-up-to-date"] = last.at_end and "true" or nil })
   headers["stream-cursor"] = live and wire.cursor(cursor)
   if live and page.data == "" then return 204, nil, headers end
   if offsets[1] ~= "now" then
-    headers.etag = ('"%d:%s:%s:%s"'):format(page.id, page.offset, page.at_end, page.closed)
+    headers.etag = ('"%d:%s:%s:%s"'):format(last.id, last.offset, last.at_end, last.closed)
     headers["cache-control"] = "private, no-cache"
     if request.headers["if-none-match"] == headers.etag then return 304, nil, headers end
   end
-  return 200, wire.body(page), headers
+  return 200, is_long and all_pages(request.path, page, last.offset) or wire.body(page), headers
 end)
 
 return api

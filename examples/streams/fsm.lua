@@ -3,7 +3,7 @@
 local fsm = require "moonclave.fsm" { version = 1 }
 local types = require "moonclave.types"
 
-local PAGE_BYTES, PAGE_APPENDS = 256 * 1024, 1000 -- A read ends when it reaches either.
+local PAGE_BYTES, PAGE_APPENDS = 256 * 1024, 1000 -- A page ends when it reaches either.
 local FORK_DEPTH_MAX = 100
 local START = "0000000000000000_0000000000000000"
 
@@ -43,7 +43,7 @@ fsm.declare = {
   renew = internal { path = "bytes" },
   delete = internal { path = "bytes" },
   describe = internal { path = "bytes", deleted_status = "integer?" },
-  read = internal { path = "bytes", offset = "bytes", id = "integer?" },
+  read = internal { path = "bytes", offset = "bytes", id = "integer?", stop = "bytes?" },
 }
 
 function fsm.init() return { streams = {} } end -- by path; `create` shows the fields
@@ -195,7 +195,8 @@ function fsm.queries.read(state, args, ctx)
   if args.id and args.id ~= stream.id then reject(404, "the stream was deleted") end
   local page = describe(stream)
   page.offset = resolve(stream, args.offset)
-  while page.offset ~= stream.tail and bytes < PAGE_BYTES and #parts < PAGE_APPENDS do
+  local stop = args.stop or stream.tail
+  while page.offset ~= stop and bytes < PAGE_BYTES and #parts < PAGE_APPENDS do
     local row = append_at(state, stream, page.offset, ctx)
     parts[#parts + 1], bytes, page.offset = row.data, bytes + #row.data, row.stop
   end

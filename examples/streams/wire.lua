@@ -51,9 +51,13 @@ function wire.data(body, media)
   return lines:find "%S" and lines .. "\n" or ""
 end
 
-function wire.body(page)
+-- Returns a page's part of a body. In a body of several pages, `place` says whether the page
+-- `follows` another, and whether the body `continues` after it.
+function wire.body(page, place)
   if page.config.media ~= JSON then return page.data end
-  return "[" .. page.data:sub(1, -2):gsub("\n", ",") .. "]"
+  place = place or {}
+  local messages = page.data:sub(1, -2):gsub("\n", ",")
+  return (place.follows and "," or "[") .. messages .. (place.continues and "" or "]")
 end
 
 -- A cursor gives each live read a new URL, so that a cache cannot repeat an old response.

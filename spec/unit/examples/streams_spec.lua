@@ -21,7 +21,34 @@ describe("examples/streams", function()
 
   it("rejects a client without a token, and an append above its limit", function()
     assert.equal(401, c:request({ path = "/v1/stream/large" }).status)
-    assert.equal(413, ask("PUT", "large", TEXT, ("x"):rep((1 << 20) + 1)).status)
+    assert.equal(413, ask("PUT", "large", TEXT, ("x"):rep(1920 * 1024 + 1)).status)
+  end)
+
+  -- @durable-streams/client 0.2.7 sends a batch when its messages have at least 1 MiB.
+  it("stores a producer's full batch, and the largest append with long headers", function()
+    ask("PUT", "batch", JSON)
+    local message = '"' .. ("x"):rep(998) .. '"'
+    assert.equal(204, ask("POST", "batch", JSON, "[" .. message:rep(1049, ",") .. "]").status)
+    local headers = { ["content-type"] = "text/" .. ("x"):rep(60000) }
+    assert.equal(201, ask("PUT", "largest", headers, ("x"):rep(1920 * 1024)).status)
+  end)
+
+  -- With `live: false`, that client reads only one response.
+  it("returns a stream of several pages in one response, up to its announced end", function()
+    for name, headers in pairs { pages = TEXT, json_pages = JSON } do
+      local messages, offset = {}, nil
+      ask("PUT", name, headers)
+      for i = 1, 5 do
+        messages[i] = '"' .. tostring(i):rep(140000) .. '"'
+        offset = ask("POST", name, headers, messages[i]).headers["stream-next-offset"]
+      end
+      local response = ask("GET", name)
+      assert.equal(offset, response.headers["stream-next-offset"])
+      assert.equal("true", response.headers["stream-up-to-date"])
+      ask("POST", name, headers, "6")
+      local all = headers == JSON and "[" .. table.concat(messages, ",") .. "]"
+      assert.is_true(response:read_all() == (all or table.concat(messages)))
+    end
   end)
 
   it("splits a batch of JSON only between messages, and keeps their text", function()
