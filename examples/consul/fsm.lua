@@ -5,6 +5,7 @@ local types = require "moonclave.types"
 local limits = require "limits"
 
 local TOMBSTONES_MAX = 1000
+local RECORD_BYTES, NAME_BYTES = 250, 16 -- overhead of an entry or session, and of a listed key
 local ELECTION_PERCENT = 10 -- A full state may grow by this much for new sessions and locks.
 
 -- Every index comes from ctx.new_id(), so none is repeated, even after a restore.
@@ -24,6 +25,19 @@ end
 local KEY = { type = "string", max = limits.key_length }
 local SESSION = { type = "string", max = 36 }
 
+-- Returns a function that counts the bytes which one request reads or deletes. It rejects the
+-- request before Moonclave's limits on results and steps would, which are reported as bugs.
+local function new_meter()
+  local total = 0
+  return function(bytes)
+    total = total + bytes
+    if total <= limits.request_bytes then return end
+    local text = "a request can read or delete at most %g MiB: ask for fewer keys or sessions"
+    local message = text:format(limits.request_bytes / 2 ^ 20)
+    error { code = "too_much_data", status = 413, message = message }
+  end
+end
+
 -- ---- keys ----
 
 local function describe(name, entry, with_value)
@@ -36,6 +50,11 @@ local function describe(name, entry, with_value)
     created = entry.created,
     modified = entry.modified,
   }
+end
+
+local function read(name, entry, meter)
+  meter(RECORD_BYTES + #name + #entry.value)
+  return describe(name, entry, true)
 end
 
 -- A write that changes nothing keeps its index, and so wakes no blocking query.
@@ -65,9 +84,9 @@ end
 local function failed(format, ...) return nil, format:format(...) end
 local function invalid(format, ...) return nil, format:format(...), true end
 
--- Each verb receives the state, the operation, the key's entry if there is one, and the index of
--- the transaction. It returns a list of entries, or `failed` if a condition is not met, or
--- `invalid` if the request is wrong.
+-- Each verb receives the state, the operation, the key's entry if there is one, and the index and
+-- the meter of the transaction. It returns a list of entries, or `failed` if a condition is not
+-- met, or `invalid` if the request is wrong.
 local verbs = {}
 
 -- As in Consul, a plain write keeps the lock, but resets the number of acquisitions.
@@ -107,15 +126,15 @@ function verbs.unlock(state, op, entry, index)
   return store(state, op, index, nil, entry.lock_index)
 end
 
-function verbs.get(_, op, entry)
+function verbs.get(_, op, entry, _, meter)
   if not entry then return failed("key %q doesn't exist", op.key) end
-  return { describe(op.key, entry, true) }
+  return { read(op.key, entry, meter) }
 end
 
-verbs["get-tree"] = function(state, op)
+verbs["get-tree"] = function(state, op, _, _, meter)
   local found = {}
   for name, entry in range(state.entries, { prefix = op.key }) do
-    found[#found + 1] = describe(name, entry, true)
+    found[#found + 1] = read(name, entry, meter)
   end
   return found
 end
@@ -132,8 +151,9 @@ verbs["delete-cas"] = function(state, op, entry, index)
   return verbs.delete(state, op, entry, index)
 end
 
-verbs["delete-tree"] = function(state, op, _, index)
+verbs["delete-tree"] = function(state, op, _, index, meter)
   for name in range(state.entries, { prefix = op.key }) do
+    meter(RECORD_BYTES + #name)
     remove(state, name, index)
   end
   return {}
@@ -166,15 +186,15 @@ local function admit(state, op)
   return {}
 end
 
-local function execute(state, op, index)
+local function execute(state, op, index, meter)
   if not verbs[op.verb] then return invalid("unknown KV verb %q", op.verb) end
-  return verbs[op.verb](state, op, state.entries[op.key], index)
+  return verbs[op.verb](state, op, state.entries[op.key], index, meter)
 end
 
-local function for_each(step, state, operations, index)
+local function for_each(step, state, operations, ...)
   local results, errors = {}, {}
   for position, op in ipairs(operations) do
-    local found, message, is_invalid = step(state, op, index)
+    local found, message, is_invalid = step(state, op, ...)
     if found then
       table.move(found, 1, #found, #results + 1, results)
     else
@@ -204,7 +224,7 @@ function fsm.commands.transact(state, args, ctx)
   local only = #args.operations == 1 and args.operations[1]
   if only and only.verb == "lock" then ctx.exceed_limit(ELECTION_PERCENT) end
   for_each(admit, state, args.operations)
-  return for_each(execute, state, args.operations, ctx.new_id())
+  return for_each(execute, state, args.operations, ctx.new_id(), new_meter())
 end
 
 -- Each query returns a list `found`, and an `index` that grows whenever that list changes. An
@@ -223,14 +243,17 @@ end
 fsm.declare.tree = { arguments = { prefix = KEY, separator = "string?" } }
 
 function fsm.queries.tree(state, args)
-  local found, index = {}, 1
+  local found, index, meter = {}, 1, new_meter()
   for name, entry in range(state.entries, { prefix = args.prefix }) do
     if args.separator then
       local _, last = name:find(args.separator, #args.prefix + 1, true)
       local cut = name:sub(1, args.separator ~= "" and last or -1)
-      if cut ~= found[#found] then found[#found + 1] = cut end
+      if cut ~= found[#found] then
+        meter(NAME_BYTES + #cut)
+        found[#found + 1] = cut
+      end
     else
-      found[#found + 1] = describe(name, entry, true)
+      found[#found + 1] = read(name, entry, meter)
     end
     index = math.max(index, entry.modified)
   end
@@ -328,9 +351,12 @@ end
 fsm.declare.sessions = { arguments = { id = "string?", node = "string?" } }
 
 function fsm.queries.sessions(state, args)
-  local found = {}
+  local found, meter = {}, new_meter()
   for _, session in range(state.sessions, { from = args.id, to = args.id }) do
-    if not args.node or session.node == args.node then found[#found + 1] = session end
+    if not args.node or session.node == args.node then
+      meter(RECORD_BYTES + #session.name + #session.node)
+      found[#found + 1] = session
+    end
   end
   local only = args.id and found[1]
   return { index = only and only.created or state.sessions_index, found = found }

@@ -1,8 +1,9 @@
--- The limits that fsm.lua and api.lua share. The first three are this app's, and the rest Consul's.
+-- The limits that fsm.lua and api.lua share. The first four are this app's, and the rest Consul's.
 return {
   key_length = 2048,
   session_locks = 1000, -- One command must be able to release them all.
   leader_timeout_ms = 5000, -- Locks rely on this time: see README.md before you raise it.
+  request_bytes = 15 * 1024 * 1024, -- read or deleted; must be below the setting value_bytes_max
   value_bytes = 512 * 1024,
   operations = 64,
   ttl_ms_min = 10 * 1000,

@@ -182,6 +182,48 @@ describe("examples/consul", function()
     assert.equal("ok", transact { verb = "lock", key = "leader", session = session.id })
   end)
 
+  it("rejects a request for more data than one result can hold #extra", function()
+    local gets = {}
+    for i = 1, 33 do
+      put("kv/t/" .. i, ("x"):rep(512 * 1024))
+      gets[i] = ('{"KV":{"Verb":"get","Key":"t/%d"}}'):format(i)
+    end
+    for _, response in ipairs {
+      get "kv/t/?recurse",
+      get "kv/t/?recurse&index=1",
+      put("txn", '[{"KV":{"Verb":"get-tree","Key":"t/"}}]'),
+      put("txn", "[" .. table.concat(gets, ",") .. "]"),
+    } do
+      assert.equal(413, response.status)
+      assert.matches("at most 15 MiB", response.body)
+    end
+    assert.equal(33, #get("kv/t/?keys"):json())
+    assert.equal("true", c:request(request("DELETE", "kv/t/?recurse")).body)
+  end)
+
+  it("reaches its own limit on a request before the limit on steps #extra", function()
+    -- Both limits are a hundredth of their defaults.
+    local machine = fsm.new { command_steps_max = 100000 }
+    local files = { ["fsm.lua"] = shell.read "examples/consul/fsm.lua" }
+    files["limits.lua"] = shell.read("examples/consul/limits.lua"):gsub("15 %* 1024", "154")
+    assert.equal("ok", machine:load(fsm.bundle(files)))
+    local last = 1
+    local function apply(...)
+      last = last + 1
+      return machine:apply({ index = last, seed = last }, ...)
+    end
+    for i = 1, 3000 do
+      apply("transact", { operations = { { verb = "set", key = "t/" .. i } } })
+      if i <= 90 then apply("create_session", { node = "a", name = ("n"):rep(2000) }) end
+    end
+    for _, verb in ipairs { "get-tree", "delete-tree" } do
+      local _, err = apply("transact", { operations = { { verb = verb, key = "t/" } } })
+      assert.equal("too_much_data", err.code, verb)
+    end
+    assert.equal("too_much_data", select(2, machine:query("sessions", {})).code)
+    assert.equal(3000, #select(2, machine:query("tree", { prefix = "", separator = "" })).found)
+  end)
+
   it("rejects what is unsupported, malformed or too large, and stores nothing", function()
     for _, case in ipairs {
       { 501, "acl/token" },
