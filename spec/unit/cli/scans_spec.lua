@@ -98,6 +98,24 @@ describe("check advises", function()
   end
 end)
 
+it(
+  "check names a scanned table, and advises no index that only its result would use",
+  function()
+    for _, selected in ipairs {
+      "(SELECT y.z FROM t AS y WHERE y.id = e.z)",
+      "(SELECT y.z FROM t AS y WHERE id = :id), name",
+      "count(*) FILTER (WHERE name = :text), status",
+      "rank() OVER (ORDER BY name)",
+    } do
+      local text =
+        first_finding(APP:format("SELECT " .. selected .. " FROM t e LIMIT 9", "")).text
+      assert.matches("it reads all of t, .*unless it needs every row", text)
+    end
+    local after_subquery = "WHERE (SELECT 1 FROM t AS y WHERE y.id = :id) AND (name = :text)"
+    assert.matches("begins with `name`", note("", after_subquery))
+  end
+)
+
 it("check reports the line of a SELECT, not of a column with its name #extra", function()
   for _, text in ipairs { '"SELECT id FROM t"', "[=[\n  SELECT id FROM t]=]" } do
     local source = [[return { commands = {}, sql = {

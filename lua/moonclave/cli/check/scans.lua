@@ -37,16 +37,37 @@ local function table_named(text, alias, tables)
   return tables[alias] and alias
 end
 
+-- Returns an iterator over the words that filter or order the rows of a SELECT which reads `alias`.
+-- It returns each word, and "filter" or "order". A correlated subquery, a window and an aggregate's
+-- FILTER also have such clauses, but those do not decide which rows of the table are read.
+local function clause_words(text, alias)
+  return coroutine.wrap(function()
+    local level, previous = {}, nil -- one level for each open parenthesis
+    for word in text:gsub("[()]", " %0 "):gmatch "[%w_.:()]+" do
+      if word == "(" then
+        local reads = level.reads and previous ~= "filter" and previous ~= "over"
+        level = { outer = level, clause = level.clause, reads = reads }
+      elseif word == ")" then
+        level = level.outer or level
+      else
+        level.clause = CLAUSES[word] or not OTHER_CLAUSES[word] and level.clause
+        level.reads = word == alias or word ~= "select" and level.reads
+        if level.reads and level.clause then coroutine.yield(word, level.clause) end
+      end
+      previous = word
+    end
+  end)
+end
+
 -- Returns the table's columns by which the statement filters, and true. Without a filter, an index
 -- helps only if the statement stops at a LIMIT, so it returns the column by which that one orders.
 local function deciding_columns(text, alias, declared)
-  local found, columns, clause = { filter = {}, order = {} }, {}, nil
+  local found, columns = { filter = {}, order = {} }, {}
   for _, column in ipairs(declared.columns) do
     columns[column.name], columns[alias .. "." .. column.name] = column, column
   end
-  for word in text:gmatch "[%w_.:]+" do
-    clause = CLAUSES[word] or not OTHER_CLAUSES[word] and clause
-    if clause and columns[word] then table.insert(found[clause], columns[word]) end
+  for word, clause in clause_words(text, alias) do
+    if columns[word] then table.insert(found[clause], columns[word]) end
   end
   if found.filter[1] then return found.filter, true end
   local stops = is_used(text, "limit", { "@" }) and not is_used(text, "group", { "@%s+by" })
@@ -157,23 +178,24 @@ local function for_unused(text, _, column)
   )
 end
 
----Returns the advice for a statement whose plan scans the table with this name or alias.
+---Explains a statement whose plan scans the table with this name or alias.
 ---@param statement string
 ---@param alias string
 ---@param tables table  the schema, as in src/rows/schema.h
----@return string
+---@return string name  of the table, or the alias if it stands for no declared table
+---@return string advice
 function M.advise(statement, alias, tables)
   local text = statement:lower():gsub("%b''", "''"):gsub('"', "")
   local name = table_named(text, alias:lower(), tables)
-  if not name then return NARROW end
+  if not name then return alias, NARROW end
   local columns, filters = deciding_columns(text, alias:lower(), tables[name])
   for _, advise in ipairs { for_search, for_case, for_partial, for_missing, for_unused } do
     for _, column in ipairs(columns) do
       local advice = advise(text, tables[name], column, name, filters)
-      if advice then return advice end
+      if advice then return name, advice end
     end
   end
-  return NARROW
+  return name, NARROW
 end
 
 return M

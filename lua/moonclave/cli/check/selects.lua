@@ -106,7 +106,7 @@ function M.check(machine, files)
     if lacking then
       add("scan", LACKS_INDEX:format(lacking))
     elseif scan then
-      add("scan", SCANS:format(scan, scans.advise(queries[name], scan, machine:sql().tables)))
+      add("scan", SCANS:format(scans.advise(queries[name], scan, machine:sql().tables)))
     end
     if searches_raw_text(queries[name]) then add("search", RAW_SEARCH) end
     if dependencies.reads_clock(queries[name]) then add("clock", READS_CLOCK) end
