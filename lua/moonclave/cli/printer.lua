@@ -346,7 +346,7 @@ end
 
 -- Returns a list of records with aligned columns, or nil for any other value. `style` may have
 -- `colours`, `width`, `columns` (their names, in order), and `expanded` for one line per field.
--- Cells are shortened only if there is a width.
+-- Cells are shortened only if the table exceeds `width`.
 function M.columns(list, style)
   style = style or {}
   local columns = style.columns or columns_of(list)
@@ -360,7 +360,7 @@ function M.columns(list, style)
   for r, record in ipairs(list) do
     rows[r] = {}
     for c, name in ipairs(columns) do
-      local text = cut(cell(record[name], not style.width), style.width and CELL or math.huge)
+      local text = cut(cell(record[name], not style.width), style.width or math.huge)
       rows[r][c] = text
       widths[c] = math.max(widths[c], width_of(text))
       right[c] = right[c]

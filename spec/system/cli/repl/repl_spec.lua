@@ -147,6 +147,12 @@ describe("REPL output", function()
     assert.matches("  200,\n  %-%- 100 more\n}$", printer.lua(long))
   end)
 
+  it("shortens a cell only if the table is wider than the terminal", function()
+    local plan = { { detail = ("x"):rep(150) } }
+    assert.equal("detail\n" .. plan[1].detail, printer.columns(plan, { width = 150 }))
+    assert.equal("detail\n" .. ("x"):rep(147) .. "..", printer.columns(plan, { width = 149 }))
+  end)
+
   it("shows a list of records as aligned columns", function()
     local list = { { id = "n1", lag = 5, address = "h:1" }, { id = "n22", lag = 12 } }
     assert.equal(
