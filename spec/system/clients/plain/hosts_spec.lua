@@ -146,6 +146,8 @@ describe("the plain client #extra", function()
     end)
   end)
 
+  -- The oversized call is a query, because a command would end with `timeout` if a busy node made
+  -- the client repeat it: another node's rejection does not tell the first attempt's outcome.
   cluster.it("returns rejections as errors, and raises misuse at the caller's line", function()
     in_each_host(
       function(host)
@@ -168,7 +170,7 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
         end
         local function code(_, err) return err.code end
         say(code(client:command "no such/name?"), code(client:query "fail"),
-          code(client:command("add", ("x"):rep(2200000))))
+          code(client:query("get", ("x"):rep(2200000))))
         for result, err in client:live("reject", { code = "held" }, { timeout = 0.01 }) do
           say(result == moonclave.null, err.code)
         end
