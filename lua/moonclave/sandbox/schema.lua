@@ -430,9 +430,10 @@ function M.admit(change)
     error(text:format(table.concat(found.drops, ", "), found.adds[1] and advice or ""), 0)
   end
   if found.shortens[1] and not change.shorten_retention then
-    local text = "the new version deletes %s, so it needs `moonclave %s --shorten-retention`"
+    local text = "the %s version deletes %s, so it needs `moonclave %s --shorten-retention`"
     error(
       text:format(
+        change.is_rollback and "previous" or "new",
         table.concat(found.shortens, ", "),
         change.is_rollback and "rollback" or "deploy"
       ),

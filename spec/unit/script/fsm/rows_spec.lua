@@ -560,6 +560,10 @@ describe("a new version of an app with SQL tables", function()
         { code, text },
         { table.unpack({ machine:upgrade(app(tables), entry) }, 1, 2) }
       )
+      if shortens then
+        local _, why = machine:upgrade(app(tables), { index = 3, is_rollback = true })
+        assert.matches("the previous version deletes .* `moonclave rollback ", why)
+      end
       entry = { index = 3, keeps_data = not shortens, shortens_retention = shortens }
       assert.equal("ok", machine:upgrade(app(tables), entry))
       assert.same({ { SCHEMA, machine:sql().tables } }, (machine:changes(3)))
