@@ -211,7 +211,12 @@ describe("moonclave deploy", function()
     assert.matches(LINES, printed(wide, "--dry-run"))
     assert.matches(LINES, printed(wide, "--skip-dry-run"))
     assert.equal(0, deploy(wide, "--yes"))
-    assert.not_matches("the result of", printed(narrow, "--yes"))
+    local text = printed(narrow, "--yes")
+    assert.not_matches("the result of", text)
+    assert.matches(
+      "\nnarrows   get: result%[%].owner.hash is no longer returned\n +GET /r: ",
+      text
+    )
     assert.matches(LINES, select(2, run("rollback", "--addr", address, "--dry-run")))
     assert.equal(0, deploy(app(1), "--yes"))
   end)

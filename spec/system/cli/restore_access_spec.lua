@@ -44,6 +44,17 @@ describe("moonclave restore #extra", function()
     assert.matches('"routes": ?{}', preview("--json", "--yes"))
   end)
 
+  cluster.it("prints the fields of results that it reveals, and what it narrows", function()
+    back_up("return {}", 'pay = { arguments = { sum = "integer" } }')
+    shell.write(folder .. "/old.lua", FSM:format 'pay = { arguments = { sum = "integer" } }')
+    local hiding = 'wipe = { access = "internal", result = { id = "any" } }'
+    shell.write(folder .. "/app/fsm.lua", FSM:format(hiding))
+    must("deploy", folder .. "/app", "--yes")
+    local text = preview("--app", folder .. "/old.lua")
+    assert.matches("the result of wipe: all fields\n", text)
+    assert.matches("narrows:  pay: arguments.sum is now required\n", text)
+  end)
+
   cluster.it("prints the default rules of a backup without api.lua", function()
     back_up(nil)
     assert.matches("opens: +nobody %-> write: wipe\n", preview())

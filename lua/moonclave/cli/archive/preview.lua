@@ -5,6 +5,7 @@ local access = require "moonclave.cli.check.access"
 local fsm = require "moonclave.fsmcore"
 local iso8601 = require "moonclave.cli.base.iso8601"
 local modules = require "moonclave.cli.stored.modules"
+local narrowing = require "moonclave.cli.deploy.narrowing"
 local offline = require "moonclave.cli.archive.offline"
 local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
@@ -67,9 +68,11 @@ end
 
 -- Looks at the backup in `reader` and `about` (../backups/), and at the cluster with this status
 -- and this response to the method `app`. `api` is the report of ../../worker/load.lua from the
--- leader's trial of the backup's app, if there is one. Returns a table with these fields:
---   access    the backup's access rules, or nil if they are not known. `opens` and `closes` are
---             their changes, as in ../check/access.lua
+-- leader's trial of the backup's app, if there is one. `running` is nil or the result of
+-- scripts.running_declarations (../deploy/). Returns a table with these fields:
+--   access    the backup's access rules, or nil if they are not known. `opens`, `closes` and
+--             `reveals` are the changes, as in ../check/access.lua
+--   narrows   as in ../deploy/narrowing.lua
 --   code      { before, after }, each with the app's hash and version, and `workflows`, the names
 --             of the modules that run workflows; nil if the app is the same. A module without open
 --             workflows counts too, because clients may repeat a start that the restore has undone
@@ -80,7 +83,7 @@ end
 --   importing true if an import was unfinished when the backup was made
 --   revoked   the names of the tokens that the backup has revoked
 --   tasks     true if the backup's app has tasks, or nil if that is not known
-function M.make(reader, about, status, app, without_rows, api)
+function M.make(reader, about, status, app, without_rows, api, running)
   local machine, revoked = offline.load_app(reader, about), fsm.array {}
   local sql_tables = not without_rows and (machine:sql() or {}).tables or {}
   local now_ms = math.max(status.wall_ms, status.time_ms, about.time_ms)
@@ -93,8 +96,12 @@ function M.make(reader, about, status, app, without_rows, api)
   for _, by_name in pairs(rules or {}) do
     fsm.object(by_name) -- a JSON object even if it is empty
   end
+  running = running or { routes = {} }
+  local declared = { declare = machine:names().declare, route_types = api.route_types }
   return {
     access = rules,
+    reveals = rules and fsm.array(access.revealed(running, declared, rules)),
+    narrows = fsm.array(narrowing.list(running, declared)),
     opens = rules and fsm.array(access.opened(access.running(app), rules)),
     closes = rules and fsm.array(access.closed(access.running(app), rules)),
     code = app and status.app.hash ~= about.app and {
@@ -197,10 +204,17 @@ function M.lines(preview)
       )
     end
   end
+  local function note_names(line) note("%s", (line:gsub("%c", "?"))) end -- from the backup's author
   for _, label in ipairs(preview.access and { "opens", "closes" } or {}) do
-    for _, line in ipairs(access.change_lines(label .. ":", preview[label], preview.access)) do
-      note("%s", (line:gsub("%c", "?"))) -- The names come from the backup's author.
+    local reveals = label == "opens" and preview.reveals or nil
+    for _, line in
+      ipairs(access.change_lines(label .. ":", preview[label], preview.access, reveals))
+    do
+      note_names(line)
     end
+  end
+  for _, text in ipairs(narrowing.texts(preview.narrows)) do
+    note_names("narrows:  " .. text)
   end
   if preview.revoked[1] then
     note(

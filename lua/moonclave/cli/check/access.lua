@@ -126,17 +126,20 @@ local function add_revealed(paths, path, old, new)
 end
 
 ---Returns the results that show more fields than before, as a list of { name, fields }. `before`
----and `after` have declarations by name, and `rules` are the new rules. Internal commands and
----queries count too, because routes pass on their results.
+---and `after` each have an app's `declare` and `route_types`, which may be nil, and `rules` are the
+---new rules. Internal commands and queries count too, because routes pass on their results.
 function M.revealed(before, after, rules)
   local revealed = {}
-  for _, name in ipairs(names.of(before)) do
-    local fields = add_revealed({}, nil, before[name].result, (after[name] or {}).result)
-    local exists = after[name]
-      or rules.commands[name]
-      or rules.queries[name]
-      or rules.routes[name]
-    if exists and fields[1] then table.insert(revealed, { name = name, fields = fields }) end
+  for _, kind in ipairs { "declare", "route_types" } do
+    local old, new = before[kind] or {}, after[kind] or {}
+    for _, name in ipairs(names.of(old)) do
+      local fields = add_revealed({}, nil, old[name].result, (new[name] or {}).result)
+      local exists = new[name]
+        or rules.commands[name]
+        or rules.queries[name]
+        or rules.routes[name]
+      if exists and fields[1] then table.insert(revealed, { name = name, fields = fields }) end
+    end
   end
   return revealed
 end

@@ -261,8 +261,9 @@ end
 -- table. A cluster whose app does not load has no version.
 local function print_preview(cluster, options, backup, status, api)
   local app = (status.app or {}).loaded and cluster:rpc "app"
+  local running = app and scripts.running_declarations(cluster, app, nil, status.level)
   local preview =
-    previews.make(backup.reader, backup.about, status, app, options.without_rows, api)
+    previews.make(backup.reader, backup.about, status, app, options.without_rows, api, running)
   for _, line in ipairs(previews.lines(preview)) do
     cluster:print(line)
   end

@@ -13,6 +13,7 @@ local files = require "moonclave.cli.deploy.files"
 local format = require "moonclave.cli.base.format"
 local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.deploy.modules"
+local narrowing = require "moonclave.cli.deploy.narrowing"
 local printer = require "moonclave.cli.printer"
 
 local cut = differences.cut
@@ -417,6 +418,7 @@ local function add_access(lines, report)
   local opens = access.change_lines("opens", report.opens, report.access, report.reveals)
   collections.append(lines, opens)
   collections.append(lines, access.change_lines("closes", report.closes, report.access))
+  add_all(lines, "narrows", narrowing.texts(report.narrows))
 end
 
 local function add_policy(lines, policy)

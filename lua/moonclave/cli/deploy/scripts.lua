@@ -4,6 +4,7 @@ local access = require "moonclave.cli.check.access"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
 local fsm = require "moonclave.fsmcore"
+local narrowing = require "moonclave.cli.deploy.narrowing"
 local printer = require "moonclave.cli.printer"
 local scripts = require "moonclave.scripts"
 local source = require "moonclave.cli.check.source"
@@ -57,21 +58,28 @@ local function warn_of_hidden_routes(warnings, running, routes)
   end
 end
 
--- Returns the declarations of the running app's commands and queries. `app`, the response to the
--- method of that name, lacks the internal ones, so it is only used if the app does not load.
-local function running_declarations(found, cluster, app)
-  local machine = fsm.new(found.about and found.about.settings, found.status.level)
-  local bundle = found.app and found.app.bundle or cluster:rpc("app/bundles").running
-  if bundle and machine:restore_begin(bundle) == "ok" then
-    return machine:names().declare or {}
-  end
-  return app and app.declare or {}
+-- Returns { commands, queries, declare, routes, route_types } for the running app, whose `bundle`
+-- is fetched if it is nil. `app` is nil or the response to the method of that name. It lacks the
+-- internal commands and queries, so they are taken from it only if the app does not load here.
+function M.running_declarations(cluster, app, settings, level, bundle)
+  local machine = fsm.new(settings, level)
+  bundle = bundle or cluster:rpc("app/bundles").running
+  local names = bundle and machine:restore_begin(bundle) == "ok" and machine:names()
+    or app
+    or {}
+  return {
+    commands = names.commands,
+    queries = names.queries,
+    declare = names.declare,
+    routes = access.running(app).routes,
+    route_types = app and app.route_types,
+  }
 end
 
 -- Checks that the scripts of found.bundle load, and adds the reason for each failure to `list`.
--- Adds to found.report.warnings, and sets the report's `access`, `opens`, `reveals` and `closes`.
--- Sets its `rejected` if a node lacks a secret, because the trial would fail there. `machine` has
--- loaded the new version.
+-- Adds to found.report.warnings, and sets the report's `access`, `opens`, `reveals`, `closes` and
+-- `narrows`. Sets its `rejected` if a node lacks a secret, because the trial would fail there.
+-- `machine` has loaded the new version.
 function M.check(found, cluster, config, machine, list)
   local function packed(method)
     return function() return channel.pack(cluster:rpc(method)) end
@@ -99,14 +107,17 @@ function M.check(found, cluster, config, machine, list)
   found.report.access = rules
   found.report.opens = access.opened(running, rules)
   found.report.closes = access.closed(running, rules)
-  local declare = machine:names().declare or {}
-  found.report.reveals =
-    access.revealed(running_declarations(found, cluster, app), declare, rules)
-  collections.append(
-    found.report.reveals,
-    access.revealed(app and app.route_types or {}, api.route_types or {}, rules)
+  local before = M.running_declarations(
+    cluster,
+    app,
+    found.about and found.about.settings,
+    found.status.level,
+    found.app and found.app.bundle
   )
-  collections.append(found.report.warnings, access.undeclared(rules, declare))
+  local after = { declare = machine:names().declare, route_types = api.route_types }
+  found.report.reveals = access.revealed(before, after, rules)
+  found.report.narrows = fsm.array(narrowing.list(before, after))
+  collections.append(found.report.warnings, access.undeclared(rules, after.declare))
 end
 
 return M
