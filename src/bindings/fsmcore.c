@@ -382,6 +382,22 @@ static int machine_first_row(lua_State *L)
     return 2;
 }
 
+/* machine:call_fill(name, low, high): the code of fsm_call_fill for the row that machine:first_row
+ * finds, and the value or the message. The code is bad_request if there is no such row. */
+static int machine_call_fill(lua_State *L)
+{
+    struct fsm *fsm = check_machine(L, 1)->fsm;
+    struct slice name = check_slice(L, 2), key, row;
+    struct buffer out = {0};
+    if (!fsm_first_row(fsm, check_slice(L, 3), check_slice(L, 4), &key, &row))
+        return luaL_error(L, "a row cannot be read");
+    const enum error_code code = row.size ? fsm_call_fill(fsm, name, row, &out) : ERROR_BAD_REQUEST;
+    push_buffer(L, &out);
+    const struct slice result = check_slice(L, -1);
+    push_text(L, error_name(code));
+    return code == ERROR_OK || code == ERROR_COMMAND_FAILED ? 1 + push_data(L, result) : 1;
+}
+
 /* machine:check_select(statement): the result of sql_check_select for the app's SQL tables; or nil,
  * code, text */
 static int machine_check_select(lua_State *L)
@@ -533,6 +549,7 @@ int luaopen_moonclave_fsmcore(lua_State *L)
         {"rejects", machine_rejects},
         {"fills", machine_fills},
         {"try_fill", machine_try_fill},
+        {"call_fill", machine_call_fill},
         {"builds", machine_builds},
         {"health", machine_health},
         {"system_root", machine_system_root},

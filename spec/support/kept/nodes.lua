@@ -141,7 +141,7 @@ function M.record(folder, level)
     end
   )
 
-  ask(c, "deploy", scenario .. "/app", "--yes")
+  ask(c, "deploy", scenario .. "/app", "--yes", "--force") -- Its fill fails for one row on purpose.
   ask(c, "config", "set", "sessions_max=500")
   M.run_steps(c, client, scenario, steps.before_backup)
   ask(c, "backup", folder .. "/backup") -- This also takes the data folder's last snapshot.

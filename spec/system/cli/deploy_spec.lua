@@ -181,6 +181,7 @@ describe("moonclave deploy", function()
         after = old:names(),
         commands = {},
         timers = { before = 0, after = 0 },
+        pass_risks = { warnings = {} },
         retryable = {},
         exhausted = {},
         rows = {},

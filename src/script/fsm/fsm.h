@@ -115,6 +115,11 @@ void fsm_write_fills(const struct fsm *fsm, struct buffer *out);
 /* Runs the next batch of one of them. Fails like machine.build. Only for a tool's copy of the
  * state. */
 enum error_code fsm_try_fill(struct fsm *fsm, const struct machine_entry *entry, struct slice name);
+/* Calls the function of the filled or computed column "TABLE.COLUMN" for a row from fsm_first_row,
+ * and stores nothing. Writes the value to the empty buffer `out`, as msgpack. COMMAND_FAILED: `out`
+ * has the message instead. BAD_REQUEST: there is no such function. Only for a tool's copy. */
+enum error_code fsm_call_fill(struct fsm *fsm, struct slice name, struct slice row,
+                              struct buffer *out);
 
 /* Returns what was dormant after the last deploy or restore, or no bytes if nothing was:
  *

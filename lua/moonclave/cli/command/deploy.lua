@@ -397,6 +397,8 @@ The deploy needs --force in these cases, and then lists them as `forced`:
 
   - A recent command works with the running version, but the new one fails or always rejects it.
   - A pending timer fails only with the new version. The ten earliest of each command are tested.
+  - The function of a `fill` or a `computed` column fails only with the new version.
+  - Code would read such a column before a pass has written its new values in all rows.
   - Open workflows do not fit the new code and would be suspended, unless `version` is lower.
   - api.lua does not load here, perhaps because it needs something that only the nodes have.
   - Only the new policy.lua fails for the cluster's members, or would if one joined or died.

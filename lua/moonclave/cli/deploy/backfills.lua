@@ -5,6 +5,8 @@ local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local printer = require "moonclave.cli.printer"
+local readers = require "moonclave.cli.deploy.readers"
+local row_formats = require "moonclave.rows"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"
 
@@ -27,20 +29,23 @@ local function after(entry)
 end
 
 -- Runs one batch of each unfinished fill of the machine `new`, whose deploy was `entry`. Returns a
--- list of { column, computed, rows, finishes, first, error, row }, or nil if there are no such
--- fills. `computed` is "first" or "again" for the pass of a computed column, `rows` is the number
--- of rows that have changed, and `first` is as in rows.between.
-function M.try_fills(old, new, entry, cache)
+-- list of { column, computed, needs_consent, rows, finishes, first, error, row, sample }, or nil if
+-- there are no such fills. `computed` is "first" or "again" for the pass of a computed column,
+-- `rows` is the number of rows that have changed, and `first` is as in rows.between. `sample` comes
+-- from `sampled`, the result of pass_risks.sample.
+function M.try_fills(old, new, entry, cache, sampled)
   local list = {}
   for _, name in ipairs(printer.sorted_keys(new:fills())) do
-    local written, computed = {}, new:fills()[name].computed
+    local written, pass = {}, new:fills()[name]
     entry = after(entry)
     check_outcome(new:try_fill(entry, name))
     rows.note_writes(written, new, entry.index, rows.schema(new))
     local changed, left = rows.between(written, cache, old, new)[1], new:fills()[name]
     list[#list + 1] = {
       column = name,
-      computed = computed,
+      computed = pass.computed,
+      needs_consent = pass.needs_consent,
+      sample = sampled[name].sample,
       rows = changed and changed.changed + changed.added or 0,
       finishes = not left,
       first = changed and changed.first or {},
@@ -59,6 +64,8 @@ local NOT_RESTARTED = "the fill of %s does not restart, because commands may hav
 local ADDED = "%s gets a value in every row that lacks one, even if a command has cleared it"
 local LOST_INPUT = "the fill of %s can no longer read row.%s: if it does, writes of new rows "
   .. "fail. Remove the fill, or list the columns that it reads in fill_from"
+local UNTRIED_INPUT = "the function of %s can no longer read row.%s: if it does, every write "
+  .. "fails. The table has no rows on which to try it"
 local INCOMPLETE = "until all rows have their %s, the index %s is not ready: a range, a lookup "
   .. "that misses and a new unique value get the status 503"
 local NO_DELETES = "until all rows have their %s, deleting a row of %s gets the status 503"
@@ -76,15 +83,20 @@ end
 
 local function is_input(column) return column and not (column.fill or column.computed) end
 
--- A fill without fill_from may read any ordinary column, and no pass tries a finished one.
-local function add_lost_inputs(texts, path, old, declared)
+-- A function without fill_from may read any ordinary column, if only for rows outside the sample.
+local function add_lost_inputs(texts, text, path, old, declared)
   local columns = by_name(declared.columns)
   for _, was in ipairs(old.columns) do
     local name = was.old_name
     if is_input(was) and not schema.is_dormant_column(name) and not is_input(columns[name]) then
-      texts[#texts + 1] = LOST_INPUT:format(path, name)
+      texts[#texts + 1] = text:format(path, name)
     end
   end
+end
+
+local function is_empty(machine, name)
+  local low = row_formats.key(name, {})
+  return not machine:first_row(low, low .. row_formats.ABOVE)
 end
 
 local function add_indexes(texts, name, declared, column)
@@ -100,8 +112,7 @@ end
 function M.changes_code(running, bundle)
   local before = fsm.files(running)
   for path, text in pairs(fsm.files(bundle)) do
-    local may_load = path:find "%.lua$" and path ~= "api.lua" and path ~= "policy.lua"
-    if may_load and before[path] ~= text then return true end
+    if readers.may_load(path) and before[path] ~= text then return true end
   end
   return false
 end
@@ -121,7 +132,9 @@ function M.warnings(old, new, deploy)
       local text = was and warning_of(was, column, is_unfinished, pass, deploy)
       if text then texts[#texts + 1] = text:format(path) end
       if was and column.fill and not (column.fill_from or deploy.is_rollback) then
-        add_lost_inputs(texts, path, before[name], declared[name])
+        add_lost_inputs(texts, LOST_INPUT, path, before[name], declared[name])
+      elseif was and column.computed and not deploy.is_rollback and is_empty(new, name) then
+        add_lost_inputs(texts, UNTRIED_INPUT, path, before[name], declared[name])
       end
       if pass and pass.computed ~= "again" and not pass.needs_consent then
         if was and column.fill and not was.fill then texts[#texts + 1] = ADDED:format(path) end

@@ -1,5 +1,6 @@
 -- The findings that stop a deploy unless it has --force. report.lua describes `found`.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.cli.base.collections"
 local commands = require "moonclave.cli.deploy.commands"
 local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.deploy.modules"
@@ -37,6 +38,7 @@ local function add_trial(list, trial, is_previous)
       )
     end
   end
+  collections.append(list, trial.pass_risks.objections)
   -- A rollback is deliberate, and is expected to suspend the newest workflows.
   if trial.unfit and not is_rollback then
     add(

@@ -88,9 +88,10 @@ end
 local function add_backfills(report, trial)
   report.fills = trial.fills
   collections.append(report.warnings, trial.fill_warnings)
+  collections.append(report.warnings, trial.pass_risks.warnings)
   for _, fill in ipairs(trial.fills or {}) do
     fill.first = differences.texts(fill)
-    if fill.error then
+    if fill.error and not trial.pass_risks.failing[fill.column] then
       local text = fill.computed
           and "%s cannot be computed for the row %s, which would stay as it is: %s"
         or "the fill of %s would stop at the row %s, until that is corrected: %s"
@@ -398,16 +399,18 @@ end
 
 local function add_fills(lines, fills)
   for _, fill in ipairs(fills) do
-    local rest = fill.error and ", and then it fails"
-      or fill.finishes and ", which is all"
+    local sample = fill.sample
+    local rest = sample.error and ", and then it fails"
+      or sample.is_whole and ", which is all"
       or ""
     add(
       lines,
-      fill.computed == "again"
-          and "fills     %s is computed again after the deploy; the first batch changes %s%s"
-        or "fills     %s after the deploy; tried on %s%s",
+      "fills     %s %s %s%s",
       fill.column,
-      format.plural(fill.rows, "row"),
+      fill.computed == "again"
+          and ("is computed again after the deploy; changes %d of"):format(sample.differing)
+        or "after the deploy; tried on",
+      format.plural(sample.rows, "sampled row"),
       rest
     )
     differences.add_lines(lines, fill.first)

@@ -10,6 +10,7 @@ local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.base.errors".fail
 local failures = require "moonclave.modules.failures"
 local fsm = require "moonclave.fsmcore"
+local pass_risks = require "moonclave.cli.deploy.pass_risks"
 local round_trip = require "moonclave.cli.deploy.round_trip"
 local row_caches = require "moonclave.cli.rows.cache"
 local rows = require "moonclave.cli.deploy.rows"
@@ -201,7 +202,14 @@ local function run(reader, about, bundle, log, options, cache)
     is_rollback = options.rollback,
     changes_code = backfills.changes_code(app.bundle, bundle),
   })
-  trial.fills = backfills.try_fills(old, new, entry, cache)
+  local sampled = pass_risks.sample(
+    { machine = old, files = trial.had_app and fsm.files(app.bundle) or {} },
+    { machine = new, files = fsm.files(bundle) },
+    cache
+  )
+  trial.fills = backfills.try_fills(old, new, entry, cache, sampled)
+  local goes_back = options.rollback or new:version() < old:version()
+  trial.pass_risks = pass_risks.list(sampled, trial.fills, goes_back)
   trial.retryable, trial.exhausted = timers.retryable(new), workflows.exhausted(new)
   local succeeded
   trial.timers, succeeded = timers.try(old, new, entry, cache)
@@ -235,6 +243,7 @@ end
 --   unenforced                 the result of dormant.unenforced
 --   fills                      the result of backfills.try_fills
 --   fill_warnings              the result of backfills.warnings
+--   pass_risks                 the result of pass_risks.list
 --   rows                       the differences between the rows, as in rows.lua
 --   round_trip                 for a rollback, the result of round_trip.run
 --   dormant                    the result of machine:dormant

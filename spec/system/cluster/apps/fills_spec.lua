@@ -51,7 +51,11 @@ describe("a declared backfill", function()
     call "command.add {}"
     local positions = run("sql", POSITIONS, "--json")
     local report = deploy(0, FILLED)
-    assert.matches("fills     t.n after the deploy; tried on 500 rows\n", report)
+    assert.matches("fills     t.n after the deploy; tried on 1700 sampled rows, and", report)
+    assert.matches(
+      "forced    the function of t.n fails for the row { id = 1700 }: .*no number",
+      report
+    )
     assert.matches("the index t.by_n is not ready", report)
     assert.matches("~ t[1].n  nil -> 1", report, 1, true)
     await_failure()
@@ -87,9 +91,9 @@ describe("a declared backfill", function()
     local function run(name, ...)
       return (expect.exit(0, cluster.moonclave(name, "--addr=" .. c:address "n1", ...)))
     end
-    local function deploy(text)
+    local function deploy(text, ...)
       cluster.write_file(c.app, APP:format(text))
-      return run("deploy", c.app, "--yes")
+      return run("deploy", c.app, "--yes", ...)
     end
     local function await(text)
       cluster.eventually(
@@ -107,7 +111,15 @@ describe("a declared backfill", function()
     expect.exit(0, cluster.moonclave("repl", c:address "n1", "-e", "command.add {}"))
     cluster.write_file(c.app, APP:format "columns.n = 'integer?'")
     assert.matches("NOT possible.*cannot become computed", run("deploy", c.app, "--dry-run"))
-    assert.matches("t.n is computed again.* 500 rows", deploy(computed:format "row.text * 2"))
+    cluster.write_file(c.app, APP:format(computed:format "row.text * 2"))
+    assert.matches(
+      "nothing was sent: the function of t.n fails for the row { id = 1700 }",
+      expect.exit(1, cluster.moonclave("deploy", "--addr=" .. c:address "n1", c.app, "--yes"))
+    )
+    assert.matches(
+      "t.n is computed again.* changes 1699 of 1700 sampled rows",
+      deploy(computed:format "row.text * 2", "--force")
+    )
     await "t.n cannot be computed for a row"
     assert.matches('"n":2999', run("sql", "SELECT sum(n = 2 * id) AS n FROM t", "--json"))
     run("failures", "fill:t.n", "--retry", "--all", "--yes")

@@ -2,6 +2,7 @@
 local backfills = require "moonclave.cli.deploy.backfills"
 local fsm = require "native.machine"
 local monitor = require "moonclave.node.monitor.app"
+local pass_risks = require "moonclave.cli.deploy.pass_risks"
 local pack = require "moonclave.channel".pack
 
 local APP = [[
@@ -731,3 +732,112 @@ for kind, text in pairs { fill = CENTS, ["computed column"] = COMPUTED } do
     end)
   end)
 end
+
+describe("the dry run of a deploy with a filled or computed column", function()
+  local TOTAL = "fsm.sql.queries = { total = 'SELECT sum(cents) AS n FROM t' } "
+  local RENAMED =
+    "t.columns.euros, t.columns.eur = nil, { type = 'integer?', renamed_from = 'euros' } "
+  local DOUBLED = computed "return row.euros * (row.id > 1000 and 200 or 100)"
+  local SHRINK = "for i = %d, 1100 do sql.delete('t', { id = i }) end"
+  local CLEAR = "sql.update('t', { id = 7 }, { euros = null })"
+
+  -- Returns the objections and the warnings of a deploy, each as one text. `options` may have
+  -- `code` to run first, `is_unfinished` for passes that have not run, and `is_rollback`.
+  local function risks(from, to, options)
+    options = options or {}
+    local function version(text)
+      begin()
+      run(options.code or "")
+      deploy(from)
+      if not options.is_unfinished then steps() end
+      return { machine = machine, files = { ["fsm.lua"] = APP:format(text) } }
+    end
+    local old, new, cache = version(from), version(to), { bytes = 0 }
+    deploy(to)
+    local sampled = pass_risks.sample(old, new, cache)
+    local fills = backfills.try_fills(old.machine, new.machine, entry(), cache, sampled)
+    local found = pass_risks.list(sampled, fills, options.is_rollback)
+    return table.concat(found.objections, "\n"), table.concat(found.warnings, "\n")
+  end
+
+  it("objects to a new or changed function that fails, even beyond the first batch", function()
+    local late = "return row.id == 900 and row.memo.x or 1"
+    assert.matches("t.cents fails for the row { id = 900 }", (risks("", filled(late))))
+    assert.matches("{ id = 900 }", (risks(COMPUTED, computed(late))))
+    assert.matches("must be an integer", (risks(CENTS, filled "return 'x'")))
+  end)
+
+  it(
+    "objects to a function that reads a renamed column, even if its fill has finished",
+    function()
+      for _, column in ipairs { COMPUTED, filled "return row.euros" } do
+        assert.matches(
+          "reads row.euros, but the table has no",
+          (risks(column, column .. RENAMED))
+        )
+      end
+      assert.equal("", (risks(COMPUTED, computed "return row.eur * 100" .. RENAMED .. UNIQUE)))
+    end
+  )
+
+  it("warns of a renamed input if the table has no row on which to try the function", function()
+    local function version()
+      begin()
+      run(SHRINK:format(1))
+      complete(COMPUTED)
+      return machine
+    end
+    local old, new = version(), version()
+    deploy(COMPUTED .. RENAMED)
+    assert.matches("can no longer read row.euros", backfills.warnings(old, new, {})[1])
+  end)
+
+  it("accepts a row for which the running function fails too, and looks beyond it", function()
+    assert.equal("", (risks(COMPUTED, COMPUTED .. "-- edited", { code = CLEAR })))
+    assert.matches(
+      "100 of 1100",
+      (risks(COMPUTED .. TOTAL, DOUBLED .. TOTAL, { code = CLEAR }))
+    )
+  end)
+
+  it("objects to new readers of a column whose first pass has not finished", function()
+    local LUA =
+      "function fsm.commands.get(_, _, ctx) return ctx.sql.get('t', { id = 1 }).cents end"
+    assert.matches(
+      "read by the SELECT `total`: first deploy the column",
+      (risks("", CENTS .. TOTAL))
+    )
+    assert.matches("read by fsm.lua:6", (risks("", COMPUTED .. LUA)))
+    assert.matches("`total`", (risks(CENTS, CENTS .. TOTAL, { is_unfinished = true })))
+    assert.equal("", (risks(CENTS, CENTS .. TOTAL)))
+    assert.equal("", (risks(ORDINARY .. TOTAL, CENTS .. TOTAL)))
+  end)
+
+  it("does not take a writer, an index or SELECT * for a reader of a new column", function()
+    local others = "fsm.sql.queries = { all = 'SELECT * FROM t' } "
+      .. "function fsm.commands.set(_, args) local row = {} row.cents = args.cents end"
+    assert.equal("", (risks("", CENTS .. UNIQUE .. others)))
+  end)
+
+  it("objects to a changed computed column that is in use", function()
+    assert.matches(
+      "changes in 100 of 1100 sampled rows.*the unique index by_cents: first add a new column",
+      (risks(COMPUTED .. UNIQUE, DOUBLED .. UNIQUE))
+    )
+    assert.equal("", (risks(COMPUTED, DOUBLED)))
+    local sparse = computed "return row.id > 5 and 100 * row.euros or nil" .. UNIQUE
+    assert.equal("", (risks(sparse, sparse .. TOTAL)))
+  end)
+
+  it("accepts any readers if the pass ends with its first batch", function()
+    local small = { code = SHRINK:format(400) }
+    assert.equal("", (risks("", CENTS .. TOTAL, small)))
+    assert.equal("", (risks(COMPUTED .. TOTAL, computed "return row.id" .. TOTAL, small)))
+  end)
+
+  it("only warns in a rollback", function()
+    local objections, texts = risks(DOUBLED .. TOTAL, COMPUTED .. TOTAL, { is_rollback = true })
+    assert.equal("", objections)
+    assert.matches("changes in 100 of 1100 sampled rows.*`total`$", texts)
+  end)
+end)

@@ -527,6 +527,41 @@ enum error_code fsm_try_fill(struct fsm *fsm, const struct machine_entry *entry,
                                                              : ERROR_OK;
 }
 
+struct single_call {
+    struct fsm_call call; /* the first field, so that the protected function finds the rest */
+    struct fill fill;
+    struct slice row;
+    struct buffer *out;
+};
+
+static int run_single_call(lua_State *L)
+{
+    const struct single_call *single = lua_touserdata(L, 1);
+    const struct fill fill = single->fill;
+    lua_settop(L, 0);
+    value_push_text(L, fill.table->name);
+    const struct mp_item value = fill_compute(L, fill, single->row, fill_prepare_call(L, fill));
+    rows_write_value(L, single->out, 0, column_of(fill), value);
+    return 0;
+}
+
+enum error_code fsm_call_fill(struct fsm *fsm, struct slice name, struct slice row,
+                              struct buffer *out)
+{
+    struct single_call single = {{.fsm = fsm}, find_fill(fsm, name), row, out};
+    char text[FSM_MESSAGE_MAX];
+    if (!single.fill.table || single.fill.table->is_dormant) return ERROR_BAD_REQUEST;
+    budget_begin_work(&fsm->budget);
+    state_begin(fsm->state);
+    const enum error_code code = fsm_run(fsm, run_single_call, &single.call, FSM_IDLE);
+    fsm_end_transaction(fsm, false);
+    if (code == ERROR_COMMAND_FAILED) {
+        buffer_clear(out);
+        fsm_write_portable(out, slice_text(fsm_failure_text(fsm, text)));
+    }
+    return code;
+}
+
 struct machine_fills fills_count(const struct fsm *fsm)
 {
     const struct state_table *passes = system_root_table(fsm, PART_FILLS);
