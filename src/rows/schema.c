@@ -258,7 +258,10 @@ static bool have_same_contents(const struct sql_table *own, const struct sql_ind
         left != conditions_of(match, &other_pairs))
         return false;
     for (uint32_t i = 0; i < index->column_count; i++) {
-        if (rows_match_column(own, index->columns[i], other) != match->columns[i]) return false;
+        const uint32_t column = index->columns[i], earlier = match->columns[i];
+        if (rows_match_column(own, column, other) != earlier ||
+            rows_gets_default(&other->columns[earlier], &own->columns[column]))
+            return false;
     }
     for (; left > 0 && mp_read_string(&pairs, &name) && mp_skip(&pairs, &values); left--) {
         const uint32_t position = rows_match_column(own, rows_find_column(own, name), other);
@@ -268,10 +271,10 @@ static bool have_same_contents(const struct sql_table *own, const struct sql_ind
 }
 
 const struct sql_index *rows_match_index(const struct sql_table *own, const struct sql_index *index,
-                                         const struct sql_table *other)
+                                         const struct sql_table *earlier)
 {
-    for (uint32_t i = 0; i < other->named_count; i++) {
-        if (have_same_contents(own, index, other, &other->named[i])) return &other->named[i];
+    for (uint32_t i = 0; i < earlier->named_count; i++) {
+        if (have_same_contents(own, index, earlier, &earlier->named[i])) return &earlier->named[i];
     }
     return NULL;
 }
@@ -349,8 +352,12 @@ void row_convert(struct buffer *out, struct slice row, const struct sql_table *f
     for (uint32_t i = 0; i < to->column_count; i++) {
         const struct sql_column *column = &to->columns[i];
         const uint32_t position = rows_match_column(to, i, from);
-        const struct slice value =
-            position < from->column_count ? values[2 + position] : column->initial;
+        struct slice value = position < from->column_count ? values[2 + position] : column->initial;
+        if (position < from->column_count && rows_gets_default(&from->columns[position], column)) {
+            struct mp_item item;
+            mp_read(&(struct mp_reader){value.data, value.data + value.size}, &item);
+            if (item.type == MP_NIL) value = column->initial;
+        }
         value.size > 0 ? mp_write_raw(out, value) : mp_write_nil(out);
     }
 }

@@ -31,10 +31,11 @@
  * The *stored* schema may have more than the app declares (script/fsm/features/dormant.c).
  * A dormant table has "dormant": true. A dormant column has
  * ROWS_DORMANT_PREFIX before its name, so it comes before the other columns, and its own name is
- * the first of its former names.
+ * the first of its former names. It is optional even if it has a default, which it does not use
+ * (see rows_gets_default).
  *
  * A dormant reference stays in the stored schema if it has "on_delete", and so does its index. In a
- * dormant column that is always "set_null", which gives a required column its default.
+ * dormant column that is always "set_null".
  *
  * The option ignore_accents declares the `tokenizer` "unaccented". All other search indexes have
  * "symbols".
@@ -160,10 +161,17 @@ struct sql_table *rows_match_table(const struct buffer *own, const struct sql_ta
                                    const struct buffer *other);
 uint32_t rows_match_column(const struct sql_table *own, uint32_t position,
                            const struct sql_table *other);
-/* Returns the index with the same contents in `other`, the counterpart of `own`, or null. Their
- * names and `unique` may differ. */
+/* Returns the index with the same contents in `earlier`, the counterpart of `own` in the schema
+ * before its own, or null. Their names and `unique` may differ. */
 const struct sql_index *rows_match_index(const struct sql_table *own, const struct sql_index *index,
-                                         const struct sql_table *other);
+                                         const struct sql_table *earlier);
+/* Returns true if a dormant column returns with a default in the next schema, as `later`. The rows
+ * that were added while it was dormant have NULL, and then get that default. */
+static inline bool rows_gets_default(const struct sql_column *earlier,
+                                     const struct sql_column *later)
+{
+    return earlier->optional && earlier->initial.size > 0 && !later->optional;
+}
 
 /* Returns true if the bytes are as many values as a row of the table has. */
 bool row_is_whole(const struct sql_table *table, struct slice row);

@@ -43,7 +43,8 @@ end
 local function dormant_column(table_name, column)
   local kept = without_rules(column)
   if is_dormant(column.name) then return kept end
-  kept.name, kept.optional = PREFIX .. column.name, column.default == nil
+  -- New rows get NULL. A default only records that those are the rows without a value.
+  kept.name, kept.optional = PREFIX .. column.name, true
   kept.renamed_from = { column.name, table.unpack(column.renamed_from or {}) }
   if #kept.name > declaration.NAME_BYTES_MAX then
     local text = ": the name of the column %s.%s is too long for a dormant one: rename it first"

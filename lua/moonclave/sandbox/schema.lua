@@ -27,6 +27,7 @@ function M.is_dormant_column(name) return name:sub(1, #DORMANT_PREFIX) == DORMAN
 
 -- Returns the name that a column has while it is not dormant.
 local function own_name(name) return (name:gsub("^" .. DORMANT_PREFIX, "")) end
+M.own_name = own_name
 
 -- ---- the declaration ----
 
@@ -334,8 +335,14 @@ local function compare_columns(name, old, new, note)
         'the dormant column %s has the type "%s": choose another name, or drop it first'
       note("rejected", text, path, was.type)
     elseif returns and was.optional and not column.optional then
-      local text = 'rows written while the column %s was dormant lack it: declare it as "%s?"'
-      note("rejected", text, path, column.type)
+      if was.old_default == nil or column.default == nil then
+        local text =
+          'rows written while the column %s was dormant lack it: declare it as "%s?"%s'
+        local advice = was.old_default == nil and "" or ", or give it a default"
+        note("rejected", text, path, column.type, advice)
+      elseif column.default ~= was.old_default then
+        note("changes", "changes the default of the column %s", path)
+      end
     elseif
       was.type ~= column.type
       or was.optional and not column.optional and not (was.fill or was.computed)

@@ -68,6 +68,42 @@ describe("a deploy with keep_data", function()
   end)
 
   it(
+    "gives rows that were added while a column was dormant the default of its return",
+    function()
+      local ROLE = 'items.columns.role = { type = "string", default = %q } '
+      local INDEX = 'items.indexes = { by_role = { "role", unique = true } } '
+      local MIGRATE = [[fsm.version = 2 function fsm.migrate(state, _, ctx)
+      state.seen = ctx.sql.get("items", { id = 2 }).role return state end]]
+      start(app(ROLE:format "admin"))
+      run 'ctx.sql.put("items", { id = 1 }) return 1'
+      keep()
+      run 'ctx.sql.put("items", { id = 2 }) return 1'
+      restart_from_snapshot()
+      assert.matches("or give it a default", rejection 'items.columns.role = "string"')
+      assert(c:deploy(app(ROLE:format "guest" .. INDEX .. MIGRATE)))
+      assert.equal("guest", run "return state.seen")
+      assert.same({ { id = 1, role = "admin" }, { id = 2, role = "guest" } }, c:query "all")
+      assert.equal(2, run 'return ctx.sql.get("items.by_role", { role = "guest" }).id')
+    end
+  )
+
+  it("finds the children that get the default of a returning reference", function()
+    local TAG = [[items.columns.tag = { type = "integer", default = %d, references = "tags",
+      on_delete = "cascade" } ]]
+    -- The migration runs before the file has the new schema, so it must not use the old index.
+    local MIGRATE = [[fsm.version = 2 function fsm.migrate(state, _, ctx)
+      state.result = { pcall(ctx.sql.delete, "tags", { id = 2 }) } return state end]]
+    start(app(TAG:format(1)))
+    run 'ctx.sql.put("tags", { id = 1 }) ctx.sql.put("tags", { id = 2 }) return 1'
+    keep()
+    run 'ctx.sql.put("items", { id = 1 }) return 1'
+    restart_from_snapshot()
+    assert(c:deploy(app(TAG:format(2) .. MIGRATE)))
+    assert.same({ true }, run "return state.result")
+    assert.same({}, c:query "all")
+  end)
+
+  it(
     "fails a UNION ALL of SELECT * whose tables have their columns in another order",
     function()
       local UNITED =

@@ -132,12 +132,21 @@ static void find_named(struct migration *migration, const struct sql_table *old,
     if (migration->result == SQLITE_OK) migration->result = result;
 }
 
+static bool is_kept(const struct sql_table *old, const struct sql_index *index,
+                    const struct sql_table *table)
+{
+    for (uint32_t i = 0; i < table->named_count; i++) {
+        if (rows_match_index(table, &table->named[i], old) == index) return true;
+    }
+    return false;
+}
+
 static void drop_named(struct migration *migration, const struct sql_table *old,
                        const struct sql_table *table)
 {
     for (uint32_t i = 0; i < old->named_count; i++) {
         char name[SQL_INDEX_NAME_MAX];
-        if (rows_match_index(old, &old->named[i], table) != NULL) continue;
+        if (is_kept(old, &old->named[i], table)) continue;
         find_named(migration, old, &old->named[i], name);
         buffer_append_format(&migration->sql, "DROP INDEX \"%s\";", name);
     }
@@ -185,14 +194,31 @@ static const char *type_of(const struct sql_column *column)
     return strcmp(type, "number") == 0 ? "REAL" : "INTEGER";
 }
 
-/* SQLite gives the default to the existing rows without rewriting them. */
-static void append_default(struct buffer *sql, const struct sql_column *column)
+/* Appends `prefix` and the column's default, if it has one. */
+static void append_default(struct buffer *sql, const char *prefix, const struct sql_column *column)
 {
     struct mp_reader bytes = mp_reader_of(column->initial);
     struct mp_item value;
     if (!mp_read(&bytes, &value)) return;
-    buffer_append_text(sql, " DEFAULT ");
+    buffer_append_text(sql, prefix);
     sql_append_literal(sql, column, value);
+}
+
+/* SQLite gives the default to the existing rows without rewriting them. */
+static void add_column(struct buffer *sql, struct slice table, const struct sql_column *column)
+{
+    buffer_append_format(sql, "ALTER TABLE " NAME " ADD COLUMN " NAME " %s", SLICE_PRINTF(table),
+                         SLICE_PRINTF(column->name), type_of(column));
+    append_default(sql, " DEFAULT ", column);
+    buffer_append_byte(sql, ';');
+}
+
+static void replace_nulls(struct buffer *sql, struct slice table, const struct sql_column *column)
+{
+    buffer_append_format(sql, "UPDATE " NAME " SET " NAME, SLICE_PRINTF(table),
+                         SLICE_PRINTF(column->name));
+    append_default(sql, " = ", column);
+    buffer_append_format(sql, " WHERE " NAME " IS NULL;", SLICE_PRINTF(column->name));
 }
 
 /* A new name is never a name of the old table, so the order of the renames does not matter. */
@@ -212,12 +238,11 @@ static void alter_columns(struct buffer *sql, const struct sql_table *old,
     }
     for (uint32_t i = 0; i < table->column_count; i++) {
         const struct sql_column *column = &table->columns[i];
-        if (rows_match_column(table, i, old) < old->column_count) continue;
-        buffer_append_format(sql, "ALTER TABLE " NAME " ADD COLUMN " NAME " %s",
-                             SLICE_PRINTF(table->name), SLICE_PRINTF(column->name),
-                             type_of(column));
-        append_default(sql, column);
-        buffer_append_byte(sql, ';');
+        const uint32_t match = rows_match_column(table, i, old);
+        if (match == old->column_count)
+            add_column(sql, table->name, column);
+        else if (rows_gets_default(&old->columns[match], column))
+            replace_nulls(sql, table->name, column);
     }
 }
 

@@ -75,21 +75,32 @@ local function bytes_per_row(table_name, old, new)
   end
   if builds_search(table_name, old, new) then add_index(new.search, SEARCH_PASSES) end
   local rewrites = 0 -- Dropping columns writes the whole table to the WAL.
+  local nulls = {} -- A default that returns is written to the rows that lack a value.
   for _, column in ipairs(new.columns) do
-    kept[column.name] = true
+    kept[column.name] = column
   end
   for _, column in ipairs(old.columns) do
     if not kept[column.name] then
       rewrites, passes = 1, passes + 1
+    elseif column.optional and column.old_default ~= nil and not kept[column.name].optional then
+      nulls[#nulls + 1], passes = ('"%s" IS NULL'):format(column.old_name), passes + 1
     end
   end
   local terms = { (rows + rewrites) * ROW_BYTES + (copies._index or 0) * POSITION_BYTES }
+  local whole = { ROW_BYTES }
   for _, column in ipairs(old.columns) do
-    local count, bytes =
-      (copies[column.name] or 0) + rewrites, VALUE_BYTES[column.type]:format(column.old_name)
-    if count > 0 then
-      terms[#terms + 1] = ("%d * (1 + coalesce(%s, 0))"):format(count, bytes)
-    end
+    local count = (copies[column.name] or 0) + rewrites
+    local bytes = ("(1 + coalesce(%s, 0))"):format(
+      VALUE_BYTES[column.type]:format(column.old_name)
+    )
+    whole[#whole + 1] = bytes
+    if count > 0 then terms[#terms + 1] = ("%d * %s"):format(count, bytes) end
+  end
+  if nulls[1] then
+    terms[#terms + 1] = ("(%s) * (%s)"):format(
+      table.concat(nulls, " OR "),
+      table.concat(whole, " + ")
+    )
   end
   return terms[2] and table.concat(terms, " + "), passes
 end

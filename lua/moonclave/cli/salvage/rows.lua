@@ -50,7 +50,8 @@ end
 -- A row from an older file gets the defaults of the columns that it lacks. A placeholder does not.
 local function put(job, name, declared, row)
   for _, column in ipairs(declared.columns) do
-    if row[column.name] == nil and row._number > 0 then row[column.name] = column.default end
+    local is_lacking = row[column.name] == nil and not column.optional
+    if is_lacking and row._number > 0 then row[column.name] = column.default end
   end
   add_change(job, row_formats.put_change(name, declared, row))
 end
