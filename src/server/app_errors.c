@@ -37,6 +37,21 @@ void app_errors_note(struct server *server, const struct app_error *error)
     buffer_deinit(&out);
 }
 
+/* Logs an error that has no other line, in the form of a failed command's, for `moonclave dev`. */
+static void log_error(const struct app_error *error)
+{
+    if (log_threshold != LOG_LEVEL_DEBUG) return;
+    struct buffer frames = {0};
+    for (struct slice rest = error->traceback; rest.size > 0;) {
+        buffer_append_text(&frames, " | ");
+        buffer_append_slice(&frames, slice_split(&rest, '\n'));
+    }
+    buffer_append_byte(&frames, 0);
+    log_write(LOG_LEVEL_DEBUG, "fsm", "%s %.*s failed: %.*s%s", error->kind,
+              SLICE_PRINTF(error->name), SLICE_PRINTF(error->message), frames.data);
+    buffer_deinit(&frames);
+}
+
 void app_errors_note_bugs(struct server *server, uint64_t index, struct slice bugs)
 {
     char text[KIND_MAX];
@@ -47,6 +62,7 @@ void app_errors_note_bugs(struct server *server, uint64_t index, struct slice bu
            mp_read_string(&reader, &error.message) && mp_read_string(&reader, &error.traceback)) {
         snprintf(text, sizeof text, "%.*s", SLICE_PRINTF(kind));
         app_errors_note(server, &error);
+        if (!slice_is(kind, "timer")) log_error(&error); /* The host logs a timer's failure. */
     }
 }
 
@@ -91,4 +107,5 @@ void app_errors_note_reply(struct server *server, enum request_kind kind, struct
     const bool is_select = is_query && is_from_select(&error);
     error.kind = is_select ? "select" : is_query ? "query" : "command";
     if (has_failed || is_select) app_errors_note(server, &error);
+    if (is_select) log_error(&error);
 }

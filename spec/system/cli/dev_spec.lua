@@ -204,6 +204,9 @@ describe("moonclave dev", function()
         [[
         fsm.commands.odd = require "odd"
         function fsm.commands.later(_, c, ctx) ctx.after(1, c.name, c.with) end
+        function fsm.commands.work() moonclave.report_bug("job", "mail", "bad", "odd.lua:1") end
+        fsm.sql = { tables = { t = { key = { "id" }, columns = { id = "integer" } } },
+          queries = { wrong = "SELECT abs(-9223372036854775807 - 1) AS n" } }
         return fsm]]
       )
       author.start("--nodes=1", "--no-open")
@@ -214,6 +217,10 @@ describe("moonclave dev", function()
       author.sees "odd failed: now shop/odd.lua:2: error(c.why"
       author.asks("/v1/command/later", '{"name":"odd","with":{"why":"late"}}')
       author.sees "odd failed: late shop/odd.lua:2: error(c.why"
+      author.asks("/v1/command/work", "{}")
+      author.sees "job mail failed: bad shop/odd.lua:1: return function"
+      author.asks "/v1/query/wrong"
+      author.sees "select wrong failed: wrong: integer overflow"
       author.asks("/v1/command/later", '{"name":"take","with":{"name":"fig","count":1}}')
       author.sees "(take) failed at index NUMBER: not_enough"
       assert.not_matches("(odd) failed at index", author.screen:text(), 1, true)
