@@ -30,6 +30,7 @@ an empty value to keep no history. Set NO_COLOR to turn colours off.
 ]],
   arguments = { "ADDR" },
   flags = {
+    { "addr", "the same as ADDR", value = "HOST:PORT,..." },
     { "json", "print each result as a line of JSON, errors too (on standard error)" },
     { "yes", "do not ask for confirmation; same as -y" },
     flags.SECRET,
