@@ -153,6 +153,46 @@ describe("moonclave rollback", function()
     assert.equal('[{"b":2,"id":1}]', all(c))
   end)
 
+  cluster.it("warns about changed defaults, dropped data and earlier errors", function()
+    local ROLE = SECOND .. 'items.columns.role = { type = "string", default = %q } '
+    local admin =
+      file("admin", ROLE:format "admin" .. 'function fsm.commands.bug() error "oops" end')
+    local c <close> = cluster.started { nodes = 1, app = admin }
+    put(c, '{"id":1}')
+    for _ = 1, 2 do
+      assert.equal(500, c:http("n1", "POST", "/v1/command/bug", "{}").status)
+    end
+    must(c, "deploy", file("first", FIRST), "--keep-data", "--yes")
+    put(c, '{"id":2}')
+    local guest = file("guest", ROLE:format "guest")
+    assert.matches(
+      'items.role returns with its dormant values[^\n]*from "admin" to "guest"[^\n]*drop items.role',
+      must(c, "deploy", guest, "--dry-run")
+    )
+    local output = must(c, "rollback", "--dry-run")
+    assert.matches(
+      "%(version 1, %x+%) had 2 errors[^\n]*fsm.lua:%d+[^\n]*oops[^\n]*further",
+      output
+    )
+    assert.not_matches("dropped", output)
+    assert.not_matches("default changes", output)
+
+    output = must(c, "dormant", "--drop", "items.role", "stars", "cron", "--yes")
+    has(output, 'needs the column items.role: after a rollback, all rows will read "admin"')
+    has(output, "needs the table stars")
+    has(output, "needs the module cron")
+    assert.not_matches("items.note:", output)
+    for _, flag in ipairs { "--dry-run", "--skip-dry-run" } do
+      output = must(c, "rollback", "--yes", flag)
+      has(output, 'the column items.role was dropped; all rows will read "admin"')
+      has(output, "the table stars was dropped; it will be empty")
+      has(output, "the module cron was dropped")
+      has(output, "had 2 errors")
+      assert.not_matches("items.note was dropped", output)
+    end
+    has(must(c, "repl", "-e", "#all{}"), "2")
+  end)
+
   cluster.it("leaves references that an import ignores, and that are checked later", function()
     local second = file(
       "second",

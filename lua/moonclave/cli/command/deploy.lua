@@ -8,7 +8,8 @@
 --
 -- `moonclave rollback` and `moonclave dormant --drop` call `run` with a `bundle` from the cluster,
 -- the hash that it `replaces`, `replaces_index`, and the option `rollback` or `drop_dormant`.
--- With the latter, `drops` describes the data, and `dropped_names` is as in src/replica/machine.h.
+-- With the latter, `drops` describes the data, `dropped_names` is as in src/replica/machine.h, and
+-- `previous` is the bundle of the previous app, if there is one.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
@@ -20,6 +21,7 @@ local level = require "moonclave.cli.deploy.level"
 local lookups = require "moonclave.cli.rows.lookups"
 local objections = require "moonclave.cli.deploy.objections"
 local policy = require "moonclave.cli.check.policy"
+local previous = require "moonclave.cli.deploy.previous"
 local reports = require "moonclave.cli.deploy.report"
 local rocks = require "moonclave.cli.base.rocks"
 local rollback_advice = require "moonclave.cli.deploy.rollback_advice"
@@ -182,6 +184,7 @@ local function check_without_state(options, cluster, found)
   local code, text = machine:restore_begin(found.bundle)
   if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
   local running = cluster:rpc "app"
+  found.report.version = { from = running.version, to = machine:version() }
   if machine:version() < running.version then
     table.insert(
       found.report.warnings,
@@ -203,7 +206,7 @@ local function check_without_state(options, cluster, found)
     for _, what in ipairs(schema.compare(old, tables).revived) do
       table.insert(found.report.warnings, what .. " returns with its dormant data")
     end
-    collections.append(found.report.warnings, dormant.unenforced(old, tables))
+    collections.append(found.report.warnings, dormant.warnings(old, tables))
     if not options.replaces then
       found.report.rollback = rollback_advice.of_tables(old, tables)
     end
@@ -467,6 +470,7 @@ is never applied twice.
       local _, statuses = node:await_applied(found.status.app.index)
       return check_nodes(statuses, found.report, text)
     end
+    previous.check(options, node, found)
     review(options, found)
     -- The deploy has a trial of its own, so this one is only for a user who has yet to decide.
     if options.dry_run or not options.yes then try_on_members(options, cluster, found) end

@@ -13,6 +13,7 @@ them from the app. They return with a version that declares them.
 Once you know that you will not need the data, delete it with --drop. Each NAME is a table,
 TABLE.COLUMN or a module. The tables of a module have names of their own. Without a name, --drop
 deletes everything that is dormant. It deploys the running app again, and needs the role `admin`.
+It warns you if a rollback to the previous app would need the data.
 
   moonclave dormant
   moonclave dormant --drop coupons orders.coupon
@@ -42,7 +43,9 @@ deletes everything that is dormant. It deploys the running app again, and needs 
       or dormant.list(status.dormant)
     if not status.dormant then return fsm.object {}, "nothing is dormant" end
     if not options.drop then return status.dormant, table.concat(texts, "\n") end
-    options[1], options.bundle = "the running app", node:rpc("app/bundles").running
+    local bundles = node:rpc "app/bundles"
+    options[1], options.bundle, options.previous =
+      "the running app", bundles.running, bundles.previous
     options.drop_dormant, options.drops, options.replaces = true, texts, status.app.hash
     options.replaces_index = status.app.index
     return deploy.run(options, node)

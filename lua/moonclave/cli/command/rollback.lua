@@ -9,7 +9,8 @@ return {
   usage = "[--dry-run] [-y] [flags]",
   help = [[
 Deploys the app that ran before the last deploy. The cluster keeps that app, so you do not need its
-files. The command shows the same report as `moonclave deploy`, and asks for confirmation.
+files. The command shows the same report as `moonclave deploy`, and asks for confirmation. It
+warns you if the previous app had errors, or if data that it needs has been dropped.
 
 A rollback deletes nothing. Tables, columns and modules that the previous app does not know
 become dormant, and return when you deploy a version that knows them. If the last deploy has raised

@@ -2,8 +2,10 @@
 local by_name = require "moonclave.sandbox.declaration".by_name
 local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
+local printer = require "moonclave.cli.printer"
 local schema = require "moonclave.sandbox.schema"
-local sorted_keys = require "moonclave.cli.printer".sorted_keys
+
+local sorted_keys = printer.sorted_keys
 
 local M = {}
 
@@ -62,20 +64,47 @@ function M.drop_advice(before, after)
   return names[1] and text:format(table.concat(names, " "))
 end
 
----Returns a warning for each reference of the stored schema `new` that was dormant in `old`, and
----had no on_delete there.
-function M.unenforced(old, new)
+local UNENFORCED = "the reference %s(%s) was not enforced while it was dormant: if a row of %s was "
+  .. "deleted and its key used again, the new row gets the old one's children. Check them "
+  .. "first with `moonclave sql`, or delete them with `moonclave dormant --drop`"
+local OTHER_DEFAULT = "the column %s returns with its dormant values, but its default changes from "
+  .. "%s to %s: rows that have the old default keep it%s. To discard the old values%s, first run "
+  .. "`moonclave dormant --drop %s`"
+
+-- Returns the warning for a column that returns with another default. `was` is the dormant column
+-- of the table `old`.
+local function other_default(path, old, was, column)
+  local own_name = schema.own_name(was.old_name)
+  local is_own = own_name ~= was.old_name -- Otherwise only its table is dormant.
+  local default = column.default ~= nil and printer.line(column.default)
+  local added = is_own and was.optional and not column.fill
+  return OTHER_DEFAULT:format(
+    path,
+    printer.line(was.old_default),
+    default or "none",
+    added and ", and rows that were added while it was dormant get " .. (default or "NULL")
+      or "",
+    is_own and "" or " with the whole table",
+    old.old_name .. (is_own and "." .. own_name or "")
+  )
+end
+
+---Returns warnings about the data that is dormant in the stored schema `old`, and returns in `new`:
+---for each reference that had no on_delete, and for each default that changes.
+function M.warnings(old, new)
   local texts, before, declared = {}, schema.with_names_of(old, new), M.declared(new)
-  local text = "the reference %s(%s) was not enforced while it was dormant: if a row of %s was "
-    .. "deleted and its key used again, the new row gets the old one's children. Check them "
-    .. "first with `moonclave sql`, or delete them with `moonclave dormant --drop`"
   for _, name in ipairs(sorted_keys(before)) do
     local columns = by_name(declared[name] and declared[name].columns or {})
     for _, was in ipairs(before[name].columns) do
-      local parent = (columns[was.name] or {}).references
+      local column = columns[was.name]
+      local parent = column and column.references
       local was_dormant = before[name].dormant or schema.is_dormant_column(was.old_name)
       if was_dormant and before[parent] and not was.references then
-        texts[#texts + 1] = text:format(name, was.name, parent)
+        texts[#texts + 1] = UNENFORCED:format(name, was.name, parent)
+      end
+      local had_default = was_dormant and column and was.old_default ~= nil
+      if had_default and was.old_default ~= column.default then
+        texts[#texts + 1] = other_default(name .. "." .. was.name, before[name], was, column)
       end
     end
   end
@@ -84,7 +113,7 @@ end
 
 ---Returns { child, parent, name } for each dormant reference of a stored schema. The first two are
 ---names of tables, and `dormant --drop` takes `name`. The schema keeps only references that have
----on_delete: M.unenforced warns about the others when they return.
+---on_delete: M.warnings warns about the others when they return.
 function M.references(tables)
   local list = {}
   for _, child in ipairs(sorted_keys(tables)) do

@@ -149,7 +149,7 @@ function M.complete(found)
     end
     table.insert(report.warnings, text:format(name, trial.builds[name].offenders))
   end
-  collections.append(report.warnings, trial.unenforced)
+  collections.append(report.warnings, trial.dormant_warnings)
   local sql = trial.sql
   report.revived = sql.revived[1] and sql.revived
   for _, text in ipairs(sql.revived) do

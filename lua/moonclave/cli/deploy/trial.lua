@@ -178,7 +178,7 @@ local function run(reader, about, bundle, log, options, cache)
   trial.before, trial.after, trial.changes = old:names(), new:names(), changes.between(old, new)
   trial.sql = schema.compare(rows.schema(old), rows.schema(new))
   trial.unchecked, trial.builds = rows.unchecked(old, new), new:builds()
-  trial.unenforced = dormant.unenforced(rows.schema(old), rows.schema(new))
+  trial.dormant_warnings = dormant.warnings(rows.schema(old), rows.schema(new))
   local written = {}
   rows.note_writes(written, new, entry.index, rows.schema(old))
   trial.rows = rows.between(written, cache, old, new)
@@ -240,7 +240,7 @@ end
 --   sql                        the result of schema.compare
 --   unchecked                  the result of rows.unchecked
 --   builds                     the indexes and references that would not be ready, by name
---   unenforced                 the result of dormant.unenforced
+--   dormant_warnings           the result of dormant.warnings
 --   fills                      the result of backfills.try_fills
 --   fill_warnings              the result of backfills.warnings
 --   pass_risks                 the result of pass_risks.list
