@@ -59,7 +59,8 @@ local function deploy_variant(c, scenario, name)
     ["base.lua"] = shell.read(scenario .. "/app/fsm.lua"),
     ["fsm.lua"] = shell.read(scenario .. "/" .. name),
   })
-  return ask(c, "deploy", app.path, "--yes")
+  -- A variant may bring back a filled column together with its readers.
+  return ask(c, "deploy", app.path, "--yes", "--force")
 end
 
 -- Sends what `moonclave import` sends if it is interrupted after one batch (src/protocol/import.h).
