@@ -197,7 +197,8 @@ describe("the dry run of a deploy", function()
     local broken = node.app(1, "", "", "function fsm.commands.fill() error 'broken' end")
     for _, output in ipairs { node.deploy(1, broken), node.deploy(0, broken, "--force") } do
       has(output, "twice (3 rows, first t[1].price 500 -> 50000)")
-      has(output, "every fill fails")
+      has(output, "! fill  2 of 2")
+      assert.not_matches("fill fails with the new version", output) -- This is a rollback.
     end
   end)
 
@@ -251,6 +252,7 @@ describe("the dry run of a deploy", function()
   cluster.it("compares rows across the renames of a table and its columns", function()
     local node <close> = start "rows"
     local renames = [[fsm.sql.tables.u = nil
+      function fsm.commands.fill() end -- Recent calls name the table u.
       fsm.sql.tables.wares = { renamed_from = "u", key = { "id" }, columns = {
         id = "integer", tax = "integer", worth = { type = "integer", renamed_from = "price" } } }]]
     local up, down = scale("wares", "worth", 100), scale("wares", "worth", 0.01)
