@@ -3,11 +3,13 @@
 local differences = require "moonclave.cli.differences"
 local errors = require "moonclave.cli.base.errors"
 local fail = require "moonclave.cli.base.errors".fail
+local format = require "moonclave.cli.base.format"
 local json = require "moonclave.json"
-local plural = require "moonclave.cli.base.format".plural
 local printer = require "moonclave.cli.printer"
 
 local M = {}
+
+local plural = format.plural
 
 local SQL_VERBS = { SELECT = true, INSERT = true, UPDATE = true, DELETE = true }
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
@@ -85,10 +87,9 @@ local function send(cluster, request, seconds)
   elseif err.code == "data_changed" then
     err.message = err.message
       .. ". Run it again for a new preview. If the data keeps changing, add --skip-compare"
-  elseif err.code == "unfinished_run" then
-    local advice = ". Continue it with --resume %s, or end it with "
-      .. "`moonclave exec -e return --resume %s`"
-    err.message = err.message .. advice:format(err.run, err.run)
+  elseif err.code == "wrong_batch" then
+    err.message = err.message
+      .. ". Another command has continued, restarted or abandoned the run"
   elseif
     err.message:find "^exec:1: " and SQL_VERBS[request.code:match("^%s*(%a*)"):upper()]
   then
@@ -110,47 +111,103 @@ local function must(report, err) return report or error(err, 0) end
 
 -- ---- batches ----
 
+local CHOICES = [[
+Choose one of these flags (in the REPL, an option such as { resume = true }):
+  --resume   continues after its last batch, also with corrected code
+  --restart  starts again from the beginning, and undoes nothing
+  --abandon  ends it, and undoes nothing; give no code]]
+
 -- Adds how to go on to the error of a batch.
 local function advise_on_batches(err, request)
   local advice
   if err.code == "data_replaced" and request.cursor ~= nil then
     advice = "The earlier batches may be undone: look at the data before you start again"
-  elseif request.batch > 1 or UNKNOWN[err.code] then
-    advice = "The earlier batches stay applied: continue with --resume " .. request.run
-    err.run = request.run
+  elseif request.batch == 1 and UNKNOWN[err.code] then
+    advice = "The first batch may be applied: --resume --dry-run shows where the latest run is"
+  elseif request.batch > 1 and err.code ~= "wrong_batch" then
+    advice = "The earlier batches stay applied: continue with --resume"
   end
   if advice then
     err.message, err.cursor = err.message .. ". " .. advice, request.cursor
   end
 end
 
--- Makes `request` the next batch of the run `id`. Returns false if that run has finished.
-local function resume(cluster, request, id, seconds)
-  local report = must(send(cluster, { code = "", dry_run = true, run = id }, seconds))
-  local progress = report.progress
-  if not progress then
-    local text = "the cluster has no batch of run %d. If that run has printed none, start it "
-      .. "again without --resume. Otherwise check the number, and look at the data"
-    fail("not_found", text, id)
-  end
-  if not progress.cursor then return false end
-  local cursor = printer.json(progress.cursor)
-  request.run, request.batch, request.cursor = id, progress.batches + 1, json.decode(cursor)
-  cluster:print(("resumes   run %d with batch %d, cursor %s"):format(id, request.batch, cursor))
-  if progress.epoch ~= report.epoch then
-    cluster:print "warning   a restore or an import has come after its last batch"
-  end
-  return true
+-- Returns the progress of the unfinished run, or else nil and a text about the latest run.
+local function find_unfinished(cluster, seconds)
+  local progress = must(send(cluster, { code = "", dry_run = true }, seconds)).progress
+  if progress and progress.cursor then return progress end
+  local latest = progress and ("the latest one ended at " .. format.utc(progress.time))
+  return nil, latest or "the cluster has no record of one"
 end
 
-local function no_batches()
-  return { applied = true, batches = 0, total_rows = 0, total_keys = 0 }
+local function describe(progress)
+  return ("%s applied, the last at %s, next cursor %s"):format(
+    plural(progress.batches, "batch", "batches"),
+    format.utc(progress.time),
+    printer.json(progress.cursor)
+  )
+end
+
+local function require_unfinished(cluster, seconds)
+  local progress, why = find_unfinished(cluster, seconds)
+  return progress
+    or fail(
+      "not_found",
+      "nothing was changed, because no run of batches is unfinished: %s",
+      why
+    )
+end
+
+-- Makes `request` the first batch of a new run, or the next batch of the unfinished one.
+local function choose_batch(cluster, request, options, seconds)
+  if options.resume then
+    local progress = require_unfinished(cluster, seconds)
+    request.run, request.batch = progress.run, progress.batches + 1
+    request.cursor = json.decode(printer.json(progress.cursor))
+    return
+  end
+  local progress = find_unfinished(cluster, seconds)
+  if progress and not options.restart then
+    local text = "nothing was changed, because a run of batches is unfinished: %s. %s"
+    fail("unfinished_run", text, describe(progress), CHOICES)
+  end
+  request.batch, request.replaces = 1, progress and progress.run
+end
+
+-- Returns the lines that say what a preview has to do with earlier batches.
+local function lines_of_progress(preview, options)
+  local lines, progress = {}, preview.progress
+  local is_unfinished = progress and progress.cursor
+  if options.resume then
+    add(lines, "resumes", describe(progress))
+    if not progress.same_code then add(lines, "warning", "its last batch ran other code") end
+    if progress.epoch ~= preview.epoch then
+      add(lines, "warning", "a restore or an import has come after its last batch")
+    end
+  elseif options.restart then
+    if is_unfinished then add(lines, "replaces", describe(progress)) end
+    add(lines, "warning", "nothing is undone, so what earlier batches changed may change again")
+  elseif is_unfinished then
+    add(lines, "warning", "this does not resume the unfinished batches: " .. describe(progress))
+  end
+  return lines
+end
+
+-- Replaces the unfinished run by one that does nothing.
+local function abandon(cluster, options, seconds)
+  local progress = require_unfinished(cluster, seconds)
+  local what = ("the unfinished run (%s). Its batches stay applied"):format(describe(progress))
+  if not options.dry_run then cluster:confirm("this abandons " .. what) end
+  local request = { code = "", batch = 1, replaces = progress.run }
+  request.dry_run, request.reason = options.dry_run, options.reason
+  local report = must(send(cluster, request, seconds))
+  return report, options.dry_run and "dry run: this would abandon " .. what or "abandoned"
 end
 
 local function run_batches(cluster, request, seconds)
-  local sum = no_batches()
+  local sum = { applied = true, batches = 0, total_rows = 0, total_keys = 0 }
   -- The progress is shown with --json too, because an interrupted run needs it.
-  io.stderr:write(("if this is interrupted, continue with --resume %d\n"):format(request.run))
+  io.stderr:write "if this is interrupted, continue with --resume\n"
   repeat
     local cursor = request.cursor ~= nil and printer.json(request.cursor) or nil
     local report, err = send(cluster, request, seconds)
@@ -164,7 +221,7 @@ local function run_batches(cluster, request, seconds)
     request.cursor, report.result = reached and json.decode(reached), nil
     local lines = lines_of_code(report)
     local number = request.batch
-    request.batch, request.fingerprint = number + 1, nil
+    request.batch, request.fingerprint, request.replaces = number + 1, nil, nil
     add(lines, "batch " .. number, totals_text(report))
     io.stderr:write(table.concat(lines, "\n"), "\n")
     if reached and reached == cursor then
@@ -179,17 +236,17 @@ local function run_batches(cluster, request, seconds)
   return sum, "applied: " .. totals_text(sum)
 end
 
--- Returns the preview. A cursor at which an unfinished run of this code has stopped resumes it.
-local function make_preview(cluster, request, seconds)
-  local preview, err = send(cluster, request, seconds)
-  local continues = err
-    and err.code == "unfinished_run"
-    and request.cursor ~= nil
-    and printer.json(err.cursor) == printer.json(request.cursor)
-  if continues and resume(cluster, request, err.run, seconds) then
-    preview, err = send(cluster, request, seconds)
+local function check_options(code, options)
+  if options.abandon and (code ~= "" or options.resume or options.restart) then
+    fail(
+      "usage",
+      "--abandon only ends the unfinished run: leave out the code, --resume and --restart"
+    )
+  elseif options.resume and options.restart then
+    fail("usage", "give either --resume or --restart")
+  elseif options.resume and options.cursor ~= nil then
+    fail("usage", "--resume takes the cursor from the cluster: leave out --cursor")
   end
-  return must(preview, err)
 end
 
 ---Previews a transaction, and applies it if the user agrees. Returns the result of POST /v1/exec,
@@ -197,22 +254,21 @@ end
 ---@param cluster table  as in cluster.lua. Each request gets the time that it has left now
 ---@param code string
 ---@param options { dry_run: boolean?, reason: string?, max_rows: integer?, max_keys: integer?,
----  batches: boolean?, cursor: any, resume: integer?, skip_compare: boolean? }
+---  batches: boolean?, cursor: any, resume: boolean?, restart: boolean?, abandon: boolean?,
+---  skip_compare: boolean? }
 function M.run(cluster, code, options)
+  check_options(code, options)
   local seconds = cluster:left()
+  if options.abandon then return abandon(cluster, options, seconds) end
   local request = { code = code, dry_run = true, cursor = options.cursor }
   request.max_rows, request.max_keys = options.max_rows, options.max_keys
-  local has_batches = options.batches or options.resume
-  if options.resume and options.cursor ~= nil then
-    fail("usage", "--resume takes the cursor from the cluster: leave out --cursor")
-  end
-  if has_batches then request.batch = 1 end
-  if options.resume and not resume(cluster, request, options.resume, seconds) then
-    return no_batches(), ("run %d has already finished"):format(options.resume)
-  end
-  local preview = make_preview(cluster, request, seconds)
-  if options.dry_run then return preview, preview_text(preview) end
-  cluster:print(preview_text(preview))
+  local has_batches = options.batches or options.resume or options.restart
+  if has_batches then choose_batch(cluster, request, options, seconds) end
+  local preview = must(send(cluster, request, seconds))
+  local shown = lines_of_progress(preview, options)
+  table.insert(shown, preview_text(preview))
+  if options.dry_run then return preview, table.concat(shown, "\n") end
+  cluster:print(table.concat(shown, "\n"))
   request.run = preview.run
   if not options.skip_compare then request.fingerprint = preview.fingerprint end
   request.dry_run, request.reason, request.epoch = nil, options.reason, preview.epoch

@@ -8,7 +8,6 @@ local request, state, ctx, host, is_dry_run = ...
 local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
 local SHOWN_BYTES_MAX, SHOWN_KEYS_MAX = 200, 20 -- of one value in a difference
 local SAME_BYTES_MAX, CONTEXT_BYTES = 60, 20 -- before the first difference between two strings
-local RUNS_MAX = 32
 -- The parts of the system root (system_root.c) that a report counts, and its names for them.
 local PART_TIMERS, PART_EXPIRIES, PART_FAILURES, PART_DORMANT = 2, 3, 9, 10
 local SYSTEM_PARTS = {
@@ -31,6 +30,7 @@ local FIELDS = {
   max_keys = "integer",
   max_rows = "integer",
   reason = "string",
+  replaces = "integer",
   run = "integer",
 }
 
@@ -51,8 +51,8 @@ local function check_request()
       reject("bad_request", "the argument `%s` must have the type %s", name, wanted)
     end
   end
-  if request.run and not request.batch and not is_dry_run then
-    reject("bad_request", "the argument `run` needs `batch` or `dry_run`")
+  if (request.run or request.replaces) and not request.batch then
+    reject("bad_request", "the arguments `run` and `replaces` need `batch`")
   end
 end
 
@@ -364,55 +364,57 @@ end
 
 -- ---- runs of batches ----
 
--- host.runs() returns a list of { id, batches, cursor, code_hash, epoch, time_ms }, in the order of
--- their last batches. A run without a cursor has finished. health.c reads this list too.
+-- host.runs() returns a list of { id, batches, cursor, code_hash, epoch, time_ms }. A run without a
+-- cursor has finished. health.c reads this list too. Only one run can be unfinished, so the list
+-- has only the latest run, unless it comes from a backup of 0.6.0.
 
--- Removes a run from the list and returns it, if it is there.
-local function take_run(runs, id)
-  for i, run in ipairs(runs) do
-    if run.id == id then return table.remove(runs, i) end
+-- Returns the unfinished run, or else the latest one, or nil.
+local function current_run(runs)
+  for i = #runs, 1, -1 do
+    if runs[i].cursor then return runs[i] end
   end
+  return runs[#runs]
 end
 
--- `run` is nil if none of its batches has been applied.
-local function check_batch(batch, run, others)
+-- Corrected code cannot be told from unrelated code, so an unfinished run stops any new one.
+local function check_batch(id, current)
+  local run = current and current.id == id and current
   local applied = run and run.batches or 0
-  if batch ~= applied + 1 or run and not run.cursor then
+  if request.batch ~= applied + 1 or run and not run.cursor then
     local text =
       "batch %d is not the next of its run, which has applied %d: nothing was changed"
-    reject("wrong_batch", text, batch, applied)
+    reject("wrong_batch", text, request.batch, applied)
   end
-  if run then return end
-  local code_hash = host.hash(request.code)
-  for _, other in ipairs(others) do
-    if other.cursor and other.code_hash == code_hash then
-      local message = ("run %d of this code is unfinished: nothing was changed"):format(
-        other.id
-      )
-      error { code = "unfinished_run", message = message, run = other.id, cursor = other.cursor }
-    end
+  if not run and current and current.cursor and current.id ~= request.replaces then
+    reject("unfinished_run", "another run of batches is unfinished: nothing was changed")
   end
 end
 
--- Forgets the oldest finished run, or else the oldest.
-local function forget_one(runs)
-  for i, run in ipairs(runs) do
-    if not run.cursor then return table.remove(runs, i) end
+local function keep_batch(id, runs, cursor)
+  local kept = {}
+  for _, run in ipairs(runs) do
+    if run.cursor and run.id ~= id and run.id ~= request.replaces then kept[#kept + 1] = run end
   end
-  table.remove(runs, 1)
-end
-
-local function keep_batch(id, others, cursor)
-  if #others == RUNS_MAX then forget_one(others) end
-  others[#others + 1] = {
+  kept[#kept + 1] = {
     id = id,
     batches = request.batch,
-    cursor = cursor ~= null and cursor or nil,
+    cursor = cursor,
     code_hash = host.hash(request.code),
     epoch = ctx.epoch,
     time_ms = ctx.time,
   }
-  host.keep_runs(others)
+  host.keep_runs(kept)
+end
+
+local function progress_of(run)
+  return {
+    run = run.id,
+    batches = run.batches,
+    cursor = run.cursor,
+    epoch = run.epoch,
+    time = run.time_ms,
+    same_code = run.code_hash == host.hash(request.code),
+  }
 end
 
 -- ---- the transaction ----
@@ -425,9 +427,9 @@ if request.epoch and request.epoch ~= ctx.epoch then
   )
 end
 local run_id = request.run or request.batch and ctx.index
-local runs = run_id and host.runs() or {}
-local this_run = take_run(runs, run_id)
-if request.batch then check_batch(request.batch, this_run, runs) end
+local runs = (request.batch or is_dry_run) and host.runs() or {}
+local current = current_run(runs)
+if request.batch then check_batch(run_id, current) end
 local modules = outline_of_modules()
 local code, problem = load(LOCALS .. request.code, "@exec")
 if not code then reject("bad_request", "%s", problem) end
@@ -443,6 +445,7 @@ if outline_of_modules() ~= modules then
     "a transaction cannot remove a module or change its version: use a deploy"
   )
 end
+local next_cursor = request.batch and report.result ~= null and report.result or nil
 report.total_rows, report.total_keys = add_rows(report), add_keys(report)
 check_total("rows", report.total_rows, request.max_rows)
 check_total("keys", report.total_keys, request.max_keys)
@@ -452,9 +455,8 @@ if request.fingerprint and request.fingerprint ~= fingerprint then
 end
 if is_dry_run then
   report.fingerprint = fingerprint
-  report.progress = this_run
-    and { batches = this_run.batches, cursor = this_run.cursor, epoch = this_run.epoch }
+  report.progress = current and progress_of(current)
 elseif request.batch then
-  keep_batch(run_id, runs, report.result)
+  keep_batch(run_id, runs, next_cursor)
 end
 return report

@@ -130,23 +130,15 @@ describe("moonclave exec", function()
       cluster.eventually("a batch is applied", function() return all() ~= "0AAA" end)
     end
     cluster.wait(batches)
-    local run = assert(shell.read(path "log"):match "%-%-resume (%d+)")
     must("snapshot", address())
     c:kill "n1"
     c:start()
     apply "state.ends = true"
-    has(expect.exit(1, exec(code, "--batches", "--yes")), "--resume " .. run)
-    has(expect.exit(1, exec(code, "--batches", "--yes", "--cursor=0")), "--resume " .. run)
+    has(expect.exit(1, exec(code, "--batches", "--yes")), "--resume", "--restart", "--abandon")
     must("backup", path "backup", address())
-    assert.equal(1, apply(code, "--resume", run).batches)
-    local again = ("exec(%q, { resume = %s })"):format(code, run)
-    has(must("repl", c:address "n1", "-e", again), "has already finished")
+    assert.equal(1, apply(code, "--resume").batches)
     must("restore", path "backup", address(), "--yes")
-    has(expect.exit(0, exec(code, "--resume", run, "--yes")), "a restore or", "applied: 0 rows")
-    has(expect.exit(1, exec(code, "--resume=999999")), "no batch of run 999999")
-    must("restore", path "backup", address(), "--yes")
-    assert.equal(1, apply("return", "--resume", run).batches)
-    has(expect.exit(0, exec(code, "--resume", run)), "has already finished")
+    has(expect.exit(0, exec(code, "--resume", "--yes")), "a restore or", "applied: 0 rows")
   end)
 
   cluster.it("ignores an answer that was typed before the preview", function()
@@ -171,13 +163,19 @@ describe("moonclave exec", function()
     assert.same({ 1, "0AAA" }, { screen:ended(), all() })
   end)
 
-  cluster.it("continues after a failed batch at the cursor of that batch", function()
+  cluster.it("resumes, restarts or abandons failed batches only when it is told to", function()
     start(1)
     local code = [[local row = ctx.sql.get("orders", { id = (cursor or 0) + 1 })
       if not row then return end
       ctx.sql.put("orders", { id = row.id, ref = row.ref .. "x" })
-      assert(row.id < 3 or state.n > 0, "too early")
+      assert(row.id < 3, "too early")
       return row.id]]
+    local corrected = code:gsub("< 3", "< 4")
+    local function repl(text, option)
+      local input = ("exec(%q, { %s = true })"):format(text, option)
+      return cluster.moonclave("repl", c:address "n1", "-y", "-e", input)
+    end
+    has(expect.exit(1, exec(code, "--resume", "--yes")), "no run of batches is unfinished")
     has(
       expect.exit(1, exec(code, "--batches", "--yes")),
       "later batches are neither previewed nor compared",
@@ -185,10 +183,26 @@ describe("moonclave exec", function()
       "too early",
       "stay applied: continue with --resume"
     )
+    has(expect.exit(1, exec(corrected, "--batches", "--yes")), "2 batches applied", "--restart")
+    has(expect.exit(1, repl(corrected, "batches")), "resume = true")
+    has(expect.exit(0, exec(corrected, "--dry-run")), "does not resume")
+    has(
+      expect.exit(0, exec(corrected, "--restart", "--dry-run")),
+      "nothing is undone",
+      "orders[1]"
+    )
+    has(must("exec", address(), "--abandon", "--dry-run"), "would abandon")
+    has(expect.exit(0, exec(corrected, "--resume", "--dry-run")), "other code", "orders[3]")
     assert.equal("0AxAxA", all())
-    apply "state.n = 1"
-    local totals = apply(code, "--batches", "--cursor=2")
-    assert.same({ 2, 1, "1AxAxAx" }, { totals.batches, totals.total_rows, all() })
+    local totals = apply(corrected, "--resume")
+    assert.same({ 2, 1 }, { totals.batches, totals.total_rows })
+    has(expect.exit(1, repl(corrected, "resume")), "the latest one ended at")
+    assert.equal("0AxAxAx", all())
+    expect.exit(1, exec(code, "--batches", "--yes"))
+    has(expect.exit(1, repl(code, "restart")), "nothing is undone", "too early")
+    has(must("exec", address(), "--abandon", "--yes"), "stay applied")
+    has(expect.exit(1, repl("", "abandon")), "no run of batches is unfinished")
+    assert.equal("0AxxxAxxxAx", all())
     has(select(2, exec "error '\\27[2J'"), "\\27[2J")
     has(select(2, exec("return 1", "--batches", "--yes")), "its own cursor")
   end)

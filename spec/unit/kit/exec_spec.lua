@@ -234,8 +234,9 @@ describe("a one-off transaction", function()
 
   describe("in a run of batches #extra", function()
     local CODE = "state.n = state.n + 1 return state.n < 3 and { n = state.n }"
-    local function progress(run)
-      return assert(c:exec("", { run = run, dry_run = true })).progress
+    local function progress()
+      local found = assert(c:exec("", { dry_run = true })).progress
+      return { found.run, found.batches, found.cursor }
     end
     local function error_of(...) return select(2, c:exec(...)).code end
 
@@ -243,24 +244,27 @@ describe("a one-off transaction", function()
       local run = assert(c:exec(CODE, { batch = 1 })).run
       assert(c:deploy { ["fsm.lua"] = APP .. "-- changed" })
       assert.equal("unfinished_run", error_of(CODE, { batch = 1 }))
+      assert.equal("unfinished_run", error_of(CODE .. " -- corrected", { batch = 1 }))
       assert.equal("wrong_batch", error_of(CODE, { run = run, batch = 1 }))
       assert.equal("wrong_batch", error_of(CODE, { run = run, batch = 3 }))
       assert.equal("command_failed", error_of("error 'x'", { run = run, batch = 2 }))
-      assert.same({ batches = 1, cursor = { n = 1 }, epoch = 0 }, progress(run))
+      assert.same({ run, 1, { n = 1 } }, progress())
       assert(c:exec(CODE, { run = run, batch = 2 }))
       assert(c:exec(CODE, { run = run, batch = 3 }))
-      assert.same({ batches = 3, epoch = 0 }, progress(run))
+      assert.same({ run, 3 }, progress())
       assert.equal("wrong_batch", error_of(CODE, { run = run, batch = 4 }))
       assert(c:exec(CODE, { batch = 1 }))
     end)
 
-    it("forgets finished runs before unfinished ones", function()
-      local open = assert(c:exec(CODE, { batch = 1 })).run
-      local finished = assert(c:exec("", { batch = 1 })).run
-      for _ = 1, 31 do
-        assert(c:exec("", { batch = 1 }))
-      end
-      assert.same({ 1 }, { progress(open).batches, progress(finished) })
+    it("replaces only the run that it names, and only if it is applied", function()
+      local old = assert(c:exec(CODE, { batch = 1 })).run
+      assert.equal("unfinished_run", error_of(CODE, { batch = 1, replaces = old + 1 }))
+      assert.equal("command_failed", error_of("error 'x'", { batch = 1, replaces = old }))
+      assert(c:exec(CODE, { batch = 1, replaces = old, dry_run = true }))
+      assert.same({ old, 1, { n = 1 } }, progress())
+      local new = assert(c:exec(CODE, { batch = 1, replaces = old })).run
+      assert.same({ new, 1, { n = 2 } }, progress())
+      assert.equal("wrong_batch", error_of(CODE, { run = old, batch = 2 }))
     end)
   end)
 
@@ -398,7 +402,10 @@ describe("the entry of a one-off transaction", function()
       local entry = { index = index, no_growth = true }
       return (machine:apply_bytes(entry, body_of { code = code, batch = 1 }))
     end
-    assert.same({ "ok", "state_full" }, { apply(2, "return 1"), apply(3, "state.more = 1") })
+    assert.same(
+      { "ok", "state_full" },
+      { apply(2, "return 1"), apply(3, "state.more = 1 return 1") }
+    )
   end)
 
   it("leaves a problem of health if its run stops, until that is ended #extra", function()
@@ -410,7 +417,7 @@ describe("the entry of a one-off transaction", function()
     end
     machine:apply_bytes({ index = 2, time = 5000 }, body_of { code = "return 1", batch = 1 })
     assert.same({}, problems_at(14999))
-    assert.matches("exec -e return --resume 2`", problems_at(15000)[1].text, 1, true)
+    assert.matches("exec --abandon`", problems_at(15000)[1].text, 1, true)
     local last = body_of { code = "return", run = 2, batch = 2 }
     machine:apply_bytes({ index = 3, time = 15000 }, last)
     assert.same({}, problems_at(90000))

@@ -15,7 +15,7 @@ local function without_header(code) return (code:gsub("^\u{FEFF}", ""):gsub("^#!
 
 return {
   summary = "run Lua as one transaction, to repair data without a deploy",
-  usage = "FILE | -e CODE [--dry-run] [--reason TEXT] [flags]",
+  usage = "FILE | -e CODE [--dry-run] [--reason TEXT] [flags] | --abandon",
   help = [[
 Runs a piece of Lua on the cluster as one command. The code has `state` and `ctx`, and calls the
 commands and queries of the app and its modules as `command.NAME {...}` and `query.NAME {...}`. If it
@@ -28,8 +28,9 @@ The command first shows what the code would change, and asks for confirmation. I
 change other rows, keys or values, it is rejected. The command needs the role `admin`.
 
 With --batches, the code runs again and again until it returns nil. Each run is a transaction of its
-own, and gets the result of the previous one as `cursor`. Only the first is previewed. After an
-interruption or an error, --resume continues with the first batch that was not applied.
+own, and gets the result of the previous one as `cursor`. Only the first is previewed. The cluster
+stores the progress. After an interruption or an error, no other batches can start until you choose
+--resume, --restart or --abandon.
 ]],
   topic = "repair-data",
   connects = true,
@@ -55,10 +56,16 @@ interruption or an error, --resume continues with the first batch that was not a
     { "skip-compare", "apply it even if the data has changed since the preview" },
     { "batches", "repeat the code until it returns nil" },
     { "cursor", "the `cursor` of the first run", value = "JSON" },
-    { "resume", "continue the batches of this run", value = "RUN", min = 1, max = 1 << 53 },
+    { "resume", "continue the unfinished batches, also with corrected code" },
+    { "restart", "start the batches from the beginning instead; nothing is undone" },
+    { "abandon", "instead of code: end the unfinished batches; nothing is undone" },
     { "yes", "do not ask for confirmation" },
   },
   check = function(options)
+    if options.abandon and not (options[1] or options.eval) then
+      options.code = ""
+      return
+    end
     if (options[1] == nil) == (options.eval == nil) then
       flags.usage "give either a FILE, or -e CODE"
     end

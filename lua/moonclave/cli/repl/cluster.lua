@@ -21,8 +21,18 @@ local M = {}
 local RESPONSE_S = 1.0
 local HEALTH_COLUMNS =
   { "id", "address", "role", "state", "ready", "term", "applied", "behind" }
-local EXEC_OPTIONS =
-  { "dry_run", "reason", "max_rows", "max_keys", "skip_compare", "batches", "cursor", "resume" }
+local EXEC_OPTIONS = {
+  "dry_run",
+  "reason",
+  "max_rows",
+  "max_keys",
+  "skip_compare",
+  "batches",
+  "cursor",
+  "resume",
+  "restart",
+  "abandon",
+}
 
 local function check_id(name, id)
   if type(id) ~= "string" or id == "" then

@@ -230,10 +230,10 @@ end
 
 local function add_stopped_runs(problems, app_health)
   local text = "a run of `exec --batches` has stopped before its end: repeat its command with "
-    .. "--resume %s, or end it with `moonclave exec -e return --resume %s`"
+    .. "--resume, or end it with `moonclave exec --abandon`"
   for _, id in ipairs(sorted_keys(app_health.runs)) do
     if math.abs(app_health.time_ms - app_health.runs[id]) >= IDLE_MS then
-      add(problems, "exec_stopped", "warning", 1, text:format(id, id))
+      add(problems, "exec_stopped", "warning", 1, text)
     end
   end
 end

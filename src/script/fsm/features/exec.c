@@ -295,8 +295,8 @@ static int is_repeatable(lua_State *L)
     return 1;
 }
 
-/* () -> a copy of the table that keep_runs has stored, or nothing. This costs no steps, so that the
- * large cursor of one run cannot stop the others. */
+/* () -> a copy of the table that keep_runs has stored, or nothing. This costs no steps, so that a
+ * large cursor cannot stop other transactions. */
 static int push_runs(lua_State *L)
 {
     struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
