@@ -325,13 +325,22 @@ local function add_keys(report)
   return total_of(report.keys) + total_of(report.timers) + total_of(report.expiries)
 end
 
+-- A later batch could meet a row again at its new place (the Halloween problem). Only the code knows
+-- which part of the index that batch will read, so a move in any direction is rejected.
+local MOVED = "the batch iterates over the index %s.%s and changes a row's values in it, so a later "
+  .. "batch could change that row again: nothing was changed. Iterate over the primary key "
+  .. 'instead, with ctx.sql.range("%s", "all", { after = cursor, limit = 1000 })'
+
 -- Adds `rows` to the report, and returns their number. A row that gets the same values again counts
 -- as changed, because feeds and keep_ms see that write.
-local function add_rows(report)
+local function add_rows(report, has_next_batch)
   local total = 0
   report.rows = moonclave.object {}
-  host.each_written_row(function(path, old, new)
+  host.each_written_row(function(path, old, new, moved_in)
     if not old and not new then return end
+    if moved_in and has_next_batch then
+      reject("index_changed", MOVED, path[1], moved_in, path[1])
+    end
     if needs_fingerprint() then fingerprint_row(path, old, new) end
     local effects, change = report.rows[path[1]], change_of(old, new)
     if not effects then
@@ -446,7 +455,7 @@ if outline_of_modules() ~= modules then
   )
 end
 local next_cursor = request.batch and report.result ~= null and report.result or nil
-report.total_rows, report.total_keys = add_rows(report), add_keys(report)
+report.total_rows, report.total_keys = add_rows(report, next_cursor ~= nil), add_keys(report)
 check_total("rows", report.total_rows, request.max_rows)
 check_total("keys", report.total_keys, request.max_keys)
 local fingerprint = ("%016x"):format(sum)

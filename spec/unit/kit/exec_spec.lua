@@ -256,6 +256,26 @@ describe("a one-off transaction", function()
       assert(c:exec(CODE, { batch = 1 }))
     end)
 
+    it("cannot move a row in an index that it iterates over, unless it is the last", function()
+      local LOOP = [[for row in ctx.sql.range(%q, "all", { limit = 2 }) do
+        ctx.sql.update("orders", { id = row.id }, { ref = row.ref .. %q })
+      end return %s]]
+      local function outcome(options, ...)
+        options.dry_run = true
+        local _, err = c:exec(LOOP:format(...), options)
+        return err and err.code or "ok"
+      end
+      assert.equal("index_changed", outcome({ batch = 1 }, "orders.by_ref", "x", 1))
+      assert.equal(
+        "index_changed",
+        error_of(LOOP:format("orders.by_ref", "x", 1), { batch = 1 })
+      )
+      assert.equal("ok", outcome({ batch = 1 }, "orders.by_ref", "", 1))
+      assert.equal("ok", outcome({ batch = 1 }, "orders.by_ref", "x", "nil"))
+      assert.equal("ok", outcome({ batch = 1 }, "orders", "x", 1))
+      assert.equal("ok", outcome({}, "orders.by_ref", "x", 1))
+    end)
+
     it("replaces only the run that it names, and only if it is applied", function()
       local old = assert(c:exec(CODE, { batch = 1 })).run
       assert.equal("unfinished_run", error_of(CODE, { batch = 1, replaces = old + 1 }))
@@ -400,7 +420,7 @@ describe("the entry of a one-off transaction", function()
     local machine = support.machine(support.app "")
     local function apply(index, code)
       local entry = { index = index, no_growth = true }
-      return (machine:apply_bytes(entry, body_of { code = code, batch = 1 }))
+      return (machine:apply_bytes(entry, body_of { code = code, run = 1, batch = index - 1 }))
     end
     assert.same(
       { "ok", "state_full" },

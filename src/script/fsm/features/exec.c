@@ -47,7 +47,7 @@ struct exec {
     uint64_t before; /* as for fsm_is_full */
     int64_t last_id; /* before the code has run */
     bool is_reporting, is_repeatable;
-    struct buffer path, value, changes, low, high, output;
+    struct buffer path, value, changes, low, high, output, scanned_indexes;
 };
 
 /* ---- the keys of the state ---- */
@@ -233,8 +233,25 @@ static void push_stored_row(lua_State *L, const struct sql_table *table, struct 
     }
 }
 
-/* (visit): calls visit(path, old row, new row) once for each row that was put or deleted. To read
- * the old rows, the changes are taken back for a moment. */
+/* Pushes the name of an index that the code has iterated over, and in which the row has moved to
+ * another key. Pushes nil if there is none. */
+static void push_moved_index(lua_State *L, struct exec *exec, const struct sql_table *table,
+                             struct slice old, struct slice now)
+{
+    for (uint32_t i = 0; old.size > 0 && now.size > 0 && i < table->named_count; i++) {
+        const struct sql_index *index = &table->named[i];
+        if (rows_was_scanned(fsm_of(L), index) && index_key_of_row(&exec->low, table, index, old) &&
+            index_key_of_row(&exec->high, table, index, now) &&
+            !slice_equal(buffer_slice(&exec->low), buffer_slice(&exec->high))) {
+            value_push_text(L, index->name);
+            return;
+        }
+    }
+    lua_pushnil(L);
+}
+
+/* (visit): calls visit(path, old row, new row, result of push_moved_index) once for each row that
+ * was put or deleted. To read the old rows, the changes are taken back for a moment. */
 static int each_written_row(lua_State *L)
 {
     struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
@@ -256,8 +273,10 @@ static int each_written_row(lua_State *L)
         lua_pushvalue(L, VISIT);
         const struct sql_table *table = push_row_path(L, key);
         push_stored_row(L, table, old);
-        push_stored_row(L, table, rows_read_key(L, table, key));
-        lua_call(L, 3, 0);
+        const struct slice now = rows_read_key(L, table, key);
+        push_stored_row(L, table, now);
+        push_moved_index(L, exec, table, old, now);
+        lua_call(L, 4, 0);
     }
     return 0;
 }
@@ -479,7 +498,9 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
     /* This must agree with events_exec, even if the map has the key twice. */
     exec.call.is_dry_run = mp_is_true(call->arguments, "dry_run");
     exec.call.skips_rollback_hooks = true;
+    fsm->scanned_indexes = &exec.scanned_indexes;
     const enum error_code code = fsm_call_command(&exec.call, before);
+    fsm->scanned_indexes = NULL;
     state_before_writes(fsm->state, NULL, NULL);
     fsm_set_limits(fsm, &fsm->settings);
     if (code != ERROR_OK) rows_end(fsm, false); /* The changes may have been taken back. */
@@ -499,5 +520,6 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
     buffer_deinit(&exec.low);
     buffer_deinit(&exec.high);
     buffer_deinit(&exec.output);
+    buffer_deinit(&exec.scanned_indexes);
     return code;
 }

@@ -605,6 +605,21 @@ static struct slice read_options(lua_State *L, struct mp_reader *reader, struct 
     return after;
 }
 
+bool rows_was_scanned(const struct fsm *fsm, const struct sql_index *index)
+{
+    const struct buffer *scanned = fsm->scanned_indexes;
+    for (size_t at = 0; at < scanned->size; at += sizeof index) {
+        if (memcmp(scanned->data + at, &index, sizeof index) == 0) return true;
+    }
+    return false;
+}
+
+static void note_scan(struct fsm *fsm, const struct sql_index *index)
+{
+    if (fsm->scanned_indexes && !rows_was_scanned(fsm, index))
+        buffer_append(fsm->scanned_indexes, &index, sizeof index);
+}
+
 static int range(lua_State *L)
 {
     struct sql_buffers *sql = fsm_of(L)->sql;
@@ -619,6 +634,7 @@ static int range(lua_State *L)
     const struct sql_table *table = order.table;
     if (order.index) rows_require_index(L, table, order.index, false);
     if (order.index) fills_require_index(L, table, order.index);
+    if (order.index) note_scan(fsm_of(L), order.index);
     const uint32_t count = order.index
                                ? read_index_prefix(L, &order, &reader, values, is_all ? 0 : 1)
                                : read_prefix(L, table, &reader, values, true);

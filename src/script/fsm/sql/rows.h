@@ -139,6 +139,8 @@ bool rows_has_parent(lua_State *L, const struct sql_table *table, const struct s
                      struct slice row);
 
 /* ---- reads.c ---- */
+/* Returns true if fsm->scanned_indexes, which must not be null, has this index. */
+bool rows_was_scanned(const struct fsm *fsm, const struct sql_index *index);
 /* A range of keys, from `low` on and below `high`. */
 struct key_range {
     struct slice low, high;
