@@ -261,6 +261,16 @@ static int machine_try_fill(lua_State *L)
                      error_name(fsm_try_fill(check_machine(L, 1)->fsm, &entry, check_slice(L, 3))));
 }
 
+/* machine:complete_line(entry, table, line): code, reply, the reply's bytes (fsm_complete_line) */
+static int machine_complete_line(lua_State *L)
+{
+    struct fsm *fsm = check_machine(L, 1)->fsm;
+    const struct machine_entry entry = check_entry(L, 2);
+    const struct slice table = check_slice(L, 3), line = check_slice(L, 4);
+    struct buffer reply = {0};
+    return push_reply(L, fsm_complete_line(fsm, &entry, table, line, &reply), &reply);
+}
+
 /* machine:builds(): the indexes and references that are not ready, as from fsm_write_builds */
 static int machine_builds(lua_State *L)
 {
@@ -550,6 +560,7 @@ int luaopen_moonclave_fsmcore(lua_State *L)
         {"fills", machine_fills},
         {"try_fill", machine_try_fill},
         {"call_fill", machine_call_fill},
+        {"complete_line", machine_complete_line},
         {"builds", machine_builds},
         {"health", machine_health},
         {"system_root", machine_system_root},

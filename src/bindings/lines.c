@@ -183,7 +183,7 @@ static bool convert_values(struct checker *checker)
         const struct sql_column *column = &table->columns[i];
         const struct mp_item value = checker->values[i];
         checker->unfit = column->name;
-        if (value.type == MP_NIL && column->optional)
+        if (value.type == MP_NIL && (column->optional || column->is_filled))
             mp_write_nil(&checker->row);
         else if (value.type == MP_NIL && column->initial.size > 0)
             mp_write_raw(&checker->row, column->initial);

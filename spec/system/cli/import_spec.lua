@@ -21,6 +21,12 @@ fsm.sql = { tables = {
   teams = { key = { "name" }, columns = {
     name = "string", lead = { type = "integer?", references = "people" } } },
   desks = { key = { "owner" }, columns = { owner = { type = "integer", references = "people" } } },
+  vendors = { key = { "id" }, indexes = { by_code = { "code", unique = true } }, columns = {
+    id = "integer", name = "string?",
+    code = { type = "string", computed = function(row) return row.name:lower() end },
+    size = { type = "integer", fill = function(row) return #row.name end },
+    owner = { type = "integer?", references = "vendors",
+      computed = function(row) return tonumber(assert(row.name:match "@(.*)")) end } } },
 } }
 -- Each boss has a higher id. Two of these badges fill a batch of an import.
 function fsm.commands.hire(_, _, ctx)
@@ -146,6 +152,33 @@ end
 -- Ids only grow, so these tests depend on their order.
 describe("an import of a file that is not an export", function()
   with_new_node()
+
+  cluster.it("checks the values that filled and computed columns will get", function()
+    local function vendors(...)
+      local lines = {}
+      for id, fields in ipairs { ... } do
+        lines[id] = ('{"table":"vendors","row":{"id":%d%s}}\n'):format(id, fields)
+      end
+      return table.concat(lines)
+    end
+    local function check(code, wanted, ...)
+      says(code, wanted, import(vendors(...), "--dry-run"))
+    end
+    local acme, other = ',"name":"Acme","code":"same"', ',"name":"Other","code":"same"'
+    check(
+      1,
+      "line 3: the row is a duplicate of line 1",
+      acme,
+      other,
+      ',"name":"ACME","code":"x"'
+    )
+    check(1, "line 2: a filled or computed column of vendors gets no value", acme, "")
+    check(1, "line 1: vendors.owner = 9 refers to a missing row", ',"name":"a@9"')
+    says(0, "imported 3 lines", import(vendors(acme, other, ',"name":"Third"')))
+    local sql = "SELECT code, size FROM vendors WHERE id = 3"
+    assert.same({ { code = "third", size = 5 } }, post("sql", { sql = sql }))
+    post("exec", { code = 'ctx.sql.delete("vendors", "all")' })
+  end)
 
   cluster.it("moves new ids past its rows, and never moves them back", function()
     says(0, "ctx.new_id() continues above 5\n", import(rows(5)))
@@ -402,7 +435,7 @@ describe("an import into SQL tables with rules", function()
     local lines = export()
     says(0, "imported", import(lines, "--mode=replace"))
     assert.is_true(lines == export())
-    says(0, "imported 3 lines", import(lines:match '^.-"rows":%[%]}\n', "--mode=replace"))
+    says(0, "imported 4 lines", import(lines:match '^.-"rows":%[%]}\n', "--mode=replace"))
     says(0, "imported 27 lines", import(lines, "--mode=missing"))
     assert.is_true(lines == export())
   end)
@@ -430,12 +463,12 @@ describe("an import into SQL tables with rules", function()
     local orphan = '{"table":"desks","row":{"owner":77}}\n'
     local start = lines:match '^.-"rows":%[%]}\n'
     local duplicate =
-      "line 5: the row is a duplicate of line 4 in the unique index people.by_badge"
+      "line 6: the row is a duplicate of line 5 in the unique index people.by_badge"
     says(1, duplicate, import(start .. twins, "--mode=replace", "--dry-run"))
     says(1, "by_badge (duplicate)", import(start .. twins, "--mode=replace"))
     says(
       1,
-      "line 4: desks.owner = 77 refers to a missing",
+      "line 5: desks.owner = 77 refers to a missing",
       import(start .. orphan, "--mode=replace")
     )
     says(

@@ -120,6 +120,11 @@ enum error_code fsm_try_fill(struct fsm *fsm, const struct machine_entry *entry,
  * has the message instead. BAD_REQUEST: there is no such function. Only for a tool's copy. */
 enum error_code fsm_call_fill(struct fsm *fsm, struct slice name, struct slice row,
                               struct buffer *out);
+/* Takes the msgpack of an import's line {"row"}, and writes the same to the empty `reply`, with the
+ * filled and computed columns that the import would give a new row of `table`. Fails like a query.
+ * Only for a tool's machine, which needs an app but no state. */
+enum error_code fsm_complete_line(struct fsm *fsm, const struct machine_entry *entry,
+                                  struct slice table, struct slice line, struct buffer *reply);
 
 /* Returns what was dormant after the last deploy or restore, or no bytes if nothing was:
  *

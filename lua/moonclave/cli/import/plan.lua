@@ -19,6 +19,7 @@ local channel = require "moonclave.channel"
 local dormant = require "moonclave.cli.deploy.dormant"
 local existing = require "moonclave.cli.import.existing"
 local fail = require "moonclave.cli.base.errors".fail
+local fsm = require "moonclave.fsmcore"
 local key_checks = require "moonclave.cli.import.keys"
 local level = require "moonclave.cli.deploy.level"
 local line_formats = require "moonclave.lines"
@@ -61,13 +62,25 @@ local function new_batch()
   return { numbers = {}, ends = {}, counts = {}, writes = {}, runs = {} }
 end
 
+-- Returns a machine that has the app of `node` and its limits for commands, but no state.
+local function load_app(node, status, settings)
+  local limits = {
+    command_steps_max = settings.command_steps_max.value,
+    value_bytes_max = settings.value_bytes_max.value,
+  }
+  local machine = fsm.new(limits, status.level)
+  local code, why = machine:restore_begin(node:rpc "app/bundles".running)
+  if code == "ok" then return machine end
+  fail(code, "the cluster's app does not load in this program: %s. Nothing was imported", why)
+end
+
 -- Creates a plan, which must be closed. `options` has keys (the path of --table), from, mode,
 -- without_expiries and without_modules. Errors call the file `file_name`.
 function M.new(cluster, options, file_name)
   local status, node = cluster:current_status()
   level.check_supported(status)
   cluster = node or cluster.fail_unconfirmed()
-  local app = cluster:rpc "app"
+  local app, settings = cluster:rpc "app", cluster:rpc "config".settings
   local self = setmetatable({
     cluster = cluster,
     keys = options.keys,
@@ -92,7 +105,7 @@ function M.new(cluster, options, file_name)
     sql_tables = dormant.declared((app.sql or {}).tables or {}),
     dormant_references = dormant.references((app.sql or {}).tables or {}),
     dormant_columns = status.dormant and status.dormant.columns or {}, -- by SQL table
-    bytes_max = cluster:rpc "config".settings.entry_bytes_max.value,
+    bytes_max = settings.entry_bytes_max.value,
     now_ms = math.max(status.time_ms, status.wall_ms),
     cluster_timers = status.timers.pending,
     root_depth = math.max(#options.keys, 1),
@@ -143,6 +156,7 @@ function M.new(cluster, options, file_name)
     schema = self.sql_tables,
     existing = self.existing,
     batch_lines = BATCH_LINES,
+    load_app = function() return load_app(cluster, status, settings) end,
     keeps_first = self.mode == "missing",
     skips_orphans = self.mode == "missing",
   }

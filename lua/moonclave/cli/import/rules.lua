@@ -4,7 +4,7 @@
 -- batch. The index keys come from the machine's own encoder. A temporary database maps primary keys
 -- and unique values to the last line that had them, and lists the lines that later ones replace.
 -- Parents are also looked up in the cluster, but its rows are not searched for duplicates or
--- children.
+-- children. Filled and computed columns get their values from the app's own functions first.
 local archive = require "moonclave.archive"
 local fail = require "moonclave.cli.base.errors".fail
 local formats = require "moonclave.rows"
@@ -27,8 +27,9 @@ M.ADVICE = {
     .. "change or delete the referring rows first",
 }
 
--- `options` has name (of the file), schema, existing (existing.lua), batch_lines, and keeps_first
--- if a row never replaces another. The result has `unchecked`, the set of the tables whose rows in
+-- `options` has name (of the file), schema, existing (existing.lua), batch_lines, load_app (which
+-- returns a machine with the cluster's app), and keeps_first if a row never replaces another.
+-- The result has `unchecked`, the set of the tables whose rows in
 -- the cluster could conflict with the file. With the option skips_orphans, a missing parent is no
 -- error, and the result has the line of one such child as `orphan_line`.
 function M.new(options)
@@ -53,6 +54,10 @@ function M.new(options)
     local position = 1 + #self.tables[name].unique
     for _, column in ipairs(options.schema[name].columns) do
       local child, parent = self.tables[name], self.tables[column.references]
+      if column.fill or column.computed then
+        -- If the function of a required column fails, the import stops.
+        child.has_fills, child.has_rules = true, child.has_rules or not column.optional
+      end
       if column.references then position = position + 1 end
       if parent then
         child.has_rules, parent.has_rules = true, true
@@ -196,7 +201,18 @@ local function put_row(self, line)
   end
 end
 
--- Returns true if the table has a rule, or if a reference leads to it.
+-- Returns the msgpack of a line, with the values of its filled and computed columns.
+local function completed(self, number, name, bytes)
+  self.machine = self.machine or self.options.load_app()
+  local code, err, line = self.machine:complete_line({ seed = number }, name, bytes)
+  if code == "ok" then return line end
+  local text =
+    "%s: line %d: a filled or computed column of %s gets no value: %s. Nothing was imported"
+  fail("bad_request", text, self.options.name, number, name, err.message)
+end
+
+-- Returns true if the table has a rule or a required column with a function, or if a reference
+-- leads to it.
 function M:concern(name) return self.tables[name].has_rules end
 
 -- Adds a line to the batch. `bytes` is the msgpack of a line that puts a valid row into the table
@@ -204,6 +220,7 @@ function M:concern(name) return self.tables[name].has_rules end
 function M:add(number, name, bytes)
   local target = self.tables[name]
   if not target.has_rules then return end
+  if bytes and target.has_fills then bytes = completed(self, number, name, bytes) end
   local keys = bytes and target.checker:rule_keys(bytes)
   table.insert(self.lines, { target = target, number = number, keys = keys })
 end

@@ -2,7 +2,10 @@
  * that would rely on an index which a first pass has not completed. */
 #include "script/fsm/sql/fills.h"
 
+#include "script/fsm/calls/calls.h"
+#include "script/fsm/core/app.h"
 #include "script/fsm/core/system_root.h"
+#include "script/values.h"
 
 #include <stdio.h>
 
@@ -306,4 +309,50 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
             write_computed(L, &write, fill);
     }
     check_claims(L, &write);
+}
+
+/* ---- the check before an import ---- */
+
+/* Gives a column of a new row the value that compute_imported would, but changes no pass. */
+static struct mp_item predict_imported(lua_State *L, struct fill fill, struct slice row)
+{
+    const int function = fill_prepare_call(L, fill);
+    struct mp_item value;
+    fsm_of(L)->budget.steps_left = (int64_t)fsm_of(L)->budget.steps_max;
+    if (!column_of(fill)->optional) return fill_compute(L, fill, row, function);
+    if (!fill_try_compute(L, fill, row, function, &value)) value.type = MP_NIL;
+    return value;
+}
+
+static int complete_line(lua_State *L)
+{
+    const struct fsm_call *call = lua_touserdata(L, 1);
+    const struct sql_table *table = rows_find_table(&call->fsm->app->tables, call->name);
+    struct mp_item values[ROWS_COLUMNS_MAX];
+    struct slice given;
+    lua_settop(L, 0);
+    value_push_text(L, call->name);
+    if (!table || !mp_map_get(call->arguments, "row", &given))
+        return luaL_error(L, "the line has no row of a table of the app");
+    struct mp_reader reader = mp_reader_of(given);
+    rows_read_columns(L, table, &reader, values, false);
+    const struct slice row = push_row(L, table, values);
+    mp_write_map(call->reply, 1);
+    mp_write_text(call->reply, "row");
+    mp_write_map(call->reply, table->column_count - table->dormant_count);
+    for (uint32_t i = table->dormant_count; i < table->column_count; i++) {
+        if (table->columns[i].is_computed || lacks_value(table, values, i))
+            values[i] = predict_imported(L, (struct fill){table, i}, row);
+        mp_write_string(call->reply, table->columns[i].name);
+        rows_write_value(L, call->reply, 0, &table->columns[i], values[i]);
+    }
+    return 0;
+}
+
+enum error_code fsm_complete_line(struct fsm *fsm, const struct machine_entry *entry,
+                                  struct slice table, struct slice line, struct buffer *reply)
+{
+    struct fsm_call call = {fsm, table, line, .run = complete_line, .reply = reply};
+    fsm_begin_entry(fsm, entry);
+    return fsm_call_query(&call);
 }
