@@ -41,6 +41,7 @@ struct machine_entry {
     /* for upgrade: the app has just replaced a backup's app of the same version. An
      * unfinished import does not prevent that, and continues afterwards */
     bool is_substitute;
+    bool skips_on_deploy; /* for upgrade: only in the dry run, to test a migration on its own */
     /* limits that to the tables, columns and modules in a list such as "cards users.fax"; empty:
      * no limit. It is borrowed for the call of upgrade */
     struct slice dropped_names;

@@ -351,8 +351,8 @@ local function start(app, mounts, state, from, ctx, config)
 end
 
 -- The last step of the first start and of every deploy: forgets the modules that the app no longer
--- uses, and runs the on_deploy functions.
-local function finish(app, mounts, state, ctx)
+-- uses, and runs the on_deploy functions, unless a dry run skips those.
+local function finish(app, mounts, state, ctx, skips_hooks)
   for name in pairs(state[VERSIONS] or {}) do
     if not mounts[name] and state[name] ~= nil then
       fail(
@@ -366,6 +366,7 @@ local function finish(app, mounts, state, ctx)
     if not mounts[name] then state[VERSIONS][name] = nil end
   end
   if not mounts[1] then state[VERSIONS] = nil end
+  if skips_hooks then return state end
   for _, mount in ipairs(mounts) do
     local hook = mount.module.on_deploy
     if hook then run(mount.name .. ".on_deploy", hook, state[mount.name], mount.ctx) end
@@ -941,7 +942,7 @@ return function(app)
     host.declare, host.check_result = app.declare, check_result
     host.bodies = { command = app.commands, query = app.queries or {} }
     host.selects = type(app.sql) == "table" and app.sql.queries or {}
-    function assembly.on_deploy(state) return finish(app, mounts, state, ctx) end
+    function assembly.on_deploy(state, skips) return finish(app, mounts, state, ctx, skips) end
     function assembly.init(config, _, state)
       finish(app, mounts, start(app, mounts, state, nil, ctx, config), ctx)
     end

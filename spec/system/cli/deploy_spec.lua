@@ -487,33 +487,41 @@ describe("moonclave deploy", function()
     assert.matches("there is nothing to do", select(2, deploy(path, "-y")))
   end)
 
-  it("rolls back only with an fsm.rollback that undoes the migration", function()
-    local function cents(undo)
-      return app(
-        3,
-        ([[
+  it(
+    "rolls back only with an fsm.rollback, and asks if that does not undo the migration",
+    function()
+      local function cents(undo)
+        return app(
+          3,
+          ([[
 function fsm.migrate(state) state.flat.one = state.flat.one * 100 return state end
 fsm.rollback = { [3] = %s }]]):format(undo)
+        )
+      end
+      local function one() return tonumber((select(2, eval "state.flat.one"))) end
+      local older = app(2, "fsm.rollback = { [2] = function(state) return state end }")
+      expect.exit(0, deploy(cents "nil", "-y"))
+      for _, flag in ipairs { "--force", "--skip-dry-run", "--keep-data" } do
+        local _, complaint = expect.exit(1, deploy(older, "-y", flag))
+        assert.matches("the running app has no fsm.rollback[3]", complaint, 1, true)
+      end
+      expect.exit(0, deploy(cents "function(state) return state end", "-y"))
+      local _, question = expect.exit(2, deploy(older))
+      assert.matches(
+        "again would change 1 item, first flat.one 100 -> 10000",
+        question,
+        1,
+        true
       )
+      local sound =
+        cents "function(state) state.flat.one = state.flat.one // 100 return state end"
+      expect.exit(0, deploy(sound, "-y"))
+      local printed = expect.exit(0, deploy(older, "-y"))
+      assert.matches("\nversion   3 %-> 2, a rollback\n", printed)
+      assert.not_matches("upgrading again", printed)
+      assert.equal(1, one())
     end
-    local function one() return tonumber((select(2, eval "state.flat.one"))) end
-    local older = app(2, "fsm.rollback = { [2] = function(state) return state end }")
-    expect.exit(0, deploy(cents "nil", "-y"))
-    for _, flag in ipairs { "--force", "--skip-dry-run", "--keep-data" } do
-      local _, complaint = expect.exit(1, deploy(older, "-y", flag))
-      assert.matches("the running app has no fsm.rollback[3]", complaint, 1, true)
-    end
-    expect.exit(0, deploy(cents "function(state) return state end", "-y"))
-    local _, complaint = expect.exit(1, deploy(older, "-y"))
-    assert.matches("same data twice (1 item, first flat.one 100 -> 10000)", complaint, 1, true)
-    local sound =
-      cents "function(state) state.flat.one = state.flat.one // 100 return state end"
-    expect.exit(0, deploy(sound, "-y"))
-    local printed = expect.exit(0, deploy(older, "-y"))
-    assert.matches("\nversion   3 %-> 2, a rollback\n", printed)
-    assert.not_matches("forward again", printed)
-    assert.equal(1, one())
-  end)
+  )
 
   it("skips the trial with --skip-dry-run, and leaves the checks to the cluster", function()
     local back = app(1)

@@ -2,6 +2,7 @@
 -- reach their data only through `each`, `put` and `clear`, which exist for both places.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local rollbacks = require "support.rollbacks"
 
 local PLACES = {}
 PLACES.state = [[
@@ -65,6 +66,9 @@ end
 local UP, DOWN = scale("t", "price", 100), scale("t", "price", 0.01)
 local FILL_UP = 'ctx.after(0, "backfill", { factor = 100 })'
 local FILL_DOWN = 'ctx.after(0, "backfill", { factor = 0.01 })'
+local UNDO_REACHED = [[for row in each(state, ctx, "t") do
+    if row.price >= 100 then scale(state, ctx, "t", "price", 0.01, row.id - 1, 1) end
+  end]]
 local CONVERT = [[fsm.sql.tables.t.columns.vat = "integer?"
   function fsm.commands.convert(_, a, ctx)
     local row = ctx.sql.range("t", "all", { after = a.after })()
@@ -73,7 +77,7 @@ local CONVERT = [[fsm.sql.tables.t.columns.vat = "integer?"
     ctx.sql.put("t", row)
     ctx.after(0, "convert", { after = row.id })
   end]]
-local TWICE = "the rollback does not undo the migration"
+local INEXACT = "\nwarning   the rollback does not undo the migration"
 local LIMIT_MS = 600000 -- The largest dry run takes over ten seconds on an idle machine.
 
 local function has(text, part) assert.matches(part, text, 1, true) end
@@ -137,30 +141,32 @@ local function sequence(node)
     },
     { 1, "not today", 5, "deploy", app(2, UP .. 'error "not today"'), "-y" },
     { 0, "0 added, 0 removed, 3 changed", 500, "deploy", app(2, UP), "-y" },
-    { 1, TWICE, 500, "deploy", first, "-y" },
+    { 0, INEXACT, 500, "deploy", first, "--dry-run" },
     { 1, "version", 500, "import", export, "--mode=replace", "-y" },
     -- These rollbacks forget one field, and one table.
     { 0, "deployed", 500, "deploy", app(2, with_tax, DOWN), "-y" },
-    { 1, TWICE, 500, "deploy", first, "-y" },
+    { 0, INEXACT, 500, "deploy", first, "--dry-run" },
     { 0, "deployed", 500, "deploy", app(2, with_u, DOWN), "-y" },
-    { 1, TWICE, 500, "deploy", first, "-y" },
+    { 0, INEXACT, 500, "deploy", first, "--dry-run" },
     -- This one loses information, which may be unavoidable.
     { 0, "deployed", 500, "deploy", app(2, UP, scale("t", "price", 0)), "-y" },
-    { 0, "forward again would change 3 ", 500, "deploy", first, "--dry-run" },
+    { 0, "again would change 3 ", 500, "deploy", first, "--dry-run" },
     { 0, "deployed", 500, "deploy", app(2, UP, DOWN), "-y" },
     { 0, "0 added, 0 removed, 3 changed", 5, "deploy", first, "-y" },
     { 0, "deployed", 500, "deploy", app(2, FILL_UP), "-y" },
-    { 1, "twice (3 ", 500, "deploy", first, "-y" },
+    { 0, "again would change 3 ", 500, "deploy", first, "--dry-run" },
     { 0, "deployed", 500, "deploy", app(2, FILL_UP, FILL_DOWN), "-y" },
     { 0, "deployed", 5, "deploy", first, "-y" },
     { 0, "deployed", 500, "deploy", app(2, UP), "-y" },
-    { 0, "\nforced    " .. TWICE, 500, "deploy", first, "-y", "--force" },
+    { 0, INEXACT, 500, "deploy", first, "-y" },
+    { 0, "convert data twice: it changes 3 ", 500, "deploy", app(2, UP), "--dry-run" },
+    { 0, "convert data twice: it changes 3 ", 500, "deploy", app(2, FILL_UP), "--dry-run" },
     { 0, "imported", 500, "import", export, "--mode=missing", "-y" },
     { 0, "imported", 5, "import", export, "--mode=replace", "-y" },
     { 0, "deployed", 500, "deploy", app(2, UP), "-y" },
     { 0, "restored", 5, "restore", backup, "-y" },
     { 0, "version 1 -> 2", 500, "deploy", app(2, UP), "-y" },
-    { 1, TWICE, 500, "deploy", first, "-y" },
+    { 0, INEXACT, 500, "deploy", first, "--dry-run" },
     { 0, "nothing checks that the rollback", 500, "deploy", first, "-y", "--skip-dry-run" },
   }
 end
@@ -183,23 +189,22 @@ describe("deploys, rollbacks, imports and restores get the same verdicts", funct
 end)
 
 describe("the dry run of a deploy", function()
-  cluster.it("lists every table whose rows change, and every objection", function()
+  cluster.it("lists every table whose rows change, and every finding", function()
     local node <close> = start "rows"
     local migrate = UP
       .. [[ctx.sql.delete("u", "all", { from = 1, to = 2 })
       for id = 2, 4 do ctx.sql.put("u", { id = id, price = 5, tax = 1 }) end]]
     local text = node.deploy(0, node.app(2, migrate))
+    assert.not_matches("has run before", text)
     has(
       text,
       "\nrows      t: 0 added, 0 removed, 3 changed\n          ~ t[1].price  5 -> 500\n"
     )
     has(text, "\nrows      u: 1 added, 1 removed, 0 changed\n          - u[1]  { id = 1,")
     local broken = node.app(1, "", "", "function fsm.commands.fill() error 'broken' end")
-    for _, output in ipairs { node.deploy(1, broken), node.deploy(0, broken, "--force") } do
-      has(output, "twice (3 rows, first t[1].price 500 -> 50000)")
-      has(output, "! fill  2 of 2")
-      assert.not_matches("fill fails with the new version", output) -- This is a rollback.
-    end
+    text = node.deploy(0, broken)
+    has(text, "again would change 3 rows, first t[1].price 500 -> 50000")
+    has(text, "! fill  2 of 2")
   end)
 
   cluster.it(
@@ -212,7 +217,7 @@ describe("the dry run of a deploy", function()
       node.deploy(0, node.app(2, backfill, cancel))
       assert.not_matches("%.price", node.deploy(0, node.first))
       node.deploy(0, node.app(2, job, "state.job = nil"))
-      has(node.deploy(1, node.first), "twice (timers of tick, 1 -> 2)")
+      has(node.deploy(0, node.first, "--dry-run"), "; timers of tick, 1 -> 2")
       node.deploy(0, node.app(2, job, cancel))
       has(node.deploy(0, node.first), "leaves out the distant or endless timers of tick")
     end
@@ -244,10 +249,44 @@ describe("the dry run of a deploy", function()
         assert.equal("500 5 5", node.prices())
         local text = node.deploy(1, node.first)
         has(text, "the migration's timers have not finished")
-        assert.matches("after the next upgrade: 2 %a+, first t%[2%]", text)
+        assert.matches("have not reached %(2 %a+, first t%[2%]", text)
+        -- This rollback converts only the first record, which the migration has reached.
+        node.deploy(0, node.app(2, half .. "state.job = " .. rest, cancel .. UNDO_REACHED))
+        assert.not_matches("unfinished", node.deploy(0, node.first))
+        assert.equal("5 5 5", node.prices())
       end
     )
   end
+
+  cluster.it(
+    "suspects an unfinished migration if the older version lacks a timer's command",
+    function()
+      local node <close> = start "rows"
+      local by_hand = [[fsm.commands.convert = fsm.commands.backfill
+      function fsm.commands.begin(state, a, ctx)
+        if state.job then ctx.cancel(state.job) else scale(state, ctx, "t", "price", 100, nil, 1) end
+        state.job = ctx.after(a.delay, "convert", { factor = 100, after = 1 })
+        return true
+      end]]
+      node.deploy(0, node.app(2, "", DOWN, by_hand))
+      node.command("begin", '{"delay":3000000}')
+      has(
+        node.deploy(1, node.first, "--keep-data"),
+        "not reached (2 rows, first t[2].price 5 -> 0)"
+      )
+      -- The dry run does not run a timer that is this distant, and so cannot show the damage.
+      node.command("begin", '{"delay":86400000}')
+      has(
+        node.deploy(0, node.first, "--keep-data"),
+        "\nwarning   the migration may be unfinished, because timers of convert are pending"
+      )
+    end
+  )
+
+  cluster.it("finds no fault in correct rollbacks while clients and on_deploy write", function()
+    local found = rollbacks.run(4)
+    assert.same({ {}, {} }, { found.refused, found.inexact })
+  end)
 
   cluster.it("compares rows across the renames of a table and its columns", function()
     local node <close> = start "rows"
@@ -260,14 +299,14 @@ describe("the dry run of a deploy", function()
       node.deploy(0, node.app(2, up, "", renames)),
       "3 changed\n          ~ wares[1].worth  5 ->"
     )
-    has(node.deploy(1, node.first), "twice (3 rows, first wares[1].worth 500 -> 50000)")
+    has(node.deploy(0, node.first, "--dry-run"), "3 rows, first wares[1].worth 500 -> 50000")
     node.deploy(0, node.app(2, up, down, renames))
     local text = node.deploy(0, node.first)
     has(text, "u: 0 added, 0 removed, 3 changed\n          ~ u[1].price  500 -> 5\n")
-    assert.not_matches("forward again", text)
+    assert.not_matches("upgrading again", text)
   end)
 
-  cluster.it("needs --force for a rollback of more rows than it compares #extra", function()
+  cluster.it("warns about a rollback of more rows than it compares #extra", function()
     local node <close> = start "rows"
     local function fill(from, to)
       for id = from, to, 5000 do
@@ -278,12 +317,15 @@ describe("the dry run of a deploy", function()
     fill(1, 40000)
     node.deploy(0, node.app(2, UP), "--skip-dry-run")
     node.deploy(0, backfill, "--skip-dry-run")
-    has(node.deploy(1, node.first), "(40000 rows, first t[1].price 500 -> 50000)")
+    has(node.deploy(0, node.first, "--dry-run"), "40000 rows, first t[1].price 500 -> 50000")
     fill(40001, 105000)
-    has(node.deploy(1, node.first), "the timers of backfill read more than 100000 rows")
+    has(
+      node.deploy(0, node.first, "--dry-run"),
+      "the timers of backfill read more than 100000 rows"
+    )
     node.deploy(0, node.app(2, UP, DOWN), "--skip-dry-run")
-    local text = node.deploy(0, node.first, "--force")
+    local text = node.deploy(0, node.first)
     has(text, "100000 changed; further rows are affected")
-    has(text, "\nforced    the dry run cannot check that the rollback undoes the migration")
+    has(text, "\nwarning   the dry run cannot check that the rollback undoes the migration")
   end)
 end)

@@ -19,6 +19,7 @@ const struct field machine_entry_fields[] = {
     {"is_rollback", FIELD_PLAIN(struct machine_entry, is_rollback)},
     {"keeps_data", FIELD_PLAIN(struct machine_entry, keeps_data)},
     {"drops_dormant", FIELD_PLAIN(struct machine_entry, drops_dormant)},
+    {"skips_on_deploy", FIELD_PLAIN(struct machine_entry, skips_on_deploy)},
     {"dropped_names", FIELD_PLAIN(struct machine_entry, dropped_names)},
     {0},
 };

@@ -144,7 +144,8 @@ static int run_migrate(lua_State *L)
 static int run_on_deploy(lua_State *L)
 {
     app_push(L, APP_ON_DEPLOY);
-    return replace_state(L, 0);
+    lua_pushboolean(L, fsm_of(L)->entry.skips_on_deploy);
+    return replace_state(L, 1);
 }
 
 static int run_rollback(lua_State *L)
@@ -273,6 +274,14 @@ static enum error_code check_timers(struct fsm *next, struct slice exempt_ids, s
     return ERROR_OK;
 }
 
+/* Lets the dry run of a later deploy say that the migration to this version has run before. */
+static void note_undone_version(struct fsm *next, int64_t version)
+{
+    if (version <= system_root_integer(next, PART_UNDONE_VERSION)) return;
+    system_root_extend(next, PART_UNDONE_VERSION);
+    system_root_put(next, PART_UNDONE_VERSION, state_integer(version));
+}
+
 /* Converts the state in one transaction. Rollbacks write to the old SQL tables, and migrate writes
  * to the new ones. */
 static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *error)
@@ -303,6 +312,8 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
         code = check_timers(next, buffer_slice(&unfit_ids), error);
     buffer_deinit(&unfit_ids);
     if (code == ERROR_OK) dormant_end_deploy(next);
+    if (code == ERROR_OK && next->app->version < fsm->app->version)
+        note_undone_version(next, fsm->app->version);
     next->old_tables = NULL;
     next->moved_bytes = 0;
     fsm_end_transaction(next, code == ERROR_OK);

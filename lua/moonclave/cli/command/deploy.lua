@@ -40,6 +40,8 @@ local PAUSE_S = 0.2
 local COPY_BYTES_MAX = 256 << 20 -- the largest file of SQL tables that a dry run copies
 local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
   .. "`moonclave health` shows the progress"
+local INCONSISTENT_NOTE = "the SQL tables could not be copied, so the test of the rollback has read "
+  .. "rows that are newer than its state: the differences below may be due to clients' writes"
 local MAY_FAIL = ", and commands that read them can fail until then"
 
 -- ---- the running app ----
@@ -142,26 +144,34 @@ local function run_trial(options, cluster, found, copy)
   found.trial = trials.run(reader, about, found.bundle, log, options, select)
 end
 
--- Returns true if the trial may have failed only because its rows were newer than its state. The
--- state's hash covers the rows.
+-- Returns true if the trial may have failed, or found that a rollback is wrong, only because its
+-- rows were newer than its state. The state's hash covers the rows.
 local function may_be_mistaken(cluster, found)
-  if found.report.same or not (found.trial.rejected and found.trial.has_read_rows) then
+  if found.report.same or not found.trial.has_read_rows then return false end
+  local trip = found.trial.round_trip or {}
+  if not (found.trial.rejected or trip.rejected or trip.differs or trip.damaged) then
     return false
   end
   local status, node = cluster:current_status()
   return not node or status.state_hash ~= found.about.state_hash
 end
 
--- Sets found.doubt instead of found.trial if the app is rejected, but that cannot be verified.
+-- For findings that cannot be verified on a consistent copy. If the trial has rejected the app,
+-- sets found.doubt instead of found.trial.
+local function note_doubt(found)
+  local trial, report = found.trial, found.report
+  if not trial.rejected then return table.insert(report.warnings, INCONSISTENT_NOTE) end
+  if trial.had_app then report.version = { from = trial.from, to = trial.to } end
+  found.doubt, found.trial = trial.rejected, nil
+end
+
 local function dry_run(options, cluster, found)
   local copy <close> = temporary_rows.new "-"
   run_trial(options, cluster, found)
   if may_be_mistaken(cluster, found) then
     local file = found.status.tables_file
     local fits = file and file.bytes + file.wal_bytes <= COPY_BYTES_MAX
-    if not (fits and pcall(run_trial, options, cluster, found, copy)) then
-      found.doubt, found.trial = found.trial.rejected, nil
-    end
+    if not (fits and pcall(run_trial, options, cluster, found, copy)) then note_doubt(found) end
   end
   if found.report.same or found.doubt then return end
   reports.complete(found)
@@ -405,11 +415,12 @@ The deploy needs --force in these cases, and then lists them as `forced`:
   - Open workflows do not fit the new code and would be suspended, unless `version` is lower.
   - api.lua does not load here, perhaps because it needs something that only the nodes have.
   - Only the new policy.lua fails for the cluster's members, or would if one joined or died.
-  - A rollback leaves data that the next upgrade would migrate twice, or has too many rows to check.
-  - A rollback would damage data, because the timers of the migration have not finished.
+  - A rollback would convert data that the timers of an unfinished migration have not reached.
   - The dry run fails while clients change rows, and the SQL tables are too large to copy.
   - A node lacks the disk space to add an index.
   - Built-in modules would change, and this program's release differs from the leader's.
+
+For a rollback, problems with api.lua, policy.lua or the dry run itself are only warnings.
 
 A new version may add SQL tables, indexes, and columns that are optional or have a default. If it
 lacks a table, a column or a module, it needs --keep-data, which makes those dormant. Only
@@ -477,6 +488,8 @@ is never applied twice.
     if options.dry_run then return found.report, "dry run: nothing has changed" end
     local effect = options.drop_dormant and "it deletes the dormant data for good"
       or "it changes the app of the whole cluster"
+    local inexact = found.report.round_trip_changes
+    if inexact then effect = effect .. ", and upgrading again would change " .. inexact end
     if not options.yes then cluster:confirm(effect) end
     local response = send(options, cluster, found)
     local unconfirmed, statuses = cluster:await_applied(response.index)

@@ -52,16 +52,21 @@ local function add_trial(list, trial, is_previous)
   end
 end
 
--- Returns a list of texts, each of which says what is wrong and what to do.
+-- Returns a list of texts, each of which says what is wrong and what to do. Findings that do not
+-- stop a rollback are added to the report's warnings instead.
 function M.list(found)
   local report, list = found.report, {}
   local running = found.app and fsm.files(found.app.bundle)
   if not found.is_from_cluster then
     list[1] = modules.objection(running, found.contents, channel.version, found.status.version)
   end
+  -- An older app has run before, and the cluster still rejects it if it cannot run now.
+  local is_older = found.is_rollback
+    or report.version and report.version.to < report.version.from
+  local doubts = is_older and report.warnings or list
   if found.doubt then
     add(
-      list,
+      doubts,
       "the dry run has failed, perhaps only because clients have changed rows meanwhile, and the "
         .. "cluster will reject the app if the error is real: %s",
       found.doubt
@@ -69,34 +74,18 @@ function M.list(found)
   end
   if found.shortage then add(list, "%s: free some space", found.shortage) end
   for _, problem in ipairs(report.problems) do
-    add(list, "%s: the file does not load on this machine", problem)
+    add(doubts, "%s: the file does not load on this machine", problem)
   end
   if report.policy and report.policy.error then
-    add(list, "the membership policy fails: %s", report.policy.error)
+    add(doubts, "the membership policy fails: %s", report.policy.error)
   end
-  if report.migrates_twice then
+  if report.rollback_damages then
     add(
       list,
-      "the rollback does not undo the migration, so the next upgrade would migrate the same data "
-        .. "twice (%s): correct the running version's rollback",
-      report.migrates_twice
-    )
-  end
-  if report.rollback_early then
-    add(
-      list,
-      "the migration's timers have not finished, and a rollback now would damage data that a later "
-        .. "one would not (after the next upgrade: %s): wait until they have finished, or correct "
-        .. "the running version's rollback",
-      report.rollback_early
-    )
-  end
-  if report.rollback_unchecked then
-    add(
-      list,
-      "the dry run cannot check that the rollback undoes the migration, because %s: test the "
-        .. "rollback on a cluster with less data",
-      report.rollback_unchecked
+      "the migration's timers have not finished, and the rollback would convert data that they "
+        .. "have not reached (%s): wait until they have finished, or correct the running "
+        .. "version's rollback",
+      report.rollback_damages
     )
   end
   if found.trial then add_trial(list, found.trial, found.is_rollback) end

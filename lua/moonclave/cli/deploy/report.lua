@@ -43,10 +43,10 @@ end
 local function count_of(changes) return changes.added + changes.removed + changes.changed end
 
 -- Summarizes the differences in { state, rows }, with an example for the state and for each table.
--- `timers` has { before, after } by command. Returns nil if there are no differences.
+-- `timers` has { before, after } by command. Both may be nil. Returns nil if nothing differs.
 local function summary(compared, timers)
   local texts = {}
-  for _, changes in ipairs { compared.state, table.unpack(compared.rows) } do
+  for _, changes in ipairs(compared and { compared.state, table.unpack(compared.rows) } or {}) do
     local first = differences.texts(changes)[1]
     texts[#texts + 1] = first
       and ("%s%s, first %s %s -> %s"):format(
@@ -57,7 +57,7 @@ local function summary(compared, timers)
         cut(first.after or "nil")
       )
   end
-  for _, name in ipairs(printer.sorted_keys(timers)) do
+  for _, name in ipairs(printer.sorted_keys(timers or {})) do
     texts[#texts + 1] = ("timers of %s, %d -> %d"):format(
       name,
       timers[name].before,
@@ -67,22 +67,42 @@ local function summary(compared, timers)
   return texts[1] and table.concat(texts, "; ")
 end
 
--- Reports if the running version would not get the present data back after this rollback.
 local function add_round_trip(report, trip)
   local function warn(text, detail)
-    if detail then table.insert(report.warnings, text .. detail) end
+    if detail then table.insert(report.warnings, text:format(detail)) end
   end
-  report.migrates_twice = trip.twice and summary(trip.twice, trip.doubled)
-  report.rollback_early = trip.early and summary(trip.early, {})
-  report.rollback_unchecked = trip.unchecked
-  warn("the running version could not be deployed again: ", trip.rejected)
+  report.rollback_damages = summary(trip.damaged)
+  report.round_trip_changes = summary(trip.differs, trip.added_timers)
   warn(
-    "rolling back and then forward again would change ",
-    trip.differs and summary(trip.differs, {})
+    "the rollback does not undo the migration exactly: upgrading again would change %s",
+    report.round_trip_changes
   )
-  for _, command in ipairs(printer.sorted_keys(trip.skipped or {})) do
-    warn("the test of the rollback leaves out the distant or endless timers of ", command)
+  warn(
+    "the migration may be unfinished, because timers of %s are pending, and the rollback changes "
+      .. "data: make sure that it converts only the data that those timers have reached",
+    trip.suspects and table.concat(trip.suspects, ", ")
+  )
+  warn("the running version could not be deployed again: %s", trip.rejected)
+  warn(
+    "the dry run cannot check that the rollback undoes the migration, because %s",
+    trip.unchecked
+  )
+  for _, command in ipairs(printer.sorted_keys(trip.skipped)) do
+    warn("the test of the rollback leaves out the distant or endless timers of %s", command)
   end
+end
+
+local function add_repeated_migration(report, repeated)
+  local changes = summary(repeated.differs)
+  local text = "the migration to version %d has run before, and was rolled back. %s%s"
+  report.repeats_migration = { version = repeated.version, changes = changes }
+  text = text:format(
+    repeated.version,
+    changes and "Check that it does not convert data twice: it changes " .. changes
+      or "It changes no values in the dry run",
+    repeated.unchecked and ". There may be more, because " .. repeated.unchecked or ""
+  )
+  table.insert(report.warnings, text)
 end
 
 local function add_backfills(report, trial)
@@ -187,6 +207,7 @@ function M.complete(found)
   report.rows = trial.rows[1] and trial.rows
   add_backfills(report, trial)
   if trial.round_trip then add_round_trip(report, trial.round_trip) end
+  if trial.repeated then add_repeated_migration(report, trial.repeated) end
   if trial.timers.before + trial.timers.after > 0 then report.timers = trial.timers end
   for _, one in ipairs(trial.retryable) do
     local text = "the deploy does not retry the failed work of %s (%d). "

@@ -1,14 +1,15 @@
--- Tests a rollback by deploying the running version again after it. Three machines are compared:
---   present  the running version
---   back     after the rollback
---   again    after the rollback and the next upgrade
--- A value is migrated twice if it is the same in `present` and `back`, but differs in `again`.
+-- Tests a migration and its rollback function on copies of the state. The on_deploy functions do
+-- not run here, because they write in every deploy, and are not meant to be undone.
 --
--- A migration may continue in timers, as a backfill does. So each machine first runs the timers of
--- every command for which one of the two deploys, or such a timer, has set a timer. That includes
--- `present`, whose own backfill may be unfinished. In that case the rollback may also convert
--- values that the backfill has not reached. Those differ in `again`, but not after a round trip
--- that begins when the backfill has finished.
+-- The *round trip* rolls back, deploys the running version again, and compares the result with the
+-- present data. A migration or a rollback may continue in timers, as a backfill does. So each
+-- machine first runs the timers of every command for which one of the deploys, or such a timer, has
+-- set a timer. That includes the copy of the present data.
+--
+-- If such timers are pending in the cluster, the migration may be unfinished. The rollback now is
+-- then compared with a rollback after those timers. A value is *damaged* if the rollback now
+-- changes it, although the later one returns it to its present value: it was still in the old form,
+-- and has been converted anyway.
 local changes = require "moonclave.cli.stored.changes"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
@@ -23,11 +24,13 @@ local M = {}
 local DELAY_MS_MAX = 3600 * 1000 -- A timer with a longer delay is not run.
 local RUNS_MAX, RUNS_S = 10000, 60 -- for the timers after each deploy
 
--- A *trip* has the arguments of M.run, `written` (rows.lua), and these sets of commands:
---   followed   their timers are run
---   recurring  their timers never end, and are not run
---   skipped    a timer was set for them, and was not run
--- A *run* is { machine, entry }, where `entry` is the machine's newest entry.
+-- A *trip* has the arguments of M.run, `written` (rows.lua), and these fields:
+--   followed    the set of the commands whose timers are run
+--   skipped     the set of the commands for which a timer was set, and was not run
+--   recurring   the set of the commands whose timers never end, and are not run
+--   unfinished  the command whose timers have reached a limit, if any
+-- A *run* is { machine, entry }, where `entry` is the machine's newest entry. `is_cut` says that
+-- the timers of its latest step have reached a limit.
 
 -- Returns true if the app of `new`, or one of its modules, has a lower version than in `old`.
 function M.is_rollback(old, new)
@@ -42,22 +45,25 @@ local function begin_run(trip)
   local entry = collections.merge({}, trip.entry)
   -- The next upgrade may need this flag, although the rollback does not.
   entry.index, entry.shortens_retention = entry.index - 1, true
+  entry.skips_on_deploy = true
   return { machine = trip.copy_old(), entry = entry }
 end
 
 local function check_outcome(code)
   if code == "internal" or code == "timeout" then
-    fail(code, "the test of the rollback lacks memory or cannot read a row: use --skip-dry-run")
+    fail(
+      code,
+      "the test of the migration lacks memory or cannot read a row: use --skip-dry-run"
+    )
   end
 end
 
 -- ---- timers ----
 
--- Returns true if a timer that has just been set may be a part of the migration, and notes that.
-local function follow(trip, run, timer)
+-- Returns true if a timer should be run as a part of the migration after `entry`, and notes that.
+local function follow(trip, entry, timer)
   if trip.steady_modules[timer.command:match "^(.-)%."] then return false end
-  local follows = not trip.recurring[timer.command]
-    and timer.time <= run.entry.time + DELAY_MS_MAX
+  local follows = not trip.recurring[timer.command] and timer.time <= entry.time + DELAY_MS_MAX
   trip[follows and "followed" or "skipped"][timer.command] = true
   return follows
 end
@@ -67,6 +73,7 @@ end
 local function run_timers(trip, run)
   local machine, entry, tables = run.machine, run.entry, rows.schema(run.machine)
   local queue = timers.due(machine, trip.followed, entry.time + DELAY_MS_MAX)
+  run.is_cut = false
   local rows_max, deadline = trip.cache.rows + rows.ROWS_MAX, channel.clock() + RUNS_S
   local runs, busiest = {}, nil
   for count, timer in ipairs(queue) do
@@ -74,7 +81,7 @@ local function run_timers(trip, run)
     if runs[timer.command] > (runs[busiest] or 0) then busiest = timer.command end
     trip.is_large = trip.cache.rows > rows_max or trip.cache.bytes > rows.BYTES_MAX
     if trip.is_large or count > RUNS_MAX or channel.clock() > deadline then
-      trip.unfinished = busiest
+      trip.unfinished, run.is_cut = busiest, true
       return
     end
     local last_id = system_root.last_id(machine)
@@ -82,7 +89,7 @@ local function run_timers(trip, run)
     check_outcome(machine:try_timer(entry, timer.key))
     rows.note_writes(trip.written, machine, entry.index, tables)
     for _, later in ipairs(system_root.timers_since(machine, last_id, timer.id)) do
-      if follow(trip, run, later) then
+      if follow(trip, entry, later) then
         local at = #queue
         while at > count and queue[at].key > later.key do
           at = at - 1
@@ -111,77 +118,137 @@ local function deploy(trip, run, bundle)
   if code ~= "ok" then return text end
   rows.note_writes(trip.written, machine, entry.index, tables)
   for _, timer in ipairs(system_root.timers_since(machine, last_id)) do
-    follow(trip, run, timer)
+    follow(trip, entry, timer)
   end
-  if not trip.unfinished then run_timers(trip, run) end
-end
-
-local function rolled_back(trip)
-  local run = begin_run(trip)
-  local rejected = deploy(trip, run, trip.bundle)
-  assert(not rejected, rejected) -- The trial has made the same deploy.
-  return run
-end
-
-local function finished(trip)
-  local run = begin_run(trip)
   run_timers(trip, run)
-  return run
-end
-
--- Returns the machine after a round trip from the end of the backfill, or nil if that is rejected.
-local function later_trip(trip)
-  local run = finished(trip)
-  local rejected = deploy(trip, run, trip.bundle) or deploy(trip, run, trip.running)
-  return not rejected and run.machine or nil
 end
 
 local function is_pending(trip, commands)
   return timers.due(trip.old, commands, trip.entry.time + DELAY_MS_MAX)[1] ~= nil
 end
 
-local function compare(trip, ...)
-  return { state = changes.between(...), rows = rows.between(trip.written, trip.cache, ...) }
+-- Returns a run in which the cluster's pending timers of the followed commands have run.
+local function finished(trip)
+  local run = begin_run(trip)
+  run_timers(trip, run)
+  return run
 end
 
--- Returns { before, after } by command, for the timers that were not run, that the rollback has
--- kept, and that the migration has set once more.
-local function doubled_timers(trip, present, again, back)
-  local doubled = {}
-  if not next(trip.skipped) then return doubled end
-  local before, after, kept =
-    timers.pending(present), timers.pending(again), timers.pending(back)
-  local dormant = (back:dormant() or {}).timers or {}
-  for command, count in pairs(before) do
-    kept[command] = (kept[command] or 0) + (dormant[command] or 0)
-    if trip.skipped[command] and kept[command] == count and (after[command] or 0) > count then
-      doubled[command] = { before = count, after = after[command] }
+-- ---- comparisons ----
+
+-- Returns { state, rows } (../stored/changes.lua, rows.lua), or nil if the machines do not differ.
+local function compare(trip, ...)
+  local state, tables = changes.between(...), rows.between(trip.written, trip.cache, ...)
+  return (state.first[1] or tables[1]) and { state = state, rows = tables } or nil
+end
+
+local function loses_values(differences)
+  for _, one in ipairs { differences.state, table.unpack(differences.rows) } do
+    if one.changed + one.removed > 0 then return true end
+  end
+  return false
+end
+
+-- Returns { before, after } by command, for the timers that were not run and have become more.
+local function added_timers(trip, present, again)
+  if not next(trip.skipped) then return nil end
+  local before, after, added = timers.pending(present), timers.pending(again), {}
+  for command in pairs(trip.skipped) do
+    if before[command] and (after[command] or 0) > before[command] then
+      added[command] = { before = before[command], after = after[command] }
     end
   end
-  return doubled
+  return next(added) and added
 end
 
--- Makes the round trip. A further copy of the state is made only if timers must run on it.
-local function attempt(trip)
+-- Returns the commands of the cluster's pending timers that may belong to a migration: a deploy has
+-- set timers for them, or the older version cannot run them. The latter are noted like the former.
+local function suspects(trip)
+  local is_unfit = {}
+  for _, unfit in ipairs(timers.unfit(trip.new)) do
+    is_unfit[unfit.name] = true
+  end
+  for _, timer in ipairs(timers.due(trip.old, is_unfit, math.huge)) do
+    follow(trip, trip.entry, timer)
+  end
+  local list = {}
+  for _, command in ipairs(collections.keys((timers.pending(trip.old)))) do
+    list[#list + 1] = (trip.followed[command] or trip.skipped[command]) and command or nil
+  end
+  return list
+end
+
+-- If the migration may be unfinished, compares the rollback now with one after the pending timers.
+-- Sets found.damaged or found.suspects, unless both rollbacks agree or change no data.
+local function check_unfinished(trip, found)
+  local commands = suspects(trip)
+  if not commands[1] then return end
+  local now = begin_run(trip)
+  if deploy(trip, now, trip.bundle) or not compare(trip, trip.old, now.machine) then return end
+  -- Damage shows even if these timers have only converted a part of the remaining data.
+  local later = finished(trip)
+  local is_exact = not (deploy(trip, later, trip.bundle) or now.is_cut or later.is_cut)
+  local damaged = is_exact and compare(trip, trip.old, now.machine, later.machine)
+  if damaged and loses_values(damaged) then
+    found.damaged = damaged
+  elseif trip.unfinished or next(trip.skipped) or compare(trip, now.machine, later.machine) then
+    found.suspects = commands
+  end
+end
+
+local function test_rollback(trip)
+  local found, again = { skipped = trip.skipped }, begin_run(trip)
+  found.rejected = deploy(trip, again, trip.bundle)
+  again.entry.is_rollback = false
+  found.rejected = found.rejected or deploy(trip, again, trip.running)
+  if not (found.rejected or trip.unfinished) then
+    local present = is_pending(trip, trip.followed) and finished(trip).machine or trip.old
+    found.differs = not trip.unfinished and compare(trip, present, again.machine) or nil
+    found.added_timers = added_timers(trip, present, again.machine)
+  end
+  check_unfinished(trip, found)
+  return found
+end
+
+local function test_migration(trip)
+  local run = begin_run(trip)
+  local rejected = deploy(trip, run, trip.bundle)
+  return { differs = not rejected and compare(trip, trip.old, run.machine) or nil }
+end
+
+-- ---- the tests ----
+
+local function attempt(trip, test)
   trip.written, trip.followed, trip.skipped, trip.unfinished = {}, {}, {}, nil
-  local again, present = rolled_back(trip), trip.old
-  local back = next(trip.followed) and rolled_back(trip).machine or trip.new
-  local rejected = deploy(trip, again, trip.running)
-  if rejected then return { rejected = rejected } end
-  local is_early = not trip.unfinished and is_pending(trip, trip.followed)
-  if is_early then present = finished(trip).machine end
-  if trip.unfinished then return nil end
-  local differs = compare(trip, present, again.machine)
-  local is_same = not differs.state.first[1] and not differs.rows[1]
-  local later = is_early and not is_same and later_trip(trip)
-  if trip.unfinished then return nil end
-  return {
-    differs = differs,
-    early = later and compare(trip, present, again.machine, later) or nil,
-    twice = is_same and differs or compare(trip, present, again.machine, back),
-    doubled = doubled_timers(trip, present, again.machine, back),
-    skipped = trip.skipped,
-  }
+  return test(trip)
+end
+
+-- Returns the result of test(trip), with `unchecked` if the test has reached a limit.
+local function run_test(trip, test)
+  trip.recurring, trip.steady_modules = {}, {}
+  local before = modules.versions(trip.old)
+  for name, version in pairs(modules.versions(trip.new)) do
+    trip.steady_modules[name] = version == before[name]
+  end
+  local found = attempt(trip, test)
+  -- Timers that end neither here nor in the cluster are a recurring job.
+  while trip.unfinished and not (trip.is_large or found.damaged) do
+    if not is_pending(trip, { [trip.unfinished] = true }) then break end
+    trip.recurring[trip.unfinished] = true
+    found = attempt(trip, test)
+  end
+  local too_many = ("more than %d rows or %d MiB"):format(rows.ROWS_MAX, rows.BYTES_MAX >> 20)
+  if trip.unfinished then
+    local limit = trip.is_large and "read " .. too_many
+      or ("do not end within %d runs or %d s"):format(RUNS_MAX, RUNS_S)
+    found.unchecked = ("the timers of %s %s"):format(trip.unfinished, limit)
+  end
+  for _, one in ipairs(found.differs and found.differs.rows or {}) do
+    if one.incomplete then
+      found.unchecked = ("the conversions write %s of %s"):format(too_many, one.table)
+    end
+  end
+  return found
 end
 
 -- Tests the rollback from the bundle `running` to `bundle`. `trip` has those two, and:
@@ -190,37 +257,23 @@ end
 --   entry       the entry of the rollback
 --   cache       the source of the machines' rows (../rows/cache.lua)
 -- Returns a table with some of these fields:
---   rejected    why the running version could not be deployed again
---   unchecked   the limit that has ended the test, as a text
---   differs     { state, rows }: what the round trip changes (../stored/changes.lua, rows.lua)
---   twice       the part of `differs` that is migrated twice
---   early       the part of `differs` that the rollback would spare after the running backfill
---   doubled     the result of doubled_timers
---   skipped     the set of the commands whose timers were not run
-function M.run(trip)
-  trip.recurring, trip.steady_modules = {}, {}
-  local before = modules.versions(trip.old)
-  for name, version in pairs(modules.versions(trip.new)) do
-    trip.steady_modules[name] = version == before[name]
-  end
-  local found = attempt(trip)
-  -- Timers that end neither here nor in the cluster are a recurring job.
-  while not found and not trip.is_large and is_pending(trip, { [trip.unfinished] = true }) do
-    trip.recurring[trip.unfinished] = true
-    found = attempt(trip)
-  end
-  local too_many = ("more than %d rows or %d MiB"):format(rows.ROWS_MAX, rows.BYTES_MAX >> 20)
-  if not found then
-    local limit = trip.is_large and "read " .. too_many
-      or ("do not end within %d runs or %d s"):format(RUNS_MAX, RUNS_S)
-    return { unchecked = ("the timers of %s %s"):format(trip.unfinished, limit) }
-  end
-  for _, one in ipairs(found.differs and found.differs.rows or {}) do
-    if one.incomplete then
-      found.unchecked = ("they write %s of %s"):format(too_many, one.table)
-    end
-  end
-  return found
+--   rejected      why the running version could not be deployed again
+--   unchecked     the limit that has ended the test, as a text
+--   differs       { state, rows }: what the round trip changes (../stored/changes.lua, rows.lua)
+--   added_timers  { before, after } by command: the timers that the round trip would multiply
+--   damaged       { state, rows }: how the rollback changes the values that it damages
+--   suspects      the commands of pending timers that may be an unfinished migration, if the
+--                 rollback changes data, and damage was neither shown nor ruled out
+--   skipped       the set of the commands whose timers were not run
+function M.run(trip) return run_test(trip, test_rollback) end
+
+-- Returns nil unless the deploy of `bundle` repeats a migration that was rolled back. Otherwise it
+-- returns { version, differs, unchecked }: the highest version that is repeated, and what the
+-- migration and its timers change. `trip` and the fields are as in M.run.
+function M.repeated_migration(trip)
+  local version = math.min(system_root.undone_version(trip.old), trip.new:version())
+  if version <= trip.old:version() then return nil end
+  return collections.merge({ version = version }, run_test(trip, test_migration))
 end
 
 return M

@@ -187,16 +187,19 @@ local function run(reader, about, bundle, log, options, cache)
   trial.machine, trial.unfit = new, workflows.unfit(new, false)
   trial.still_unfit = workflows.unfit(new, true)
   each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
+  local trip = {
+    running = app.bundle,
+    bundle = bundle,
+    old = old,
+    new = new,
+    copy_old = copy_old,
+    entry = entry,
+    cache = cache,
+  }
   if trial.had_app and round_trip.is_rollback(old, new) then
-    trial.round_trip = round_trip.run {
-      running = app.bundle,
-      bundle = bundle,
-      old = old,
-      new = new,
-      copy_old = copy_old,
-      entry = entry,
-      cache = cache,
-    }
+    trial.round_trip = round_trip.run(trip)
+  elseif trial.had_app then
+    trial.repeated = round_trip.repeated_migration(trip)
   end
   trial.fill_warnings = backfills.warnings(old, new, {
     is_rollback = options.rollback,
@@ -246,6 +249,7 @@ end
 --   pass_risks                 the result of pass_risks.list
 --   rows                       the differences between the rows, as in rows.lua
 --   round_trip                 for a rollback, the result of round_trip.run
+--   repeated                   otherwise, the result of round_trip.repeated_migration
 --   dormant                    the result of machine:dormant
 --   machine                    the new version's machine
 --   try_rollback()             returns the result of try_rollback, and spoils that machine

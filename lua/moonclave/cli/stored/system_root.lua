@@ -10,6 +10,7 @@ local M = {}
 
 local QUEUE, TIMERS, EXPIRIES, LAST_ID, SHIFT, MARKS, FAILURES, IMPORTS =
   1, 2, 3, 4, 5, 7, 9, 12
+local UNDONE_VERSION = 14
 local TIMER_KEY = ">i8c1i8" -- in the queue: the time, "T" and the id
 local COMMAND_AT = 18 -- in a stored timer: after two times and the head of [command, argument]
 
@@ -67,6 +68,9 @@ function M.timers_since(machine, last_id, repeated_id)
   if repeated_id then add(repeated_id) end
   return list
 end
+
+-- Returns the highest version of the app that was rolled back, or 0.
+function M.undone_version(machine) return tree.get(at(machine, UNDONE_VERSION)) or 0 end
 
 -- Returns the number of keys in the machine's state that will expire.
 function M.count_expiries(machine) return tree.count(at(machine, EXPIRIES)) end

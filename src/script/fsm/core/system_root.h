@@ -17,7 +17,8 @@ enum system_root_part {
     PART_DORMANT,
     PART_FILLS,
     PART_IMPORTS,
-    PART_RUNS
+    PART_RUNS,
+    PART_UNDONE_VERSION
 };
 void system_root_prepare(struct fsm *fsm); /* Makes the system root, if there is none. */
 /* Works like system_root_prepare, and also adds the missing parts up to `last`. */
