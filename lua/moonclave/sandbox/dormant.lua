@@ -43,7 +43,7 @@ end
 local function dormant_column(table_name, column)
   local kept = without_rules(column)
   if is_dormant(column.name) then return kept end
-  -- New rows get NULL. A default only records that those are the rows without a value.
+  -- New rows get NULL. The default is kept to show that all other rows have a value.
   kept.name, kept.optional = PREFIX .. column.name, true
   kept.renamed_from = { column.name, table.unpack(column.renamed_from or {}) }
   if #kept.name > declaration.NAME_BYTES_MAX then
