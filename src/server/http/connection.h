@@ -34,17 +34,18 @@ struct web_connection {
     bool denied_by_app;
     /* what a handler is writing as the response (stream.c) */
     enum web_streaming streaming;
-    struct web_source source; /* zero unless the response comes in pieces */
-    uint64_t quiet_since_ms;  /* when the last whole request arrived or was answered */
-    uint64_t began_us;        /* when the current request was complete */
-    enum metrics_route route; /* under which the metrics count that request */
-    struct stats *stats;      /* of that request's route of api.lua; null: it has none */
-    uint64_t stats_outline;   /* `stats` is valid while server_app.outlines has this value */
-    enum web_startup startup; /* of the request that is arriving */
-    uint64_t deposit_key;     /* the rate limit that has paid for its call of api.authenticate */
-    uint64_t deposit_us;      /* how much it has paid */
-    char *cors;               /* owned; for http_response.cors of that request's response */
-    char id[LOG_ID_SIZE];     /* of that request */
+    struct web_source source;  /* zero unless the response comes in pieces */
+    uint64_t quiet_since_ms;   /* when the last whole request arrived or was answered */
+    uint64_t began_us;         /* when the current request was complete */
+    enum metrics_route route;  /* under which the metrics count that request */
+    struct stats *stats;       /* of that request's route of api.lua; null: it has none */
+    uint64_t stats_outline;    /* `stats` is valid while server_app.outlines has this value */
+    enum web_startup startup;  /* of the request that is arriving */
+    uint64_t startup_since_ms; /* when that request began to wait */
+    uint64_t deposit_key;      /* the rate limit that has paid for its call of api.authenticate */
+    uint64_t deposit_us;       /* how much it has paid */
+    char *cors;                /* owned; for http_response.cors of that request's response */
+    char id[LOG_ID_SIZE];      /* of that request */
     /* when that request began to wait as a long poll; 0: it has not */
     uint64_t waits_since_us;
     /* The route to which `stats` belongs, and their name. Both are valid as long as `stats` is. */
@@ -164,7 +165,8 @@ enum error_code body_check_size(const struct outline_route *route, size_t size,
 
 /* Begins the time in which requests wait for the node's start. */
 void startup_begin(struct server *server);
-/* Wakes the waiting connections once the node has started, is stopping, or has taken too long. */
+/* Wakes the waiting connections once the node has started, is stopping, or has taken too long, and
+ * when the timeout of a waiting request has passed. */
 void startup_poll(struct server *server);
 /* Returns true if the connection's input must stay unread for now. */
 bool startup_delays(struct web_connection *connection);

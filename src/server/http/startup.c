@@ -5,42 +5,50 @@
  *
  * A waiting request stays unread in its connection's input, because even the limit on its body
  * depends on the app. All waiting ends request_timeout_ms after the start, so a node that cannot
- * catch up then sends its clients elsewhere without delay.
+ * catch up then sends its clients elsewhere without delay. A command or query with a shorter
+ * `timeout` stops waiting earlier. The client libraries do not wait that long if another node is
+ * ready, because they check /readyz when a response is late.
  */
 #include "server/http/connection.h"
 #include "server/operations.h"
+#include "server/options.h"
 
 void startup_begin(struct server *server)
 {
     if (server->options.app_only) return; /* the tests of an app must not depend on real time */
     server->startup_until_ms = net_now_us() / 1000 + server->settings->request_timeout_ms;
+    server->startup_wake_ms = server->startup_until_ms;
 }
 
 void startup_poll(struct server *server)
 {
     if (server->startup_until_ms == 0) return;
+    uint64_t now_ms = net_now_us() / 1000;
     bool has_started = server->caught_up && !server->app.api_loading;
-    if (!has_started && !server->stopping && net_now_us() / 1000 < server->startup_until_ms) return;
-    server->startup_until_ms = 0;
+    if (has_started || server->stopping || now_ms >= server->startup_until_ms)
+        server->startup_until_ms = 0;
+    else if (now_ms < server->startup_wake_ms)
+        return;
+    server->startup_wake_ms = server->startup_until_ms; /* requests that still wait lower it */
     struct connection *at;
     LIST_FOREACH (at, &server->connections.all, link)
         connection_wake(at);
 }
 
-static bool has_timeout(struct slice query)
+/* Returns the `timeout` of a query string, or UINT32_MAX if it has no valid one. */
+static uint32_t timeout_ms_of(struct slice query)
 {
-    while (query.size > 0) {
-        struct slice parameter = slice_split(&query, '&');
-        if (slice_is(slice_split(&parameter, '='), "timeout")) return true;
-    }
-    return false;
+    struct request request = {.timeout_ms = UINT32_MAX};
+    struct buffer arguments = {0};
+    (void)options_read_query(query, &request, &arguments, &(struct error){0});
+    buffer_deinit(&arguments);
+    return request.timeout_ms;
 }
 
-/* Judges a request by its first line. This only decides when the parser sees the request, so the
- * line may be incomplete or malformed. Probes and operators' requests never wait. Neither does a
- * command or query with its own timeout, which may be shorter: the client libraries send one, and
- * try another node after a 503. */
-static bool should_wait(const struct connection *connection)
+/* Returns how long a request may wait, judging by its first line. This only decides when the parser
+ * sees the request, so the line may be incomplete or malformed. Probes and operators' requests
+ * never wait. */
+static uint32_t wait_ms_max(const struct connection *connection)
 {
     const struct server *server = connection->server;
     struct slice input = net_stream_input(connection->stream);
@@ -49,19 +57,32 @@ static bool should_wait(const struct connection *connection)
     struct slice target = slice_split(&line, ' ');
     const struct operation *operation =
         operation_of_path(slice_split(&target, '?'), &(struct slice){0});
-    if (operation == NULL) return true;
+    if (operation == NULL) return UINT32_MAX;
     /* On the public port, only a route of the app can serve an operator's path. */
-    if (connection->principal.is_public && !operation_is_public(operation)) return true;
-    if (operation_access(operation) != ACCESS_CLIENTS || has_timeout(target)) return false;
+    if (connection->principal.is_public && !operation_is_public(operation)) return UINT32_MAX;
+    if (operation_access(operation) != ACCESS_CLIENTS) return 0;
     /* If there are no credentials to check, the request can wait for a leader as usual. */
-    return auth_required(server) || outline_authenticates(server->app.outline);
+    if (!auth_required(server) && !outline_authenticates(server->app.outline)) return 0;
+    return timeout_ms_of(target);
+}
+
+/* Returns true if the request must wait, and makes sure that it is woken when its time is over. */
+static bool keep_waiting(struct web_connection *connection)
+{
+    struct server *server = connection->base.server;
+    uint64_t now_ms = net_now_us() / 1000;
+    if (connection->startup == STARTUP_UNDECIDED) connection->startup_since_ms = now_ms;
+    uint64_t until_ms = connection->startup_since_ms + wait_ms_max(&connection->base);
+    if (now_ms >= until_ms) return false;
+    if (until_ms < server->startup_wake_ms) server->startup_wake_ms = until_ms;
+    return true;
 }
 
 bool startup_delays(struct web_connection *connection)
 {
     const struct server *server = connection->base.server;
     bool waits = server->startup_until_ms != 0 && connection->startup != STARTUP_PASSED &&
-                 !connection->base.reserved && should_wait(&connection->base);
+                 !connection->base.reserved && keep_waiting(connection);
     /* The time of the wait does not count towards http_idle_ms. */
     if (connection->startup == STARTUP_WAITS) connection->quiet_since_ms = net_loop_ms(server->net);
     connection->startup = waits ? STARTUP_WAITS : STARTUP_PASSED;

@@ -174,7 +174,7 @@ describe("an app", function()
     end, 2)
   end)
 
-  it("lets requests wait for a starting node, unless they have their own timeout", function()
+  it("lets requests wait for a starting node, at most until their own timeout", function()
     with_app(PUBLIC:format "", function(c, ask)
       c:kill("n1", "n2")
       table.insert(c.flags, "--request-timeout-ms=30s")
@@ -185,9 +185,10 @@ describe("an app", function()
         function() assert.equal(403, (ask("write", "POST", "/v1/command/wipe", "{}"))) end,
         function() assert.equal(200, (ask("write", "POST", "/who", ("x"):rep(300000)))) end,
         function() assert.equal(200, (ask(nil, "GET", "/who"))) end,
+        function() assert.equal(200, (ask("read", "GET", "/v1/query/get?timeout=30"))) end,
         function()
           assert.equal(503, (ask(nil, "GET", "/readyz")))
-          assert.equal(503, (ask("read", "GET", "/v1/query/get?timeout=1")))
+          assert.equal(503, (ask("read", "GET", "/v1/query/get?timeout=0.2")))
           c:start "n2"
         end,
       }
