@@ -41,7 +41,13 @@ describe("the table of remedies", function()
       for _, rule in ipairs(require "moonclave.node.monitor.rules") do
         if not rule[2]:find "limit" then codes[rule[1]] = true end
       end
-      add_matches(codes, shell.read "src/base/limits.h", '\n +X%([%u_]+, +"([%l_]+)"')
+      for _, scope in ipairs { "NODE", "CLUSTER" } do
+        add_matches(
+          codes,
+          shell.read "src/base/limits.h",
+          '\n +X%([%u_]+, +"([%l_]+)", +' .. scope
+        )
+      end
       local app = shell.read "lua/moonclave/node/monitor/app.lua"
       add_matches(codes, app, 'add%(%s*problems,%s*"([%l_]+)"')
       local command = shell.read "lua/moonclave/cli/command/health.lua"

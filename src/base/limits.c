@@ -9,8 +9,11 @@
 #define AMOUNT_TEXT_MAX  32
 #define WARNING_TEXT_MAX 320
 
-enum scope { NODE, CLUSTER };
+enum scope { NODE, CLUSTER, REQUEST };
 enum unit { COUNT, BYTES };
+
+static const char *const scope_names[] = {
+    [NODE] = "node", [CLUSTER] = "cluster", [REQUEST] = "request"};
 
 static const struct {
     const char *name;
@@ -64,7 +67,7 @@ void limit_write_status(enum limit limit, struct limit_use use, struct mp_map *l
              is_over ? "over " : "", is_over ? 100 : (double)use.used * 100 / (double)use.max,
              rows[limit].counts, format_amount(rows[limit].unit, use.used, used),
              format_amount(rows[limit].unit, use.max, max), rows[limit].way_out);
-    mp_put_text(&map, "scope", rows[limit].scope == CLUSTER ? "cluster" : "node");
+    mp_put_text(&map, "scope", scope_names[rows[limit].scope]);
     mp_put_text(&map, "warning", warning);
 }
 

@@ -4,8 +4,9 @@
  * LIMIT_WARN_PERCENT on, and the end of the error message. spec/system/cluster/limits has a
  * scenario for each row.
  *
- * A limit on a single call reports the most that a successful call has used recently. A call that
- * exceeds the limit gets its own error, so a bad request does not make the cluster look unhealthy.
+ * A limit with the scope REQUEST applies to each call, and reports the most that a successful call
+ * has used recently. The health report omits it, because any client can come close to such a limit
+ * without harm to the others.
  */
 #ifndef MOONCLAVE_BASE_LIMITS_H
 #define MOONCLAVE_BASE_LIMITS_H
@@ -27,19 +28,19 @@
 #define LIMITS_TABLE(X) \
     /* constant, name, scope, unit, what the limit counts, the remedy, the setting */ \
     X(CLIENT_MEMORY,    "client_memory",    NODE,    BYTES, "the requests and unsent answers of clients", "Send and fetch less data at a time" OR_RAISE_ON_NODE(client_memory_max), "client_memory_max") \
-    X(COMMAND_SIZE,     "command_size",     NODE,    BYTES, "the size of one command or query", "Send the data in several commands" OR_RAISE_ON_NODE(entry_bytes_max), "entry_bytes_max") \
-    X(COMMAND_STEPS,    "command_steps",    CLUSTER, COUNT, "the Lua instructions of one command", "Do the work in several calls" OR_RAISE(command_steps_max), "command_steps_max") \
+    X(COMMAND_SIZE,     "command_size",     REQUEST, BYTES, "the size of one command or query", "Send the data in several commands" OR_RAISE_ON_NODE(entry_bytes_max), "entry_bytes_max") \
+    X(COMMAND_STEPS,    "command_steps",    REQUEST, COUNT, "the Lua instructions of one command", "Do the work in several calls" OR_RAISE(command_steps_max), "command_steps_max") \
     X(CONNECTIONS,      "connections",      NODE,    COUNT, "client connections", "Close unused connections" OR_RAISE_ON_NODE(clients_max), "clients_max") \
     X(DISK,             "disk",             NODE,    BYTES, "disk space for two snapshots, the log and the reserve", "Delete what is not needed, or give the node more disk space", NULL) \
     X(IDEMPOTENCY_KEYS, "idempotency_keys", CLUSTER, BYTES, "idempotency keys within their minimum time", "Send fewer commands with a key" OR_RAISE(idempotency_bytes_max), "idempotency_bytes_max") \
     X(LIVE_RESULTS,     "live_results",     NODE,    BYTES, "the results of live queries", "Follow fewer or smaller queries" OR_RAISE_ON_NODE(client_memory_max), "client_memory_max") \
-    X(QUERY_MEMORY,     "query_memory",     CLUSTER, BYTES, "the Lua values of one query", "Hold fewer values at once" OR_RAISE(query_memory_max), "query_memory_max") \
-    X(QUERY_STEPS,      "query_steps",      CLUSTER, COUNT, "the Lua instructions of one query", "Do the work in several calls" OR_RAISE(query_steps_max), "query_steps_max") \
+    X(QUERY_MEMORY,     "query_memory",     REQUEST, BYTES, "the Lua values of one query", "Hold fewer values at once" OR_RAISE(query_memory_max), "query_memory_max") \
+    X(QUERY_STEPS,      "query_steps",      REQUEST, COUNT, "the Lua instructions of one query", "Do the work in several calls" OR_RAISE(query_steps_max), "query_steps_max") \
     X(SESSION_REPLIES,  "session_replies",  CLUSTER, BYTES, "the replies kept in sessions", "Close unused sessions" OR_RAISE(session_bytes_max), "session_bytes_max") \
     X(SESSIONS,         "sessions",         CLUSTER, COUNT, "open sessions", "Close unused sessions" OR_RAISE(sessions_max), "sessions_max") \
     X(STATE,            "state",            CLUSTER, BYTES, "the app's state", "Delete what is not needed" OR_RAISE(state_bytes_max), "state_bytes_max") \
     X(UNCOMMITTED,      "uncommitted",      NODE,    BYTES, "entries that are not committed yet", "Start the missing nodes, send commands more slowly" OR_RAISE_ON_NODE(uncommitted_bytes_max), "uncommitted_bytes_max") \
-    X(VALUE_SIZE,       "value_size",       CLUSTER, BYTES, "the size of one string or result", "Handle the data in smaller pieces" OR_RAISE(value_bytes_max), "value_bytes_max") \
+    X(VALUE_SIZE,       "value_size",       REQUEST, BYTES, "the size of one string or result", "Handle the data in smaller pieces" OR_RAISE(value_bytes_max), "value_bytes_max") \
     X(WAITING_REQUESTS, "waiting_requests", NODE,    COUNT, "requests that wait for an answer", "Send requests more slowly" OR_RAISE_ON_NODE(waiting_requests_max), "waiting_requests_max") \
     X(WORKER_MEMORY,    "worker_memory",    NODE,    BYTES, "the Lua values of api.lua in one worker", "Look for a table that only grows" OR_RAISE_ON_NODE(api_memory_max), "api_memory_max")
 /* clang-format on */
@@ -67,7 +68,8 @@ const char *limit_way_out(enum limit limit);
 const char *limit_setting(enum limit limit);
 bool limit_is_near(struct limit_use use); /* true from LIMIT_WARN_PERCENT on */
 /* Adds {max, used} to a map, under the name of the limit. A limit that is near also gets its
- * `scope`, "node" or "cluster", and a `warning` without a subject: "uses 85% of the limit ...". */
+ * `scope`, "node", "cluster" or "request", and a `warning` without a subject: "uses 85% of the
+ * limit ...". */
 struct mp_map;
 void limit_write_status(enum limit limit, struct limit_use use, struct mp_map *limits);
 

@@ -576,6 +576,7 @@ void workers_write_status(const struct workers *pool, struct mp_map *status)
     struct mp_map map = mp_put_map(status, "workers");
     mp_put_boolean(&map, "api_failed", pool->app->api_failed);
     mp_put_optional_text(&map, "fault", fault_is_recent ? pool->fault : NULL);
+    mp_put_boolean(&map, "fault_repeats", fault_is_recent && pool->faults_in_a_row > 1);
     mp_put_u64(&map, "faults", pool->faults);
     mp_put_optional_text(&map, "load_error", pool->load_error[0] != 0 ? pool->load_error : NULL);
     mp_put_boolean(&map, "loading", pool->app->api_loading);

@@ -161,6 +161,14 @@ describe("the health rules", function()
     return table.concat(lines, "\n")
   end
 
+  it("reports a missing worker as a note, unless workers fail repeatedly", function()
+    local status = healthy()
+    status.workers = { serving = 0, wanted = 1, fault = "stalled", fault_repeats = false }
+    assert.equal("worker? n1: had a worker that stalled", problems(status))
+    status.workers.fault_repeats = true
+    assert.equal("worker n1: had a worker that stalled", problems(status))
+  end)
+
   -- Returns the status of the leader n1 of working members, each given as a word. The word is the
   -- member's zone, or "-" for none. A capital letter or "+" makes it a voter.
   local function in_zones(words)

@@ -33,9 +33,8 @@ M.LIST = {
     advice = "Change the setting, credential or release that the problem names.",
     codes = [[certificate credentials drained exposed insecure lua no_workers paused rejected_token
       rejected_user select sqlite token upgrade version volatile zone
-      client_memory command_size command_steps connections idempotency_keys live_results
-      query_memory query_steps session_replies sessions state uncommitted value_size
-      waiting_requests worker_memory]],
+      client_memory connections idempotency_keys live_results session_replies sessions state
+      uncommitted waiting_requests worker_memory]],
   },
   {
     name = "fix_app",

@@ -13,6 +13,7 @@
 --                          peer is reported, so these rules begin with the most serious one.
 --               "node limit", "cluster limit"
 --                          each limit that is nearly reached. The limit's name replaces the code.
+--                          The limits on a single request are not among them.
 --   severity  "disables"  the node does not count towards a majority
 --             "degrades"  the cluster needs attention
 --             "note"      the cluster is still healthy
@@ -126,6 +127,11 @@ end
 
 local function worker_fault(s)
   return when(s.workers.fault, "had a worker that %s", s.workers.fault)
+end
+
+-- One request may end a worker, for example at api_stall_ms. Such a worker is replaced at once.
+local function workers_keep_failing(s)
+  return s.workers.fault_repeats and not workers_are_ready(s)
 end
 
 local function can_finalize(s)
@@ -299,10 +305,10 @@ return {
       .. "deploy another version", s.workers.load_error or worker_fault(s) or "see its log")
   end },
   { "worker", "node", "degrades", function(s)
-    return not workers_are_ready(s) and not lacks_api(s) and worker_fault(s)
+    return workers_keep_failing(s) and not lacks_api(s) and worker_fault(s)
   end },
   { "worker", "node", "note", function(s)
-    return workers_are_ready(s) and worker_fault(s)
+    return not workers_keep_failing(s) and not lacks_api(s) and worker_fault(s)
   end },
   { "worker", "node", "note", function(s)
     return s.fitness == "no_api" and workers_are_ready(s)

@@ -32,6 +32,14 @@ local RAISES = {
     .. "%s=... --addr NODE`",
 }
 
+local ON_ONE_REQUEST = {
+  command_size = true,
+  command_steps = true,
+  query_memory = true,
+  query_steps = true,
+  value_size = true,
+}
+
 -- The remedy for each limit, by the limit's name.
 local WAYS_OUT = {}
 local TABLE = cluster.read_file "src/base/limits.h"
@@ -70,16 +78,21 @@ function limit:use()
   return value "used", value "max"
 end
 
--- Returns the text of the limit's problem in the health report, or nil.
+-- Returns the text of the limit's problem in the health report, or nil. A limit on a single request
+-- must not be in that report, and has its warning in the status.
 function limit:warning()
-  return self
-    :http("GET", "/v1/health").body
-    :match('"code":"' .. self.name .. '".-"text":"(.-)"}')
+  local warning = ON_ONE_REQUEST[self.name]
+    and self.c:status(self.node):match('"' .. self.name .. '":{[^}]*"warning":"(.-)"')
+  local report = self:http("GET", "/v1/health").body
+  local problem = report:match('"code":"' .. self.name .. '".-"text":"(.-)"}')
+  if not ON_ONE_REQUEST[self.name] then return problem end
+  assert.is_nil(problem)
+  return warning
 end
 
 function limit:warns()
   local warning = cluster.eventually(
-    "health warns of " .. self.name,
+    "the node warns of " .. self.name,
     function() return self:warning() end
   )
   assert.matches(WAYS_OUT[self.name], warning, 1, true)
@@ -90,7 +103,7 @@ end
 
 function limit:is_quiet()
   cluster.eventually(
-    "health is quiet about " .. self.name,
+    "the node is quiet about " .. self.name,
     function() return not self:warning(), self:warning() end
   )
 end
