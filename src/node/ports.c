@@ -220,10 +220,33 @@ struct host_ports ports_for_host(struct node *node)
 
 /* ---- the ports of the server ---- */
 
+/* Copies one command of host_last_commands, but with the elements of its call as one string. A
+ * client chooses the arguments, which could make the whole response unreadable. The string is empty
+ * for an import, which is not a call. */
+static void write_last_command(struct mp_reader *commands, struct buffer *out)
+{
+    uint32_t count = 0;
+    struct slice field = {0};
+    (void)mp_read_array(commands, &count);
+    mp_write_array(out, count);
+    for (uint32_t i = 1; mp_skip(commands, &field) && i < count; i++)
+        mp_write_raw(out, field);
+    struct mp_reader call = mp_reader_of(field);
+    mp_write_string(out, mp_read_array(&call, &count) ? mp_rest(&call) : slice_text(""));
+}
+
 static bool last_commands(void *context, struct buffer *out)
 {
     struct node *node = context;
-    host_last_commands(node->host, node->last_entries.entries, node->last_entries.count, out);
+    struct buffer list = {0};
+    host_last_commands(node->host, node->last_entries.entries, node->last_entries.count, &list);
+    struct mp_reader commands = mp_reader_of(buffer_slice(&list));
+    uint32_t count = 0;
+    (void)mp_read_array(&commands, &count);
+    mp_write_array(out, count);
+    for (; count > 0; count--)
+        write_last_command(&commands, out);
+    buffer_deinit(&list);
     return true;
 }
 

@@ -93,7 +93,11 @@ struct slice check_body(lua_State *L, int at)
         lua_pushvalue(L, at + i);
         lua_rawseti(L, -2, i + 1);
     }
-    return push_encoded(L, lua_gettop(L));
+    /* The list does not count towards the depth of the arguments. */
+    struct buffer bytes = {0};
+    value_encode_with(L, -1, &bytes, &(struct value_rules){.depth = -1});
+    push_buffer(L, &bytes);
+    return value_text(L, -1);
 }
 
 int push_upgrade(lua_State *L, enum error_code code, const struct error *error,

@@ -42,6 +42,8 @@ local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
   .. "`moonclave health` shows the progress"
 local INCONSISTENT_NOTE = "the SQL tables could not be copied, so the test of the rollback has read "
   .. "rows that are newer than its state: the differences below may be due to clients' writes"
+local DRY_RUN_FAILED = "the dry run itself has failed, and nothing was sent: %s. Try again, or use "
+  .. "--skip-dry-run, which leaves the checks to the cluster"
 local MAY_FAIL = ", and commands that read them can fail until then"
 
 -- ---- the running app ----
@@ -165,7 +167,7 @@ local function note_doubt(found)
   found.doubt, found.trial = trial.rejected, nil
 end
 
-local function dry_run(options, cluster, found)
+local function try_app(options, cluster, found)
   local copy <close> = temporary_rows.new "-"
   run_trial(options, cluster, found)
   if may_be_mistaken(cluster, found) then
@@ -173,8 +175,18 @@ local function dry_run(options, cluster, found)
     local fits = file and file.bytes + file.wal_bytes <= COPY_BYTES_MAX
     if not (fits and pcall(run_trial, options, cluster, found, copy)) then note_doubt(found) end
   end
+  if found.trial and not found.report.same then reports.complete(found) end
+end
+
+-- An error of try_app says nothing about the app, unless somebody else has deployed.
+local function dry_run(options, cluster, found)
+  local done, err = pcall(try_app, options, cluster, found)
+  if not done then
+    if type(err) ~= "table" then err = { code = "internal", message = tostring(err) } end
+    if err.code == "conflict" then error(err, 0) end
+    fail(err.code, DRY_RUN_FAILED, err.message)
+  end
   if found.report.same or found.doubt then return end
-  reports.complete(found)
   if not found.trial.rejected then
     check_selects(found, found.trial.machine)
     check_space(options, cluster, found, (found.trial.machine:sql() or {}).tables)
@@ -449,7 +461,7 @@ is never applied twice.
     { "shorten-retention", "allow a new or shorter keep_ms, which deletes rows" },
     {
       "skip-dry-run",
-      "do not fetch the state and try the app on it: for a state that is too large",
+      "do not fetch the state and try the app on it: if it is too large, or the dry run fails",
     },
     { "yes", "do not ask for confirmation" },
   },

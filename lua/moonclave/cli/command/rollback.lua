@@ -32,7 +32,7 @@ safely repeat the command after a timeout.
       "shorten-retention",
       "even if the previous app has a shorter keep_ms, which deletes rows",
     },
-    { "skip-dry-run", "do not fetch the state: for a state that is too large" },
+    { "skip-dry-run", "do not fetch the state: if it is too large, or the dry run fails" },
     { "yes", "do not ask for confirmation" },
   },
   check = deploy.check_flags,

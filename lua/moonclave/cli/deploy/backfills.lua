@@ -14,7 +14,7 @@ local M = {}
 
 local function check_outcome(code)
   if code == "internal" or code == "timeout" then
-    fail(code, "the test of a backfill lacks memory or cannot read a row: use --skip-dry-run")
+    fail(code, "the test of a backfill lacks memory or cannot read a row")
   end
 end
 

@@ -46,7 +46,7 @@ local function call(side, key)
   local path, low = side.table .. "." .. side.column, side.table .. key
   local code, result = side.machine:call_fill(path, low, low .. ABOVE)
   if code == "internal" or code == "timeout" then
-    fail(code, "the test of %s lacks memory or cannot read a row: use --skip-dry-run", path)
+    fail(code, "the test of %s lacks memory or cannot read a row", path)
   end
   return code, result
 end

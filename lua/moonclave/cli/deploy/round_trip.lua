@@ -51,10 +51,7 @@ end
 
 local function check_outcome(code)
   if code == "internal" or code == "timeout" then
-    fail(
-      code,
-      "the test of the migration lacks memory or cannot read a row: use --skip-dry-run"
-    )
+    fail(code, "the test of the migration lacks memory or cannot read a row")
   end
 end
 

@@ -27,9 +27,7 @@ local REPAIRS = collections.set { "$exec", "$failures.dismiss", "$failures.retry
 
 -- Returns the results of a machine's call, without the code. Raises unless the code is `ok`.
 local function check(what, code, ...)
-  if code == "internal" then
-    fail(code, "not enough memory for the state here: use --skip-dry-run")
-  end
+  if code == "internal" then fail(code, "not enough memory for the state here") end
   if code ~= "ok" then fail(code, "%s%s", what, (...)) end
   return ...
 end
@@ -78,7 +76,7 @@ local function integer(number)
 end
 
 -- Converts the response of the RPC method log/commands to a list of { name, entry, arguments, user,
--- caller }.
+-- caller }. It omits imports, and arguments that no Lua table can hold, which every app rejects.
 local function calls_of(log, last)
   local calls = {}
   for i, logged in ipairs(log) do
@@ -90,11 +88,13 @@ local function calls_of(log, last)
       time = time,
       seed = integer(seed),
     }
-    local name, arguments, user, caller = table.unpack(command, 1, 4)
+    local is_readable, call = pcall(channel.unpack, command)
+    local name, arguments, user, caller = table.unpack(is_readable and call or {}, 1, 4)
+    if arguments == nil then arguments = channel.null end
     if type(user) == "string" then
       user, caller = nil, user
     end
-    if not command["$import"] and not REPAIRS[name] then
+    if name and not REPAIRS[name] then
       calls[#calls + 1] =
         { name = name, entry = entry, arguments = arguments, user = user, caller = caller }
     end
@@ -257,13 +257,7 @@ function M.run(reader, about, bundle, log, options, select)
   local cache = row_caches.new(select)
   local done, result = pcall(run, reader, about, bundle, log, options, cache)
   local err = cache.failure
-  if err and err.code then
-    fail(
-      err.code,
-      "the dry run cannot read rows (%s): try again, or use --skip-dry-run",
-      err.message
-    )
-  end
+  if err and err.code then fail(err.code, "the dry run cannot read rows (%s)", err.message) end
   if not done then error(err or result, 0) end
   result.has_read_rows = cache.lookups > 0
   return result
