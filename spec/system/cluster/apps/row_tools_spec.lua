@@ -178,7 +178,7 @@ describe("with commands that read rows,", function()
     cluster.write_file(path "broken.lua", (APP:gsub("row.total %+ 1", "row.note + 1")))
     local text =
       expect.exit(1, cluster.moonclave("deploy", path "broken.lua", "--dry-run", address))
-    has(text, "and 0 with the one that runs")
+    has(text, "where the running version succeeds")
     has(text, "correct the code")
     has(run("deploy", path "second.lua", "--yes", address), "sum 10176.0")
     text = run("deploy", c.app, "--dry-run", "--keep-data", address)
