@@ -42,6 +42,26 @@ function M.unfit(machine, were_suspended)
   return found.count > 0 and found or nil
 end
 
+-- Adds a warning for each action that has failed while its workflow was already suspended. The
+-- workflow has not seen that event yet (lua/moonclave/modules/workflows/calls.lua).
+local function warn_of_unseen_failures(machine, name, warnings)
+  local counts, examples = {}, {}
+  for _, event in tree.entries(machine, nil, name, "events") do
+    local id = tree.get(machine, event, "call", "id")
+    if id and tree.get(machine, nil, name, "runs", "suspended", id) then
+      local action = fsm.ranges.unkey((tree.get(machine, event, "call", "lane")))
+      counts[action], examples[action] = (counts[action] or 0) + 1, examples[action] or id
+    end
+  end
+  local text = "%s of the action %s failed while the workflow was already suspended, first in %s. "
+    .. "A workflow whose action has no attempts left stays suspended: check `moonclave failures "
+    .. "%s` afterwards"
+  for _, action in ipairs(sorted_keys(counts)) do
+    local calls = plural(counts[action], "call")
+    table.insert(warnings, text:format(calls, action, quote(examples[action]), name))
+  end
+end
+
 -- Returns a warning for each module with suspended workflows that the deploy does not resume,
 -- because an action has no attempts left (lua/moonclave/modules/workflows/runs.lua).
 function M.exhausted(machine)
@@ -65,6 +85,7 @@ function M.exhausted(machine)
           name
         )
       or nil
+    warn_of_unseen_failures(machine, name, warnings)
   end
   return warnings
 end
