@@ -264,7 +264,8 @@ describe("the dry run of a deploy", function()
       local node <close> = start "rows"
       local by_hand = [[fsm.commands.convert = fsm.commands.backfill
       function fsm.commands.begin(state, a, ctx)
-        if state.job then ctx.cancel(state.job) else scale(state, ctx, "t", "price", 100, nil, 1) end
+        if state.job then ctx.cancel(state.job) end
+        if not state.job then scale(state, ctx, "t", "price", 100, nil, 1) end
         state.job = ctx.after(a.delay, "convert", { factor = 100, after = 1 })
         return true
       end]]

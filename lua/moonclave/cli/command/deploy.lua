@@ -40,10 +40,8 @@ local PAUSE_S = 0.2
 local COPY_BYTES_MAX = 256 << 20 -- the largest file of SQL tables that a dry run copies
 local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
   .. "`moonclave health` shows the progress"
-local INCONSISTENT_NOTE = "the SQL tables could not be copied, so the test of the rollback has read "
-  .. "rows that are newer than its state: the differences below may be due to clients' writes"
-local DRY_RUN_FAILED = "the dry run itself has failed, and nothing was sent: %s. Try again, or use "
-  .. "--skip-dry-run, which leaves the checks to the cluster"
+local INCONSISTENT_NOTE = "the SQL tables could not be copied, so the test of the rollback "
+  .. "has read rows that are newer than its state: clients' writes may explain its differences"
 local MAY_FAIL = ", and commands that read them can fail until then"
 
 -- ---- the running app ----
