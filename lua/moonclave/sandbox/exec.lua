@@ -325,10 +325,10 @@ local function add_keys(report)
   return total_of(report.keys) + total_of(report.timers) + total_of(report.expiries)
 end
 
--- A later batch could meet a row again at its new place (the Halloween problem). Only the code knows
--- which part of the index that batch will read, so a move in any direction is rejected.
-local MOVED = "the batch iterates over the index %s.%s and changes a row's values in it, so a later "
-  .. "batch could change that row again: nothing was changed. Iterate over the primary key "
+-- A later batch could meet a row again at its new place (the Halloween problem). Only the code
+-- knows which part of the index that batch will read, so a move in any direction is rejected.
+local MOVED = "the batch iterates over the index %s.%s and changes a row's values in it, so a "
+  .. "later batch could change that row again: nothing was changed. Iterate over the primary key "
   .. 'instead, with ctx.sql.range("%s", "all", { after = cursor, limit = 1000 })'
 
 -- Adds `rows` to the report, and returns their number. A row that gets the same values again counts
