@@ -42,6 +42,8 @@ local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
   .. "`moonclave health` shows the progress"
 local INCONSISTENT_NOTE = "the SQL tables could not be copied, so the test of the rollback "
   .. "has read rows that are newer than its state: clients' writes may explain its differences"
+local DRY_RUN_FAILED = "the dry run itself has failed, and nothing was sent: %s. Try again, or use "
+  .. "--skip-dry-run, which leaves the checks to the cluster"
 local MAY_FAIL = ", and commands that read them can fail until then"
 
 -- ---- the running app ----
