@@ -78,7 +78,7 @@ struct server {
     bool caught_up;
     /* HTTP requests wait for the start until this time (http/startup.c); 0: the wait is over */
     uint64_t startup_until_ms;
-    uint64_t startup_wake_ms; /* the earliest time at which one of them stops waiting */
+    uv_timer_t startup_timer; /* for the earliest time at which one of them stops waiting */
     bool leaving; /* a stop is announced or has begun, so clients should use another node */
     bool stopping, closed;
 

@@ -32,7 +32,8 @@ struct server *server_new(const struct server_options *options, const struct ser
     server->connections.spare_max = files > 2 * SPARE_FILES ? SPARE_FILES / 2 : files / 4;
     uv_timer_init(options->loop, &server->auth_timer);
     uv_timer_init(options->loop, &server->sweep_timer);
-    server->auth_timer.data = server->sweep_timer.data = server;
+    uv_timer_init(options->loop, &server->startup_timer);
+    server->auth_timer.data = server->sweep_timer.data = server->startup_timer.data = server;
     server->events.boot_id = net_wall_ms();
     server->events.ring_size = server->settings->events_max;
     server->events.ring = memory_zero(server->events.ring_size, sizeof *server->events.ring);
@@ -119,6 +120,7 @@ void server_close(struct server *server)
     uv_close((uv_handle_t *)&server->events.timer, NULL);
     uv_close((uv_handle_t *)&server->auth_timer, NULL);
     uv_close((uv_handle_t *)&server->sweep_timer, NULL);
+    uv_close((uv_handle_t *)&server->startup_timer, NULL);
     server->closed = true;
 }
 

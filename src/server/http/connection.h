@@ -165,8 +165,7 @@ enum error_code body_check_size(const struct outline_route *route, size_t size,
 
 /* Begins the time in which requests wait for the node's start. */
 void startup_begin(struct server *server);
-/* Wakes the waiting connections once the node has started, is stopping, or has taken too long, and
- * when the timeout of a waiting request has passed. */
+/* Wakes the waiting connections once the node has started, is stopping, or has taken too long. */
 void startup_poll(struct server *server);
 /* Returns true if the connection's input must stay unread for now. */
 bool startup_delays(struct web_connection *connection);

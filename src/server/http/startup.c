@@ -17,22 +17,25 @@ void startup_begin(struct server *server)
 {
     if (server->options.app_only) return; /* the tests of an app must not depend on real time */
     server->startup_until_ms = net_now_us() / 1000 + server->settings->request_timeout_ms;
-    server->startup_wake_ms = server->startup_until_ms;
+}
+
+/* Requests that must go on waiting start the timer again. */
+static void wake_all(uv_timer_t *timer)
+{
+    struct server *server = timer->data;
+    struct connection *at;
+    uv_timer_stop(timer);
+    LIST_FOREACH (at, &server->connections.all, link)
+        connection_wake(at);
 }
 
 void startup_poll(struct server *server)
 {
     if (server->startup_until_ms == 0) return;
-    uint64_t now_ms = net_now_us() / 1000;
     bool has_started = server->caught_up && !server->app.api_loading;
-    if (has_started || server->stopping || now_ms >= server->startup_until_ms)
-        server->startup_until_ms = 0;
-    else if (now_ms < server->startup_wake_ms)
-        return;
-    server->startup_wake_ms = server->startup_until_ms; /* requests that still wait lower it */
-    struct connection *at;
-    LIST_FOREACH (at, &server->connections.all, link)
-        connection_wake(at);
+    if (!has_started && !server->stopping && net_now_us() / 1000 < server->startup_until_ms) return;
+    server->startup_until_ms = 0;
+    wake_all(&server->startup_timer);
 }
 
 /* Returns the `timeout` of a query string, or UINT32_MAX if it has no valid one. */
@@ -73,8 +76,11 @@ static bool keep_waiting(struct web_connection *connection)
     uint64_t now_ms = net_now_us() / 1000;
     if (connection->startup == STARTUP_UNDECIDED) connection->startup_since_ms = now_ms;
     uint64_t until_ms = connection->startup_since_ms + wait_ms_max(&connection->base);
+    if (until_ms > server->startup_until_ms) until_ms = server->startup_until_ms;
     if (now_ms >= until_ms) return false;
-    if (until_ms < server->startup_wake_ms) server->startup_wake_ms = until_ms;
+    uv_timer_t *timer = &server->startup_timer;
+    if (!uv_is_active((uv_handle_t *)timer) || until_ms - now_ms < uv_timer_get_due_in(timer))
+        uv_timer_start(timer, wake_all, until_ms - now_ms, 0);
     return true;
 }
 
