@@ -136,6 +136,11 @@ describe("the dry run of a deploy", function()
     assert.same({ "visit rejects 1/2", "", "close ring" }, try({}, some))
   end)
 
+  it("only reports a new rejection of made-up arguments", function()
+    local stricter = { join = "if not args.email:find '^ann@' then " .. REJECT .. " end" }
+    assert.same({ "join rejects 2/2", "", "close join ring" }, try({}, stricter))
+  end)
+
   it(
     "only reports a crash where the running version crashes too, or rejects the call",
     function()

@@ -178,12 +178,14 @@ end
 
 -- Returns the findings that need --force: the commands that break or, if there are none, those
 -- that the new version always rejects. The latter would often only be a consequence of the former.
+-- Made-up arguments do not count for those, because a stricter check may be right to reject them.
 function M.blocking(result)
   local broken, rejected = {}, {}
   for _, one in ipairs(result.findings) do
+    local rejects_real_call = one.kind == "rejects" and not one.is_varied
     if one.kind == "breaks" then
       broken[#broken + 1] = one
-    elseif one.kind == "rejects" and collections.contains(result.untested, one.name) then
+    elseif rejects_real_call and collections.contains(result.untested, one.name) then
       rejected[#rejected + 1] = one
     end
   end
