@@ -11,8 +11,7 @@ local M = {}
 local function add(list, text, ...) list[#list + 1] = text:format(...) end
 
 -- The previous app is expected to fail on commands and timers that use the newer one's features.
-local function add_trial(list, trial, is_previous)
-  local is_rollback = is_previous or trial.round_trip
+local function add_trial(list, trial, is_rollback)
   for _, one in ipairs(is_rollback and {} or commands.blocking(trial.commands)) do
     add(
       list,
@@ -61,9 +60,10 @@ function M.list(found)
     list[1] = modules.objection(running, found.contents, channel.version, found.status.version)
   end
   -- An older app has run before, and the cluster still rejects it if it cannot run now.
-  local is_older = found.is_rollback
+  local is_rollback = found.is_rollback
+    or found.trial and found.trial.round_trip
     or report.version and report.version.to < report.version.from
-  local doubts = is_older and report.warnings or list
+  local doubts = is_rollback and report.warnings or list
   if found.doubt then
     add(
       doubts,
@@ -88,7 +88,7 @@ function M.list(found)
       report.rollback_damages
     )
   end
-  if found.trial then add_trial(list, found.trial, found.is_rollback) end
+  if found.trial then add_trial(list, found.trial, is_rollback) end
   return list
 end
 

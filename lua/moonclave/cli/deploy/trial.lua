@@ -211,8 +211,7 @@ local function run(reader, about, bundle, log, options, cache)
     cache
   )
   trial.fills = backfills.try_fills(old, new, entry, cache, sampled)
-  local goes_back = options.rollback or new:version() < old:version()
-  trial.pass_risks = pass_risks.list(sampled, trial.fills, goes_back)
+  trial.pass_risks = pass_risks.list(sampled, trial.fills, options.rollback or trial.round_trip)
   trial.retryable, trial.exhausted = timers.retryable(new), workflows.exhausted(new)
   local succeeded
   trial.timers, succeeded = timers.try(old, new, entry, cache)
