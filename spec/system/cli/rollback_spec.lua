@@ -167,7 +167,7 @@ describe("moonclave rollback", function()
     put(c, '{"id":2}')
     local guest = file("guest", ROLE:format "guest")
     assert.matches(
-      'items.role returns with its dormant values[^\n]*from "admin" to "guest"[^\n]*drop items.role',
+      'items.role returns with its dormant[^\n]*from "admin" to "guest"[^\n]*drop items.role',
       must(c, "deploy", guest, "--dry-run")
     )
     local output = must(c, "rollback", "--dry-run")

@@ -41,7 +41,7 @@ local COPY_BYTES_MAX = 256 << 20 -- the largest file of SQL tables that a dry ru
 local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
   .. "`moonclave health` shows the progress"
 local INCONSISTENT_NOTE = "the SQL tables could not be copied, so the test of the rollback "
-  .. "has read rows that are newer than its state: clients' writes may explain its differences"
+  .. "has read rows that are newer than its state: clients' writes may explain its findings"
 local DRY_RUN_FAILED = "the dry run itself has failed, and nothing was sent: %s. Try again, or use "
   .. "--skip-dry-run, which leaves the checks to the cluster"
 local MAY_FAIL = ", and commands that read them can fail until then"
@@ -415,8 +415,10 @@ process. If that fails on any node, nothing changes, even with --force.
 Every deploy begins with a dry run, which fetches a copy of the state and tests the new version on
 it, within the cluster's limits. The dry run shows what would change, how long the switch takes
 here, and the findings of `moonclave check`. In its output, `opens` lists everything that becomes
-available to more callers, and `closes` everything that fewer callers may use. You are then asked
-to confirm. If the cluster would reject the app, nothing is sent and the exit code is 1.
+available to more callers, `closes` everything that fewer callers may use, `narrows` the
+declarations that accept or return less, and `untested` the commands that never succeeded in the dry
+run. You are then asked to confirm. If the cluster would reject the app, nothing is sent and the
+exit code is 1.
 
 The deploy needs --force in these cases, and then lists them as `forced`:
 
@@ -424,20 +426,22 @@ The deploy needs --force in these cases, and then lists them as `forced`:
   - A pending timer fails only with the new version. The ten earliest of each command are tested.
   - The function of a `fill` or a `computed` column fails only with the new version.
   - Code would read such a column before a pass has written its new values in all rows.
-  - Open workflows do not fit the new code and would be suspended, unless `version` is lower.
+  - Open workflows do not fit the new code and would be suspended.
   - api.lua does not load here, perhaps because it needs something that only the nodes have.
   - Only the new policy.lua fails for the cluster's members, or would if one joined or died.
-  - A rollback would convert data that the timers of an unfinished migration have not reached.
-  - The dry run fails while clients change rows, and the SQL tables are too large to copy.
-  - A node lacks the disk space to add an index.
-  - Built-in modules would change, and this program's release differs from the leader's.
+  - The dry run rejects the app while clients change rows, and the SQL tables cannot be copied.
 
-For a rollback, problems with api.lua, policy.lua or the dry run itself are only warnings.
+Those findings are only reported for `moonclave rollback`, and if the app or a module gets a lower
+`version`. The following ones need --force even then:
+
+  - A rollback would convert data that the timers of an unfinished migration have not reached.
+  - A node lacks the disk space to change the SQL tables, for example to add an index.
+  - The files have other built-in modules, and this program's release differs from the leader's.
 
 A new version may add SQL tables, indexes, and columns that are optional or have a default. If it
 lacks a table, a column or a module, it needs --keep-data, which makes those dormant. Only
-`moonclave dormant --drop` deletes them. Keeping rows for a shorter
-time needs --shorten-retention. If a node lacks one of the secrets in api.secrets, nothing is sent.
+`moonclave dormant --drop` deletes them. Keeping rows for a shorter time needs --shorten-retention.
+If a node lacks one of the secrets in api.secrets, nothing is sent.
 
 The line `rollback` of the report says whether `moonclave rollback` could undo the deploy.
 
@@ -452,10 +456,7 @@ is never applied twice.
   arguments = { "APP" },
   flags = {
     { "dry-run", "only show what would change" },
-    {
-      "force",
-      "even if api.lua or policy.lua does not load here, a trial fails, or a disk is too small",
-    },
+    { "force", "even if the dry run finds likely problems" },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
     { "keep-data", "make the tables, columns and modules dormant that the app lacks" },
     { "shorten-retention", "allow a new or shorter keep_ms, which deletes rows" },

@@ -12,7 +12,7 @@ local M = {}
 
 local HAD_ERRORS = "the app that returns (version %d, %s) had %s, most recently %s%s: %s. "
   .. "`moonclave errors` lists them. To go back further, deploy the files of an earlier version "
-  .. "with `moonclave deploy --keep-data`"
+  .. "with `moonclave deploy --keep-data`, and add --force if recent commands need the newer code"
 
 local function warn(found, text, ...) table.insert(found.report.warnings, text:format(...)) end
 
