@@ -246,7 +246,7 @@ function M.lines(preview)
     note "warning:  the leader has not reported the backup's access rules and tasks"
   end
   if is_overdue or preview.repeats[1] then
-    note "note:     for a way around this, see `moonclave help recover-data`"
+    note "note:     to recover only some records instead, see `moonclave help recover-data`"
   end
   return lines
 end

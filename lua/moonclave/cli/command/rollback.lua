@@ -1,8 +1,8 @@
 local deploy = require "moonclave.cli.command.deploy"
 local fail = require "moonclave.cli.base.errors".fail
 
-local NO_PREVIOUS = "the cluster has no previous app. It keeps one after a deploy, but not "
-  .. "after a rollback or a restore. To go back further, deploy the files with --keep-data"
+local NO_PREVIOUS = "the cluster has no previous app. A deploy keeps the app that it replaces, "
+  .. "and a rollback forgets it. To go back further, use `moonclave deploy APP --keep-data`"
 
 return {
   summary = "return to the previous version of the app",

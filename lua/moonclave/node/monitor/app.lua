@@ -314,8 +314,8 @@ end
 local function add_late_timers(problems, status)
   local late_ms = status.ready and status.timers.late_ms or 0
   if late_ms < TIMERS_LATE_MS then return end
-  local text = "timers run %d s late, because their commands need more time than there is: find "
-    .. "the busiest command with `moonclave top`, and make it cheaper or less frequent"
+  local text = "timers run %d s late: unless they are catching up after a restore or an outage, "
+    .. "find the busiest command with `moonclave top`, and make it cheaper or less frequent"
   local severity = late_ms >= TIMERS_CRITICAL_MS and "critical" or "warning"
   add(problems, "timers_late", severity, 1, text:format(late_ms // 1000))
 end
