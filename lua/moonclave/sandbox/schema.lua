@@ -359,7 +359,7 @@ local function compare_columns(name, old, new, note)
     elseif was.optional and not column.optional then -- The machine checks that it is complete.
       note("changes", "makes the column %s required", path)
     elseif column.default ~= was.old_default then
-      note("changes", "changes the default of the column %s", path)
+      note("changes", "changes the default of the column %s, but not the existing rows", path)
     end
     local is_dormant = new.dormant or M.is_dormant_column(column.name)
     if was and was.fill ~= column.fill and not is_dormant then

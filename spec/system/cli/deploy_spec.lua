@@ -372,7 +372,7 @@ describe("moonclave deploy", function()
           "migrate from version 1: fsm.lua:7: half way",
           "fsm.lua:7: in function <fsm.lua:5>",
         },
-        { app(0), "the running app has no fsm.rollback" },
+        { app(0), "the newer app has no fsm.rollback" },
         {
           app(2, "function fsm.migrate() end"),
           "it must return the state, or a table to take its place",
@@ -503,7 +503,7 @@ fsm.rollback = { [3] = %s }]]):format(undo)
       expect.exit(0, deploy(cents "nil", "-y"))
       for _, flag in ipairs { "--force", "--skip-dry-run", "--keep-data" } do
         local _, complaint = expect.exit(1, deploy(older, "-y", flag))
-        assert.matches("the running app has no fsm.rollback[3]", complaint, 1, true)
+        assert.matches("the newer app has no fsm.rollback[3]", complaint, 1, true)
       end
       expect.exit(0, deploy(cents "function(state) return state end", "-y"))
       local _, question = expect.exit(2, deploy(older))

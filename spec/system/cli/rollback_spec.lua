@@ -149,7 +149,9 @@ describe("moonclave rollback", function()
       "not deleted: `moonclave dormant --drop items.a items.b`"
     )
     has(run(c, "dormant", "--drop", "items.a", "items", "--yes"), "items is not dormant")
-    has(must(c, "dormant", "--drop", "items.a", "--yes"), "\ndrops     the column items.a\n")
+    local dropped = must(c, "dormant", "--drop", "items.a", "--yes")
+    has(dropped, "\ndrops     the column items.a\n")
+    assert.matches("%(the running app, [^)]*%)\n", dropped)
     has(must(c, "rollback", "--yes", "--skip-dry-run"), "items.b returns with its dormant data")
     assert.equal('[{"b":2,"id":1}]', all(c))
   end)
@@ -254,6 +256,10 @@ describe("moonclave rollback", function()
       local c <close> = cluster.started { nodes = 1, app = file("first", FIRST) }
       local output = must(c, "deploy", file("second", FIRST .. "fsm.version = 2"), "--yes")
       assert.matches("\nrollback  NOT possible: .*has no fsm.rollback%[2%]", output)
+      has(run(c, "rollback", "--yes"), "has no fsm.rollback[2]")
+      -- A backup contains the previous app too.
+      must(c, "backup", folder.path .. "/with-previous")
+      must(c, "restore", folder.path .. "/with-previous", "--yes")
       has(run(c, "rollback", "--yes"), "has no fsm.rollback[2]")
     end
   )

@@ -165,7 +165,9 @@ describe("moonclave deploy", function()
       has(
         expect.exit(1, deploy()),
         '! "w"  fsm.lua:1: step 1, call "pay", had the input "ann", and now has "abe"',
-        "nothing was sent: 1 open workflow would be suspended"
+        " commands of the module flows\n",
+        "nothing was sent: 1 open workflow would be suspended",
+        "`moonclave help change-a-workflow`"
       )
       expect.exit(0, deploy "--force")
       reaches "suspended"

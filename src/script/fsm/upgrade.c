@@ -153,8 +153,8 @@ static int run_rollback(lua_State *L)
     const lua_Integer version = ((const struct conversion *)lua_touserdata(L, 1))->from_version;
     if (app_push(L, APP_ROLLBACK) != LUA_TTABLE || lua_geti(L, -1, version) == LUA_TNIL)
         return luaL_error(L,
-                          "the running app has no fsm.rollback[%I], and older code may misread "
-                          "its data. First deploy the running version with that function added: "
+                          "the newer app has no fsm.rollback[%I], and older code may misread "
+                          "its data. Add that function to the newer app, and deploy it: "
                           "see `moonclave help roll-back`",
                           version);
     app_push(L, APP_CONTEXT);

@@ -458,7 +458,7 @@ is never applied twice.
     { "dry-run", "only show what would change" },
     { "force", "even if the dry run finds likely problems" },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
-    { "keep-data", "make the tables, columns and modules dormant that the app lacks" },
+    { "keep-data", "keep the tables, columns and modules that the app lacks as dormant data" },
     { "shorten-retention", "allow a new or shorter keep_ms, which deletes rows" },
     {
       "skip-dry-run",

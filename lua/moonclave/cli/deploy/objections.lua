@@ -42,10 +42,8 @@ local function add_trial(list, trial, is_rollback)
   if trial.unfit and not is_rollback then
     add(
       list,
-      "%s would be suspended: keep the old steps and inputs for the old "
-        .. "flow.version, unless this is a rollback or the change is harmless. If you `accept` a "
-        .. "new input with flows.retry, an unfinished call's next attempt gets it under the "
-        .. "same key",
+      "%s would be suspended: correct the code, or keep the old steps and inputs for the old "
+        .. "flow.version. See `moonclave help change-a-workflow`",
       plural(trial.unfit.count, "open workflow")
     )
   end

@@ -21,8 +21,8 @@ local cut = differences.cut
 local M = {}
 
 local LONG_MS = 100 -- from this duration on, the report warns that requests will wait
-local NOT_MEASURED = "busy or slower nodes can take several times as long, and reading rows, "
-  .. "loading api.lua and the requests that pile up add to it"
+local NOT_MEASURED = "busy or slower nodes can take several times as long"
+local MODULE_COMMANDS_MAX = 5 -- more untested commands of one module are only counted
 local UNIQUE_UNCHECKED = "the unique index %s works at once, except for a `get` of a value with "
   .. "duplicates: the existing rows will be checked after the deploy"
 local UNTIL_CORRECTED = ", first %s: `moonclave health` lists them until you correct them"
@@ -336,7 +336,10 @@ local function add_untested(lines, names)
   end
   local texts = { own[1] and table.concat(own, ", ") }
   for _, module in ipairs(collections.keys(by_module)) do
-    texts[#texts + 1] = ("%s.{%s}"):format(module, table.concat(by_module[module], ", "))
+    local commands = by_module[module]
+    texts[#texts + 1] = #commands > MODULE_COMMANDS_MAX
+        and ("%d commands of the module %s"):format(#commands, module)
+      or ("%s.{%s}"):format(module, table.concat(commands, ", "))
   end
   if texts[1] then texts[1] = "no call has succeeded here: " .. texts[1] end
   add_all(lines, "untested", texts)
@@ -467,11 +470,11 @@ function M.text(found)
   local version = report.version
   add(
     lines,
-    "app       %s (%s, %s) follows %s",
+    "app       %s (%s, %s)%s",
     report.hash,
     report.app,
     format.bytes(#found.bundle),
-    report.replaces
+    report.replaces == report.hash and "" or (" follows %s"):format(report.replaces)
   )
   -- Version 0 may mean that the app failed before its version was known.
   if version and not (report.rejected and version.to == 0) then

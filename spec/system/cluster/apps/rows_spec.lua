@@ -221,7 +221,10 @@ describe("rows in SQL tables", function()
       return schema.compare(with(before), with(after)).changes
     end
     assert.same({}, changes({ default = 1 }, { default = 1 }))
-    assert.same({ "changes the default of the column t.v" }, changes({ default = 1 }, {}))
+    assert.same(
+      { "changes the default of the column t.v, but not the existing rows" },
+      changes({ default = 1 }, {})
+    )
     assert.same({ "makes the column t.v optional" }, changes({}, { optional = true }))
   end)
 

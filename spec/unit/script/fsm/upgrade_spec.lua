@@ -380,7 +380,7 @@ fsm.rollback = {}
   it("is rejected without fsm.rollback, so that a migration cannot run twice", function()
     assert.equal(500, deploy(3))
     assert.matches(
-      "^rollback from version 3: the running app has no fsm.rollback%[3%]",
+      "^rollback from version 3: the newer app has no fsm.rollback%[3%]",
       deploy(2)
     )
     assert.equal(500, deploy(3))
