@@ -111,7 +111,6 @@ static void write_file(struct divergence_dump *dump, const char *ending, struct 
 static void write_files(void *context)
 {
     struct divergence_dump *dump = context;
-    if (dump->commands.size == 0) buffer_append_slice(&dump->commands, slice_text("[]"));
     write_file(dump, ".json", &dump->commands, (struct slice){0});
     write_file(dump, ".backup", &dump->out, buffer_slice(&dump->state));
     buffer_deinit(&dump->state);
@@ -124,10 +123,35 @@ void divergence_dump_wait(struct node *node)
     node->dump = NULL;
 }
 
+/* Appends the result of host_last_commands as JSON. A client chooses the arguments, so each field
+ * is converted separately. A call that JSON cannot hold is written as a string of its msgpack. */
+static void print_commands(struct slice commands, struct buffer *out)
+{
+    struct mp_reader reader = mp_reader_of(commands);
+    struct buffer packed = {0};
+    struct error error;
+    struct slice field;
+    buffer_append_byte(out, '[');
+    uint32_t count = 0, fields;
+    (void)mp_read_array(&reader, &count);
+    for (uint32_t i = 0; i < count && mp_read_array(&reader, &fields); i++) {
+        buffer_append_text(out, i == 0 ? "[" : ",[");
+        for (uint32_t j = 0; j < fields && mp_skip(&reader, &field); j++) {
+            if (j > 0) buffer_append_byte(out, ',');
+            if (json_from_value(field, out, &error) == ERROR_OK) continue;
+            buffer_clear(&packed);
+            mp_write_string(&packed, field);
+            json_from_value(buffer_slice(&packed), out, &error);
+        }
+        buffer_append_byte(out, ']');
+    }
+    buffer_append_byte(out, ']');
+    buffer_deinit(&packed);
+}
+
 void divergence_dump_begin(void *context, const struct host_divergence_dump *given)
 {
     struct node *node = context;
-    struct error error;
     struct backup_head head = {given->cluster, given->time_ms, given->app_hash, 0, given->meta};
     divergence_dump_wait(node);
     struct divergence_dump *dump = memory_zero(1, sizeof *dump);
@@ -137,7 +161,7 @@ void divergence_dump_begin(void *context, const struct host_divergence_dump *giv
     dump->state = *given->state;
     *given->state = (struct buffer){0};
     backup_write_begin(&dump->writer, &head, &dump->out);
-    json_from_value(given->commands, &dump->commands, &error);
+    print_commands(given->commands, &dump->commands);
     if (uv_thread_create(&dump->thread, write_files, dump) == 0) {
         node->dump = dump;
         return;

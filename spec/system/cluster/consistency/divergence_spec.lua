@@ -86,7 +86,9 @@ describe("a corrupted byte in memory", function()
     c:start()
     local leader = c:leader()
     post(c, leader, "name")
-    assert.are.equal("1", post(c, leader, "count").body)
+    -- Arguments at the limit on depth must not hide the other commands in the evidence.
+    local deepest = ('{"a":'):rep(24) .. "1" .. ("}"):rep(24)
+    assert.are.equal("1", post(c, leader, "count", deepest).body)
     answers(c, leader, "owner", '"NEEDLE-0"')
     if not overwrite(c, leader) then
       return pending "this system forbids writing to another process"
@@ -100,7 +102,7 @@ describe("a corrupted byte in memory", function()
     local evidence = c.nodes[leader].data .. "/divergence-first"
     logs(c, leader, "is in " .. evidence .. ".backup")
     has(cluster.read_file(evidence .. ".backup"), "NEEDLE-1")
-    has(cluster.read_file(evidence .. ".json"), '["count",')
+    has(cluster.read_file(evidence .. ".json"), '["name",')
     assert.are.equal(0, run("backup", "--verify", evidence .. ".backup"))
   end)
 
