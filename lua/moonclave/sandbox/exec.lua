@@ -326,7 +326,11 @@ local function add_keys(report)
 end
 
 -- A later batch could meet a row again at its new place (the Halloween problem). Only the code
--- knows which part of the index that batch will read, so a move in any direction is rejected.
+-- knows where that batch will continue, so a move in any direction is rejected, unless the row
+-- leaves the prefix of the loop. A delete and an insert in one table count as a move.
+local REINSERTED = "the batch iterates over %s, deletes rows from it and inserts others, so a "
+  .. "later batch could change the new rows again: nothing was changed. Insert the rows in one run "
+  .. "whose loop ends before the new keys, and delete the old rows in another"
 local MOVED = "the batch iterates over the index %s.%s and changes a row's values in it, so a "
   .. "later batch could change that row again: nothing was changed. Iterate over the primary key "
   .. 'instead, with ctx.sql.range("%s", "all", { after = cursor, limit = 1000 })'
@@ -334,12 +338,13 @@ local MOVED = "the batch iterates over the index %s.%s and changes a row's value
 -- Adds `rows` to the report, and returns their number. A row that gets the same values again counts
 -- as changed, because feeds and keep_ms see that write.
 local function add_rows(report, has_next_batch)
-  local total = 0
+  local total, has_inserted_in_scan = 0, {}
   report.rows = moonclave.object {}
-  host.each_written_row(function(path, old, new, moved_in)
+  host.each_written_row(function(path, old, new, arrives_in)
     if not old and not new then return end
-    if moved_in and has_next_batch then
-      reject("index_changed", MOVED, path[1], moved_in, path[1])
+    if arrives_in and has_next_batch then
+      if old then reject("index_changed", MOVED, path[1], arrives_in, path[1]) end
+      has_inserted_in_scan[path[1]] = true
     end
     if needs_fingerprint() then fingerprint_row(path, old, new) end
     local effects, change = report.rows[path[1]], change_of(old, new)
@@ -348,6 +353,9 @@ local function add_rows(report, has_next_batch)
       report.rows[path[1]], effects.first = effects, is_dry_run and moonclave.array {} or nil
     end
     effects[change], total = effects[change] + 1, total + 1
+    if effects.removed > 0 and has_inserted_in_scan[path[1]] then
+      reject("index_changed", REINSERTED, path[1])
+    end
     if effects.first and not effects.more then
       each_difference(path, old, new, function(...) show(effects, change, path, ...) end)
     end

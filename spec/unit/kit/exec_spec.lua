@@ -14,6 +14,8 @@ fsm.sql = { tables = {
     indexes = { by_ref = { "ref", unique = true } } },
   lines = { key = { "id" }, columns = { id = "integer",
     owner = { type = "integer", references = "orders", on_delete = "cascade" } } },
+  tasks = { key = { "list", "id" }, columns = { list = "integer", id = "integer",
+    status = "string", rank = "integer" }, indexes = { by_status = { "status", "rank" } } },
   notes = { key = { "text" }, columns = { text = "string" } },
 }, queries = { refs = "SELECT ref FROM orders" } }
 function fsm.init() return { n = 0, list = { "a", "b" }, users = { ann = { age = 1, tags = { "x" } } } } end
@@ -274,6 +276,36 @@ describe("a one-off transaction", function()
       assert.equal("ok", outcome({ batch = 1 }, "orders.by_ref", "x", "nil"))
       assert.equal("ok", outcome({ batch = 1 }, "orders", "x", 1))
       assert.equal("ok", outcome({}, "orders.by_ref", "x", 1))
+    end)
+
+    describe("that loops over tasks", function()
+      local function outcome(range, body)
+        assert(c:exec [[ctx.sql.put("tasks", { list = 1, id = 1, status = "open", rank = 1 })]])
+        local code = [[for row in ctx.sql.range(%s) do
+          local key = { list = row.list, id = row.id } %s
+        end return 1]]
+        local _, err = c:exec(code:format(range, body), { batch = 1, dry_run = true })
+        return err and err.code or "ok"
+      end
+      local OPEN = '"tasks.by_status", { status = "open" }, { limit = 1 }'
+
+      it("can move a row out of the prefix of its loop, but not within it", function()
+        local UPDATE = 'ctx.sql.update("tasks", key, { %s })'
+        assert.equal("ok", outcome(OPEN, UPDATE:format 'status = "opened", rank = 2'))
+        assert.equal("index_changed", outcome(OPEN, UPDATE:format "rank = 2"))
+      end)
+
+      it("cannot insert a deleted row again where a later batch would meet it", function()
+        local MOVE = 'ctx.sql.delete("tasks", key) row.%s = 9 ctx.sql.put("tasks", row)'
+        local PAGE = '"tasks", { list = 1 }, { limit = 1 }'
+        for _, range in ipairs { '"tasks", "all"', PAGE, OPEN } do
+          assert.equal("index_changed", outcome(range, MOVE:format "id"), range)
+        end
+        assert.equal("ok", outcome(PAGE, MOVE:format "list"))
+        assert.equal("ok", outcome(PAGE, MOVE:format "rank"))
+        assert.equal("ok", outcome(PAGE, 'row.id = 9 ctx.sql.put("tasks", row)'))
+        assert.equal("ok", outcome('"tasks", { list = 1 }', MOVE:format "id"))
+      end)
     end)
 
     it("replaces only the run that it names, and only if it is applied", function()

@@ -61,8 +61,8 @@ struct fsm {
     struct random random;
     /* Set when a script gets a value that differs in each entry, such as the time (exec.c). */
     bool has_used_entry;
-    /* If not null, ctx.sql.range adds each index that it iterates over, as a pointer (exec.c). */
-    struct buffer *scanned_indexes;
+    /* If not null, ctx.sql.range adds the encoded prefix of each loop to this set (exec.c). */
+    struct state_table *scanned;
     /* The SQL tables of the previous version during a deploy, and otherwise null. */
     const struct buffer *old_tables;
 

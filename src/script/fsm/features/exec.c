@@ -47,7 +47,7 @@ struct exec {
     uint64_t before; /* as for fsm_is_full */
     int64_t last_id; /* before the code has run */
     bool is_reporting, is_repeatable;
-    struct buffer path, value, changes, low, high, output, scanned_indexes;
+    struct buffer path, value, changes, low, high, output;
 };
 
 /* ---- the keys of the state ---- */
@@ -233,25 +233,33 @@ static void push_stored_row(lua_State *L, const struct sql_table *table, struct 
     }
 }
 
-/* Pushes the name of an index that the code has iterated over, and in which the row has moved to
- * another key. Pushes nil if there is none. */
-static void push_moved_index(lua_State *L, struct exec *exec, const struct sql_table *table,
-                             struct slice old, struct slice now)
+/* Returns true if the row is new or has moved in the index, and now has a prefix that the code has
+ * iterated over. A null index means the primary key. */
+static bool arrives_in_scan(struct exec *exec, const struct sql_table *table,
+                            const struct sql_index *index, struct slice old, struct slice now)
 {
-    for (uint32_t i = 0; old.size > 0 && now.size > 0 && i < table->named_count; i++) {
-        const struct sql_index *index = &table->named[i];
-        if (rows_was_scanned(fsm_of(L), index) && index_key_of_row(&exec->low, table, index, old) &&
-            index_key_of_row(&exec->high, table, index, now) &&
-            !slice_equal(buffer_slice(&exec->low), buffer_slice(&exec->high))) {
-            value_push_text(L, index->name);
-            return;
-        }
-    }
-    lua_pushnil(L);
+    if (now.size == 0 || (index && !index_key_of_row(&exec->high, table, index, now))) return false;
+    if (old.size > 0 && (!index || !index_key_of_row(&exec->low, table, index, old) ||
+                         slice_equal(buffer_slice(&exec->low), buffer_slice(&exec->high))))
+        return false;
+    return rows_is_in_scan(exec->call.fsm, table, index, now, &exec->low);
 }
 
-/* (visit): calls visit(path, old row, new row, result of push_moved_index) once for each row that
- * was put or deleted. To read the old rows, the changes are taken back for a moment. */
+/* Pushes the name of an index for which arrives_in_scan holds, true for the primary key, or false.
+ */
+static void push_arrival(lua_State *L, struct exec *exec, const struct sql_table *table,
+                         struct slice old, struct slice now)
+{
+    for (uint32_t i = 0; i < table->named_count; i++) {
+        if (!arrives_in_scan(exec, table, &table->named[i], old, now)) continue;
+        value_push_text(L, table->named[i].name);
+        return;
+    }
+    lua_pushboolean(L, arrives_in_scan(exec, table, NULL, old, now));
+}
+
+/* (visit): calls visit(path, old row, new row, result of push_arrival) once for each row that was
+ * put or deleted. To read the old rows, the changes are taken back for a moment. */
 static int each_written_row(lua_State *L)
 {
     struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
@@ -275,7 +283,7 @@ static int each_written_row(lua_State *L)
         push_stored_row(L, table, old);
         const struct slice now = rows_read_key(L, table, key);
         push_stored_row(L, table, now);
-        push_moved_index(L, exec, table, old, now);
+        push_arrival(L, exec, table, old, now);
         lua_call(L, 4, 0);
     }
     return 0;
@@ -498,9 +506,10 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
     /* This must agree with events_exec, even if the map has the key twice. */
     exec.call.is_dry_run = mp_is_true(call->arguments, "dry_run");
     exec.call.skips_rollback_hooks = true;
-    fsm->scanned_indexes = &exec.scanned_indexes;
+    fsm->scanned = state_build(true);
     const enum error_code code = fsm_call_command(&exec.call, before);
-    fsm->scanned_indexes = NULL;
+    state_discard(fsm->scanned);
+    fsm->scanned = NULL;
     state_before_writes(fsm->state, NULL, NULL);
     fsm_set_limits(fsm, &fsm->settings);
     if (code != ERROR_OK) rows_end(fsm, false); /* The changes may have been taken back. */
@@ -520,6 +529,5 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
     buffer_deinit(&exec.low);
     buffer_deinit(&exec.high);
     buffer_deinit(&exec.output);
-    buffer_deinit(&exec.scanned_indexes);
     return code;
 }

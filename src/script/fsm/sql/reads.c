@@ -605,19 +605,36 @@ static struct slice read_options(lua_State *L, struct mp_reader *reader, struct 
     return after;
 }
 
-bool rows_was_scanned(const struct fsm *fsm, const struct sql_index *index)
+bool rows_is_in_scan(const struct fsm *fsm, const struct sql_table *table,
+                     const struct sql_index *index, struct slice row, struct buffer *key)
 {
-    const struct buffer *scanned = fsm->scanned_indexes;
-    for (size_t at = 0; at < scanned->size; at += sizeof index) {
-        if (memcmp(scanned->data + at, &index, sizeof index) == 0) return true;
+    struct mp_item values[ROWS_COLUMNS_MAX];
+    row_values(table, row, values);
+    if (index)
+        key_begin_index(key, table, index);
+    else
+        key_begin(key, table);
+    for (uint32_t i = 0;; i++) {
+        if (state_get(fsm->scanned, state_key_string(buffer_slice(key))).type != STATE_NIL)
+            return true;
+        if (i == (index ? index->column_count : table->key_count)) return false;
+        if (index)
+            key_append_indexed(key, table, index, i, values[index->columns[i]]);
+        else
+            key_append(key, values[table->key[i]]);
     }
-    return false;
 }
 
-static void note_scan(struct fsm *fsm, const struct sql_index *index)
+/* Adds the prefix in sql->low, which has `count` columns, to fsm->scanned. It leaves out a prefix
+ * of the primary key that is read without options, such as the lines of one order, because batches
+ * do not continue such a loop. The options are the next Lua table of the reader. */
+static void note_scan(lua_State *L, const struct iterator *scan, uint32_t count,
+                      struct mp_reader options)
 {
-    if (fsm->scanned_indexes && !rows_was_scanned(fsm, index))
-        buffer_append(fsm->scanned_indexes, &index, sizeof index);
+    struct fsm *fsm = fsm_of(L);
+    if (!fsm->scanned || (!scan->index && count > 0 && rows_open_fields(L, &options) == 0)) return;
+    state_put(NULL, fsm->scanned, state_key_string(buffer_slice(&fsm->sql->low)),
+              state_boolean(true));
 }
 
 static int range(lua_State *L)
@@ -634,7 +651,6 @@ static int range(lua_State *L)
     const struct sql_table *table = order.table;
     if (order.index) rows_require_index(L, table, order.index, false);
     if (order.index) fills_require_index(L, table, order.index);
-    if (order.index) note_scan(fsm_of(L), order.index);
     const uint32_t count = order.index
                                ? read_index_prefix(L, &order, &reader, values, is_all ? 0 : 1)
                                : read_prefix(L, table, &reader, values, true);
@@ -642,6 +658,7 @@ static int range(lua_State *L)
     if (count == 0 && table->key_count > 1 && !is_all)
         luaL_error(L, "%s.%s is missing from the prefix", lua_tostring(L, 1),
                    value_push_text(L, table->columns[table->key[0]].name));
+    note_scan(L, &order, count, reader);
     struct iterator *scan = lua_newuserdatauv(L, sizeof *scan, 0);
     *scan = (struct iterator){table, order.index, .page.size = FIRST_PAGE_ROWS, .left = INT64_MAX};
     struct mp_reader after = mp_reader_of(read_options(L, &reader, scan, count)), head = after;

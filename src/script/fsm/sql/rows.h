@@ -139,8 +139,10 @@ bool rows_has_parent(lua_State *L, const struct sql_table *table, const struct s
                      struct slice row);
 
 /* ---- reads.c ---- */
-/* Returns true if fsm->scanned_indexes, which must not be null, has this index. */
-bool rows_was_scanned(const struct fsm *fsm, const struct sql_index *index);
+/* Returns true if the row's key in the index, or its primary key if that is null, begins with a
+ * prefix in fsm->scanned, which must not be null. It overwrites `key`. */
+bool rows_is_in_scan(const struct fsm *fsm, const struct sql_table *table,
+                     const struct sql_index *index, struct slice row, struct buffer *key);
 /* A range of keys, from `low` on and below `high`. */
 struct key_range {
     struct slice low, high;
