@@ -1,33 +1,22 @@
 -- `make bench WHAT=bulk`: imports, exports, new rules and reads of a large table, against an
 -- earlier program and beside Postgres (README.md).
+local baseline = require "scripts.bench.support.baseline"
 local cluster = require "support.cluster"
 local datasets = require "scripts.bench.support.datasets"
 local kit = require "scripts.bench.support.kit"
 local pgbench = require "scripts.bench.support.pgbench"
-local programs = require "support.upgrades.programs"
-local releases = require "support.releases"
 local systems = require "scripts.bench.support.systems"
 local usage = require "scripts.bench.support.usage"
-local uv = require "luv"
 
-local BASELINE, built = releases.list()[1], uv.fs_realpath(cluster.program)
 local options = kit.options {
   { "rows", 500000, "the number of rows or records" },
   { "rounds", 5, "how often each read is measured; all other work is measured once" },
-  { "against", "", "the program to compare with, instead of release " .. BASELINE.version },
+  baseline.OPTION,
   { "without", "", "postgres: do not measure it" },
 }
 local VISIT_INTERVAL_MS = 20
 local COUNT = math.max(kit.shrunk(options.rows), datasets.PAGE)
-local OTHER = options.against == "" and BASELINE.version or "the other"
-
-if options.against == "" then
-  if cluster.program ~= built then
-    kit.reject "--program needs --against, with a program that was built in the same way"
-  end
-  kit.say("building release %s, unless an earlier run has done so ...", BASELINE.version)
-  options.against = programs.of_commit(BASELINE.commit, { optimized = true })
-end
+local OTHER = baseline.choose(options)
 
 local report = { { "work", "figure", "this program", OTHER, "ratio", "Postgres", "ratio" } }
 local FIGURES = {

@@ -8,7 +8,6 @@
 --   join    from the start of a new member until it serves the rows of a large table
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
-local native = require "native.bench"
 local shell = require "support.shell"
 local systems = require "scripts.bench.support.systems"
 
@@ -36,21 +35,6 @@ local function add_line(title, results, field)
     line[5] = kit.number(min) .. " to " .. kit.number(max)
   end
   lines[#lines + 1] = line
-end
-
--- Runs a command of the subject. Returns its processor time, and its peak memory, which is sampled.
-local function run(subject, ...)
-  local before = native.ended_seconds()
-  local process, used = cluster.process(subject.program, { ... }), {}
-  while not process.exited do
-    local status = cluster.read_file(("/proc/%d/status"):format(process.pid))
-    local kib = status:match "VmHWM:%s*(%d+)"
-    used.mib = kib and kib / 1024 or used.mib
-    cluster.sleep(5)
-  end
-  used.seconds = native.ended_seconds() - before
-  used.output = kit.output(process)
-  return used
 end
 
 local function new_node(subject, app)
@@ -85,7 +69,7 @@ local function deploy()
     end
     local path = c.folder .. "/next.lua"
     cluster.write_file(path, cluster.read_file(APP) .. "-- a comment\n")
-    return run(subject, "deploy", path, "--yes", "--addr=" .. c:address "n1")
+    return kit.run(subject.program, "deploy", path, "--yes", "--addr=" .. c:address "n1")
   end)
   add_line("deploy: processor seconds of the command", results, "seconds")
   add_line("deploy: peak MiB of the command", results, "mib")
@@ -105,7 +89,7 @@ local function bulk()
     cluster.write_file(path, cluster.read_file(app) .. "-- a comment\n")
     local function measure(name, ...)
       local before = kit.processor_seconds(c)
-      local used = run(subject, name, "--yes", "--addr=" .. c:address "n1", ...)
+      local used = kit.run(subject.program, name, "--yes", "--addr=" .. c:address "n1", ...)
       result[name] = used.seconds + kit.processor_seconds(c) - before
       result[name .. "_tried"] = tonumber(used.output:match "\ntried [^%d\n]*(%d+)") or 0
     end
@@ -122,7 +106,7 @@ end
 local function check()
   local results = kit.alternate(
     subjects,
-    function(subject) return run(subject, "check", EXAMPLE) end
+    function(subject) return kit.run(subject.program, "check", EXAMPLE) end
   )
   add_line("check: processor seconds", results, "seconds")
   add_line("check: peak MiB", results, "mib")
@@ -132,7 +116,7 @@ local function sim()
   local results = kit.alternate(
     subjects,
     function(subject)
-      return run(subject, "sim", EXAMPLE, "--jobs=1", "--seeds=" .. kit.shrunk(4))
+      return kit.run(subject.program, "sim", EXAMPLE, "--jobs=1", "--seeds=" .. kit.shrunk(4))
     end
   )
   add_line("sim: processor seconds", results, "seconds")
@@ -181,7 +165,8 @@ local function status()
     c:start()
     local runs, seconds = kit.shrunk(20), 0
     for _ = 1, runs do
-      seconds = seconds + run(subject, "status", "--addr=" .. c:address "n1").seconds
+      seconds = seconds
+        + kit.run(subject.program, "status", "--addr=" .. c:address "n1").seconds
     end
     return { ms = seconds * 1000 / runs }
   end)
@@ -202,7 +187,7 @@ local function join()
     fill(c, "add_rows")
     seconds_until_served(c, "n1", kit.now())
     -- Without the log, the new member cannot compute the rows by itself.
-    run(subject, "purge", "--addr=" .. c:address "n1")
+    kit.run(subject.program, "purge", "--addr=" .. c:address "n1")
     kit.settle(c)
     local began, before = kit.now(), kit.processor_seconds(c)
     c:join("n2", "n1")

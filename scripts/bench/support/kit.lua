@@ -292,6 +292,22 @@ function M.output(process)
   return text
 end
 
+-- Runs a program, which must succeed. Returns { seconds, mib, output }: its processor time, its
+-- peak memory, which is sampled, and what it printed.
+function M.run(program, ...)
+  local before = native.ended_seconds()
+  local process, used = cluster.process(program, { ... }), {}
+  while not process.exited do
+    local status = cluster.read_file(("/proc/%d/status"):format(process.pid))
+    local kib = status:match "VmHWM:%s*(%d+)"
+    used.mib = kib and kib / 1024 or used.mib
+    cluster.sleep(5)
+  end
+  used.seconds = native.ended_seconds() - before
+  used.output = M.output(process)
+  return used
+end
+
 -- ---- rounds ----
 
 -- Returns an empty list that closes its elements when it is closed.

@@ -39,6 +39,14 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
+  it("compare the cost of a JSON document with its target", function()
+    cluster.in_folder(function(folder)
+      local text =
+        expect.exit(0, run("realistic", folder, "--only=text --against=" .. cluster.program))
+      assert.matches("\n| POST 100 kB of text | µs +| [%d,]+ +| [%d,]+ +| %d.*| 0.2, m", text)
+    end)
+  end)
+
   it("measure writes beside live SELECTs", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("live", folder, "--only=subscribers"))
