@@ -95,18 +95,17 @@ local function http_cost(build)
   return costs
 end
 
-local WORKFLOWS = 50
-local WORKFLOW_APP = { ["fsm.lua"] = shell.read "scripts/bench/workflows/fsm.lua" }
+local ITEMS = 50
 
--- Returns the cost of a workflow of three calls. The benchmark acts as the worker, so that both
--- programs get the same commands.
-local function workflow_cost(program)
+-- Returns the cost of one item of a module, such as a job. work(command, number) takes an item from
+-- its start to its end. The benchmark is the worker, so both programs get the same commands.
+local function item_cost(program, fsm, module, work)
   local c <close> = callgrind.attach(cluster.new {
     nodes = 1,
     wrap = function(_, _, _, arguments) return program, arguments end,
   })
   c.app = c.folder .. "/app"
-  shell.write_files(c.app, WORKFLOW_APP)
+  shell.write_files(c.app, { ["fsm.lua"] = shell.read(fsm) })
   local client, started = c:client(callgrind.start(c)), 0
   local function command(name, arguments)
     local response =
@@ -115,9 +114,34 @@ local function workflow_cost(program)
     return json.decode(response.body)
   end
   local function run()
-    for _ = 1, WORKFLOWS do
+    for _ = 1, ITEMS do
       started = started + 1
-      command("flows.start", { id = "w" .. started, name = "in_node", input = 0 })
+      work(command, started)
+    end
+  end
+  run() -- This fills pools and buffers.
+  local instructions = callgrind.count(c, run)
+  local counts = json.decode(client:request("GET", "/v1/query/" .. module .. ".counts").body)
+  assert(counts.done == started, "not all work is done")
+  client:close()
+  return { node = { instructions = instructions / ITEMS } }
+end
+
+local function job_cost(program)
+  return item_cost(program, "examples/queue/fsm.lua", "queue", function(command, number)
+    command("queue.push", { body = { image = number, width = 640 } })
+    local job = command("queue.take", { lease_ms = 600000 })
+    command("queue.ack", { id = job.id, token = job.token })
+  end)
+end
+
+local function workflow_cost(program)
+  return item_cost(
+    program,
+    "scripts/bench/workflows/fsm.lua",
+    "flows",
+    function(command, number)
+      command("flows.start", { id = "w" .. number, name = "in_node", input = 0 })
       local work = { actions = { "plus" }, take = 1 }
       for _ = 1, 3 do
         local call = command("flows.work", work).calls[1]
@@ -125,18 +149,13 @@ local function workflow_cost(program)
       end
       command("flows.work", work)
     end
-  end
-  run() -- This fills pools and buffers.
-  local instructions = callgrind.count(c, run)
-  local counts = json.decode(client:request("GET", "/v1/query/flows.counts").body)
-  assert(counts.done == started, "not all workflows are done")
-  client:close()
-  return { node = { instructions = instructions / WORKFLOWS } }
+  )
 end
 
 local function section(name, method, roles)
   local function measure(build)
     if method == "route" then return route_cost(build.program) end
+    if method == "job" then return job_cost(build.program) end
     if method == "workflow" then return workflow_cost(build.program) end
     if method == "HTTP put" then return http_cost(build) end
     return cost.of_program(build.program, { method })[method]
@@ -168,6 +187,7 @@ kit.main({
   section("gets", "get", { "leader" }),
   section("http", "HTTP put", { "direct", "routed" }),
   section("routes", "route", { "node and worker" }),
+  section("queues", "job", { "node" }),
   section("workflows", "workflow", { "node" }),
 }, function()
   print(("Instructions for one request. Means of %d clusters."):format(options.rounds))
