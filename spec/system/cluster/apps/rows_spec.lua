@@ -199,7 +199,8 @@ describe("rows in SQL tables", function()
       run 'put("items", { owner = "a", order = 1, text = "x" })'
       local renamed =
         APP:gsub('text = "string%?"', 'note = { type = "string?", renamed_from = "text" }')
-      local report = must(deploy(renamed))
+      -- The recent calls of `run` contain the old name of the column, so they fail in the dry run.
+      local report = must(deploy(renamed, "--force"))
       assert.matches("\nsql +~ renames the column items.text to note\n", report)
       assert.not_matches("builds", report)
       assert.matches('"note":"x"', export())
@@ -240,7 +241,7 @@ describe("rows in SQL tables", function()
       assert.matches('"text":"x"', export())
       assert.matches(
         "\nsql +%+ the column items.note\n.*dormant %-%-drop items.text`",
-        must(deploy(without, "--keep-data"))
+        must(deploy(without, "--keep-data", "--force"))
       )
       run 'put("items", { owner = "a", order = 2, note = "y" })'
       assert.equal(
@@ -248,7 +249,7 @@ describe("rows in SQL tables", function()
           .. '{"table":"items","row":{"note":"y","order":2,"owner":"a"}}\n',
         export()
       )
-      must(deploy(APP, "--keep-data"))
+      must(deploy(APP, "--keep-data", "--force"))
     end
   )
 end)
