@@ -6,8 +6,10 @@
 #define SKIPPED_KEYS_MAX  1024       /* of one lookup for skip_page */
 #define LOADED_BYTES      (2u << 20) /* of rows from the file, before the map is built again */
 #define KEPT_BYTES        (1u << 20) /* A larger buffer is freed when it becomes empty. */
-/* A call with more than about 25 lookups moves to the background, where they are faster. */
-#define LOOKUP_STEPS 10000
+/* A lookup takes about this long if the disk is not needed, so a call on the event loop may make
+ * some 200 of them. For a slow disk the call has a time limit. The number is at least one tick
+ * (script/sandbox/budget.h), so that this limit is checked before every lookup. */
+#define LOOKUP_STEPS 1000
 /* If the file lacks an index of a table with more rows, a read waits for the writer. */
 #define COLLECTED_ROWS_MAX 4096
 
@@ -129,7 +131,7 @@ static bool look_up(struct overlay *overlay, const struct row_read *read, struct
     }
     lookup.low = with_names(&overlay->low, lookup.low, stored);
     lookup.high = with_names(&overlay->high, lookup.high, stored);
-    read->expect(read->context, LOOKUP_STEPS);
+    read->expect(read->context, LOOKUP_STEPS + (uint64_t)lookup.limit * CHANGE_STEPS);
     if (overlay->answer.bytes.capacity > KEPT_BYTES) buffer_deinit(&overlay->answer.bytes);
     buffer_clear(&overlay->answer.bytes);
     overlay->answer.error.code = ERROR_OK;

@@ -1,6 +1,9 @@
 -- A call that is too long for the foreground is repeated in the background, and its first attempt
 -- leaves no trace.
+local channel = require "moonclave.channel"
 local fsm = require "native.machine"
+local shell = require "support.shell"
+local sql_file = require "native.sql_file"
 
 local APP = fsm.bundle {
   ["fsm.lua"] = [[
@@ -104,6 +107,63 @@ describe("a call whose steps are slow", function()
     assert.equal("ok", (machine:query("RUN", "for _ = 1, 1000000 do end")))
     assert.equal(1, machine:set_run_limits(1))
   end)
+end)
+
+describe("a command that reads rows from the file", function()
+  local FOREGROUND_STEPS = 250000 -- as in src/host/core/background.c
+  local ROWS = fsm.bundle {
+    ["fsm.lua"] = [[
+local fsm = { commands = {} }
+fsm.sql = { tables = { t = { columns = { id = "integer" }, key = { "id" } } } }
+function fsm.commands.fill(_, _, ctx)
+  for id = 1, 1000 do ctx.sql.put("t", { id = id }) end
+end
+function fsm.commands.read(_, rows, ctx)
+  for id = 1, rows do assert(ctx.sql.get("t", { id = id })) end
+end
+return fsm]],
+  }
+
+  -- Runs a command that reads so many rows. Returns how many lookups it has made in the foreground
+  -- and in the background. Each lookup in the foreground takes at least `delay_us`.
+  local function count_lookups(rows, limit_us, delay_us)
+    local folder <close> = shell.folder()
+    local file <close>, machine = sql_file.new(folder.path), fsm.new()
+    assert.equal("ok", machine:load(ROWS, {}, { index = 1 }))
+    local bytes = machine:batch(1)
+    assert.equal("ok", machine:apply({ index = 2 }, "fill"))
+    assert(file:run "open")
+    assert(file:run("write", { index = 2, bytes = bytes .. machine:batch(2) }))
+    local counts = { [false] = 0, [true] = 0 }
+    machine:set_run_limits(FOREGROUND_STEPS, false, limit_us)
+    machine:follow_file(2, 2, function(is_in_background)
+      counts[is_in_background] = counts[is_in_background] + 1
+      local ready = channel.clock() + (is_in_background and 0 or delay_us or 0) / 1e6
+      repeat
+      until channel.clock() >= ready
+      return file
+    end)
+    assert.equal("ok", machine:apply({ index = 3 }, "read", rows))
+    return counts[false], counts[true]
+  end
+
+  it(
+    "runs once if it makes 200 lookups",
+    function() assert.same({ 200, 0 }, { count_lookups(200) }) end
+  )
+
+  it("moves to the background if it makes 1,000 lookups", function()
+    local foreground, background = count_lookups(1000)
+    assert.is_true(foreground < 250 and background > 750, foreground)
+  end)
+
+  it(
+    "makes no further lookup in the foreground once a slow disk has used up its time",
+    function()
+      local foreground, background = count_lookups(40, 20000, 21000)
+      assert.is_true(foreground <= 1 and background >= 39, foreground)
+    end
+  )
 end)
 
 describe("a query in the background", function()
