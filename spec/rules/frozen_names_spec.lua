@@ -9,7 +9,8 @@ local NAMES = [[
 assert at copy count ctx ctx.after ctx.at ctx.caller ctx.caller.role ctx.cancel ctx.downtime
 ctx.epoch ctx.every ctx.exceed_limit ctx.is_rollback
 ctx.new_id ctx.sql ctx.sql.delete ctx.sql.get ctx.sql.insert
-ctx.sql.put ctx.sql.range ctx.sql.update ctx.term ctx.time debug.getinfo debug.traceback error
+ctx.sql.put ctx.sql.range ctx.sql.update ctx.term ctx.time
+dates dates.date dates.time debug.getinfo debug.traceback error
 expire expires ipairs json json.decode json.encode key load log math.abs math.ceil math.max
 math.maxinteger math.min math.mininteger math.random math.tointeger math.type moonclave
 moonclave.array moonclave.as_app moonclave.limited moonclave.object moonclave.on_rollback
@@ -22,7 +23,8 @@ table.unpack tonumber tostring type unkey utf8.len utf8.offset
 ]]
 -- These fields of ctx are nil in an ordinary command, so they are looked up in the annotations.
 local OPTIONAL_FIELDS = { "due", "timer", "user" }
-local LIBRARIES = { ["moonclave.json"] = true, ["moonclave.sha256"] = true }
+local LIBRARIES =
+  { ["moonclave.dates"] = true, ["moonclave.json"] = true, ["moonclave.sha256"] = true }
 local WORKER_HALVES = { ["moonclave.queue.api"] = true, ["moonclave.workflows.api"] = true }
 
 local REMOVED = "the program no longer has %s, which the modules in deployed apps use. Those apps "
@@ -53,6 +55,7 @@ local function existing(names)
   return fsm.value(
     [[
     local roots = { ctx = ctx, json = require "moonclave.json", sha256 = require "moonclave.sha256" }
+    roots.dates = require "moonclave.dates"
     local function find(name)
       local value = roots[name:match "^[^.]+"] and roots or _G
       for field in name:gmatch "[^.]+" do value = value[field] end

@@ -53,8 +53,8 @@ describe("the Lua library", function()
     function() assert.same({}, find "lua -type f ! -name '*.lua' ! -name README.md") end
   )
 
-  it("deploys exactly the files of modules/, and a copy of sandbox/dates.lua", function()
-    local source, expected = "", { ["fsm.lua"] = true, [IN_BUNDLE .. "dates.lua"] = true }
+  it("deploys exactly the files of modules/", function()
+    local source, expected = "", { ["fsm.lua"] = true }
     for name in pairs(PUBLIC) do
       source = source .. ("require %q\n"):format(name)
     end

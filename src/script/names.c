@@ -41,7 +41,7 @@ static const struct name {
     {"moonclave.sim", STABLE, PROGRAM, NULL},
     {"moonclave", UNSTABLE, PROGRAM, NULL},
     /* For the deployed modules above. */
-    {"moonclave.dates", PRIVATE, DEPLOYED, "moonclave/sandbox/dates"},
+    {"moonclave.dates", PRIVATE, PROGRAM, NULL},
     {"moonclave.failures", PRIVATE, DEPLOYED, "moonclave/modules/failures"},
     {"moonclave.leasing", PRIVATE, DEPLOYED, "moonclave/modules/leasing"},
     {"moonclave.runner", PRIVATE, DEPLOYED, "moonclave/modules/runner"},

@@ -2,12 +2,10 @@
 #include "script/pure.h"
 
 #include "protocol/http/json.h"
-#include "script/library.h"
+#include "script/dates.h"
 #include "script/sandbox/sandbox.h"
 #include "secure/base64.h"
 #include "secure/digests.h"
-
-#include <time.h>
 
 /* The prices, in steps. A change to one of them changes the outcome of commands. */
 enum {
@@ -140,90 +138,6 @@ static int hash(lua_State *L)
     return 1;
 }
 
-/* ---- dates ---- */
-
-/* Returns true if the value outlives the call, because it is in the state or frozen. */
-static bool is_kept(lua_State *L, int at)
-{
-    return sandbox_is_handle(L, at) || frozen_has(L, lua_topointer(L, at));
-}
-
-/* Calls the function of lua/moonclave/sandbox/dates.lua that is the second upvalue. That function
- * returns its errors, so that they are raised here with the line of the script, even after a tail
- * call. The result replaces the two arguments, which begin at `first`. */
-static int call_dates(lua_State *L, int first)
-{
-    const bool is_replicated = host_of(L)->is_replicated;
-    lua_settop(L, first + 1);
-    is_replicated ? lua_pushnil(L) : lua_pushinteger(L, time(NULL));
-    lua_pushboolean(L, is_replicated && is_kept(L, first));
-    lua_pushvalue(L, lua_upvalueindex(2));
-    lua_insert(L, first);
-    lua_call(L, 4, 2);
-    if (!lua_isnil(L, -1)) return luaL_error(L, "%s", lua_tostring(L, -1));
-    lua_pop(L, 1);
-    return 1;
-}
-
-static int os_date(lua_State *L)
-{
-    return call_dates(L, 1);
-}
-
-/* Returns true if the date at 1 has the field, with another number than the one on top. */
-static bool is_outdated(lua_State *L, const char *field)
-{
-    const bool differs =
-        lua_getfield(L, 1, field) != LUA_TNIL && lua_tointeger(L, -1) != lua_tointeger(L, -2);
-    lua_pop(L, 1);
-    return differs;
-}
-
-/* dates.lua has no write guards. So it normalises a copy of the date, whose fields are then
- * assigned as a script would assign them. A kept date gets only corrections, so that a valid date
- * may be read-only. */
-static int os_time(lua_State *L)
-{
-    static const char *const fields[] = {"year", "month", "day",  "hour", "min",
-                                         "sec",  "yday",  "wday", "isdst"};
-    const size_t input_count = 6; /* The other fields are only written. */
-    lua_settop(L, 1);
-    if (!host_of(L)->is_replicated || !(lua_istable(L, 1) || sandbox_is_handle(L, 1)))
-        return call_dates(L, 1);
-    lua_newtable(L);
-    const int copy = lua_gettop(L);
-    for (size_t i = 0; i < input_count; i++) {
-        lua_getfield(L, 1, fields[i]);
-        lua_setfield(L, copy, fields[i]);
-    }
-    lua_pushvalue(L, copy);
-    call_dates(L, copy + 1);
-    sandbox_is_handle(L, 1) ? lua_pushvalue(L, 1) : metatables_push_checker(L, 1);
-    const int target = lua_gettop(L);
-    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++, lua_settop(L, target)) {
-        lua_getfield(L, copy, fields[i]);
-        if (!is_kept(L, 1) || is_outdated(L, fields[i])) lua_setfield(L, target, fields[i]);
-    }
-    lua_pop(L, 1);
-    return 1;
-}
-
-static void add_dates(lua_State *L, const struct pure_host *host)
-{
-    static const luaL_Reg functions[] = {{"date", os_date}, {"time", os_time}};
-    luaL_getsubtable(L, -1, "os");
-    if (!library_push_cached(L, "moonclave/sandbox/dates.lua"))
-        luaL_error(L, "moonclave/sandbox/dates.lua was not found in Lua's path");
-    lua_call(L, 0, 1);
-    for (size_t i = 0; i < sizeof functions / sizeof *functions; i++) {
-        lua_pushlightuserdata(L, (void *)(uintptr_t)host);
-        lua_getfield(L, -2, functions[i].name);
-        lua_pushcclosure(L, functions[i].func, 2);
-        lua_setfield(L, -3, functions[i].name);
-    }
-    lua_pop(L, 2);
-}
-
 /* ---- the modules ---- */
 
 struct row {
@@ -262,5 +176,7 @@ void pure_modules(lua_State *L, const struct pure_host *host)
     };
     add_rows(L, host, rows, sizeof rows / sizeof *rows);
     if (!host->is_replicated) add_rows(L, host, plain, sizeof plain / sizeof *plain);
-    add_dates(L, host);
+    dates_add_module(L, "os", host->is_replicated);
+    /* moonclave.timezones needs these functions in tests too, where `os` is Lua's own. */
+    dates_add_module(L, "moonclave.dates", host->is_replicated);
 }

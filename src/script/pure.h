@@ -12,7 +12,7 @@ struct pure_host {
 };
 
 /* Adds the modules and `os` to the table on top, under the names that `require` takes. Keeps the
- * pointer. The globals must have Lua's own functions and libraries already. */
+ * pointer. */
 void pure_modules(lua_State *L, const struct pure_host *host);
 
 #endif

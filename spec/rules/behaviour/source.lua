@@ -10,7 +10,7 @@ local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 local ROOTS = "src/replica src/script/fsm"
 local SANDBOX = "lua/moonclave/sandbox/"
 -- A script can catch errors that name the lines of these files.
-local HAS_LINES = { [SANDBOX .. "dates.lua"] = true, [SANDBOX .. "log.lua"] = true }
+local HAS_LINES = { [SANDBOX .. "log.lua"] = true }
 
 ---Returns the FNV-1a hash of a string as 8 hexadecimal digits.
 function M.digest(text)

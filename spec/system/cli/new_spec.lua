@@ -150,7 +150,7 @@ describe("moonclave new", function()
       sim = false,
       ["spec/app_spec"] = false,
       ["lua_modules/share/lua/5.4/rock"] = false,
-      ["moonclave/sandbox/dates"] = false,
+      ["moonclave/sandbox/log"] = false,
       ["/usr/share/lua/5.4/busted/core"] = false,
     } do
       local is_reported = true

@@ -116,10 +116,28 @@ for file, value in pairs { ["fsm.lua"] = in_fsm, ["api.lua"] = in_api } do
         "field 'year' is not an integer",
         problem "os.time { year = 1 << 60, month = 1, day = 1 }"
       )
-      for _, format in ipairs { "%", "%s", "%Ey" } do
+      for _, format in ipairs { "%", "%s", "%Ey", "%\0" } do
         assert.matches("must be followed by one of", problem(("os.date(%q, 0)"):format(format)))
       end
     end)
+
+    it(
+      "dates accept numerals and any bytes in a format, within the years 1000 to 9999",
+      function()
+        assert.same(
+          { "\0 10", "!*t", "*t1970", "", 43200 },
+          value [[
+        return { os.date("\0 %S", "1e1"), os.date("!!*t", 0.0), os.date("*t%Y", 0), os.date("!", 0),
+          os.time { year = "1970", month = 1.0, day = "0x1" } }]]
+        )
+        for _, time in ipairs { "-30610224001", "253402300800", "1 << 63", "~(1 << 63)" } do
+          assert.matches("not within the years", problem(("os.date('%%F', %s)"):format(time)))
+        end
+        assert.matches("must be a string", problem "os.date(1, 0)")
+        assert.matches("must be an integer", problem "os.date('%F', false)")
+        assert.matches("must be a table", problem "os.time(null)")
+      end
+    )
   end)
 end
 
@@ -129,6 +147,12 @@ describe("os.date and os.time", function()
     local times, expected = { 253402300799 }, {}
     for time = -30610224000, 253402300799, 86400 * 997 + 3607 do
       times[#times + 1] = time
+    end
+    -- The numbers of weeks change around New Year. These years have every kind of calendar.
+    for days = -29 * 365, 2 * 365 do
+      local time = days * 86400 + days % 2 * 86399
+      local yday = os.date("!*t", time).yday
+      if yday <= 8 or yday >= 358 or yday == 60 then times[#times + 1] = time end
     end
     for i, time in ipairs(times) do
       expected[i] = { os.date(format, time), os.date("!*t", time), time }
@@ -199,6 +223,8 @@ describe("in a state machine", function()
       "base64.decode(text)",
       "sha256.digest(text)",
       "os.date(text, 0)",
+      "pcall(os.date, '%F', text)",
+      "pcall(os.time, { year = text })",
     } do
       local function run(size)
         return fsm.run(

@@ -1,5 +1,5 @@
 -- Parses and formats the times that people give to the command line and the test kit.
-local dates = require "moonclave.sandbox.dates"
+local dates = require "moonclave.dates"
 
 local M = {}
 
@@ -24,8 +24,12 @@ function M.parse(text)
     min = tonumber(min),
     sec = tonumber(sec) or 0,
   }
-  local seconds = dates.time(date)
-  if os.date("!%Y%m%d%H%M", seconds) ~= year .. month .. day .. hour .. min then return nil end
+  local is_valid, seconds = pcall(dates.time, date)
+  if
+    not is_valid or dates.date("%Y%m%d%H%M", seconds) ~= year .. month .. day .. hour .. min
+  then
+    return nil
+  end
   local offset = tonumber(sign .. hours) * 3600 + tonumber(sign .. minutes) * 60
   return (seconds - offset) * 1000 + tonumber((fraction .. "0000"):sub(2, 4))
 end

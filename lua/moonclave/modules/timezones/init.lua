@@ -9,6 +9,8 @@ local M = { version = data.version }
 
 local zones = data.zones
 local OFFSET_MAX_S = 26 * 3600 -- RFC 9636, section 3.2
+local END_S = 253402300800 -- the beginning of the year 10000
+local FIELDS = { "year", "month", "day", "hour", "min", "sec" }
 
 local function describe_unknown(name)
   if type(name) ~= "string" then
@@ -28,7 +30,7 @@ end
 
 local function check_time(time)
   local seconds = type(time) == "number" and math.tointeger(time)
-  if seconds and seconds >= rules.EPOCH_S and seconds < dates.END_S then return seconds end
+  if seconds and seconds >= rules.EPOCH_S and seconds < END_S then return seconds end
   error("the time must be an integer within the years 1000 to 9999, in seconds and not ms", 3)
 end
 
@@ -62,8 +64,8 @@ function M.date(name, format, time)
     z = ("%s%02d%02d"):format(offset < 0 and "-" or "+", minutes // 60, minutes % 60),
     Z = abbreviation,
   })
-  local date, why = dates.date(in_zone, time + offset)
-  if not date then error(why, 2) end
+  local is_valid, date = pcall(dates.date, in_zone, time + offset)
+  if not is_valid then error(date, 2) end
   if format == "*t" then date.isdst = is_dst end
   return date
 end
@@ -71,8 +73,13 @@ end
 -- The result is the first time at which the zone's clocks show the date, or a later one.
 function M.time(name, date)
   local zone = find(name)
-  local shown, why = dates.time(date or false, nil, nil, true)
-  if not shown then error(why, 2) end
+  if type(date) ~= "table" then error("the date for os.time must be a table", 2) end
+  local copied = {} -- os.time changes its argument.
+  for _, field in ipairs(FIELDS) do
+    copied[field] = date[field]
+  end
+  local is_valid, shown = pcall(dates.time, copied)
+  if not is_valid then error(shown, 2) end
   local begins = shown - OFFSET_MAX_S
   while true do
     local local_type, ends = rules.type_at(zone, begins)

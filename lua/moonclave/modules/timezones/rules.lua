@@ -12,12 +12,16 @@
 --
 -- A lookup is a binary search in the string. It needs no cache, which a state machine could not
 -- keep, and costs a few hundred steps. All times are seconds since 1970.
-local days_until = require "moonclave.dates".days_until
-
 local M = {}
 
 local DAY_S, AVERAGE_YEAR_S = 86400, 31556952
 local RECORD_BYTES, BEFORE_A = 10, 64
+
+---Returns the days from 1970 to the first of a month. The formula's year begins in March.
+local function days_until(year, month)
+  local y, m = year + (month - 3) // 12, (month - 3) % 12
+  return 365 * y + y // 4 - y // 100 + y // 400 + (153 * m + 2) // 5 - 719468
+end
 
 M.EPOCH_S = days_until(1000, 1) * DAY_S
 M.END_S, M.TYPES_MAX = M.EPOCH_S + (1 << 36), 26 -- what a record can hold
