@@ -89,7 +89,7 @@ describe("moonclave rollback", function()
 
   cluster.it("deletes nothing, and neither does a restart, a purge or a restore", function()
     local old <close> = rolled_back(1)
-    has(run(old, "rollback", "--yes"), "not after a rollback")
+    has(run(old, "rollback", "--yes"), "a rollback forgets it")
     put(old, '{"id":1,"name":"old app"}')
     assert.equal('[{"id":1,"name":"old app"}]', all(old))
     has(must(old, "purge"), "Dormant data remains, and the app cannot delete it: " .. DORMANT)
