@@ -101,13 +101,8 @@ local function compare(group, work, target, count, request)
   end
   count = kit.shrunk(count)
   kit.alternate(group, function(c) return round(c, count // 4 + 1) end, 1) -- the warm-up
-  add_row(
-    work,
-    "µs",
-    target,
-    kit.alternate(group, function(c) return round(c, count) end),
-    "us"
-  )
+  local results = kit.alternate(group, function(c) return round(c, count) end)
+  add_row(work, "µs", target, results, "us")
   return serials.this
 end
 
@@ -243,8 +238,8 @@ end
 
 -- ---- mixed records ----
 
-local KINDS, EACH, SCANNED =
-  { "flat", "nested", "wide", "orders" }, kit.shrunk(40000), kit.shrunk(1000)
+local KINDS = { "flat", "nested", "wide", "orders" }
+local EACH, SCANNED = kit.shrunk(40000), kit.shrunk(1000)
 
 local function add_records(c)
   for _, kind in ipairs(KINDS) do
@@ -266,13 +261,10 @@ local function memory()
     add_records(c)
     local written = resident_mib(c) - empty
     restart(c)
-    repeated(
-      c,
-      #KINDS,
-      function(client, i)
-        expect(EACH, query(client, "record", { kind = KINDS[i], id = EACH }).n)
-      end
-    )
+    repeated(c, #KINDS, function(client, i)
+      local record = query(client, "record", { kind = KINDS[i], id = EACH })
+      expect(EACH, record.n)
+    end)
     return { written = written, restarted = resident_mib(c) - empty }
   end, 1)
   local work = kit.number(EACH * #KINDS) .. " mixed records, "
@@ -318,23 +310,13 @@ local function scans()
     local sum = SCANNED * (offset + from) + SCANNED * (SCANNED - 1) // 2
     expect(sum, query(client, name, { from = from, limit = SCANNED }))
   end
+  local function outer(client) scan(client, "sum_outer", 1, 0) end
+  local function nested(client, serial)
+    scan(client, "sum_nested", serial % (EACH // SCANNED) * SCANNED + 1, 10000)
+  end
   local work = ("scan %s orders for "):format(kit.number(SCANNED))
-  compare(
-    group,
-    work .. "an outer field",
-    1.25,
-    40,
-    function(client) scan(client, "sum_outer", 1, 0) end
-  )
-  compare(
-    group,
-    work .. "a nested field, cold",
-    2.5,
-    40,
-    function(client, serial)
-      scan(client, "sum_nested", serial % (EACH // SCANNED) * SCANNED + 1, 10000)
-    end
-  )
+  compare(group, work .. "an outer field", 1.25, 40, outer)
+  compare(group, work .. "a nested field, cold", 2.5, 40, nested)
 end
 
 -- ---- a deploy ----
@@ -374,10 +356,6 @@ kit.main({
   { "deploy", deploy },
 }, function()
   print(("%s. One node with one worker."):format(kit.machine()))
-  print(
-    ("Medians of %d rounds. Times other than the p99 are processor time."):format(
-      options.rounds
-    )
-  )
+  print(("Medians of %d rounds. Only the p99 is elapsed time."):format(options.rounds))
   kit.markdown(report)
 end)
