@@ -64,7 +64,12 @@ end
 -- Starts the nodes, and stops their clocks at a moment when all follow one leader. Returns the
 -- leader's name.
 function M.start(c)
-  c:start()
+  local START_LIMIT_MS = 600000 -- Under callgrind, a busy machine needs minutes to load an app.
+  c:launch()
+  for _, name in ipairs(c.names) do
+    local function is_ready() return c:ready(name), c:log(name) end
+    cluster.eventually(name .. " is ready", is_ready, START_LIMIT_MS)
+  end
   local function toggle()
     for _, name in ipairs(c.names) do
       c:signal(name, "sigurg")
