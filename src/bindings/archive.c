@@ -56,7 +56,10 @@
  *       Returns the app. `init` is the entry that loaded it, `last` is the last entry, and `error`
  *       says why the app does not load, or is nil.
  *   contents:state(take) -> hash
- *       Calls take(bytes) for each piece of the app's state, for a machine to restore.
+ *       Calls take(bytes) for each piece of the app's state, as in a snapshot.
+ *   contents:give_state(machine, entry)
+ *       Completes machine:restore_begin with the app's state, whose last entry is `entry`. The
+ *       state is moved, so `contents` has an empty one afterwards.
  *   contents:roots() -> state, system, timers
  *       Returns pointers for machine:scan (fsm.c), which are valid until contents:close(). They
  *       point to the app's state, the host's tree (replica/system.h), and the table with the
@@ -129,21 +132,6 @@ static int feed(lua_State *L)
     return push_outcome(L, trees_feed(check_trees(L), check_slice(L, 2), &error), &error);
 }
 
-static uint64_t count_values(const struct state_table *table)
-{
-    struct state_cursor cursor;
-    struct state_key key;
-    struct state_value value;
-    uint64_t count = 0;
-    state_scan(&cursor, table, &(struct state_range){0});
-    while (state_scan_next(&cursor, &key, &value)) {
-        count += value.type == STATE_TABLE ? count_values(value.table) : 1;
-        /* A record that was read takes several times its memory until it is packed again. */
-        if (value.type == STATE_TABLE) state_table_release(value.table);
-    }
-    return count;
-}
-
 static void set_settings(lua_State *L, const struct settings *settings)
 {
     unsigned count;
@@ -177,7 +165,7 @@ static int finish(lua_State *L)
     set_hex(L, "app", system->app_hash);
     set_u64(L, "level", system->level);
     if (system->level > LEVEL_0_6) set_u64(L, "version", (uint64_t)system_version(system));
-    set_u64(L, "items", count_values(state_root(trees->state)));
+    set_u64(L, "items", state_count_values(state_root(trees->state)));
     set_u64(L, "keys", idempotency_count(&system->sessions.keys));
     set_u64(L, "sessions", system->sessions.count.total);
     return 1;
@@ -222,6 +210,15 @@ static int read_state(lua_State *L)
     state_snapshot_end(snapshot);
     if (status != LUA_OK) return lua_error(L);
     return push_u64(L, hash);
+}
+
+static int give_state(lua_State *L)
+{
+    struct trees *trees = check_trees(L);
+    const struct machine_entry entry = check_entry(L, 3);
+    fsm_restore_state(check_machine(L, 2)->fsm, &entry, trees->state);
+    trees->state = state_new();
+    return 0;
 }
 
 static int get_roots(lua_State *L)
@@ -477,9 +474,15 @@ int luaopen_moonclave_archive(lua_State *L)
     static const luaL_Reg key_methods[] = {
         {"add", add_key}, {"find", find_key}, {"__gc", free_keys}, {NULL, NULL}};
     static const luaL_Reg methods[] = {
-        {"feed", feed},           {"finish", finish},   {"system", get_system},
-        {"state", read_state},    {"roots", get_roots}, {"close", close_contents},
-        {"__gc", close_contents}, {NULL, NULL},
+        {"feed", feed},
+        {"finish", finish},
+        {"system", get_system},
+        {"state", read_state},
+        {"roots", get_roots},
+        {"close", close_contents},
+        {"give_state", give_state},
+        {"__gc", close_contents},
+        {NULL, NULL},
     };
     static const luaL_Reg packed_methods[] = {
         {"read", read_packed}, {"__close", close_packed}, {"__gc", close_packed}, {NULL, NULL}};

@@ -191,6 +191,12 @@ static int machine_hash(lua_State *L)
     return push_u64(L, self->machine.hash(self->fsm));
 }
 
+/* machine:state_bytes(): the size of the state, which state_bytes_max limits */
+static int machine_state_bytes(lua_State *L)
+{
+    return push_u64(L, state_bytes(fsm_state(check_machine(L, 1)->fsm)));
+}
+
 /* Returns the table in argument 2, which is a pointer from machine:scan, or the root for nil. */
 static const struct state_table *check_table(lua_State *L)
 {
@@ -490,6 +496,16 @@ static int machine_restore_finish(lua_State *L)
     return push_error(L, self->machine.restore_finish(self->fsm, &entry, hash, &error), &error);
 }
 
+/* machine:restore_copy(entry, other): completes restore_begin with a copy of the state of another
+ * machine, instead of restore_feed and restore_finish */
+static int machine_restore_copy(lua_State *L)
+{
+    struct fsm *fsm = check_machine(L, 1)->fsm;
+    const struct machine_entry entry = check_entry(L, 2);
+    fsm_restore_state(fsm, &entry, state_clone(fsm_state(check_machine(L, 3)->fsm)));
+    return 0;
+}
+
 /* machine:upgrade(bundle, entry) -> "ok", nil, from, to; or a code and its text, from, to */
 static int machine_upgrade_whole(lua_State *L)
 {
@@ -532,6 +548,7 @@ int luaopen_moonclave_fsmcore(lua_State *L)
         {"apply", machine_apply},
         {"query", machine_query},
         {"hash", machine_hash},
+        {"state_bytes", machine_state_bytes},
         {"encode", machine_encode},
         {"state", machine_state},
         {"names", machine_names},
@@ -553,6 +570,7 @@ int luaopen_moonclave_fsmcore(lua_State *L)
         {"restore_begin", machine_restore_begin},
         {"restore_feed", machine_restore_feed},
         {"restore_finish", machine_restore_finish},
+        {"restore_copy", machine_restore_copy},
         {"upgrade", machine_upgrade_whole},
         {"advance", machine_advance},
         {"try_timer", machine_try_timer},

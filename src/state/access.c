@@ -210,3 +210,31 @@ uint64_t state_count_below(const struct state_table *table, struct state_key key
     struct state_slot slot = table_find(table, key, &item);
     return slot.type == STATE_TABLE ? state_count_deep(slot.table, max) : 0;
 }
+
+static uint64_t count_packed_values(const struct packed *packed)
+{
+    struct mp_reader bytes = mp_reader_of(slice_of(packed->bytes, packed->size));
+    struct mp_item item;
+    uint64_t scalars = 0, keys = 0;
+    while (mp_read(&bytes, &item)) {
+        if (item.type == MP_MAP) keys += item.count;
+        if (item.type != MP_MAP && item.type != MP_ARRAY) scalars++;
+    }
+    return scalars - keys;
+}
+
+static void visit_count_values(struct state_key key, struct state_slot *slot, void *context)
+{
+    (void)key;
+    *(uint64_t *)context += slot->type == STATE_TABLE   ? state_count_values(slot->table)
+                            : slot->type == SLOT_PACKED ? count_packed_values(slot->packed)
+                                                        : 1;
+}
+
+uint64_t state_count_values(const struct state_table *table)
+{
+    if (table->is_proxy) return count_packed_values(table->packed);
+    uint64_t count = 0;
+    table_each(table, visit_count_values, &count);
+    return count;
+}

@@ -134,6 +134,8 @@ static inline int state_key_compare(struct state_key a, struct state_key b)
 
 /* ---- the tree and its transactions ---- */
 struct state *state_new(void); /* with an empty object as its root */
+/* Returns an independent tree with the same content. Do not call this during a transaction. */
+struct state *state_clone(const struct state *source);
 void state_free(struct state *state);
 struct state_table *state_root(const struct state *state); /* changes with state_put_root */
 uint64_t state_hash(const struct state *state); /* of the whole tree; updated with every change */
@@ -409,6 +411,8 @@ bool state_encode_within(const struct state_table *table, struct buffer *out, si
  * counts as empty. Counting stops at some number above `max`. */
 uint64_t state_count_deep(const struct state_table *table, uint64_t max);
 uint64_t state_count_below(const struct state_table *table, struct state_key key, uint64_t max);
+/* Counts the values that are not tables, at all depths. Records stay packed. */
+uint64_t state_count_values(const struct state_table *table);
 
 /* All trees of a process share their memory. With a lock, two threads may use different trees at
  * once. The lock is borrowed until it is replaced by null. Call this only while one thread uses the

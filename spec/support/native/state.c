@@ -1,8 +1,8 @@
 /*
  * native.state: the state tree for specs. A tree is a userdata with begin, commit, rollback,
- * root, put_root, hash, encode, written, bytes; a table of it is a userdata with get, put, count,
- * length, alive, scan and so on, which holds a reference. Lua tables go in through msgpack, as they
- * do when a command brings them.
+ * root, put_root, hash, encode, written, bytes, clone; a table of it is a userdata with get, put,
+ * count, length, alive, scan and so on, which holds a reference. Lua tables go in through msgpack,
+ * as they do when a command brings them.
  *
  *   tree:snapshot() -> snapshot     snapshot:step(work) -> bytes, more    :hash()   :saved()
  *   :finish()
@@ -406,6 +406,14 @@ static int new_tree(lua_State *L)
     return 1;
 }
 
+static int tree_clone(lua_State *L)
+{
+    struct state **state = lua_newuserdatauv(L, sizeof *state, 0);
+    *state = state_clone(to_tree(L, 1));
+    luaL_setmetatable(L, TREE);
+    return 1;
+}
+
 /* ---- snapshots and back ---- */
 
 /* The tree is the snapshot's user value. Freeing the tree also frees the snapshot. */
@@ -552,13 +560,11 @@ int luaopen_native_state(lua_State *L)
         {NULL, NULL},
     };
     static const luaL_Reg tree_methods[] = {
-        {"begin", tree_begin},       {"commit", tree_commit},
-        {"rollback", tree_rollback}, {"root", tree_root},
-        {"put_root", tree_put_root}, {"hash", tree_hash},
-        {"written", tree_written},   {"encode", tree_encode},
-        {"decode", tree_decode},     {"snapshot", tree_snapshot},
-        {"bytes", tree_bytes},       {"pack", tree_pack},
-        {"__gc", tree_gc},           {NULL, NULL},
+        {"begin", tree_begin},       {"commit", tree_commit},     {"rollback", tree_rollback},
+        {"root", tree_root},         {"put_root", tree_put_root}, {"hash", tree_hash},
+        {"written", tree_written},   {"encode", tree_encode},     {"decode", tree_decode},
+        {"snapshot", tree_snapshot}, {"bytes", tree_bytes},       {"pack", tree_pack},
+        {"clone", tree_clone},       {"__gc", tree_gc},           {NULL, NULL},
     };
     static const luaL_Reg snapshot_methods[] = {
         {"step", snapshot_step},     {"hash", snapshot_hash},   {"saved", snapshot_saved},

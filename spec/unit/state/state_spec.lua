@@ -614,6 +614,28 @@ describe("the state tree, under random changes,", function()
     end
   end)
 
+  it("has clones that match the model, and change independently of it", function()
+    for seed = 1, depth(6, 40) do
+      math.randomseed(seed)
+      local few = ({ 5, 30, 300 })[seed % 3 + 1]
+      local tree, world = state.new(), model.node(true)
+      for round = 1, 10 do
+        local original, bytes = tree, tree:encode()
+        if round % 3 == 0 then original:pack() end
+        tree = original:clone()
+        tree:begin()
+        for _ = 1, 20 do
+          random_change(tree, world, few, {})
+        end
+        tree:commit()
+        model.fix_kinds(world)
+        assert.equal(bytes, original:encode())
+      end
+      collectgarbage() -- The last clone must not need the memory of the others.
+      check(tree, world)
+    end
+  end)
+
   it("keeps its keys in order while a large table grows and shrinks #extra", function()
     for seed, shape in ipairs { "user/account/%06d", "%06d", "%d" } do
       math.randomseed(seed)

@@ -95,6 +95,9 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct bu
 /* Returns the state, which is valid until the next call of the machine: a snapshot or an upgrade
  * may replace it. */
 const struct state *fsm_state(const struct fsm *fsm);
+/* Completes a successful restore_begin with a tree that is already in memory, instead of
+ * restore_feed and restore_finish. Takes ownership of `state`, whose last entry is `entry`. */
+void fsm_restore_state(struct fsm *fsm, const struct machine_entry *entry, struct state *state);
 
 /* Appends a msgpack map of the indexes and references that are not ready:
  *

@@ -101,17 +101,30 @@ static enum error_code restore_feed(void *context, struct slice bytes, size_t *u
     return state_restore_feed(((struct fsm *)context)->snapshots->restored, bytes, used, error);
 }
 
-static enum error_code restore_finish(void *context, const struct machine_entry *entry,
-                                      uint64_t hash, struct error *error)
+static void end_restore(struct fsm *fsm, const struct machine_entry *entry)
 {
-    struct fsm *fsm = context;
-    enum error_code code = state_restore_finish(fsm->snapshots->restored, hash, fsm->state, error);
     state_restore_free(fsm->snapshots->restored);
     fsm->snapshots->restored = NULL;
     fsm->entry = *entry;
     dormant_adopt(fsm, fsm);
     dormant_summarize(fsm);
+}
+
+static enum error_code restore_finish(void *context, const struct machine_entry *entry,
+                                      uint64_t hash, struct error *error)
+{
+    struct fsm *fsm = context;
+    enum error_code code = state_restore_finish(fsm->snapshots->restored, hash, fsm->state, error);
+    end_restore(fsm, entry);
     return code;
+}
+
+void fsm_restore_state(struct fsm *fsm, const struct machine_entry *entry, struct state *state)
+{
+    assert(fsm->snapshots->restored != NULL);
+    state_free(fsm->state);
+    fsm->state = state;
+    end_restore(fsm, entry);
 }
 
 /* ---- restoring another app and state in the background ---- */

@@ -248,9 +248,10 @@ function Reader:origin(without_rows)
   return { cluster = head.cluster, index = meta.index, chain = meta.chain, meta = meta.bytes }
 end
 
--- These three return the app and its state. src/bindings/archive.c describes them.
+-- These four give access to the app and its state. src/bindings/archive.c describes them.
 function Reader:system() return self.contents:system() end
 function Reader:state(take_piece) return self.contents:state(take_piece) end
+function Reader:give_state(machine, entry) self.contents:give_state(machine, entry) end
 function Reader:roots() return self.contents:roots() end
 
 return M

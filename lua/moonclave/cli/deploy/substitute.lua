@@ -211,7 +211,7 @@ end
 local function check_open_work(terminal, job, path, objections)
   local reader <close>, about = backups.read(terminal, path)
   local app, cache = reader:system(), row_caches.new(lookups.in_folder(job.folder))
-  local machine = trials.restored(app, about, function(take) return reader:state(take) end)
+  local machine = trials.restored(reader, about)
   cache.schema = rows.schema(machine)
   create_wal(job.folder)
   machine:follow_rows(cache.read, about.index)

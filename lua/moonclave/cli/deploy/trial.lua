@@ -20,52 +20,39 @@ local workflows = require "moonclave.cli.deploy.workflows"
 
 local M = {}
 
-local STEP_BYTES = 1 << 20
 local TRIED_ENTRIES_MAX = 1000000 -- more than the commands and timers that are tried
 -- An operator's one-off repairs are not tried, because no client will send them again.
 local REPAIRS = collections.set { "$exec", "$failures.dismiss", "$failures.retry" }
 
--- Returns the results of a machine's call, without the code. Raises unless the code is `ok`.
-local function check(what, code, ...)
-  if code == "internal" then fail(code, "not enough memory for the state here") end
-  if code ~= "ok" then fail(code, "%s%s", what, (...)) end
-  return ...
-end
-
 -- Raises an error if a call has no outcome, because it lacks memory or cannot read a row.
 local function check_outcome(code)
-  if code == "internal" or code == "timeout" then check("", code, "a row cannot be read") end
+  if code == "internal" then fail(code, "not enough memory for the state here") end
+  if code == "timeout" then fail(code, "a row cannot be read") end
 end
 
 local function lines_of(text) return collections.matches(text, "[^\n]+") end
 
 -- ---- the state ----
 
--- Calls take(bytes) for each piece of the machine's state. Returns the state's hash.
-local function each_piece(machine, take)
-  local hash = machine:snapshot_begin()
-  repeat
-    local bytes, more = machine:snapshot_step(STEP_BYTES)
-    take(bytes)
-  until not more
-  machine:snapshot_end()
-  return hash
+-- Returns a machine that has loaded the cluster's app, and waits for its state.
+local function begin_restore(app, about)
+  local machine = fsm.new(about.settings, about.level)
+  local code, text = machine:restore_begin(app.bundle, app.init)
+  check_outcome(code)
+  if code ~= "ok" then
+    fail(code, "the cluster's app does not load in this program: %s", text)
+  end
+  return machine
 end
 
--- Returns a machine with the cluster's app and the state that `each(take)` gives, and the size of
--- the state.
-function M.restored(app, about, each)
-  local machine, size = fsm.new(about.settings, about.level), 0
-  check(
-    "the cluster's app does not load in this program: ",
-    machine:restore_begin(app.bundle, app.init)
-  )
-  local hash = each(function(bytes)
-    size = size + #bytes
-    check("", machine:restore_feed(bytes))
-  end)
-  check("", machine:restore_finish(app.last, hash))
-  return machine, size
+-- Returns a machine with the app and the state of a backup. The state is moved out of `reader`,
+-- which is then closed.
+function M.restored(reader, about)
+  local app = reader:system()
+  local machine = begin_restore(app, about)
+  reader:give_state(machine, app.last)
+  reader:close()
+  return machine
 end
 
 -- ---- commands ----
@@ -124,22 +111,19 @@ end
 -- ---- the whole trial ----
 
 local function run(reader, about, bundle, log, options, cache)
-  local app, trial = reader:system(), { bytes_before = 0, bytes_after = 0 }
+  local app, trial = reader:system(), { bytes_before = 0 }
   local old, new = fsm.new(about.settings, about.level), fsm.new(about.settings, about.level)
   local function copy_old()
-    local copy = M.restored(app, about, function(take) return each_piece(old, take) end)
+    local copy = begin_restore(app, about)
+    copy:restore_copy(app.last, old)
     copy:follow_rows(cache.read, about.index)
     return copy
   end
   -- If the old app does not load, the new app starts with its initial state.
   trial.had_app = not app.error
   if trial.had_app then
-    old, trial.bytes_before = M.restored(
-      app,
-      about,
-      function(take) return reader:state(take) end
-    )
-    reader:close()
+    old = M.restored(reader, about)
+    trial.bytes_before = old:state_bytes()
     cache.schema = rows.schema(old)
     old:follow_rows(cache.read, about.index)
     new = copy_old()
@@ -186,7 +170,7 @@ local function run(reader, about, bundle, log, options, cache)
   function trial.try_rollback() return trial.had_app and try_rollback(new, app, entry) or nil end
   trial.machine, trial.unfit = new, workflows.unfit(new, false)
   trial.still_unfit = workflows.unfit(new, true)
-  each_piece(new, function(bytes) trial.bytes_after = trial.bytes_after + #bytes end)
+  trial.bytes_after = new:state_bytes()
   local trip = {
     running = app.bundle,
     bundle = bundle,
@@ -233,7 +217,7 @@ end
 -- reject the version, the result also has `rejected` and `traceback`. Otherwise it also has:
 --   before, after              the names that each version serves
 --   changes                    the differences between the states, as in ../stored/changes.lua
---   bytes_before, bytes_after  the sizes of the states
+--   bytes_before, bytes_after  the sizes of the states, as state_bytes_max counts them
 --   commands                   the result of commands.try
 --   timers                     the result of timers.try
 --   retryable                  the result of timers.retryable

@@ -1,0 +1,56 @@
+/*
+ * Copies a whole tree, for tools that try two apps on the same state.
+ *
+ * Hashes and sizes depend only on the content, so they are copied instead of computed. Keys are
+ * appended in order, and records are copied as bytes.
+ */
+#include "state/internal.h"
+
+/* Fills an empty table of `state` with the content of `source`. VALUE_DEPTH_MAX bounds the
+ * recursion. */
+static void clone_table(struct state *state, struct state_table *table,
+                        const struct state_table *source)
+{
+    assert(!source->is_proxy);
+    table->status = TABLE_ATTACHED;
+    table->pack_queue = state->pack_queue;
+    table->depth = source->depth;
+    table->object = source->object;
+    table->undecided = source->undecided;
+    table->size = source->size;
+    table->factor = source->factor;
+    table->digest = source->digest;
+    memcpy(table->sums, source->sums, sizeof table->sums);
+
+    struct state_cursor cursor;
+    struct state_key key;
+    struct state_slot slot;
+    state_scan(&cursor, source, NULL);
+    while ((slot = scan_next(&cursor, &key)).type != STATE_NIL) {
+        if (slot.type == STATE_TABLE && slot.table->is_proxy)
+            slot = (struct state_slot){.type = SLOT_PACKED, .packed = slot.table->packed};
+        if (slot.type != STATE_TABLE) {
+            table_append(table, key, slot_copy(&slot), source->count);
+            continue;
+        }
+        struct state_table *inner = state_build(true);
+        table_append(table, key, slot_of(state_of_table(inner)), source->count);
+        if (key.is_string) /* The inner table borrows its key from the new item. */
+            key = item_key(btree_item(btree_seek(table->strings, NULL, false, true)));
+        table_set_parent(inner, table, key);
+        clone_table(state, inner, slot.table);
+    }
+}
+
+struct state *state_clone(const struct state *source)
+{
+    assert(!source->open);
+    struct state *state = state_new();
+    clone_table(state, state->root, source->root);
+    if (source->system_root) {
+        state->system_root = state_build(true);
+        clone_table(state, state->system_root, source->system_root);
+    }
+    state->hash = source->hash;
+    return state;
+}
