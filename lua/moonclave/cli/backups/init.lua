@@ -219,9 +219,9 @@ end
 
 -- Reads a backup from a file. Returns the reader that holds it, and a description of it.
 -- `take_rows` is nil, or is called with each piece of the SQL tables. With `without_rows`, the file
--- need not have them.
-function M.read(cluster, path, take_rows, without_rows)
-  local reader, about = readers.new(), nil
+-- need not have them. With `checksums_only`, the state is not decoded (reader.lua).
+function M.read(cluster, path, take_rows, without_rows, checksums_only)
+  local reader, about = readers.new(checksums_only), nil
   M.each_piece(cluster, "checking", path, function(bytes)
     if bytes then return reader:feed(bytes, take_rows) end
     local code, text

@@ -131,7 +131,7 @@ end
 -- ---- the reader ----
 
 -- Returns a reader, which must be closed. It decodes and checks the state, and keeps it in memory.
--- With `checksums_only` it keeps nothing, and has neither `system` nor `state`.
+-- With `checksums_only` it keeps nothing, and has no access to the app or its state.
 function M.new(checksums_only)
   local self = setmetatable({
     checksums_only = checksums_only,
@@ -205,22 +205,32 @@ local function check_end(self, without_rows)
   return ("at byte %d: it ends in the middle of its %s"):format(size, self.part)
 end
 
+-- Adds what the heads of the sections say to `about`, and returns it.
+local function describe_heads(self, about)
+  local head, tables = self.heads.snapshot, self.unpacker
+  about.checksum, about.cluster, about.time_ms =
+    hex(head.checksum), hex(head.cluster), head.time_ms
+  about.index, about.term, about.bytes = head.meta.index, head.meta.term, head.meta.size
+  about.state_hash = hex(head.meta.state_hash)
+  about.tables = head.meta.has_tables and (tables and tables.file_bytes or 0) or nil
+  return about
+end
+
 -- Checks the whole backup after its last byte. With `without_rows`, the SQL tables may be missing.
 -- Afterwards the reader's field `history` holds the encoded history (cli/history.lua), or nil.
 --
--- Returns true with `checksums_only`. Otherwise returns { app, bytes (of the snapshot), checksum,
--- cluster, index, items, keys, level, members = list of { address, id, role }, sessions,
--- settings, state_hash, tables (the size of their file, if the app has any), term, time_ms,
--- version (of the app; nil in a backup of release 0.6.0) }. Hashes and the cluster are 16
--- hexadecimal digits.
+-- Returns { bytes (of the snapshot), checksum, cluster, index, state_hash, tables (the size of
+-- their file, if the app has any), term, time_ms }. Without `checksums_only`, the result also has
+-- { app, items, keys, level, members = list of { address, id, role }, sessions, settings, version
+-- (of the app; nil in a backup of release 0.6.0) }. Hashes and the cluster are 16 hexadecimal
+-- digits.
 function Reader:finish(without_rows)
   local problem = check_end(self, without_rows)
   if problem then return nil, "corrupt", problem end
-  if self.checksums_only then return true end
+  if self.checksums_only then return describe_heads(self, {}) end
   local about, code, text = self.contents:finish()
   if not about then return nil, code, text end
-  local head, tables = self.heads.snapshot, self.unpacker
-  if about.app ~= hex(head.app) then
+  if about.app ~= hex(self.heads.snapshot.app) then
     return nil, "corrupt", "its app is not the one named in its head"
   end
   about.members = {}
@@ -229,12 +239,7 @@ function Reader:finish(without_rows)
     about.members[i] = { address = server.address or "", id = server.id, role = role }
   end
   about.servers, about.outgoing = nil, nil
-  about.checksum, about.cluster, about.time_ms =
-    hex(head.checksum), hex(head.cluster), head.time_ms
-  about.index, about.term, about.bytes = head.meta.index, head.meta.term, head.meta.size
-  about.state_hash = hex(head.meta.state_hash)
-  about.tables = head.meta.has_tables and (tables and tables.file_bytes or 0) or nil
-  return about
+  return describe_heads(self, about)
 end
 
 -- After `finish`, returns false if the file has ended before the end of its SQL tables.

@@ -76,13 +76,15 @@ end
 
 -- ---- the state to start from: { name, index, meta, pieces, copy } ----
 
+-- The replica decodes and checks the state, so the readers here only verify checksums.
+
 -- Returns a function that calls write(bytes) with each piece of a backup's SQL tables.
 local function tables_of(path)
-  return function(write) local _ <close> = backups.read(NO_PROGRESS, path, write, true) end
+  return function(write) local _ <close> = backups.read(NO_PROGRESS, path, write, true, true) end
 end
 
 local function read_backup(path, first, last)
-  local reader <close>, pieces, about = readers.new(), {}, nil
+  local reader <close>, pieces, about = readers.new(true), {}, nil
   backups.each_piece(NO_PROGRESS, "reading", path, function(bytes)
     local result, code, text
     if bytes then
@@ -158,7 +160,7 @@ end
 -- a query that needs no entries.
 local function read_history(path, options)
   local for_query = options.query
-  local reader <close>, about = backups.read(NO_PROGRESS, path, nil, for_query)
+  local reader <close>, about = backups.read(NO_PROGRESS, path, nil, for_query, true)
   local is_at_tables = about.tables and (options.to or about.index) == about.index
   if for_query and (not reader.history or is_at_tables) then return nil, about end
   local bytes = reader.history
