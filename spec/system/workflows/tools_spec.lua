@@ -186,3 +186,35 @@ describe("moonclave deploy", function()
     end
   )
 end)
+
+describe("the dry run of a deploy", function()
+  cluster.it("warns of a bug in a command that only a workflow runs", function()
+    local folder <close> = shell.folder()
+    local source = apps.source [[
+fsm.sql = { tables = { notes = { columns = { id = "string", text = "string?" }, key = { "id" } } } }
+function flows.define.main(flow, input) flow:command("save", input) end
+function flows.define.broken(_, input) return input.missing.field end
+function fsm.commands.save(_, given, ctx) ctx.sql.put("notes", { id = given.id, %s = "" }) end]]
+    local function write(column) shell.write(folder.path .. "/fsm.lua", source:format(column)) end
+    write "text"
+    local c <close> = cluster.started { nodes = 1, app = folder.path }
+    local function start(body) c:http("n1", "POST", "/v1/command/flows.start", body) end
+    local function dry_run(column)
+      write(column)
+      local address = c:address "n1"
+      return expect.exit(
+        0,
+        cluster.moonclave("deploy", folder.path, "--addr", address, "--dry-run")
+      )
+    end
+    start '{"id":"b","name":"broken","input":{}}'
+    start '{"id":"w","name":"main","input":{"id":"n"}}'
+    local text = dry_run "txet"
+    assert.matches(
+      'warning   a workflow "main" [^\n]* only with the new version: [^\n]*txet',
+      text
+    )
+    assert.not_matches('"broken"', text)
+    assert.not_matches("only with the new version", dry_run '["text"]')
+  end)
+end)

@@ -221,6 +221,7 @@ function M.complete(found)
     end
     table.insert(report.warnings, text:format(one.kind, one.count, one.kind))
   end
+  collections.append(report.warnings, trial.workflow_bugs)
   for _, warning in ipairs(trial.exhausted) do
     table.insert(report.warnings, warning)
   end

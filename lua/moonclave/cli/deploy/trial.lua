@@ -197,6 +197,7 @@ local function run(reader, about, bundle, log, options, cache)
   trial.fills = backfills.try_fills(old, new, entry, cache, sampled)
   trial.pass_risks = pass_risks.list(sampled, trial.fills, options.rollback or trial.round_trip)
   trial.retryable, trial.exhausted = timers.retryable(new), workflows.exhausted(new)
+  local unfit_ids = workflows.unfit_ids(new)
   local succeeded
   trial.timers, succeeded = timers.try(old, new, entry, cache)
   trial.commands = commands.try(trial.had_app and calls_of(log, entry) or {}, {
@@ -206,6 +207,7 @@ local function run(reader, about, bundle, log, options, cache)
     check_outcome = check_outcome,
     succeeded = succeeded,
   })
+  trial.workflow_bugs = workflows.bugs(old, new, unfit_ids)
   return trial
 end
 
@@ -223,6 +225,7 @@ end
 --   retryable                  the result of timers.retryable
 --   exhausted                  the result of workflows.exhausted
 --   unfit, still_unfit         the results of workflows.unfit
+--   workflow_bugs              the result of workflows.bugs
 --   sql                        the result of schema.compare
 --   unchecked                  the result of rows.unchecked
 --   builds                     the indexes and references that would not be ready, by name

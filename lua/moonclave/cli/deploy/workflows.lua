@@ -1,6 +1,6 @@
--- Finds out how a new version affects the open workflows: those that do not fit it, and those that
--- wait for an action that its api.lua no longer has. The latter is only a warning, because the
--- action may have moved to a worker outside the cluster.
+-- Finds out how a new version affects the open workflows: those that do not fit it, those that meet
+-- a bug in it, and those that wait for an action that its api.lua no longer has. The last is only a
+-- warning, because the action may have moved to a worker outside the cluster.
 local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.stored.modules"
 local plural = require "moonclave.cli.base.format".plural
@@ -40,6 +40,39 @@ function M.unfit(machine, were_suspended)
     end
   end
   return found.count > 0 and found or nil
+end
+
+-- Returns the ids of the workflows that M.unfit counts, as a set for each module. Call this before
+-- any timer runs, because the first ones clear that list.
+function M.unfit_ids(machine)
+  local ids = {}
+  for _, name in ipairs(modules.named(machine, "workflows")) do
+    ids[name] = {}
+    for id in tree.entries(machine, nil, name, "unfit") do
+      ids[name][id] = true
+    end
+  end
+  return ids
+end
+
+-- Returns a warning for each distinct bug that has suspended a workflow in `new` but not in `old`,
+-- after both machines have tried the same timers and commands. Those calls succeed even if a step
+-- of a workflow that they wake has a bug. `unfit_ids` is from M.unfit_ids, and those workflows are
+-- left out.
+function M.bugs(old, new, unfit_ids)
+  local warnings, is_reported = {}, {}
+  local text = "a workflow %s that was tried here is suspended only with the new version: %s"
+  for _, name in ipairs(sorted_keys(unfit_ids)) do
+    for id, run in tree.entries(new, nil, name, "runs", "suspended") do
+      if not (unfit_ids[name][id] or tree.get(old, nil, name, "runs", "suspended", id)) then
+        local warning = text:format(quote((new:get(run, "name"))), (new:get(run, "problem")))
+        if not is_reported[warning] and #warnings < NAMED_MAX then
+          warnings[#warnings + 1], is_reported[warning] = warning, true
+        end
+      end
+    end
+  end
+  return warnings
 end
 
 -- Adds a warning for each action that has failed while its workflow was already suspended. The
