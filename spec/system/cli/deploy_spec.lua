@@ -454,7 +454,7 @@ describe("moonclave deploy", function()
   it("asks for confirmation, and does nothing without a terminal", function()
     local before = hash()
     local printed, complaint = expect.exit(2, deploy(app(2)))
-    assert.matches("version   1 %-> 2\n.*state     stays as it is", printed)
+    assert.matches("version   1 %-> 2\n.*state     stays as it is %(18 items, ", printed)
     assert.matches(
       "not done: it changes the app of the whole cluster; add %-%-yes to confirm",
       complaint
