@@ -36,9 +36,10 @@ HTTP_LIBS   := $(shell $(PKG_CONFIG) --libs libllhttp 2>/dev/null || echo -lllht
 else
 HTTP_LIBS   := -lhttp_parser
 endif
-PKG_CFLAGS := $(shell $(PKG_CONFIG) --cflags $(LUA_PKG) libuv sqlite3 jansson libxxhash openssl mpfr libcurl 2>/dev/null)
+PKG_CFLAGS := $(shell $(PKG_CONFIG) --cflags $(LUA_PKG) libuv sqlite3 simdjson libxxhash openssl mpfr libcurl 2>/dev/null)
 LUA_LIBS   := $(shell $(PKG_CONFIG) --libs $(LUA_PKG) 2>/dev/null)
-LIBS       := $(shell $(PKG_CONFIG) --libs libuv sqlite3 jansson openssl 2>/dev/null) $(HTTP_LIBS) -lz -lmpfr -lm -lpthread
+LIBS       := $(shell $(PKG_CONFIG) --libs libuv sqlite3 simdjson openssl 2>/dev/null) $(HTTP_LIBS) -lz -lmpfr \
+              -lstdc++ -lm -lpthread
 CURL_LIBS  := $(shell $(PKG_CONFIG) --libs libcurl 2>/dev/null || echo -lcurl)
 
 SEARCHED   := $(patsubst %,-isystem %,$(filter-out /usr/include,$(sort $(INCLUDE_DIRS))))
@@ -68,19 +69,23 @@ endif
 # MUTANTS=1 builds a copy in which any of the named mutants can be switched on (scripts/verify/mutants/README.md).
 ifneq ($(MUTANTS),)
 SOURCE := $(BUILD)/src
-override CFLAGS += -include scripts/verify/mutants/mutant.h -Wno-misleading-indentation
+MUTANT_HEADER := -include scripts/verify/mutants/mutant.h
+override CFLAGS += $(MUTANT_HEADER) -Wno-misleading-indentation
 ifneq ($(shell lua5.4 scripts/verify/mutants/generate.lua --named $(BUILD) && echo made),made)
 $(error the mutants do not fit src: see above)
 endif
 endif
+# The one C++ file has the same compiler and options, so that sanitizers and link-time optimisation match.
+C_ONLY   := -std=c11 -Wstrict-prototypes -Wmissing-prototypes
+CXX_FLAGS = $(filter-out $(C_ONLY),$(subst $(MUTANT_HEADER),,$(CFLAGS))) -std=c++17 -fno-exceptions -fno-rtti
 
 # ---- sources and products ----
 CORE_DIRS    := base raft state rows replica protocol store secure script host sim
 PROGRAM_DIRS := net node server worker bindings cli
-CORE_SRC     := $(sort $(shell find $(CORE_DIRS:%=$(SOURCE)/%) -name '*.c'))
+CORE_SRC     := $(sort $(shell find $(CORE_DIRS:%=$(SOURCE)/%) -name '*.c' -o -name '*.cpp'))
 PROGRAM_SRC  := $(CORE_SRC) $(sort $(shell find $(PROGRAM_DIRS:%=$(SOURCE)/%) -name '*.c')) $(SOURCE)/main.c
-CORE_OBJ     := $(CORE_SRC:$(SOURCE)/%.c=$(BUILD)/%.o)
-PROGRAM_OBJ  := $(PROGRAM_SRC:$(SOURCE)/%.c=$(BUILD)/%.o)
+CORE_OBJ     := $(patsubst $(SOURCE)/%,$(BUILD)/%.o,$(basename $(CORE_SRC)))
+PROGRAM_OBJ  := $(patsubst $(SOURCE)/%,$(BUILD)/%.o,$(basename $(PROGRAM_SRC)))
 ARCHIVE      := $(BUILD)/libmoonclave.a
 # C modules that Lua programs require. Each file at the top of src/bindings is one, and is also linked into the program.
 # What the modules share is in the subfolders, and goes into the archive.
@@ -190,6 +195,10 @@ $(BUILD)/%.o: $(SOURCE)/%.c | needs
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -MMD -MP -c -o $@ $<
 
+$(BUILD)/%.o: $(SOURCE)/%.cpp | needs
+	@mkdir -p $(@D)
+	$(CC) $(CXX_FLAGS) -MMD -MP -c -o $@ $<
+
 $(BUILD)/native/%.o: spec/support/native/%.c | needs
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -Ispec/support -MMD -MP -c -o $@ $<
@@ -245,7 +254,7 @@ explore-mutants:
 fuzz:
 	./scripts/deps --fuzz
 	$(MAKE) BUILD=$(BUILD)/fuzz CC=clang SANITIZE=1 OPTIMIZE='-O1 -fsanitize=fuzzer-no-link' $(BUILD)/fuzz/spec/fuzz \
-	    FUZZER="-u LLVMFuzzerRunDriver $$(clang -print-file-name=libclang_rt.fuzzer_no_main-$$(uname -m).a) -lstdc++"
+	    FUZZER="-u LLVMFuzzerRunDriver $$(clang -print-file-name=libclang_rt.fuzzer_no_main-$$(uname -m).a)"
 	BUILD=$(BUILD)/fuzz ./scripts/verify/fuzz $(MINUTES)
 
 # Random scripts on two releases of Lua (scripts/verify/lua-diff/README.md).
@@ -269,7 +278,7 @@ reference:
 behaviour: all natives
 	@$(RUN_LUA) -e 'require("rules.behaviour.records").update()'
 
-C_FILES = $(shell find src spec scripts -name '*.[ch]')
+C_FILES = $(shell find src spec scripts -name '*.[ch]' -o -name '*.cpp')
 LUA_DIRS = lua spec scripts examples src/template
 # scripts/deps --all installs StyLua.
 STYLUA ?= build/format/node_modules/.bin/stylua

@@ -19,11 +19,12 @@ dependencies = {
   "lua >= 5.4, < 5.5",
 }
 -- The program also needs llhttp or http-parser. A rockspec cannot say "one of two", so make asks for that.
+-- The C compiler must also compile C++17, for simdjson.
 external_dependencies = {
   UV = { header = "uv.h", library = "uv" },
   SQLITE = { header = "sqlite3.h", library = "sqlite3" },
   MSGPACK = { header = "msgpack.h" },
-  JANSSON = { header = "jansson.h", library = "jansson" },
+  SIMDJSON = { header = "simdjson.h", library = "simdjson" },
   OPENSSL = { header = "openssl/ssl.h", library = "ssl" },
   CRYPTO = { header = "openssl/crypto.h", library = "crypto" },
   MPFR = { header = "mpfr.h", library = "mpfr" },
@@ -37,9 +38,9 @@ build = {
   build_variables = {
     CFLAGS = "$(CFLAGS)",
     INCLUDE_DIRS = "$(LUA_INCDIR) $(UV_INCDIR) $(SQLITE_INCDIR) $(MSGPACK_INCDIR) "
-      .. "$(JANSSON_INCDIR) $(OPENSSL_INCDIR) $(CRYPTO_INCDIR) $(ZLIB_INCDIR) $(XXHASH_INCDIR) "
+      .. "$(SIMDJSON_INCDIR) $(OPENSSL_INCDIR) $(CRYPTO_INCDIR) $(ZLIB_INCDIR) $(XXHASH_INCDIR) "
       .. "$(MPFR_INCDIR)",
-    LIBRARY_DIRS = "$(UV_LIBDIR) $(SQLITE_LIBDIR) $(JANSSON_LIBDIR) $(OPENSSL_LIBDIR) "
+    LIBRARY_DIRS = "$(UV_LIBDIR) $(SQLITE_LIBDIR) $(SIMDJSON_LIBDIR) $(OPENSSL_LIBDIR) "
       .. "$(CRYPTO_LIBDIR) $(ZLIB_LIBDIR) $(MPFR_LIBDIR) $(CURL_LIBDIR)",
   },
   -- Manual pages, completion and the unit are for systems: `moonclave help --man` and `--completion` print them.

@@ -131,7 +131,7 @@ local LIBRARIES = {
   ["uv.h"] = { "net/", "node/", "server/", "worker/", "cli/" },
   ["msgpack.h"] = { "base/msgpack/write.c" },
   ["xxhash.h"] = { "base/hash.c" },
-  ["jansson.h"] = { "protocol/http/json.c" },
+  ["simdjson.h"] = { "protocol/http/json_tokens.cpp" },
   ["mpfr.h"] = { "script/sandbox/math.c" },
   ["curl/curl.h"] = { "worker/http_client.c" },
   ["zlib.h"] = { "protocol/http/parser.c" },
@@ -153,6 +153,10 @@ for name in
   ):gmatch "%S+"
 do
   PLAIN[name .. ".h"] = true
+end
+-- The same for C++.
+for name in ("clocale cmath cstdio cstdlib cstring memory new"):gmatch "%S+" do
+  PLAIN[name] = true
 end
 -- These folders do no I/O themselves, and include no other header of the system.
 local PURE =
@@ -260,7 +264,7 @@ end
 -- Returns a list of the places where a file breaks the rules for text.
 local function text_objections(path, text)
   local list, number = {}, 0
-  local is_code = path:find "%.[ch]$" or path:find "%.lua$"
+  local is_code = path:find "%.[ch]$" or path:find "%.cpp$" or path:find "%.lua$"
   local columns_max = is_code and CODE_COLUMNS_MAX or SCRIPT_COLUMNS_MAX
   local closing -- the bracket that ends the long string which is open at this line
   local function object(what) list[#list + 1] = string.format("%s:%d: %s", path, number, what) end
@@ -328,7 +332,7 @@ end
 
 local function report(list) return "\n  " .. table.concat(list, "\n  ") end
 
-local SOURCES = lines_of "find src spec/support/native -name '*.[ch]' | sort"
+local SOURCES = lines_of "find src spec/support/native -name '*.[ch]' -o -name '*.cpp' | sort"
 
 describe("the layers", function()
   it("include only what their line in the table names, also of libraries", function()
@@ -531,7 +535,7 @@ describe("the rules for text", function()
   it("hold in every file: no tabs, no spaces at ends, no unfinished words", function()
     local list = {}
     local found =
-      lines_of [[find src lua examples spec -type f \( -name '*.[ch]' -o -name '*.lua' \) | sort]]
+      lines_of [[find src lua examples spec -type f \( -name '*.[ch]' -o -name '*.cpp' -o -name '*.lua' \) | sort]]
     for _, path in
       ipairs(lines_of "find scripts .ci -type f ! -name '*.md' ! -name '*.png' | sort")
     do
@@ -622,7 +626,7 @@ describe("the checker itself", function()
       { "protocol/request.c", "#include <msgpack.h>" },
       { "protocol/request.c", "#include <msgpack/pack.h>" },
       { "raft/entry.c", "#include <xxhash.h>" },
-      { "protocol/http/parser.c", "#include <jansson.h>" },
+      { "protocol/http/parser.c", "#include <simdjson.h>" },
       { "protocol/http/json.c", "#include <http_parser.h>" },
       { "node/node.c", "#include <openssl/ssl.h>" },
       { "sim/world/world.c", "#include <sqlite3.h>" },

@@ -17,12 +17,16 @@ end
 ---from another. It reads only the objects of existing sources, because `build` may still have those
 ---of moved files.
 function linker.references(build, folders)
-  local sources = shell.must("find %s -name '*.c' | sort", folders)
-  local objects = sources:gsub("src/(%S+)%.c\n", "%1.o ")
+  local sources = shell.must("find %s -name '*.c' -o -name '*.cpp' | sort", folders)
+  local source_of = {}
+  local objects = sources:gsub("(src/(%S+)%.%a+)\n", function(file, name)
+    source_of[name] = file
+    return name .. ".o "
+  end)
   local defined_in, undefined, references = {}, {}, {}
   local symbols = shell.must("cd '%s' && nm -A -P -g %s", build, objects)
   for name, symbol, kind in symbols:gmatch "(%S+)%.o: (%S+) (%S)" do
-    local file = "src/" .. name .. ".c"
+    local file = source_of[name]
     if kind == "U" then
       undefined[#undefined + 1] = { from = file, symbol = symbol }
     else

@@ -42,15 +42,19 @@ static bool is_ascii(const uint8_t *at, size_t size)
 
 bool utf8_valid(struct slice bytes)
 {
-    if (is_ascii(bytes.data, bytes.size)) return true;
+    return is_ascii(bytes.data, bytes.size) || utf8_valid_size(bytes) == bytes.size;
+}
+
+size_t utf8_valid_size(struct slice bytes)
+{
     for (size_t at = 0, size; at < bytes.size; at += size) {
         size_t left = bytes.size - at;
         size = left >= 8 && (get_u64(bytes.data + at) & HIGH_BITS) == 0
                    ? 8
                    : sequence_size(bytes.data + at, left);
-        if (size == 0) return false;
+        if (size == 0) return at;
     }
-    return true;
+    return bytes.size;
 }
 
 size_t utf8_prefix_size(struct slice text, size_t max)

@@ -67,8 +67,8 @@ static int encode_json(lua_State *L)
     return 1;
 }
 
-/* A state machine is not told what is wrong with a text, because the message may differ between
- * releases of jansson. */
+/* A state machine is not told what is wrong with a text, so that the messages can be improved
+ * without a new compatibility level. */
 static int decode_json(lua_State *L)
 {
     struct slice text = check_text(L);

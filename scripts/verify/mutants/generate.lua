@@ -72,7 +72,7 @@ local function insert_named(texts)
 end
 
 local texts = {}
-for _, path in ipairs(lines_of "find src -name '*.[ch]'") do
+for _, path in ipairs(lines_of "find src -name '*.[ch]' -o -name '*.cpp'") do
   texts[path] = read(path)
 end
 if named then
@@ -90,6 +90,8 @@ end
 for path, text in pairs(texts) do
   write(out .. "/" .. path, text)
 end
-for _, path in ipairs(lines_of(("cd '%s' && find src -name '*.[ch]'"):format(out))) do
+for _, path in
+  ipairs(lines_of(("cd '%s' && find src -name '*.[ch]' -o -name '*.cpp'"):format(out)))
+do
   if not texts[path] then os.remove(out .. "/" .. path) end
 end

@@ -20,7 +20,8 @@ set -e
 tree=%s build=%s changed=%s
 cp -Rp src "$tree"
 for name in Makefile examples lua scripts spec; do ln -s "$PWD/$name" "$tree"; done
-lists=$(find src spec/support/native -name '*.c' | sed -E 's,^(src|spec/support)/,,; s/c$/d/')
+lists=$(find src spec/support/native -name '*.c' -o -name '*.cpp' |
+  sed -E 's,^(src|spec/support)/,,; s/c(pp)?$/d/')
 mkdir "$tree/build"
 cd "$build"
 cp -p VERSION HTTP_PARSER "$tree/build"

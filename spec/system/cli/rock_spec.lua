@@ -27,7 +27,9 @@ end
 -- Maps each library's header that the source includes to a file that includes it.
 local function libraries_included()
   local list = {}
-  for _, file in ipairs(shell.lines(shell.must "find src -name '*.[ch]' | sort")) do
+  for _, file in
+    ipairs(shell.lines(shell.must "find src -name '*.[ch]' -o -name '*.cpp' | sort"))
+  do
     for header in shell.read(file):gmatch "\n%s*#%s*include%s*<([^>]+)>" do
       for _, prefix in ipairs(library_headers()) do
         if header:sub(1, #prefix) == prefix then list[header] = file end
@@ -104,6 +106,7 @@ describe("the rockspec", function()
           pthread = true,
           rt = true,
           gcc_s = true,
+          ["stdc++"] = true,
           asan = true,
           ubsan = true,
         })[name]

@@ -172,6 +172,8 @@ void mp_write_masked(struct buffer *out, struct slice map, const char *keys, con
 
 /* UTF-8 (base/utf8.c), which decides whether a string is a `str` or a `bin`. */
 bool utf8_valid(struct slice bytes);
+/* Returns the number of bytes before the first invalid character, or the size. */
+size_t utf8_valid_size(struct slice bytes);
 /* Returns the largest size up to `max` that does not split a character. */
 size_t utf8_prefix_size(struct slice text, size_t max);
 /* Returns the prefix of at most `max` bytes that splits no character, or "?" if the text is not

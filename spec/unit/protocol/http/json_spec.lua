@@ -96,6 +96,8 @@ describe("the JSON codec", function()
     assert.equal("float", math.type(value_of "1.0"))
     assert.equal("100.0", again "1e2")
     assert.equal("-0.0", again "-0.0")
+    assert.equal("[0,-0.0,0.0]", again "[-0,-1e-999,1e-999]")
+    assert.equal(0.1, value_of "0.1000000000000000055511151231257827")
     assert.equal("0.1", again "0.1")
     assert.equal("1e+300", again "1e300")
     assert.equal("0.30000000000000004", json_of(0.1 + 0.2))
@@ -246,29 +248,38 @@ describe("the JSON codec", function()
   end)
 
   it("reports the line and column of a syntax error", function()
-    for json, position in pairs {
-      ['{"a":1,\n "b":2,\n  oops}'] = "line 3 column 6",
-      ["[1,2"] = "line 1 column 4",
-      [""] = "line 1 column 0",
-      ['{"a":1}x'] = "line 1 column 8",
-      ['["\\q"]'] = "line 1 column 4",
-      ['{"a":1,"a":2}'] = "line 1 column 10",
-      ['\n\n"a\n"'] = "line 3 column",
-      ["nul"] = "line 1 column 3",
-      ["[1,]"] = "line 1 column 4",
-      ['{"a\\u0000b":1}'] = "line 1 column",
-      ['"\xff"'] = "line 1 column",
-      ["'a'"] = "line 1 column",
-      ["[01]"] = "line 1 column",
-      ['"\\ud800"'] = "line 1 column",
+    for json, message in pairs {
+      ['{"a":1,\n "b":2,\n  oops}'] = "line 3 column 3: expected a key in double quotes",
+      ['{"é" 1}'] = "line 1 column 6: expected ':' after a key, or ',' or '}' after a value",
+      ["[1 2]"] = "line 1 column 4: expected ',' or ']'",
+      ["[1,2"] = "line 1 column 5: the text ends too early",
+      [""] = "line 1 column 1: the text ends too early",
+      ['{"a":1}x'] = "line 1 column 8: unexpected text after the value",
+      ["1,2"] = "line 1 column 2: unexpected text after the value",
+      ["1],[2"] = "line 1 column 2: unexpected text after the value",
+      ['{"a":1,"a":2}'] = "line 1 column 8: duplicate object key",
+      ['{"a":null,"\\u0061":2}'] = "line 1 column 11: duplicate object key",
+      ["nul"] = "line 1 column 1: expected a value",
+      ["[1,]"] = "line 1 column 4: expected a value",
+      ["'a'"] = "line 1 column 1: expected a value",
+      ["[01]"] = "line 1 column 2: invalid number",
+      ["1e999"] = "line 1 column 1: the number is too large for a float: write it as a string",
+      ['"\\é"'] = "line 1 column 2: invalid escape",
+      ['{"a\\u0000b":1}'] = "line 1 column 2: a key must not contain \\u0000",
+      ['["\\q"]'] = "line 1 column 2: the string has an invalid escape, or half of a surrogate pair",
+      ['"\\ud800"'] = "line 1 column 1: the string has an invalid escape, or half of a surrogate pair",
+      ['"\\udc00"'] = "line 1 column 1: the string has an invalid escape, or half of a surrogate pair",
+      ['\n\n"a\n"'] = "line 3 column 3: a control character in a string must be escaped",
+      ['"é\xff"'] = "line 1 column 3: invalid UTF-8",
+      ['[1,"a]'] = "line 1 column 4: the string is not closed",
+      ['{"a:1,"b":2}'] = "line 1 column 9: unexpected quotation mark",
+      ["[1\0]"] = "line 1 column 3: unexpected character outside of a string",
     } do
-      local text = rejected(json)
-      assert.truthy(text:find(position, 1, true), ("%s: %s"):format(json, text))
-      assert.is_nil(text:find("[\x80-\xff]"), "the text quotes foreign bytes")
+      assert.equal(message, rejected(json))
     end
   end)
 
-  it("limits the depth and the number of containers before it allocates", function()
+  it("limits the depth and the number of containers", function()
     local function nested(depth) return ("["):rep(depth) .. ("]"):rep(depth) end
     assert.equal(nested(24), again(nested(24)))
     assert.truthy(rejected(nested(25)):find("line 1 column 25: nested too deep", 1, true))
@@ -290,7 +301,7 @@ describe("the JSON codec", function()
       if count % 2 == 1 then
         assert.equal(text, again(text))
       else
-        assert.truthy(rejected(text):find("nested too deep", 1, true))
+        assert.truthy(rejected(text .. '"'):find("nested too deep", 1, true))
       end
     end
     assert.falsy(rejected('["' .. brackets):find("nested too deep", 1, true))
