@@ -27,6 +27,7 @@ static void clone_table(struct state *state, struct state_table *table,
     struct state_slot slot;
     state_scan(&cursor, source, NULL);
     while ((slot = scan_next(&cursor, &key)).type != STATE_NIL) {
+        if (key.is_string && table->index) hash_index_prefetch(table->index, key.string);
         if (slot.type == STATE_TABLE && slot.table->is_proxy)
             slot = (struct state_slot){.type = SLOT_PACKED, .packed = slot.table->packed};
         if (slot.type != STATE_TABLE) {
