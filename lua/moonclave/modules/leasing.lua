@@ -11,8 +11,9 @@ local M = {}
 M.TTL_MS = { type = "integer", default = 10000, min = 1, max = 24 * 60 * 60 * 1000 }
 
 ---The percentages by which the state may exceed its limit, so that leases are renewed and end when
----it is full. A client gets less, because its share also applies to an enclosing command.
-M.EXCESS_PERCENT = { client = 10, timer = 100 }
+---it is full. A client gets less, because its share also applies to an enclosing command. A
+---timer needs no limit, because it adds only a little for each existing lease.
+M.EXCESS_PERCENT = { client = 10, timer = math.huge }
 
 local HAS_NO_TOKEN = { user = true, anonymous = true, internal = true }
 

@@ -207,7 +207,8 @@ function ctx.cancel(id) end
 ---data while disk space is low. Use it in commands that help to free space but have to add a little
 ---data first, such as a command that sets an expiry time. It has no effect in `init` or during a
 ---deploy.
----@param percent integer The percentage by which the state may exceed its limit, from 0 to 100.
+---@param percent number The percentage by which the state may exceed its limit, from 0 to 100.
+---`math.huge` sets no limit, which is safe only if clients cannot repeat the command at will.
 function ctx.exceed_limit(percent) end
 
 ---@class moonclave.context.sql

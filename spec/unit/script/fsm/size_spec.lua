@@ -83,6 +83,16 @@ describe("a state that has reached state_bytes_max", function()
     assert.equal("state_full", apply("put", { key = "new", value = "v" }))
   end)
 
+  it("grows by any amount in a command that passes math.huge to ctx.exceed_limit", function()
+    local machine = machine_of()
+    local function grow(percent, size)
+      return (machine:apply({ index = 2 }, "exceed_limit", { percent = percent, size = size }))
+    end
+    assert.equal("ok", grow(0, 300000))
+    machine:configure { state_bytes_max = 50000 }
+    assert.same({ "state_full", "ok" }, { grow(100, 300001), grow(math.huge, 300001) })
+  end)
+
   it("accepts commands that do not add data, and can grow again after a delete", function()
     local machine = machine_of { state_bytes_max = MIB }
     fill(machine, 1000)

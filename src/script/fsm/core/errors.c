@@ -13,6 +13,7 @@
 #include "script/values.h"
 
 #include <inttypes.h>
+#include <math.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -272,10 +273,13 @@ void fsm_note_bug(struct fsm *fsm, struct slice kind, struct slice name, struct 
  * that fills the state.
  */
 
+#define EXCESS_UNLIMITED UINT64_MAX
+
 bool fsm_exceeds_limit(const struct fsm *fsm)
 {
     uint64_t bytes = state_bytes(fsm->state), max = fsm->settings.state_bytes_max;
-    return max > 0 && bytes > max && bytes - max > max / 100 * fsm->excess_percent;
+    return max > 0 && bytes > max && fsm->excess_percent != EXCESS_UNLIMITED &&
+           bytes - max > max / 100 * fsm->excess_percent;
 }
 
 /* The keys after a gap in a list count as more bytes. A full state allows that growth for a command
@@ -297,12 +301,14 @@ bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 int fsm_exceed_limit(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
-    lua_Integer percent = luaL_checkinteger(L, 1);
-    luaL_argcheck(L, percent >= 0 && percent <= 100, 1, "a percentage from 0 to 100 expected");
+    const bool is_unlimited = lua_tonumber(L, 1) == HUGE_VAL;
+    const uint64_t percent = is_unlimited ? EXCESS_UNLIMITED : (uint64_t)luaL_checkinteger(L, 1);
+    luaL_argcheck(L, is_unlimited || percent <= 100, 1,
+                  "a percentage from 0 to 100, or math.huge, expected");
     if (fsm->mode == FSM_QUERY) return sandbox_raise(L, "a query cannot exceed the size limit");
     /* An init or a deploy may call commands that use ctx.exceed_limit, but must keep to the limit
      * itself. */
-    if (fsm->loaded && !fsm_is_deploying(fsm)) fsm->excess_percent = (uint64_t)percent;
+    if (fsm->loaded && !fsm_is_deploying(fsm)) fsm->excess_percent = percent;
     return 0;
 }
 
