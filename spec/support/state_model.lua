@@ -85,5 +85,29 @@ function model.nodes(node, path, found)
   return found
 end
 
+-- Returns what a node counts in state_bytes, and whether it is a record.
+function model.size(node)
+  local count, strings, wide, bytes, nested, has_only_records = 0, 0, 0, 0, 0, true
+  for key, value in pairs(node.values) do
+    count = count + 1
+    if not math.type(key) then
+      strings, bytes = strings + 1, bytes + #key
+    elseif key < 0 or key > 127 then
+      wide = wide + 1
+    end
+    if type(value) == "string" then bytes = bytes + #value end
+    if is_node(value) then
+      local size, is_record = model.size(value)
+      nested, has_only_records = nested + size, has_only_records and is_record
+    end
+  end
+  local packed = 8 + 10 * count + 8 * wide + bytes + nested
+  if has_only_records and count <= 40 and packed <= 1200 then return packed, true end
+  local length = model.length(node)
+  local trees = (strings > 0 and 1 or 0) + (count - length > strings and 1 or 0)
+  local index = strings > 32 and 16 * strings or 0
+  return 224 + 24 * length + 56 * (count - length) + 48 * trees + index + bytes + nested, false
+end
+
 model.is_node = is_node
 return model

@@ -249,6 +249,13 @@ static int machine_table_hash(lua_State *L)
     return push_u64(L, state_table_hash(check_table(L)));
 }
 
+/* machine:pack(): packs every record, including the latest ones */
+static int machine_pack(lua_State *L)
+{
+    state_pack_all((struct state *)fsm_state(check_machine(L, 1)->fsm));
+    return 0;
+}
+
 /* machine:fills(): the fills that have not finished, as from fsm_write_fills */
 static int machine_fills(lua_State *L)
 {
@@ -564,6 +571,7 @@ int luaopen_moonclave_fsmcore(lua_State *L)
         {"scan", machine_scan},
         {"get", machine_get},
         {"table_hash", machine_table_hash},
+        {"pack", machine_pack},
         {"snapshot_begin", machine_snapshot_begin},
         {"snapshot_step", machine_snapshot_step},
         {"snapshot_end", machine_snapshot_end},

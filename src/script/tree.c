@@ -67,6 +67,8 @@ static void check_options(lua_State *L, const char *function)
     luaL_error(L, "%s: there is no option '%s'", function, *first ? first : "without a name");
 }
 
+#define RANGE_FIELDS_MAX 15
+
 /* Replaces the option `fields` on top, which may be a handle, by a checked copy. */
 static void take_fields(lua_State *L, const char *function)
 {
@@ -74,11 +76,11 @@ static void take_fields(lua_State *L, const char *function)
     int count = 0;
     lua_newtable(L);
     while (is_valid && lua_geti(L, -2, count + 1) != LUA_TNIL) {
-        is_valid = count < STATE_FIELDS_MAX && tree_to_key(L, -1, &(struct state_key){0});
+        is_valid = count < RANGE_FIELDS_MAX && tree_to_key(L, -1, &(struct state_key){0});
         lua_rawseti(L, -2, ++count);
     }
     if (!is_valid || count == 0)
-        luaL_error(L, "%s: fields is a list of 1 to %d keys", function, STATE_FIELDS_MAX);
+        luaL_error(L, "%s: fields is a list of 1 to %d keys", function, RANGE_FIELDS_MAX);
     lua_pop(L, 1);
     lua_replace(L, -2);
 }

@@ -124,7 +124,7 @@ enum error_code browse_state(struct server *server, struct slice asked, struct b
         valid = read_option(&reader, &page);
     if (valid && page.table != NULL) write_page(&page, host_applied(server->host).index, out);
     /* Reading has unpacked records, so they are packed again. That does not change the content. */
-    state_pack((struct state *)state, 0);
+    state_pack((struct state *)state);
     if (!valid)
         return error_set(error, ERROR_BAD_REQUEST,
                          "the body may have path (a list of keys), from, to and after (keys), "

@@ -4,9 +4,17 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+static struct state_value get_in_proxy(const struct state_table *proxy, const struct state_key *key)
+{
+    struct state_field field;
+    if (!packed_find(proxy->packed, key, &field)) return state_nil();
+    return field.value.type == STATE_TABLE ? state_of_table(proxy_open_inner(proxy, &field))
+                                           : field.value;
+}
+
 struct state_value state_get(const struct state_table *table, struct state_key key)
 {
-    if (table->is_proxy) return packed_get(table->packed, key);
+    if (table->is_proxy) return get_in_proxy(table, &key);
     struct state_item *item;
     struct state_slot slot = table_find(table, key, &item);
     return slot.type == SLOT_PACKED ? state_of_table(proxy_open(table, key, item))
@@ -63,11 +71,12 @@ static void visit_weight(struct state_key key, struct state_slot *slot, void *co
 {
     (void)key;
     if (slot->type == STATE_TABLE) *(uint64_t *)context += state_weight_deep(slot->table);
-    if (slot->type == SLOT_PACKED) *(uint64_t *)context += slot->packed->weight;
+    if (slot->type == SLOT_PACKED) *(uint64_t *)context += packed_weight(slot->packed, true);
 }
 
 uint64_t state_weight_deep(const struct state_table *table)
 {
+    if (table->is_proxy) return packed_weight(table->packed, true);
     uint64_t weight = state_weight(table);
     if (table->nested > 0) table_each(table, visit_weight, &weight);
     return weight;
@@ -75,7 +84,7 @@ uint64_t state_weight_deep(const struct state_table *table)
 
 uint64_t slot_size(const struct state_slot *slot)
 {
-    if (slot->type == SLOT_PACKED) return packed_state_size(slot->packed);
+    if (slot->type == SLOT_PACKED) return slot->packed->counted;
     return slot->type == STATE_TABLE ? state_size_deep(slot->table) : 0;
 }
 
@@ -88,9 +97,10 @@ static void visit_size(struct state_key key, struct state_slot *slot, void *cont
 uint64_t state_size_deep(const struct state_table *table)
 {
     if (table->status == TABLE_ATTACHED) return table->size;
-    uint64_t size = state_size(table);
-    if (table->nested > 0) table_each(table, visit_size, &size);
-    return size;
+    if (table->is_proxy) return table->packed->counted;
+    uint64_t nested_size = 0;
+    if (table->nested > 0) table_each(table, visit_size, &nested_size);
+    return size_around(table, nested_size);
 }
 
 /* ---- building ---- */
@@ -118,19 +128,38 @@ struct state_table *state_build_record(struct state_field *fields, unsigned coun
 
 struct state_table *state_decode_record(struct mp_reader *bytes)
 {
-    struct packed *packed = packed_decode(bytes);
-    return packed ? proxy_new(packed) : NULL;
+    struct mp_reader rest = *bytes;
+    struct packed *packed = packed_decode(&rest, 1);
+    if (!packed) return NULL;
+    struct state_table *record = proxy_new(packed);
+    if (record->undecided || (record->object && record->string_keys < record->count)) {
+        state_discard(record);
+        return NULL;
+    }
+    *bytes = rest;
+    return record;
 }
 
-static void visit_copy(struct state_key key, struct state_slot *slot, void *context)
+/* A record is copied in its packed form, so that the copy takes no more memory than it counts. */
+static struct state_slot copy_nested(const struct state_table *table)
 {
-    struct state_table *copy = context;
-    struct state_slot value = slot_copy(slot), old;
-    if (value.type == STATE_TABLE) {
-        value.table = state_copy(value.table);
-        value.table->status = TABLE_HELD;
+    if (table->is_proxy)
+        return (struct state_slot){.type = SLOT_PACKED, .packed = packed_copy(table->packed)};
+    struct state_table *copy = state_copy(table);
+    if (copy->count > STATE_RECORD_KEYS_MAX || state_size_deep(table) > RECORD_SIZE_MAX) {
+        copy->status = TABLE_HELD;
+        return (struct state_slot){.type = STATE_TABLE, .table = copy};
     }
-    table_put(copy, key, value, &old);
+    const struct state_slot slot = {.type = SLOT_PACKED, .packed = packed_of_table(copy)};
+    table_free(copy);
+    return slot;
+}
+
+static void visit_copy(struct state_key key, struct state_slot *slot, void *copy)
+{
+    struct state_slot old;
+    table_put(copy, key, slot->type == STATE_TABLE ? copy_nested(slot->table) : slot_copy(slot),
+              &old);
 }
 
 struct state_table *state_copy(const struct state_table *table)

@@ -40,6 +40,7 @@ static void clone_table(struct state *state, struct state_table *table,
             key = item_key(btree_item(btree_seek(table->strings, NULL, false, true)));
         table_set_parent(inner, table, key);
         clone_table(state, inner, slot.table);
+        pack_queue_add(inner);
     }
 }
 

@@ -159,7 +159,7 @@ static bool next_in_proxy(struct state_cursor *cursor, struct state_key *key,
                           struct state_value *value)
 {
     const struct packed *packed = cursor->table->packed;
-    struct packed_reader reader = packed_read(packed);
+    struct packed_reader reader = packed_read(packed_bytes(packed));
     struct state_field field;
     if (cursor->begun) reader.bytes.at = packed->bytes + cursor->at;
     if (cursor->begun && !reader.object) reader.done = (uint32_t)cursor->last.integer;
@@ -169,6 +169,8 @@ static bool next_in_proxy(struct state_cursor *cursor, struct state_key *key,
         cursor->at = (uint32_t)(reader.bytes.at - packed->bytes);
         *key = cursor->last = field.key;
         *value = field.value;
+        if (value->type == STATE_TABLE)
+            *value = state_of_table(proxy_open_inner(cursor->table, &field));
         return true;
     }
     cursor->ended = true;

@@ -16,6 +16,14 @@ void encode_head(bool object, uint64_t count, struct buffer *out)
         mp_write_array(out, (uint32_t)count);
 }
 
+void encode_kind(enum table_kind kind, uint64_t count, struct buffer *out)
+{
+    if (kind == KIND_UNDECIDED)
+        buffer_append(out, UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE);
+    else
+        encode_head(kind == KIND_OBJECT, count, out);
+}
+
 void encode_key(struct state_key key, struct buffer *out)
 {
     if (key.is_string)
@@ -27,7 +35,7 @@ void encode_key(struct state_key key, struct buffer *out)
 bool state_encode_within(const struct state_table *table, struct buffer *out, size_t bytes_max)
 {
     if (table->is_proxy) {
-        buffer_append(out, table->packed->bytes, table->packed->size);
+        packed_encode(table->packed, out);
         return table->count == 0 || out->size <= bytes_max; /* an empty table always fits */
     }
     bool object = state_is_object(table);
@@ -39,7 +47,7 @@ bool state_encode_within(const struct state_table *table, struct buffer *out, si
     while ((slot = scan_next(&cursor, &key)).type != STATE_NIL) {
         if (object) encode_key(key, out);
         if (slot.type == SLOT_PACKED) {
-            buffer_append(out, slot.packed->bytes, slot.packed->size);
+            packed_encode(slot.packed, out);
         } else if (slot.type != STATE_TABLE) {
             state_encode_value(slot_value(&slot), out);
         } else if (!state_encode_within(slot.table, out, bytes_max)) {

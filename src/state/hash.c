@@ -129,21 +129,25 @@ uint64_t digest_of_sums(const struct state_table *table)
     return add(add(table->sums[0], table->sums[1]), kind_digest(table_kind(table)));
 }
 
-INLINE_CALLS static uint64_t packed_digest(const struct packed *packed, unsigned depth)
+INLINE_CALLS static uint64_t packed_digest(struct slice bytes, unsigned depth)
 {
     struct state_field field;
-    struct packed_reader reader = packed_read(packed);
-    uint64_t sum = kind_digest(reader.object ? KIND_OBJECT : KIND_ARRAY);
-    while (packed_next(&reader, &field))
-        sum = sum_add(sum, key_factor(field.key, depth), plain_digest(&field.value));
+    struct packed_reader reader = packed_read(bytes);
+    uint64_t sum = kind_digest(packed_kind(&reader));
+    while (packed_next(&reader, &field)) {
+        const uint64_t digest = field.value.type == STATE_TABLE
+                                    ? packed_digest(field.value.string, depth + 1)
+                                    : plain_digest(&field.value);
+        sum = sum_add(sum, key_factor(field.key, depth), digest);
+    }
     return sum;
 }
 
 uint64_t slot_digest(const struct state_slot *slot, unsigned depth)
 {
-    if (slot->type == SLOT_PACKED) return packed_digest(slot->packed, depth + 1);
+    if (slot->type == SLOT_PACKED) return packed_digest(packed_bytes(slot->packed), depth + 1);
     if (slot->type == STATE_TABLE)
-        return slot->table->is_proxy ? packed_digest(slot->table->packed, depth + 1)
+        return slot->table->is_proxy ? packed_digest(packed_bytes(slot->table->packed), depth + 1)
                                      : slot->table->digest;
     const struct state_value value = slot_value(slot);
     return plain_digest(&value);
@@ -151,7 +155,8 @@ uint64_t slot_digest(const struct state_slot *slot, unsigned depth)
 
 uint64_t state_table_hash(const struct state_table *table)
 {
-    return table->is_proxy ? packed_digest(table->packed, table->depth) : table->digest;
+    return table->is_proxy ? packed_digest(packed_bytes(table->packed), table->depth)
+                           : table->digest;
 }
 
 /* ---- changes ---- */
@@ -227,6 +232,17 @@ static void visit_attach(struct state_key key, struct state_slot *slot, void *co
     table->size += slot_size(slot);
 }
 
+static void subtree_attach(struct state *state, struct state_table *table, unsigned depth);
+
+static void attach_inner_proxies(struct state *state, const struct state_table *proxy)
+{
+    for (struct state_table *inner = proxy->first_inner; inner; inner = inner->next_inner) {
+        subtree_attach(state, inner, proxy->depth + 1u);
+        inner->factor = key_factor(table_key(inner), proxy->depth);
+        pack_queue_add(inner);
+    }
+}
+
 static void subtree_attach(struct state *state, struct state_table *table, unsigned depth)
 {
     assert(depth <= VALUE_DEPTH_MAX);
@@ -234,8 +250,14 @@ static void subtree_attach(struct state *state, struct state_table *table, unsig
     table->status = TABLE_ATTACHED;
     table->pack_queue = state->pack_queue;
     table->sums[0] = table->sums[1] = 0;
-    table->size = state_size(table);
-    if (!table->is_proxy) table_each(table, visit_attach, table);
+    if (table->is_proxy) {
+        table->size = table->packed->counted;
+        attach_inner_proxies(state, table);
+        return;
+    }
+    table->size = 0;
+    table_each(table, visit_attach, table);
+    table->size = size_around(table, table->size);
     table->digest = digest_of_sums(table);
     state->gap_growth += gap_size(table);
 }
@@ -270,7 +292,7 @@ static void visit_detach(struct state_key key, struct state_slot *slot, void *co
     table->status = TABLE_DELETED;
     table->owner = 0;
     pack_queue_remove(table);
-    if (table->nested > 0) table_each(table, visit_detach, state);
+    if (has_nested(table)) table_each_nested(table, visit_detach, state);
 }
 
 void root_detach(struct state *state, struct state_table *root)
@@ -300,5 +322,5 @@ void subtree_mark_deleted(struct state_table *table, const struct state_table *p
     table->owner = 0;
     table->depth = (uint8_t)(parent->depth + 1u);
     table->pack_queue = parent->pack_queue;
-    if (table->nested > 0) table_each(table, visit_mark_deleted, table);
+    if (has_nested(table)) table_each_nested(table, visit_mark_deleted, table);
 }

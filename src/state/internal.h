@@ -6,14 +6,13 @@
  * always holds the run 1..n, the keys before the first gap. It may hold later keys too, so that
  * deleting an element moves no others: see array.c.
  *
- * A small table without tables in it is usually stored as bytes, inside the item of its key: see
- * proxies.c.
+ * A record, which is a small table with the tables in it, is usually stored as bytes, inside the
+ * item of its key: see proxies.c.
  */
 #ifndef MOONCLAVE_STATE_INTERNAL_H
 #define MOONCLAVE_STATE_INTERNAL_H
 
-#include "base/msgpack/inline.h"
-#include "state/state.h"
+#include "state/packed.h"
 
 #include <assert.h>
 #include <string.h>
@@ -29,18 +28,23 @@ static inline size_t pool_round(size_t size)
 
 /* ---- the parts of state_size and state_weight ---- */
 /* These constants approximate memory in bytes, apart from the bytes of strings (README.md). No
- * value, together with its key, counts less than its msgpack encoding. The numbers must never
- * change, because every node uses them to decide whether the state may grow. */
+ * value, together with its key, counts less than its msgpack encoding. The numbers must not change
+ * within a level, because every node uses them to decide whether the state may grow. */
 #define RECORD_SIZE 8 /* a packed record, empty */
 /* One field of a packed record. All numbers count the same, so that incrementing a counter never
  * makes the state larger. */
 #define RECORD_FIELD_SIZE 10
-#define TABLE_SIZE        224 /* any other table, empty */
-#define RUN_SIZE          24  /* an element of the run: its slot, and the array's reserve */
-#define ITEM_SIZE         56  /* any other element: its item, and its entry in the tree */
-#define TREE_SIZE         48  /* the first node of a tree, beyond what its items count */
-#define INDEX_SIZE        16  /* a string key's entry in the hash index */
-#define UNINDEXED_MAX     32  /* a table with more string keys than this counts a hash index */
+#define WIDE_KEY_SIZE     8 /* more, for a field whose key is an integer outside 0..127 */
+/* A table is a record if it counts at most this much as one, together with the tables in it, and
+ * has at most STATE_RECORD_KEYS_MAX keys. Any other table counts more than this. So a record
+ * contains only records, and deleting a key leaves it a record. */
+#define RECORD_SIZE_MAX 1200
+#define TABLE_SIZE      224 /* any other table, empty */
+#define RUN_SIZE        24  /* an element of the run: its slot, and the array's reserve */
+#define ITEM_SIZE       56  /* any other element: its item, and its entry in the tree */
+#define TREE_SIZE       48  /* the first node of a tree, beyond what its items count */
+#define INDEX_SIZE      16  /* a string key's entry in the hash index */
+#define UNINDEXED_MAX   32  /* a table with more string keys than this counts a hash index */
 
 static inline uint64_t keys_weight(uint64_t length, uint64_t items, uint64_t strings)
 {
@@ -50,75 +54,12 @@ static inline uint64_t keys_weight(uint64_t length, uint64_t items, uint64_t str
     return strings > UNINDEXED_MAX ? weight + strings * INDEX_SIZE : weight;
 }
 
-/* ---- packed records (packed.c) ---- */
-#define PACKED_STRINGS_MAX 960 /* bytes, of keys and values together */
-#define ITEM_BYTES         32  /* state_written counts this for each item, besides key and value */
-
-struct packed {
-    uint16_t size;
-    uint16_t weight, written; /* state_weight and table_bytes of the record */
-    uint8_t bytes[];
-};
-
-/* Packs fields that are in the order of their keys. Returns null if they are not a record of that
- * kind. */
-struct packed *packed_new(const struct state_field *fields, unsigned count, bool object);
-/* Reads a record with sorted keys. Returns null, and reads nothing, for any other bytes. */
-struct packed *packed_decode(struct mp_reader *bytes);
-struct packed *packed_copy(const struct packed *packed);
-void packed_free(struct packed *packed); /* null is allowed */
-/* Overwrites the value of a key in place, and returns the previous field in *old. This is possible
- * only if the key exists, neither value is a string, and both are encoded in the same number of
- * bytes, so that the record keeps its weight and borrowed strings stay valid. Otherwise it changes
- * nothing and returns false. */
-bool packed_overwrite(struct packed *packed, const struct state_field *field,
-                      struct state_field *old);
-static inline size_t packed_size(const struct packed *packed)
+static inline bool is_wide_key(struct state_key key)
 {
-    return sizeof *packed + packed->size;
+    return !key.is_string && (uint64_t)key.integer > 127;
 }
 
-static inline uint64_t packed_state_size(const struct packed *packed)
-{
-    const unsigned count = packed->bytes[0] & 15u;
-    return RECORD_SIZE + packed->written - count * (ITEM_BYTES - RECORD_FIELD_SIZE);
-}
-
-struct packed_reader {
-    struct mp_reader bytes;
-    uint32_t count, done; /* fields */
-    bool object;
-};
-
-static inline struct packed_reader packed_read(const struct packed *packed)
-{
-    struct packed_reader reader = {.bytes = {packed->bytes, packed->bytes + packed->size}};
-    mp_try_container(&reader.bytes, &reader.object, &reader.count);
-    return reader;
-}
-
-/* Reads a value that is not a string, an integer or a boolean. It is the slow path of
- * packed_next. */
-bool packed_read_value(struct mp_reader *bytes, struct state_value *value);
-
-/* Reads the next field, and borrows its strings. Returns false at the end, or if no whole plain
- * field follows. */
-MP_INLINE bool packed_next(struct packed_reader *reader, struct state_field *field)
-{
-    struct mp_reader *bytes = &reader->bytes;
-    if (reader->done == reader->count) return false;
-    field->key.is_string = reader->object;
-    field->key.integer = ++reader->done;
-    if (reader->object && !mp_try_string(bytes, &field->key.string) &&
-        !mp_read_string(bytes, &field->key.string))
-        return false;
-    field->value.type = STATE_STRING;
-    if (mp_try_string(bytes, &field->value.string)) return true;
-    field->value.type = STATE_INTEGER;
-    if (mp_try_integer(bytes, &field->value.integer)) return true;
-    field->value.type = STATE_BOOLEAN;
-    return mp_try_boolean(bytes, &field->value.boolean) || packed_read_value(bytes, &field->value);
-}
+#define ITEM_BYTES 32 /* state_written counts this for each item, besides key and value */
 
 /* ---- stored values and items (slot.c) ---- */
 enum { SLOT_PACKED = STATE_NULL + 1, ITEM_PACKED };
@@ -294,10 +235,16 @@ struct state_table {
     /* The factor of its key, if that key is a string. Proxies have this field too. For a root, it
      * is the path hash. */
     uint64_t factor;
-    struct state_slot *array; /* a ring with the keys 1..span: see array_slot */
+    union {
+        struct state_slot *array;        /* a ring with the keys 1..span: see array_slot */
+        struct state_table *first_inner; /* of a proxy: its inner proxies, which it owns */
+    };
     /* how far array_move_origin has moved the elements towards the front, modulo 2^64 */
     uint64_t origin;
-    struct state_node *holes; /* the keys in 1..span that have no value */
+    union {
+        struct state_node *holes;       /* the keys in 1..span that have no value */
+        struct state_table *next_inner; /* of an inner proxy */
+    };
     uint32_t length, span, capacity, hole_count;
     struct state_node *integers; /* other integers */
     struct state_node *strings;
@@ -315,13 +262,14 @@ struct state_table {
     /* The table that it was last put into. This is set once it has been in the tree. */
     const struct state_table *parent;
     /* Its key in the parent; read it with table_key. A string is borrowed from the parent's
-     * item. */
+     * item, or from its bytes if it is a proxy. */
     struct state_key key;
     uint64_t string_bytes; /* of its string keys and string values */
     uint64_t size;         /* state_size_deep, while it is attached */
     uint32_t count;
     uint32_t string_keys;
-    uint32_t nested; /* how many of the values are tables, packed or not */
+    uint32_t wide_keys; /* see is_wide_key */
+    uint32_t nested;    /* how many of the values are tables, packed or not */
     uint32_t references;
     uint32_t tag;
     uint32_t revision; /* changes with the set of keys */
@@ -331,41 +279,72 @@ struct state_table {
     uint32_t last_undo; /* the number of its last undo record, from 1; 0: none; or UNDO_PINNED */
     /* DELETED: the number of the undo record that owns it, from 1; 0: it is within another table */
     uint32_t owner;
-    uint8_t status; /* enum table_status */
-    uint8_t depth;  /* in the tree, or before it was taken out */
-    bool object;    /* its kind, whatever keys it has; see state_is_object */
-    bool undecided; /* see state.h; such a table is never packed */
-    /* A proxy (proxies.c) has its counts of keys, but no array, trees or string_bytes. Its sums
-     * include only the changes since it was opened. */
+    uint16_t queued_bytes; /* what it counts in its list of the pack queue */
+    uint8_t list;          /* enum pack_list_name */
+    uint8_t status;        /* enum table_status */
+    uint8_t depth;         /* in the tree, or before it was taken out */
+    bool object;           /* its kind, whatever keys it has; see state_is_object */
+    bool undecided;        /* see state.h */
+    /* A proxy (proxies.c) has `count`, `length` and `string_keys`, but no other counts, array or
+     * trees. Its sums include only the changes since it was opened. */
     bool is_proxy;
-    bool waiting; /* it is queued until a snapshot has ended */
+    bool is_inner; /* it is a proxy, and so is its parent */
+    /* It is an expanded record with committed changes, so only state_pack packs it. */
+    bool is_settled;
 };
-
-enum table_kind { KIND_ARRAY, KIND_OBJECT, KIND_UNDECIDED };
-#define UNDECIDED_HEAD      "\xde\0\0" /* in a snapshot */
-#define UNDECIDED_HEAD_SIZE 3
 
 static inline enum table_kind table_kind(const struct state_table *table)
 {
     return table->undecided ? KIND_UNDECIDED : state_is_object(table) ? KIND_OBJECT : KIND_ARRAY;
 }
 
-/* Returns true if a table is small and flat enough to be a record. It is a record if, in addition,
- * its keys are all strings or 1..n. */
-static inline bool may_be_record(const struct state_table *table)
+/* The table must be attached. */
+static inline bool is_record(const struct state_table *table)
 {
-    return table->count <= STATE_FIELDS_MAX && table->nested == 0 &&
-           table->string_bytes <= PACKED_STRINGS_MAX;
+    return table->size <= RECORD_SIZE_MAX;
 }
 
-/* Returns the part of a table's size that it would not have if all its integer keys were in the
- * run. */
-int64_t gap_size(const struct state_table *table);
-/* Adds to the size of an attached table and of all tables above it. `change` is modulo 2^64. */
-static inline void size_add(const struct state_table *table, uint64_t change)
+/* Returns false if table_each_nested would visit no table. */
+static inline bool has_nested(const struct state_table *table)
 {
-    for (; table; table = table->parent)
-        ((struct state_table *)table)->size += change;
+    return table->is_proxy ? table->first_inner != NULL : table->nested > 0;
+}
+
+/* The next four functions must not be called for a proxy. The first two return what a table counts
+ * without the tables in it: as a record, and otherwise. */
+static inline uint64_t size_as_record(const struct state_table *table)
+{
+    return RECORD_SIZE + (uint64_t)table->count * RECORD_FIELD_SIZE +
+           (uint64_t)table->wide_keys * WIDE_KEY_SIZE + table->string_bytes;
+}
+static inline uint64_t size_as_table(const struct state_table *table)
+{
+    return keys_weight(table->length, table->count - table->length, table->string_keys) +
+           table->string_bytes;
+}
+/* Returns the state_size_deep of a table, given the sum of that of the tables in it. */
+static inline uint64_t size_around(const struct state_table *table, uint64_t nested_size)
+{
+    if (table->count <= STATE_RECORD_KEYS_MAX) {
+        const uint64_t size = size_as_record(table) + nested_size;
+        if (size <= RECORD_SIZE_MAX) return size;
+    }
+    return size_as_table(table) + nested_size;
+}
+/* Returns what an attached table counts without the tables in it. */
+static inline uint64_t own_size(const struct state_table *table)
+{
+    return is_record(table) ? size_as_record(table) : size_as_table(table);
+}
+
+/* Returns the part of an attached table's size that it would not have if all its integer keys were
+ * in the run. */
+static inline int64_t gap_size(const struct state_table *table)
+{
+    const uint64_t integers = table->count - table->string_keys;
+    if (integers == table->length || is_record(table)) return 0;
+    return (int64_t)(size_as_table(table) - table->string_bytes -
+                     keys_weight(integers, table->string_keys, table->string_keys));
 }
 
 /* A table stores an integer key plus its parent's origin, so that array_move_origin need not visit
@@ -414,15 +393,18 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
 /* Undoes the removal of a string key. */
 void table_restore_item(struct state_table *table, struct state_item *item, struct state_slot slot);
 /* Adds a key that is greater than all others. `announced` is the number of keys that the table is
- * expected to reach, or 0. */
-void table_append(struct state_table *table, struct state_key key, struct state_slot slot,
-                  uint32_t announced);
+ * expected to reach, or 0. Returns the item of a string key, or null. */
+struct state_item *table_append(struct state_table *table, struct state_key key,
+                                struct state_slot slot, uint32_t announced);
 #define PERMUTED_BYTES 16 /* counted for each element of a permutation */
 /* A visitor of a table that is about to be freed may take ownership of a nested table, by setting
  * the type of its slot to NIL. */
 typedef void table_visit(struct state_key key, struct state_slot *slot, void *context);
 /* Visits the keys of the array first, and then those of the two trees. */
 void table_each(const struct state_table *table, table_visit *visit, void *context);
+/* Visits at least the values of the type TABLE. For a proxy, these are its inner proxies, and the
+ * visitor must not take them. */
+void table_each_nested(const struct state_table *table, table_visit *visit, void *context);
 
 /* ---- the array of a table (array.c) ---- */
 static inline bool array_spans(const struct state_table *table, struct state_key key)
@@ -449,33 +431,47 @@ void array_rotate(struct state_table *table, struct state_rotation rotation);
 void array_move_origin(struct state_table *table, int by);
 
 /* ---- records as tables (proxies.c) ---- */
+/* PACK_WAITING has the tables that a reference or a snapshot still needed when their turn came. */
+enum pack_list_name { PACK_PROXIES, PACK_EXPANDED, PACK_WAITING, PACK_LISTS };
+
+struct pack_list {
+    struct state_table *first, **end; /* the oldest comes first */
+    uint64_t bytes;
+};
+
 /* The tables that state_pack will try to pack. The queue is separate from its state, because a
  * restore moves all tables to another state. */
 struct pack_queue {
     struct state *state;
-    struct state_table *fresh, *waiting; /* waiting: for the end of a snapshot */
-    size_t fresh_count;
+    struct pack_list lists[PACK_LISTS];
 };
+void pack_queue_init(struct pack_queue *queue, struct state *state);
 
 /* Makes a proxy of a packed record, and takes ownership of the record. */
 struct state_table *proxy_new(struct packed *packed);
 /* Replaces the packed record that table_find has found by a proxy. */
 struct state_table *proxy_open(const struct state_table *parent, struct state_key key,
                                struct state_item *item);
-void proxy_expand(struct state_table *proxy);
+/* Returns the inner proxy for a table that packed_next or packed_find has read from a proxy. */
+struct state_table *proxy_open_inner(const struct state_table *proxy,
+                                     const struct state_field *field);
+void proxy_expand(struct state_table *proxy); /* with the proxies around it */
 /* frees the proxy, and returns its record */
 struct state_slot proxy_close(struct state_table *proxy);
-/* Packs the content of an ordinary table. Returns null if the table is not a record. */
-struct packed *proxy_pack(const struct state_table *table);
+/* Lists the tables directly in a record that are not packed, and returns their number. */
+unsigned record_open_tables(const struct state_table *record,
+                            struct state_table *tables[STATE_RECORD_KEYS_MAX]);
 /* Replaces a table of the pack queue by `packed`, and frees it. Returns the item of a string key,
  * or null. */
 struct state_item *proxy_replace(struct state_table *table, struct packed *packed);
-/* These are called when a table has joined the tree under a parent, or leaves it. */
+/* Makes an attached table the newest in the pack queue, if it is a record and not a root. */
 void pack_queue_add(struct state_table *table);
 void pack_queue_remove(struct state_table *table);
 
 /* ---- msgpack's elements (encode.c) ---- */
 void encode_head(bool object, uint64_t count, struct buffer *out); /* of a table */
+/* Writes the head of a table as a snapshot has it. */
+void encode_kind(enum table_kind kind, uint64_t count, struct buffer *out);
 void encode_key(struct state_key key, struct buffer *out);
 /* Convert a msgpack element to a key or a value. They return null, or a message that says why the
  * element is not allowed. An array or a map becomes a value of the type TABLE whose pointer is
@@ -510,7 +506,8 @@ void root_detach(struct state *state, struct state_table *root);
  * of the tree. */
 void subtree_mark_deleted(struct state_table *table, const struct state_table *parent,
                           struct state_key key);
-/* These attach and detach any value of a table in the tree; rehash and size_add must follow. For
+/* These attach and detach any value of a table in the tree; the caller updates the sizes, and
+ * calls rehash. For
  * value_attach, a string key must be the one in the table's item. */
 void value_attach(struct state *state, struct state_table *table, struct state_key key,
                   const struct state_slot *slot);
@@ -537,7 +534,9 @@ bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *sl
 
 /* ---- the tree (state.c) ---- */
 enum undo_kind {
-    UNDO_NONE, /* replaced by a later undo record (release.c), or an end of a savepoint */
+    /* Replaced by a later undo record (release.c), or an end of a savepoint. With a table: that
+     * proxy was expanded for a change within it. */
+    UNDO_NONE,
     UNDO_PUT,
     UNDO_REMOVE,
     UNDO_PERMUTE,

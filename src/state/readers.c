@@ -211,17 +211,36 @@ void state_read_range(const struct state_table *table, const struct state_range 
     add_read(table, NULL, prefix_path(state_table_path(table), &prefix, size) + READ_RANGE);
 }
 
+/* Notes reads of the tables in a packed table, which has the path hash `path` and is within
+ * table[key]. A record is never large, so `table` and `key` can stand for their places. */
+static void read_packed_tables(const struct state_table *table, const struct state_key *key,
+                               uint64_t path, struct slice bytes)
+{
+    struct state_field field;
+    for (struct packed_reader reader = packed_read(bytes); packed_next(&reader, &field);) {
+        if (field.value.type != STATE_TABLE) continue;
+        const uint64_t below = path_below(path, field.key);
+        add_read(table, key, below + READ_RANGE);
+        read_packed_tables(table, key, below, field.value.string);
+    }
+}
+
 static void visit_read(struct state_key key, struct state_slot *slot, void *parent)
 {
     if (slot->type == STATE_TABLE) state_read_deep(slot->table);
-    if (slot->type == SLOT_PACKED)
-        add_read(parent, &key, path_below(state_table_path(parent), key) + READ_RANGE);
+    if (slot->type != SLOT_PACKED) return;
+    const uint64_t path = path_below(state_table_path(parent), key);
+    add_read(parent, &key, path + READ_RANGE);
+    if (slot->packed->height > 1)
+        read_packed_tables(parent, &key, path, packed_bytes(slot->packed));
 }
 
 void state_read_deep(const struct state_table *table)
 {
     state_read_range(table, NULL);
     if (table->nested > 0) table_each(table, visit_read, (void *)table);
+    if (table->is_proxy && table->packed->height > 1)
+        read_packed_tables(table, NULL, state_table_path(table), packed_bytes(table->packed));
 }
 
 void state_read_anything(void)

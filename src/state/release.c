@@ -3,7 +3,8 @@
  * needs little memory for those that it has finished with.
  *
  * Packing frees the table, so the undo log must not keep a pointer to it. All undo records of its
- * fields are therefore replaced by one that puts the old packed record back at its key. The moment
+ * fields are therefore replaced by one that puts the old packed record back at its key. The tables
+ * in a record are packed first, so their changes become undo records of that record. The moment
  * of packing depends on the caller's garbage collector, so it must not change any counted size. The
  * item of the key stays in place, because cursors and the undo log borrow its key.
  */
@@ -12,12 +13,12 @@
 #include "base/memory.h"
 
 /* Returns true if the table's `packed` has its content from before the transaction, and none of its
- * undo records holds another table. */
+ * undo records holds a table that is not packed. */
 static bool has_plain_history(const struct state *state, const struct state_table *table)
 {
     for (const struct undo_record *record = &state->undo_log[table->last_undo - 1];;
          record = &state->undo_log[record->earlier - 1]) {
-        if (record->old.type == STATE_TABLE || record->old.type == SLOT_PACKED) return false;
+        if (record->old.type == STATE_TABLE) return false;
         if (record->earlier == 0) return record->of_proxy;
     }
 }
@@ -42,44 +43,71 @@ static void drop_history(struct state *state, const struct state_table *table)
     }
 }
 
-/* The new undo record takes the place of the last old one, unless the table may have moved to
- * another key since. */
-static void release_changed(struct state *state, struct state_table *table)
+/* Returns the undo record that replaces those of a table. It takes the place of the last old one,
+ * unless the table may have moved to another key since, or its parent may be packed next. */
+static struct undo_record *add_replacement(struct state *state, const struct state_table *table)
+{
+    struct state_table *parent = (struct state_table *)table->parent;
+    if (parent->queued || table->last_undo <= state->reordered)
+        return undo_add(state, UNDO_PUT, parent);
+    struct undo_record *record = &state->undo_log[table->last_undo - 1];
+    *record = (struct undo_record){.kind = UNDO_PUT, .table = parent};
+    parent->last_undo = UNDO_PINNED;
+    return record;
+}
+
+static bool release_changed(struct state *state, struct state_table *table)
 {
     assert(state->open);
     assert(table->last_undo <= state->undo_count);
     bool is_observed = state->observer && state->observer->exact;
-    if (state->savepoints > 0) return; /* A savepoint needs each change as its own undo record. */
+    /* A savepoint needs each change as its own undo record. */
+    if (state->savepoints > 0) return false;
     if (is_observed || table->object != state_is_object(table) || !has_plain_history(state, table))
-        return;
-    struct packed *packed = table->is_proxy ? packed_copy(table->packed) : proxy_pack(table);
-    if (!packed) return;
-    struct state_table *parent = (struct state_table *)table->parent;
+        return false;
+    struct packed *packed = table->is_proxy ? packed_copy(table->packed) : packed_of_table(table);
     drop_history(state, table);
-    struct undo_record *record = table->last_undo > state->reordered
-                                     ? &state->undo_log[table->last_undo - 1]
-                                     : undo_add(state, UNDO_NONE, NULL);
-    *record = (struct undo_record){.kind = UNDO_PUT,
-                                   .table = parent,
-                                   .key = table_key(table),
-                                   .old = {.type = SLOT_PACKED, .packed = table->packed}};
-    parent->last_undo = UNDO_PINNED;
+    struct undo_record *record = add_replacement(state, table);
+    record->key = table_key(table);
+    record->old = (struct state_slot){.type = SLOT_PACKED, .packed = table->packed};
     table->packed = NULL;
     struct state_item *item = proxy_replace(table, packed);
     record->unfit = item && !item_fits(item);
+    return true;
+}
+
+/* Returns true if the table was packed. */
+static bool release(struct state_table *table)
+{
+    if (table->references > 0 || !table->queued || !is_record(table)) return false;
+    if (!table->packed || table->is_settled) return false;
+    struct state *state = table->pack_queue->state;
+    if (state->snapshot && snapshot_refers(state->snapshot, table)) return false;
+    if (has_nested(table)) {
+        struct state_table *tables[STATE_RECORD_KEYS_MAX];
+        bool are_packed = true;
+        for (unsigned left = record_open_tables(table, tables); left > 0; left--)
+            are_packed &= release(tables[left - 1]);
+        if (!are_packed) return false;
+    }
+    if (table->last_undo == UNDO_PINNED) return false;
+    if (table->last_undo > 0) return release_changed(state, table);
+    proxy_replace(table, table->is_proxy ? table->packed : packed_of_table(table));
+    return true;
 }
 
 void state_table_release(struct state_table *table)
 {
-    if (table->references > 0 || !table->queued || !table->packed ||
-        table->last_undo == UNDO_PINNED)
-        return;
-    struct state *state = table->pack_queue->state;
-    if (state->snapshot && snapshot_refers(state->snapshot, table)) return;
-    if (table->last_undo > 0) {
-        release_changed(state, table);
-        return;
+    release(table);
+}
+
+bool state_record_is_used_within(const struct state_table *table)
+{
+    if (!table->queued || !is_record(table) || !has_nested(table)) return false;
+    struct state_table *tables[STATE_RECORD_KEYS_MAX];
+    for (unsigned left = record_open_tables(table, tables); left > 0; left--) {
+        const struct state_table *nested = tables[left - 1];
+        if (nested->references > 0 || state_record_is_used_within(nested)) return true;
     }
-    struct packed *packed = table->is_proxy ? table->packed : proxy_pack(table);
-    if (packed) proxy_replace(table, packed);
+    return false;
 }

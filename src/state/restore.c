@@ -70,13 +70,16 @@ static struct state_key key_of(struct reading *reading)
     return reading->key;
 }
 
-/* Closes the tables that are complete. */
+/* Closes the tables that are complete. Until then, a table's size is that of the complete tables in
+ * it. */
 static void close_tables(struct state_restore *restore)
 {
     while (restore->depth > 0 && restore->stack[restore->depth - 1].left == 0) {
         struct state_table *table = restore->stack[--restore->depth].table;
         rehash(restore->state, table);
-        size_add(table, state_size(table));
+        table->size = size_around(table, table->size);
+        if (restore->depth > 0) restore->stack[restore->depth - 1].table->size += table->size;
+        pack_queue_add(table); /* a record that was split between two pieces */
         restore->whole =
             restore->depth == 0 && (!restore->announces_system_root || restore->state->system_root);
     }
@@ -142,12 +145,12 @@ static bool take_record(struct state_restore *restore, struct mp_reader *bytes)
     if (restore->depth == 0 || restore->depth == VALUE_DEPTH_MAX) return false;
     struct reading *outer = &restore->stack[restore->depth - 1];
     if (outer->map && !outer->has_key) return false;
-    struct packed *packed = packed_decode(bytes);
+    struct packed *packed = packed_decode(bytes, VALUE_DEPTH_MAX - restore->depth);
     if (!packed) return false;
     struct state_key key = key_of(outer);
     const struct state_slot slot = {.type = SLOT_PACKED, .packed = packed};
     term_add(outer->table, key, &slot);
-    size_add(outer->table, slot_size(&slot));
+    outer->table->size += packed->counted;
     table_append(outer->table, key, slot, outer->count);
     close_tables(restore);
     return true;
@@ -203,9 +206,13 @@ bool state_restore_whole(const struct state_restore *restore)
 uint64_t state_restore_bytes(const struct state_restore *restore)
 {
     uint64_t bytes = state_bytes(restore->state);
-    for (unsigned i = 0; i < restore->depth; i++)
-        bytes += state_size(restore->stack[i].table);
-    return bytes;
+    if (restore->depth == 0) return bytes;
+    uint64_t open = 0;
+    for (unsigned i = restore->depth; i > 0; i--) {
+        const struct state_table *table = restore->stack[i - 1].table;
+        open = size_around(table, table->size + open);
+    }
+    return bytes - restore->stack[0].table->size + open;
 }
 
 enum error_code state_restore_feed(struct state_restore *restore, struct slice bytes, size_t *used,

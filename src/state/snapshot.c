@@ -191,10 +191,7 @@ static void open_table(struct state_snapshot *snapshot, struct state_table *tabl
     open->kind = overlay ? overlay->kind : table_kind(table);
     open->sum = kind_digest(open->kind);
     state_scan(&open->cursor, table, NULL);
-    if (open->kind == KIND_UNDECIDED)
-        buffer_append(out, UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE);
-    else
-        encode_head(open->kind == KIND_OBJECT, open->left, out);
+    encode_kind(open->kind, open->left, out);
 }
 
 static void close_table(struct state_snapshot *snapshot)
@@ -254,10 +251,10 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open,
 
 /* Replaces a proxy by its packed record. The caller writes or copies that, so the table itself is
  * no longer needed. */
-static void pass_proxy(const struct state_snapshot *snapshot, struct state_slot *slot)
+static void pass_proxy(struct state_snapshot *snapshot, struct state_slot *slot)
 {
     if (slot->type != STATE_TABLE || !slot->table->is_proxy) return;
-    slot->table->passed = snapshot->number;
+    snapshot_joins(snapshot, slot->table);
     *slot = (struct state_slot){.type = SLOT_PACKED, .packed = slot->table->packed};
 }
 
@@ -452,7 +449,7 @@ static void visit_joins(struct state_key key, struct state_slot *slot, void *con
 void snapshot_joins(struct state_snapshot *snapshot, struct state_table *table)
 {
     table->passed = snapshot->number;
-    if (table->nested > 0) table_each(table, visit_joins, snapshot);
+    if (has_nested(table)) table_each_nested(table, visit_joins, snapshot);
 }
 
 static void visit_keeps(struct state_key key, struct state_slot *slot, void *context)

@@ -23,8 +23,8 @@
 struct state *state_new(void)
 {
     struct state *state = memory_zero(1, sizeof *state);
-    state->pack_queue = memory_zero(1, sizeof *state->pack_queue);
-    state->pack_queue->state = state;
+    state->pack_queue = memory_alloc(sizeof *state->pack_queue);
+    pack_queue_init(state->pack_queue, state);
     state->root = state_build(true);
     root_attach(state, state->root, ROOT_PATH);
     return state;
@@ -105,34 +105,57 @@ static void fix_kind(struct state_table *table)
     table->object = state_is_object(table);
 }
 
+/* What a table counts without the tables in it. Out of the tree, where the size of those is not
+ * kept, they are taken as empty. */
 struct size {
     uint64_t bytes;
     int64_t of_gaps;
 };
 
-static struct size size_of(const struct state_table *table)
+static inline struct size size_of(const struct state_table *table)
 {
-    return (struct size){state_size(table), gap_size(table)};
+    if (table->status != TABLE_ATTACHED) return (struct size){size_around(table, 0), 0};
+    return (struct size){own_size(table), gap_size(table)};
 }
 
-/* Updates the counts after a table has changed, and returns the bytes that it has gained, or 0.
- * Tables out of the tree do not count in state_bytes. */
-static uint64_t measure(struct state *state, const struct state_table *table, struct size before)
+/* Updates the sizes after a table has changed, and the size of the tables in it has changed by
+ * `nested` (modulo 2^64). The table and those around it may thereby become records, or stop being
+ * records. Returns the bytes that they have gained apart from `nested`. Tables out of the tree do
+ * not count in state_bytes. */
+static uint64_t measure(struct state *state, struct state_table *table, struct size before,
+                        uint64_t nested)
 {
-    const struct size after = size_of(table);
-    if (table->status == TABLE_ATTACHED) {
-        size_add(table, after.bytes - before.bytes);
-        state->gap_growth += after.of_gaps - before.of_gaps;
+    if (table->status != TABLE_ATTACHED) {
+        const uint64_t after = size_around(table, 0);
+        return after > before.bytes ? after - before.bytes : 0;
     }
-    return after.bytes > before.bytes ? after.bytes - before.bytes : 0;
+    for (uint64_t gained = 0;; before = size_of(table)) {
+        const uint64_t old_size = table->size, nested_size = old_size - before.bytes + nested;
+        table->size = size_around(table, nested_size);
+        state->gap_growth += gap_size(table) - before.of_gaps;
+        const uint64_t after = table->size - nested_size;
+        if (after > before.bytes) gained += after - before.bytes;
+        const bool was_record = old_size <= RECORD_SIZE_MAX,
+                   involves_record = was_record || is_record(table);
+        if (!was_record && is_record(table)) pack_queue_add(table);
+        nested = table->size - old_size;
+        table = (struct state_table *)table->parent;
+        if (!table || nested == 0) return gained;
+        if (involves_record) continue;
+        for (; table; table = (struct state_table *)table->parent)
+            table->size += nested;
+        return gained;
+    }
 }
 
-static void value_out(struct state *state, struct state_table *table, struct state_key key,
-                      const struct state_slot *slot)
+/* Returns the size of a value that has left its table. */
+static uint64_t value_out(struct state *state, struct state_table *table, struct state_key key,
+                          const struct state_slot *slot)
 {
-    if (slot->type == STATE_NIL || table->status != TABLE_ATTACHED) return;
-    size_add(table, 0 - slot_size(slot));
+    if (slot->type == STATE_NIL || table->status != TABLE_ATTACHED) return 0;
+    const uint64_t size = slot_size(slot);
     value_detach(state, table, key, slot);
+    return size;
 }
 
 /* The keys after a new gap count more than before, but take no new memory. So they do not count as
@@ -142,8 +165,7 @@ static struct state_item *remove_attached(struct state *state, struct state_tabl
 {
     const struct size size = size_of(table);
     struct state_item *item = table_remove(table, key, gone);
-    measure(state, table, size);
-    value_out(state, table, item ? item_key(item) : key, gone);
+    measure(state, table, size, 0 - value_out(state, table, item ? item_key(item) : key, gone));
     rehash(state, table);
     return item;
 }
@@ -166,16 +188,16 @@ static void own(struct state *state, const struct state_slot *slot)
     if (slot->type == STATE_TABLE) slot->table->owner = (uint32_t)state->undo_count;
 }
 
-static void value_in(struct state *state, struct state_table *table, struct state_key key,
-                     const struct state_slot *slot)
+/* Returns the size of a value that has joined a table. */
+static uint64_t value_in(struct state *state, struct state_table *table, struct state_key key,
+                         const struct state_slot *slot)
 {
     if (table->status == TABLE_ATTACHED) {
         value_attach(state, table, key, slot);
-        size_add(table, slot_size(slot));
     } else if (slot->type == STATE_TABLE) {
         subtree_mark_deleted(slot->table, table, key);
     }
-    state->grown += slot_size(slot);
+    return slot_size(slot);
 }
 
 /* Stores a new value, or an old one during a rollback. *gone receives the previous value. */
@@ -184,20 +206,18 @@ static void put_attached(struct state *state, struct state_table *table, struct 
 {
     const struct size size = size_of(table);
     *item = table_put(table, key, slot, gone);
-    state->grown += measure(state, table, size);
-    value_out(state, table, key, gone);
+    const uint64_t gone_size = value_out(state, table, key, gone);
     if (*item) slot = item_slot(*item); /* a record may have moved into the item */
-    value_in(state, table, *item ? item_key(*item) : key, &slot);
+    const uint64_t new_size = value_in(state, table, *item ? item_key(*item) : key, &slot);
+    state->grown += new_size + measure(state, table, size, new_size - gone_size);
     if (slot.type == STATE_TABLE) slot.table->item = *item;
     rehash(state, table);
 }
 
 static void set_kind(struct state *state, struct state_table *table, enum table_kind kind)
 {
-    const struct size size = size_of(table);
     table->undecided = kind == KIND_UNDECIDED;
     table->object = kind != KIND_ARRAY;
-    measure(state, table, size);
     rehash(state, table);
 }
 
@@ -273,19 +293,25 @@ static void change(struct state *state, struct state_table *table, struct state_
     own(state, &old);
 }
 
-/* Call this before a proxy changes. A snapshot saves the whole record, so that it needs no pointer
- * to the table. */
-static void save_proxy(struct state *state, const struct state_table *proxy)
+/* Call this before a proxy changes. It expands the proxies around it. A snapshot saves the whole
+ * record, so that it needs no pointer to the table. */
+static void prepare_proxy(struct state *state, const struct state_table *proxy)
 {
+    struct state_table *parent = (struct state_table *)proxy->parent;
+    if (proxy->is_inner) {
+        prepare_proxy(state, parent);
+        proxy_expand(parent);
+        if (parent->status == TABLE_ATTACHED) undo_add(state, UNDO_NONE, parent)->of_proxy = true;
+    }
     if (proxy->status == TABLE_ATTACHED && state->snapshot)
-        snapshot_before(state->snapshot, (struct state_table *)proxy->parent, table_key(proxy));
+        snapshot_before(state->snapshot, parent, table_key(proxy));
 }
 
 /* Expands a proxy before a change, and returns whether the table was one. */
 static bool prepare_change(struct state *state, struct state_table *table)
 {
     if (!table->is_proxy) return false;
-    save_proxy(state, table);
+    prepare_proxy(state, table);
     proxy_expand(table);
     return true;
 }
@@ -309,7 +335,7 @@ static bool change_in_place(struct state_table *proxy, struct state_field field)
     struct state *state = proxy->pack_queue->state;
     struct state_field old;
     assert(state->open);
-    save_proxy(state, proxy);
+    prepare_proxy(state, proxy);
     if (!overwrite(state, proxy, field, &old)) return false;
     state->written += ITEM_BYTES + (field.key.is_string ? field.key.string.size : 0);
     struct undo_record *record = undo_add(state, UNDO_PUT, proxy);
@@ -353,10 +379,10 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
     assert(state->open);
     if (value.type == STATE_TABLE && table->depth + state_height(value.table) > VALUE_DEPTH_MAX)
         return false;
+    const size_t first_undo = state->undo_count;
     if (table->undecided && value.type != STATE_NIL) decide(state, table, true);
     change(state, table, key, value);
-    if (was_proxy && table->last_undo > 0 && table->last_undo != UNDO_PINNED)
-        state->undo_log[table->last_undo - 1].of_proxy = true;
+    if (was_proxy && state->undo_count > first_undo) state->undo_log[first_undo].of_proxy = true;
     return true;
 }
 
@@ -375,7 +401,9 @@ void state_make_array(struct state *state, struct state_table *table)
 {
     assert(state->open && (table->status == TABLE_ATTACHED || table->status == TABLE_DELETED));
     call_hook(state, table, NULL);
+    const bool was_proxy = prepare_change(state, table);
     decide(state, table, false);
+    state->undo_log[state->undo_count - 1].of_proxy = was_proxy;
 }
 
 /* Makes `table` the root or the system root, depending on the kind of the undo record, and stores
@@ -426,7 +454,7 @@ static uint64_t element_in(struct state_table *table, int64_t index)
 {
     const struct state_slot *slot = array_slot(table, index);
     if (table->status == TABLE_ATTACHED) term_add(table, state_key_integer(index), slot);
-    if (slot->type == SLOT_PACKED) return slot->packed->weight;
+    if (slot->type == SLOT_PACKED) return packed_weight(slot->packed, false);
     if (slot->type != STATE_TABLE) return slot->type == STATE_STRING ? slot->text->size : 0;
     table_set_parent(slot->table, table, state_key_integer(index));
     return state_weight(slot->table);
@@ -569,9 +597,8 @@ static void undo_remove(struct state *state, const struct undo_record *record)
     }
     const struct size size = size_of(table);
     table_restore_item(table, item, record->old);
-    measure(state, table, size);
     struct state_slot slot = item_slot(item);
-    value_in(state, table, record->key, &slot);
+    measure(state, table, size, value_in(state, table, record->key, &slot));
     rehash(state, table);
 }
 
@@ -711,6 +738,7 @@ static void notify_observer(const struct state *state)
 {
     for (size_t i = 0; i < state->undo_count; i++) {
         const struct undo_record *record = &state->undo_log[i];
+        if (record->kind == UNDO_NONE) continue;
         const struct state_table *table = record->kind == UNDO_ROOT ? state->root : record->table;
         bool keyed = record->kind == UNDO_PUT || record->kind == UNDO_REMOVE;
         for (unsigned nth = 0; table && table->status == TABLE_ATTACHED && nth <= record->more;
@@ -721,12 +749,13 @@ static void notify_observer(const struct state *state)
     }
 }
 
-/* A table that has become a record is counted with its packed size, so it must be queued for
- * packing. */
+/* An expanded record that has changed is queued anew, with its current weight. */
 static void settle(struct state_table *table)
 {
     fix_kind(table);
-    if (table->status == TABLE_ATTACHED && table->parent && !table->queued) pack_queue_add(table);
+    if (table->status != TABLE_ATTACHED || table->is_proxy || !is_record(table)) return;
+    table->is_settled = true;
+    pack_queue_add(table);
 }
 
 void state_commit(struct state *state)
@@ -735,7 +764,7 @@ void state_commit(struct state *state)
     if (state->observer) notify_observer(state);
     for (size_t i = 0; i < state->undo_count; i++) {
         struct undo_record *record = &state->undo_log[i];
-        if (record->kind == UNDO_PUT || record->kind == UNDO_REMOVE) settle(record->table);
+        if (record->kind <= UNDO_REMOVE && record->table) settle(record->table);
         if (record->unfit) refit(record);
         unlink_record(record);
     }

@@ -167,10 +167,13 @@ uint64_t state_grown(const struct state *state);
  * 1..n counts more than one within, so one deletion or put in a list can change the size of all the
  * keys after it. */
 int64_t state_gap_growth(const struct state *state);
-/* Packs the records that were read or changed into their compact form again, if there are more than
- * `spared` of them. This invalidates cursors, borrowed strings, and the pointers and tags of tables
- * that have no reference. It does nothing during a transaction. */
-void state_pack(struct state *state, size_t spared);
+/* Packs the records that were read or changed into their compact form again, except for the latest
+ * ones, up to a fixed number of bytes. This invalidates cursors, borrowed strings, and the pointers
+ * and tags of tables that have no reference. It does nothing during a transaction. */
+void state_pack(struct state *state);
+/* Works like state_pack, but spares only what a reference or a snapshot needs. Do not call it
+ * during a transaction. */
+void state_pack_all(struct state *state);
 /* Returns the extra memory that a record takes from the time it is read until it is packed. */
 size_t state_proxy_bytes(void);
 /* Returns some of the free memory of all trees in this process to the system. The result is true if
@@ -233,9 +236,8 @@ uint64_t state_rotate(struct state *state, struct state_table *table,
  * has all integer keys of the table. */
 uint32_t state_rotation_moves(const struct state_table *table, struct state_rotation rotation);
 
-/* Return a table's share of state_bytes, without or with its nested tables. This takes constant
- * time, except that state_size_deep walks a table that is not in the tree. */
-uint64_t state_size(const struct state_table *table);
+/* Returns the share of state_bytes of a table and its nested tables. This takes constant time for a
+ * table in the tree, and walks any other. */
 uint64_t state_size_deep(const struct state_table *table);
 /* Return the size that a table would have if no record were packed. This measures the work on a
  * table, and the memory of a copy in Lua. state_weight_deep walks the nested tables. */
@@ -249,28 +251,31 @@ struct state_table *state_build_undecided(void);
 struct state_table *state_copy(const struct state_table *table); /* with all its content */
 void state_discard(struct state_table *built);
 
-/* Builds a record faster than state_build and state_put would. A record is a small table without
- * nested tables, whose keys are either all strings or 1..n. The keys of `fields` must differ, and
- * the array is sorted in place. If `object` is true, the record is an object even without string
- * keys. Returns null if the fields do not form a record. The pointer becomes invalid when the
- * record is put into a table, unless the caller has taken a reference. */
-#define STATE_FIELDS_MAX 15
+/* Builds a record, which is a small table (README.md), faster than state_build and state_put would.
+ * The keys of `fields` must differ, and the array is sorted in place. If `object` is true, the
+ * record is an object even without string keys. Returns null if the fields are too large for a
+ * record, if one is a table, or if the keys are neither all strings nor 1..n. The pointer becomes
+ * invalid when the record is put into a table, unless the caller has taken a reference. */
+#define STATE_RECORD_KEYS_MAX 40
 struct state_field {
     struct state_key key;
     struct state_value value;
 };
 struct state_table *state_build_record(struct state_field *fields, unsigned count, bool object);
 /* Like state_build_record, for the next msgpack value. Returns null, and reads nothing, unless that
- * is a record with sorted keys. */
+ * is such a record with sorted keys. */
 struct state_table *state_decode_record(struct mp_reader *bytes);
 
 /* ---- pointers that outlive a call ---- */
 struct state_table *state_table_take(struct state_table *table);
 void state_table_drop(struct state_table *table);
 /* Packs a record that has no references into its compact form at once, even during a transaction.
- * This invalidates the pointer, and the cursors and strings that were borrowed from the record. It
- * does nothing for other tables, or for a record that the undo log or a snapshot still needs. */
+ * This invalidates the pointers to it and to the unreferenced tables in it, and the cursors and
+ * strings that were borrowed from them. It does nothing for other tables, or for a record that the
+ * undo log or a snapshot still needs. */
 void state_table_release(struct state_table *table);
+/* Returns true for a record that cannot be packed yet, because a table in it is referenced. */
+bool state_record_is_used_within(const struct state_table *table);
 bool state_table_alive(const struct state_table *table);
 /* Returns true if this transaction has removed the table itself from the tree, and not only one of
  * its ancestors. state_put may put such a table back. */
@@ -312,7 +317,8 @@ bool state_scan_next(struct state_cursor *cursor, struct state_key *key, struct 
 struct packed;
 bool state_scan_packed(struct state_cursor *cursor, struct state_key *key,
                        struct state_value *value, const struct packed **record);
-/* Returns a field of a packed record, or NIL. */
+/* Returns a field of a packed record, or NIL. The pointer of a table is null: only state_get can
+ * provide it. */
 struct state_value packed_get(const struct packed *packed, struct state_key key);
 
 /* Returns how many keys are below `key`, which need not exist; with `including`, also one equal to

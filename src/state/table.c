@@ -19,44 +19,22 @@ static void count_key(struct state_table *table, const struct state_item *item)
 
 uint64_t state_weight(const struct state_table *table)
 {
-    if (table->is_proxy) return table->packed->weight;
-    return keys_weight(table->length, table->count - table->length, table->string_keys) +
-           table->string_bytes;
-}
-
-/* Returns the size that the table has if `length` of its keys are in the run. */
-static uint64_t size_with_run(const struct state_table *table, uint64_t length)
-{
-    const bool has_record_keys =
-        table->string_keys == table->count || (length == table->count && !table->object);
-    if (may_be_record(table) && has_record_keys && !table->undecided)
-        return RECORD_SIZE + table->count * RECORD_FIELD_SIZE + table->string_bytes;
-    return keys_weight(length, table->count - length, table->string_keys) + table->string_bytes;
-}
-
-uint64_t state_size(const struct state_table *table)
-{
-    return table->is_proxy ? packed_state_size(table->packed) : size_with_run(table, table->length);
-}
-
-int64_t gap_size(const struct state_table *table)
-{
-    const uint64_t integers = table->count - table->string_keys;
-    return integers > table->length ? (int64_t)(state_size(table) - size_with_run(table, integers))
-                                    : 0;
+    return table->is_proxy ? packed_weight(table->packed, false) : size_as_table(table);
 }
 
 static void visit_height(struct state_key key, struct state_slot *slot, void *context)
 {
     (void)key;
-    unsigned *max = context, below = slot->type == STATE_TABLE ? state_height(slot->table)
-                                                               : slot->type == SLOT_PACKED;
+    unsigned *max = context, below = 0;
+    if (slot->type == STATE_TABLE) below = state_height(slot->table);
+    if (slot->type == SLOT_PACKED) below = slot->packed->height;
     if (below > *max) *max = below;
 }
 
 unsigned state_height(const struct state_table *table)
 {
     unsigned max = 0;
+    if (table->is_proxy) return table->packed->height;
     if (table->nested > 0) table_each(table, visit_height, &max);
     return max + 1;
 }
@@ -78,6 +56,16 @@ void table_each(const struct state_table *table, table_visit *visit, void *conte
             if (slot.type == STATE_NIL) item->type = STATE_NIL;
         }
     }
+}
+
+void table_each_nested(const struct state_table *table, table_visit *visit, void *context)
+{
+    if (!table->is_proxy) {
+        table_each(table, visit, context);
+        return;
+    }
+    for (struct state_table *inner = table->first_inner; inner; inner = inner->next_inner)
+        visit(table_key(inner), &(struct state_slot){.type = STATE_TABLE, .table = inner}, context);
 }
 
 /* Returns true if a new key is stored in the array, and not as an item. */
@@ -142,12 +130,23 @@ static void free_keys(struct state_table *table)
     hash_index_free(table->index);
 }
 
+static void free_inner_proxies(struct state_table *proxy)
+{
+    for (struct state_table *inner = proxy->first_inner, *next; inner; inner = next) {
+        next = inner->next_inner;
+        table_free(inner);
+    }
+}
+
 /* Recursion is bounded by VALUE_DEPTH_MAX. */
 void table_free(struct state_table *table)
 {
     pack_queue_remove(table);
     packed_free(table->packed);
-    if (!table->is_proxy) free_keys(table);
+    if (table->is_proxy)
+        free_inner_proxies(table);
+    else
+        free_keys(table);
     if (table->references > 0) {
         *table = (struct state_table){
             .references = table->references, .tag = table->tag, .status = TABLE_GONE};
@@ -205,6 +204,7 @@ struct state_item *table_put(struct state_table *table, struct state_key key,
         return key.is_string ? item : NULL;
     }
     table->count++;
+    table->wide_keys += is_wide_key(key);
     table->revision++;
     if (joins_array(table, key)) {
         array_add(table, key.integer, slot);
@@ -226,6 +226,7 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
     assert(!table->is_proxy);
     assert(table->count > 0);
     table->count--;
+    table->wide_keys -= is_wide_key(key);
     table->revision++;
     if (array_spans(table, key)) {
         *old = array_remove(table, key.integer);
@@ -257,20 +258,23 @@ void table_restore_item(struct state_table *table, struct state_item *item, stru
     item_set(item, slot);
 }
 
-void table_append(struct state_table *table, struct state_key key, struct state_slot slot,
-                  uint32_t announced)
+struct state_item *table_append(struct state_table *table, struct state_key key,
+                                struct state_slot slot, uint32_t announced)
 {
     count_values(table, &nothing, &slot);
     table->count++;
+    table->wide_keys += is_wide_key(key);
     table->revision++;
     if (joins_array(table, key)) {
         array_add(table, key.integer, slot);
-        return;
+        return NULL;
     }
     struct state_item *item = item_new(key, slot);
     btree_append(key.is_string ? &table->strings : &table->integers, item);
     count_key(table, item);
-    if (key.is_string) index_item(table, item, announced);
+    if (!key.is_string) return NULL;
+    index_item(table, item, announced);
+    return item;
 }
 
 static void visit_bytes(struct state_key key, struct state_slot *slot, void *context)

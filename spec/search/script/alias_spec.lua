@@ -318,18 +318,26 @@ describe("random commands", function()
       }
       local program, machine, model =
         require "search.script.alias_program", support.machine(files), {}
+      local unpacked = support.machine(files) -- It keeps its few records expanded.
       local cycles, transient, step = 0, 0, nil
+      local function counts_of(of) return ("%s %s %s"):format(of:steps(), of:hash(), of:bytes()) end
       for seed = 1, COMMANDS do
         local where, hash, changed = "seed " .. seed, machine:hash(), copy(model)
         local expected = program(changed, seed, copy)
         local tables = size(changed, 1)
+        machine:pack()
         if seed % 10 == 0 then
           assert(
             machine:apply({ index = seed }, "fail", seed) ~= "ok" and machine:hash() == hash,
             where
           )
         end
+        machine:pack()
+        machine:steps()
+        unpacked:steps()
+        unpacked:apply({ index = seed }, "run", seed)
         local code, reply = machine:apply({ index = seed }, "run", seed)
+        assert(counts_of(machine) == counts_of(unpacked), where)
         if code == "ok" then
           assert(tables, where)
           if not equal(expected, reply) then assert.same(expected, reply, where) end
@@ -348,6 +356,7 @@ describe("random commands", function()
         if not equal(model, machine:state()) then assert.same(model, machine:state(), where) end
         if size(model, 1) > TABLES_MAX then
           machine:apply({ index = seed }, "clear")
+          unpacked:apply({ index = seed }, "clear")
           model = {}
         end
         if step and step() then step = nil end

@@ -213,6 +213,7 @@ describe("random commands on lists of records", function()
           bytes = of:bytes(),
         }
       end
+      if seed % 2 == 0 then machine:pack() end
       local found = outcome(machine)
       assert.same(found, outcome(twin), where)
       assert.same(program(model, seed, plain), found.reply, where)

@@ -1,5 +1,5 @@
 -- One machine runs random changes, some of them in savepoints that fail. A second machine runs only
--- the changes that are not rolled back.
+-- the changes that are not rolled back. The first packs all its records before each command.
 local depth = require "support.depth"
 local support = require "support.fsm"
 
@@ -29,6 +29,10 @@ describe("random changes in savepoints that fail", function()
       function(t) table.sort(t, function(a, b) return type(a) < type(b) end) end,
       function(t, k, n, c) t[k] = c.held[n % 2] end,
       function(t, k, n, c) c.held[n % 2], t[k] = t[k], nil end,
+      function(t, _, n, c) c.held[n % 2] = t end,
+      function(t, _, n, c) c.held[n % 2] = t end,
+      function(_, k, n, c) c.held[n % 2][k] = made(n) end,
+      function(_, k, n, c) c.held[n % 2][k] = n % 100 end,
       function(t, k, n) expire(t, k, n % 3 > 0 and 1000 + n or nil) end,
       function(_, _, n, c) expire(c.held[n % 2], "a", n % 3 > 0 and n or nil) end,
       function(_, _, n, c) c.ctx.after(1000 + n, "run", {}) end,
@@ -88,6 +92,7 @@ describe("random changes in savepoints that fail", function()
         for index = 2, 200 do
           local commands, seen = { block(0) }, {}
           for i, machine in ipairs(machines) do
+            if i == 1 then machine:pack() end
             if index % 20 == 2 then machine:snapshot_begin() end
             local code = machine:apply({ index = index, time = 0 }, "run", commands[i])
             table.insert(written[i], (machine:snapshot_step(index % 20 == 1 and 1 << 30 or 64)))

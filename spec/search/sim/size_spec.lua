@@ -39,7 +39,7 @@ describe("a state with a size limit #extra", function()
       local more_rejected, more_done = play(
         app,
         seed,
-        function(options) options.state_bytes_max = 1000 + seed * 30 end
+        function(options) options.state_bytes_max = 150 + seed * 6 end
       )
       rejected, done = rejected + more_rejected, done + more_done
     end

@@ -263,7 +263,7 @@ describe("a list", function()
   it(
     "is charged the same for a gap, and saves as little for a snapshot, at any length",
     function()
-      for _, length in ipairs { 3, 70000 } do
+      for _, length in ipairs { 50, 70000 } do
         local tree = tree_of(numbers(length))
         local list, snapshot = tree:root(), tree:snapshot()
         tree:begin()

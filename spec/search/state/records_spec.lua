@@ -67,16 +67,17 @@ local function random_name()
     or "f" .. random(1 << 30)
 end
 
--- Returns a random node. Most are records; the others are slightly too large for a record, have
--- mixed keys, or contain tables.
+-- Returns a random node. Most are records; the others are slightly too large for one.
 local function random_node(level)
-  local node, list, nests = model.node(chance(50)), chance(30), level < 3 and chance(20)
-  for i = 1, chance(85) and random(0, 4) or random(14, 17) do
-    local key = chance(3) and random(-1, 20)
+  local node, list, nests = model.node(chance(50)), chance(30), level < 5 and chance(45)
+  for i = 1, chance(90) and random(0, 4) or pick { 15, 16, 39, 40, 41 } do
+    local key = chance(3) and pick { random(-1, 20), 127, 128, math.mininteger }
       or list and i
       or i > 4 and "n" .. i
       or random_name()
-    node.values[key] = nests and i < 5 and random_node(level + 1) or random_scalar()
+    node.values[key] = nests and i < 5 and chance(70) and random_node(level + 1)
+      or i > 4 and chance(90) and i
+      or random_scalar()
   end
   return model.fix_kinds(node)
 end
@@ -99,6 +100,7 @@ end
 -- has removed.
 function History:pick_table()
   local from = #self.taken > 0 and chance(20) and pick(self.taken)
+    or #self.inner > 0 and chance(20) and pick(self.inner)
   local table, node =
     from and from.table or self:hold(self.tree:root()), from and from.node or self.world
   while chance(60) do
@@ -107,6 +109,17 @@ function History:pick_table()
     table, node = self:hold(table:get(key)), node.values[key]
   end
   return table, node
+end
+
+-- Keeps a reference to a table in a record until the transaction ends, but none to those around it.
+function History:hold_inner()
+  local table, node = self.tree:root(), self.world
+  for _ = 1, random(2, 4) do
+    local key = self:key_in(node, table:depth())
+    if not model.is_node(node.values[key]) then break end
+    table, node = self:hold(table):get(key), node.values[key]
+  end
+  self.inner[#self.inner + 1] = { table = self:hold(table), node = node }
 end
 
 function History:compare(value, expected)
@@ -173,10 +186,16 @@ function History:change()
 end
 
 -- Packs the records that are no longer in use, within the transaction.
-function History:release()
+function History:release(also_kept)
   local handles, kept = self.handles, {}
+  for _, taken in ipairs(also_kept or {}) do
+    kept[taken.table] = true
+  end
   for _, taken in ipairs(self.taken) do
     kept[taken.table] = true
+  end
+  for _, inner in ipairs(self.inner) do
+    kept[inner.table] = true
   end
   self.handles = {}
   for _, handle in ipairs(handles) do
@@ -188,13 +207,46 @@ function History:release()
   end
 end
 
+-- Makes changes in a savepoint and undoes them. The nodes of the model keep their identity, as the
+-- tables do.
+function History:undone_changes()
+  local saved, taken = {}, table.move(self.taken, 1, #self.taken, 1, {})
+  local roots = table.move(self.inner, 1, #self.inner, 2, { { node = self.world } })
+  for _, root in ipairs(table.move(taken, 1, #taken, #roots + 1, roots)) do
+    for _, found in ipairs(model.nodes(root.node)) do
+      saved[found.node] = {}
+      for key, value in pairs(found.node.values) do
+        saved[found.node][key] = value
+      end
+    end
+  end
+  local savepoint = self.tree:savepoint()
+  for _ = 1, random(4) do
+    self:change()
+    if chance(30) then self:release(taken) end
+  end
+  self.tree:end_savepoint(savepoint, false)
+  for node, values in pairs(saved) do
+    node.values = values
+  end
+  self.taken = taken
+end
+
 function History:transaction()
   local tree, before = self.tree, chance(20) and model.copy(self.world)
   tree:begin()
+  for _ = 1, random(0, 2) do
+    self:hold_inner()
+  end
   for i = 1, random(10) do
+    if chance(3) then self:undone_changes() end
     self:change()
     if (self.digest + i) % 3 == 0 then self:release() end
   end
+  for _, inner in ipairs(self.inner) do
+    self:read(inner.table, inner.node)
+  end
+  assert(tree:bytes() == model.size(self.world), "the size differs from the formula")
   for _, number in ipairs { tree:hash(), tree:written(), tree:bytes() } do
     self.digest = self.digest * 31 + number
   end
@@ -203,7 +255,7 @@ function History:transaction()
   else
     tree:commit()
   end
-  self.world, self.taken = before or model.fix_kinds(self.world), {}
+  self.world, self.taken, self.inner = before or model.fix_kinds(self.world), {}, {}
 end
 
 -- Packs the tree while one table is still referenced, and checks that this table stays usable.
@@ -250,6 +302,7 @@ local function play(seed)
     keys = pick { 3, 15, 150 },
     handles = {},
     taken = {},
+    inner = {},
     digest = 0,
   }, History)
   for _ = 1, 4 do
@@ -265,7 +318,7 @@ end
 
 describe("records", function()
   it(
-    "match the model in every form, through rollbacks, moves, snapshots and restores",
+    "match the model in every form, through savepoints, rollbacks, moves, snapshots and restores",
     function()
       local digest = 0
       depth.each_seed(depth(12, 60), function(seed)
@@ -276,14 +329,14 @@ describe("records", function()
       -- Nodes compare these hashes and reject commands by these counts, so a change of the digest
       -- is a change of the format.
       assert.equal(
-        depth.is_deep and "164057913900252293" or "3249321782121485545",
+        depth.is_deep and "-3241968477757627589" or "-4417530416250584735",
         tostring(digest)
       )
     end
   )
 
   it("are packed again after a change, once a snapshot no longer needs them", function()
-    local tree = tree_of { record = { n = 1 }, nested = { {} } }
+    local tree = tree_of { record = { n = 1 }, nested = { {} }, large = { ("x"):rep(2000) } }
     local function was_packed(key)
       local table = tree:root():get(key)
       local tag = table:tag(1)
@@ -294,7 +347,8 @@ describe("records", function()
     end
     was_packed "nested"
     was_packed "record"
-    assert.is_false(was_packed "nested")
+    was_packed "large"
+    assert.same({ true, false }, { was_packed "nested", was_packed "large" })
     local record = tree:root():get "record"
     in_transaction(tree, function() record:put("n", "no longer a proxy") end)
     record:release()
@@ -311,6 +365,59 @@ describe("records", function()
       "a number is overwritten in the proxy, which no snapshot refers to"
     )
     snapshot:finish()
+  end)
+
+  it("are packed within a transaction after a change deep inside, and rolled back", function()
+    local function order(n) return { order = { id = 1, lines = { { n = n }, { n = 2 } } } } end
+    for _, new in ipairs { 3, "three", { 3 } } do
+      local tree = tree_of(order(1))
+      collectgarbage()
+      tree:pack()
+      tree:begin()
+      local outer = tree:root():get "order"
+      local lines = outer:get "lines"
+      local line = lines:get(1)
+      outer:tag(1)
+      if type(new) == "table" then
+        line:put_record("n", new)
+      else
+        line:put("n", new)
+      end
+      line:release()
+      lines:release()
+      outer:release(true)
+      assert.equal(0, tree:root():get("order"):tag(0))
+      assert_alike(tree_of(order(new)), tree)
+      tree:rollback()
+      assert_alike(tree_of(order(1)), tree)
+    end
+  end)
+
+  it("stay expanded after a change only while they are among the latest 2 MiB", function()
+    local COUNT, WEIGHT = 4000, 224 + 24 * 40
+    local tree = state.new()
+    local function each_list(visit)
+      in_transaction(tree, function(root)
+        for i = 1, COUNT do
+          local list = root:make(i)
+          visit(list, i)
+          list:release()
+        end
+      end)
+      tree:pack(true)
+    end
+    each_list(function() end)
+    each_list(function(list)
+      for i = 1, 40 do
+        list:put(i, i)
+      end
+      list:tag(1)
+    end)
+    local expanded = 0
+    each_list(function(list, i)
+      expanded = expanded + list:tag(0)
+      if i == COUNT then assert.equal((2 << 20) // WEIGHT, expanded) end
+    end)
   end)
 
   it("roll back two changes of a field to any value, even after being packed again", function()

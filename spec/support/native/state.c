@@ -9,7 +9,7 @@
  *   restore() -> restore            restore:feed(bytes)    :finish(hash, tree)    true, or nil and
  *   why
  *                                   :free()                what it holds
- *   tree:pack()                     table:release(packs)   drops the reference now, and may pack
+ *   tree:pack(spares_latest)        table:release(packs)   drops the reference now, and may pack
  *                                                          the record
  *   table:put_record(key, plain)    as put, through state_build_record if it is a record
  *   table:tag(new) -> old           a table that was packed has lost its tag
@@ -129,10 +129,10 @@ static int l_table_put(lua_State *L)
 
 static int table_put_record(lua_State *L)
 {
-    struct state_field fields[STATE_FIELDS_MAX];
+    struct state_field fields[STATE_RECORD_KEYS_MAX];
     unsigned count = 0;
     for (lua_pushnil(L); lua_next(L, 3); lua_pop(L, 1)) {
-        if (count == STATE_FIELDS_MAX) return l_table_put(L);
+        if (count == STATE_RECORD_KEYS_MAX) return l_table_put(L);
         fields[count++] = (struct state_field){check_key(L, -2), tree_value(L, -1)};
     }
     struct state_table *record =
@@ -319,9 +319,22 @@ static int tree_rollback(lua_State *L)
     return 0;
 }
 
+static int tree_savepoint(lua_State *L)
+{
+    lua_pushinteger(L, (lua_Integer)state_savepoint_begin(to_tree(L, 1)));
+    return 1;
+}
+
+/* end_savepoint(savepoint, keeps) */
+static int tree_end_savepoint(lua_State *L)
+{
+    state_savepoint_end(to_tree(L, 1), (size_t)luaL_checkinteger(L, 2), lua_toboolean(L, 3));
+    return 0;
+}
+
 static int tree_pack(lua_State *L)
 {
-    state_pack(to_tree(L, 1), 0);
+    (lua_toboolean(L, 2) ? state_pack : state_pack_all)(to_tree(L, 1));
     return 0;
 }
 
@@ -560,11 +573,23 @@ int luaopen_native_state(lua_State *L)
         {NULL, NULL},
     };
     static const luaL_Reg tree_methods[] = {
-        {"begin", tree_begin},       {"commit", tree_commit},     {"rollback", tree_rollback},
-        {"root", tree_root},         {"put_root", tree_put_root}, {"hash", tree_hash},
-        {"written", tree_written},   {"encode", tree_encode},     {"decode", tree_decode},
-        {"snapshot", tree_snapshot}, {"bytes", tree_bytes},       {"pack", tree_pack},
-        {"clone", tree_clone},       {"__gc", tree_gc},           {NULL, NULL},
+        {"begin", tree_begin},
+        {"commit", tree_commit},
+        {"rollback", tree_rollback},
+        {"root", tree_root},
+        {"put_root", tree_put_root},
+        {"hash", tree_hash},
+        {"written", tree_written},
+        {"encode", tree_encode},
+        {"decode", tree_decode},
+        {"snapshot", tree_snapshot},
+        {"bytes", tree_bytes},
+        {"pack", tree_pack},
+        {"clone", tree_clone},
+        {"savepoint", tree_savepoint},
+        {"end_savepoint", tree_end_savepoint},
+        {"__gc", tree_gc},
+        {NULL, NULL},
     };
     static const luaL_Reg snapshot_methods[] = {
         {"step", snapshot_step},     {"hash", snapshot_hash},   {"saved", snapshot_saved},

@@ -39,7 +39,7 @@ end)
 
 describe("state_bytes", function()
   local function measured(shape)
-    local pipe <close> = assert(io.popen("lua5.4 scripts/bench/sizes.lua 60000 " .. shape))
+    local pipe <close> = assert(io.popen("lua5.4 scripts/bench/sizes.lua 200000 " .. shape))
     local counted, real, snapshot = pipe:read "a":match "| (%d+) | (%d+) | (%d+) |"
     return tonumber(counted), tonumber(real), tonumber(snapshot)
   end

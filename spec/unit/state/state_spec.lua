@@ -377,30 +377,31 @@ describe("the state tree", function()
   -- These numbers are frozen, because every node uses them to decide whether the state may grow.
   it("computes the size of its contents by a frozen formula", function()
     local function weight(plain) return (tree_of(plain):bytes()) end
-    local many, few = {}, {}
-    for i = 1, 33 do
-      many["k" .. i] = i
+    local function filled(count, prefix, value)
+      local plain = {}
+      for i = 1, count do
+        plain[prefix and prefix .. i or i] = value
+      end
+      return plain
     end
-    for i = 1, 32 do
-      few["k" .. i] = i
-    end
-    local fifteen, sixteen = {}, {}
-    for i = 1, 16 do
-      fifteen[math.min(i, 15)], sixteen[i] = math.maxinteger, 0
-    end
+    local LONG = ("x"):rep(1200)
     for _, row in ipairs {
       { 8, {} },
       { 8 + 3 * 10, { 1, 2.5, false } },
-      { 8 + 15 * 10, fifteen },
+      { 8 + 40 * 10, filled(40, nil, math.maxinteger) },
       { 8 + 10 + 3, { a = "bc" } },
-      { 8 + 10 + 960, { ("x"):rep(960) } },
-      { 224 + 24 + 961, { ("x"):rep(961) } },
-      { 224 + 16 * 24, sixteen },
-      { 224 + 48 + 2 * 56, { [0] = 1, [7] = 1 } },
-      { 224 + 2 * 48 + 24 + 2 * 56 + 1, { 1, [3] = 1, a = 1 } },
-      { 224 + 24 + 8 + 10, { { 1 } } },
-      { 224 + 48 + 32 * 56 + 87, few },
-      { 224 + 48 + 33 * (56 + 16) + 90, many },
+      { 8 + 4 * 10 + 2 * 8, { [-1] = 1, [0] = 1, [127] = 1, [128] = 1 } },
+      { 8 + 10 + 8 + 10, { { 1 } } },
+      { 1200, { ("x"):rep(1182) } },
+      { 224 + 24 + 1183, { ("x"):rep(1183) } },
+      { 1200, { { ("x"):rep(1164) } } },
+      { 224 + 24 + 8 + 10 + 1165, { { ("x"):rep(1165) } } },
+      { 224 + 41 * 24, filled(41, nil, 0) },
+      { 224 + 24 + 224 + 41 * 24, { filled(41, nil, 0) } },
+      { 224 + 48 + 2 * 56 + 1200, { [0] = 1, [7] = LONG } },
+      { 224 + 2 * 48 + 24 + 2 * 56 + 1 + 1200, { 1, [3] = 1, a = LONG } },
+      { 224 + 48 + 32 * (56 + 1200) + 87, filled(32, "k", LONG) },
+      { 224 + 48 + 33 * (56 + 16 + 1200) + 90, filled(33, "k", LONG) },
     } do
       assert.equal(row[1], weight(row[2]))
     end
@@ -418,7 +419,7 @@ describe("the state tree", function()
     assert.is_true(grown >= 10 * (8 + 2 * 10))
     tree:rollback()
     tree:begin()
-    assert.same({ 224 + 48 + 56 + 4 + 8, 0 }, { tree:bytes() })
+    assert.same({ 8 + 10 + 4 + 8, 0 }, { tree:bytes() })
     tree:commit()
   end)
 

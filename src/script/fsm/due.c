@@ -65,7 +65,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
         state_begin(fsm->state);
         bool done = expiry_fire(fsm, key);
         state_commit(fsm->state);
-        state_pack(fsm->state, RECORDS_UNPACKED);
+        state_pack(fsm->state);
         return done ? ERROR_OK : ERROR_TIMEOUT;
     }
     if (timers_first(fsm, &key) == MACHINE_NEVER) return ERROR_OK;

@@ -37,6 +37,7 @@ local function new_sandbox(mistake)
   assert(machine:load(fsm.bundle { ["fsm.lua"] = planted }) == "ok")
   return function(name, arguments)
     index = index + 1
+    machine:pack()
     local code, reply = machine:apply({ index = index, term = 1 }, name, arguments)
     if code == "ok" then return reply, true end
     machine:logged()

@@ -1,5 +1,8 @@
 -- Records are packed between commands (src/state/proxies.c). Scripts see no difference.
 local fsm = require "native.machine"
+local sim = require "moonclave.sim"
+local shell = require "support.shell"
+local support = require "support.fsm"
 
 local APP = [[
 local fsm = { version = 1, commands = {}, queries = {} }
@@ -48,5 +51,85 @@ describe("records in a large table", function()
     apply("ok", "clear", {})
     assert.equal("none", get "k1")
     assert.equal(empty, machine:hash())
+  end)
+end)
+
+describe("tables within packed records", function()
+  local machine
+  local function run(code) return machine:apply({ index = 2 }, "run", code) end
+  local function value(code)
+    machine:pack()
+    local status, reply = run(code)
+    assert(status == "ok", status ~= "ok" and reply.message)
+    return reply
+  end
+
+  before_each(function()
+    machine = support.machine(support.app [[
+      local sum, held = 0, {}
+      if command == "fill" then
+        state.orders = {}
+        for i = 1, 3000 do
+          state.orders["o" .. i] = { address = { zip = i }, lines = { { n = 1 } }, notes = {} }
+        end
+      elseif command == "edit" or command == "fail" then
+        for _, order in pairs(state.orders) do
+          if order.address.zip % 100 == 0 then held[#held + 1] = order.lines[1] end
+          order.lines[1].n = order.lines[1].n + 1000
+        end
+        for _, line in ipairs(held) do line.n = 0 end
+        assert(command == "edit")
+      elseif command == "sum" then
+        for _, address, lines in range(state.orders, { fields = { "address", "lines" } }) do
+          sum = sum + address.zip + lines[1].n
+        end
+      elseif command == "note" then
+        table.insert(state.orders.o1.notes, "first")
+      end
+      return { sum, state.orders.o1 }]])
+    value "fill"
+  end)
+
+  it("are read, changed and rolled back while a loop packs the records behind it", function()
+    local hash, zips = machine:hash(), 3000 * 3001 // 2
+    machine:pack()
+    assert.same({ "command_failed", hash }, { (run "fail"), machine:hash() })
+    assert.equal(zips + 3000, value("sum")[1])
+    value "edit"
+    assert.equal(zips + 2970 * 1001, value("sum")[1])
+  end)
+
+  it("stay undecided while they are empty, and are returned as objects", function()
+    machine:pack()
+    assert.matches("\xa5notes\x80", machine:encode(), 1, true)
+    assert.is_nil(machine:encode():find("\xa5notes\xde", 1, true))
+    value "note"
+    assert.matches("\xa5notes\x91\xa5first", machine:encode(), 1, true)
+  end)
+end)
+
+describe("a live query that returns packed records", function()
+  it("runs again after a write to a table deep within them", function()
+    local folder <close> = shell.folder()
+    shell.write(
+      folder.path .. "/fsm.lua",
+      [[
+      local fsm = require "moonclave.fsm" { version = 1 }
+      function fsm.init() return { small = { a = { { 1 } } }, large = { ("x"):rep(2000), a = { { 1 } } } } end
+      function fsm.commands.add(state, key) state[key].a[1][1] = 2 end
+      function fsm.queries.get(state, key) return state[key] end
+      return fsm]]
+    )
+    local c <close> = sim.cluster { app = folder.path, nodes = 1 }
+    assert(c:snapshot "n1")
+    c:crash "n1"
+    c:restart "n1"
+    c:run(5)
+    for _, key in ipairs { "small", "large" } do
+      local next_value = c:live("get", key, { timeout = 0.3 })
+      assert.same({ { 1 } }, next_value().a)
+      c:command("add", key)
+      assert.same({ { 2 } }, next_value().a)
+    end
   end)
 end)

@@ -165,8 +165,8 @@ describe("one command", function()
     -- The tables are empty, so nearly all of the memory is their own overhead.
     assert.equal("ok", (machine:apply({ index = 2 }, "list", { count = 40000 })))
     assert.equal("ok", apply("copy", { from = "list", to = "one" }))
-    assert.is_true(machine:bytes() > 16 * MIB)
-    machine:configure { state_bytes_max = 1 << 30, command_steps_max = 400000 }
+    assert.is_true(machine:bytes() > 80000 * (24 + 8))
+    machine:configure { state_bytes_max = 1 << 30, command_steps_max = 300000 }
     assert.equal("command_failed", apply("double"))
     assert.equal("ok", apply("delete", { key = "one" }))
     assert.equal("ok", apply("double"))
@@ -175,7 +175,7 @@ describe("one command", function()
   it("cannot add more than state_bytes_max in total, whatever it deletes", function()
     local machine = machine_of { state_bytes_max = MIB }
     local hash = machine:hash()
-    local code, reply = machine:apply({ index = 2 }, "churn", { count = 4000 })
+    local code, reply = machine:apply({ index = 2 }, "churn", { count = 20000 })
     assert.same({ "state_full", "state_full" }, { code, reply.code })
     assert.matches(
       "^more than state_bytes_max, 1048576 bytes, would be added at once: "

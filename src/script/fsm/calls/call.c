@@ -307,7 +307,7 @@ static enum error_code end_call(const struct fsm_call *call, uint64_t began_ns,
     /* A timer's failure has its own problem in the health report, which an operator can dismiss. */
     if (code == ERROR_COMMAND_FAILED && call->function && !call->fsm->timer)
         stats_add(&call->function->stats, STAT_BUGS, 1);
-    state_pack(call->fsm->state, RECORDS_UNPACKED);
+    state_pack(call->fsm->state);
     return code;
 }
 

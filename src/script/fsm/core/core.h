@@ -120,8 +120,6 @@ static inline bool fsm_is_deploying(const struct fsm *fsm)
 
 /* Each element that is stored, copied or rejected costs this, in addition to its bytes. */
 #define FSM_ITEM_STEPS 8
-/* state_pack skips this many of the latest records, which may soon change again. */
-#define RECORDS_UNPACKED 64
 
 /* These two write and read 8 bytes, which memcmp orders as their numbers. */
 static inline void put_big_endian(uint8_t *at, uint64_t number)

@@ -101,7 +101,7 @@ static void run_function(struct fsm *fsm, lua_Integer position, struct mp_map *m
     budget->work_max = before.work_max;
     budget->work_us_max = before.work_us_max;
     buffer_deinit(&health.result);
-    state_pack(fsm->state, RECORDS_UNPACKED);
+    state_pack(fsm->state);
 }
 
 static void write_functions(struct fsm *fsm, struct mp_map functions)

@@ -53,12 +53,12 @@ static bool build_value(struct builder *builder, int at, unsigned levels, struct
 static struct state_table *build_record(struct builder *builder, int at, enum value_tag tag)
 {
     lua_State *L = builder->L;
-    struct state_field fields[STATE_FIELDS_MAX];
+    struct state_field fields[STATE_RECORD_KEYS_MAX];
     struct builder trial = *builder;
     unsigned count = 0;
     for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
         struct state_field *field = &fields[count];
-        bool good = count++ < STATE_FIELDS_MAX && tree_to_key(L, -2, &field->key) &&
+        bool good = count++ < STATE_RECORD_KEYS_MAX && tree_to_key(L, -2, &field->key) &&
                     spend(&trial, field->key.is_string ? field->key.string.size : 0);
         if (good) field->value = tree_value(L, -1);
         if (good && field->value.type == STATE_STRING)

@@ -154,7 +154,8 @@ static void sweep(struct fsm *fsm)
         if (handle->is_kept) continue;
         bool is_used = lua_rawgeti(fsm->L, -1, number) != LUA_TNIL;
         lua_pop(fsm->L, 1);
-        if (is_used) continue;
+        /* A record keeps its handle until it can be packed. */
+        if (is_used || state_record_is_used_within(handle->table)) continue;
         state_table_drop(handle->table);
         state_table_release(handle->table);
         *handle = (struct fsm_handle){.next = handles->first_free};
@@ -201,8 +202,11 @@ void fsm_push_table(struct fsm *fsm, struct state_table *table)
     lua_rawgeti(L, LUA_REGISTRYINDEX, handles->anchors);
     if (!handle) {
         if (handles->count >= SWEEP_MIN && handles->count >= handles->sweep_at &&
-            handles->first_free == 0)
+            handles->first_free == 0) {
+            state_table_take(table); /* The sweep may pack the record around it. */
             sweep(fsm);
+            state_table_drop(table);
+        }
         handle = add_handle(fsm, table);
     }
     uint32_t number = state_table_tag(handle->target ? handle->target : table);

@@ -269,8 +269,16 @@ static int fields_next(lua_State *L)
     for (int i = 0; i < walk->field_count; i++) {
         const struct state_key field = walk->fields[i];
         if (state_reading) state_read_field(walk->cursor.table, key, field);
-        push_value(fsm_of(L), record ? packed_get(record, field)
-                                     : state_get(fsm_follow_link(fsm_of(L), value.table), field));
+        struct state_value found = record ? packed_get(record, field) : state_nil();
+        if (found.type == STATE_TABLE) {
+            value = state_get(walk->cursor.table, key);
+            record = NULL;
+        }
+        if (!record) found = state_get(fsm_follow_link(fsm_of(L), value.table), field);
+        /* The record gets a handle too, so that a sweep packs it later, and not before then. */
+        if (found.type == STATE_TABLE) fsm_push_table(fsm_of(L), value.table);
+        push_value(fsm_of(L), found);
+        if (found.type == STATE_TABLE) lua_remove(L, -2);
     }
     return 1 + walk->field_count;
 }
