@@ -78,6 +78,10 @@ endif
 # The one C++ file has the same compiler and options, so that sanitizers and link-time optimisation match.
 C_ONLY   := -std=c11 -Wstrict-prototypes -Wmissing-prototypes
 CXX_FLAGS = $(filter-out $(C_ONLY),$(subst $(MUTANT_HEADER),,$(CFLAGS))) -std=c++17 -fno-exceptions -fno-rtti
+# clang's check of function pointers needs the sanitizer's C++ library, which a C compiler does not link.
+ifneq ($(SANITIZE),)
+CXX_FLAGS += $(shell $(CC) -fno-sanitize=function -E - </dev/null >/dev/null 2>&1 && echo -fno-sanitize=function)
+endif
 
 # ---- sources and products ----
 CORE_DIRS    := base raft state rows replica protocol store secure script host sim
