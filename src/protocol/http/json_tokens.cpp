@@ -19,8 +19,8 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
-#include <memory>
 #include <new>
+#include <string>
 
 /* From base/memory.h, which is not valid C++. */
 extern "C" [[noreturn]] void memory_fail(size_t size);
@@ -57,6 +57,15 @@ bool is_number(std::string_view token, bool *is_integer)
     *is_integer = at == integer_end;
     return token.find_first_not_of(" \t\r\n", size_t(at - token.data())) == token.npos;
 }
+
+/* Each thread keeps a workspace for texts up to this size. Without that, malloc would return the
+ * pages to the system after each request. */
+constexpr size_t kept_text_bytes_max = 256 * 1024;
+
+struct workspace {
+    ondemand::parser parser;
+    std::string copy; /* the text in brackets, with the padding that simdjson needs */
+};
 
 struct walk {
     const char *text;
@@ -184,18 +193,19 @@ json_outcome json_parse(const uint8_t *text, size_t size, json_visitor *visit, v
     needed_bytes = 7 * size;
     std::set_new_handler([] { memory_fail(needed_bytes); });
 
-    const size_t capacity = size + 2 + simdjson::SIMDJSON_PADDING;
-    const std::unique_ptr<char[]> copy(new char[capacity]);
-    char *start = copy.get() + 1, *end = start + size;
-    if (size > 0) std::memcpy(start, text, size);
+    static thread_local workspace kept;
+    workspace temporary;
+    auto &[parser, copy] = size <= kept_text_bytes_max ? kept : temporary;
+    copy.resize(size + 2 + simdjson::SIMDJSON_PADDING);
+    char *start = copy.data() + 1, *end = start + size;
     copy[0] = '[';
+    if (size > 0) std::memcpy(start, text, size);
     *end = ']';
     std::memset(end + 1, ' ', simdjson::SIMDJSON_PADDING);
 
-    ondemand::parser parser;
     walk state = {start, visit, context, {}, end};
     const simdjson::error_code code =
-        parser.iterate(copy.get(), size + 2, capacity).get(state.document);
+        parser.iterate(copy.data(), size + 2, copy.size()).get(state.document);
     if (code == simdjson::MEMALLOC) memory_fail(needed_bytes);
     if (code == simdjson::UTF8_ERROR || code == simdjson::UNCLOSED_STRING ||
         code == simdjson::UNESCAPED_CHARS)

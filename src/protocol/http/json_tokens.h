@@ -2,8 +2,8 @@
  * Parses JSON with simdjson, and passes each token to a C function. This header is included from
  * both C and C++, so it includes no other header of the project.
  *
- * Nothing is kept between calls, so any thread may parse. A call allocates about seven times the
- * size of its text, and usually touches only a part of that.
+ * Any thread may parse. A call needs about seven times the size of its text, and usually touches
+ * only a part of that. Each thread keeps at most 2 MiB for its next call.
  */
 #ifndef MOONCLAVE_PROTOCOL_HTTP_JSON_TOKENS_H
 #define MOONCLAVE_PROTOCOL_HTTP_JSON_TOKENS_H
@@ -56,7 +56,7 @@ enum json_outcome {
 };
 
 /* Returns false to stop the parsing. A visitor must limit the depth, because the parser recurses.
- * It must not call longjmp, and so must not call Lua. */
+ * It must not call json_parse or longjmp, and so must not call Lua. */
 typedef bool json_visitor(void *context, const struct json_token *token);
 
 /* Visits the tokens of one JSON value in the order of the text, up to the first error. For a syntax

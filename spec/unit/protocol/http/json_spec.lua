@@ -86,6 +86,14 @@ describe("the JSON codec", function()
     rejected "[10000000000000000000,00000000000000000001,2]"
   end)
 
+  it("reads short and long texts in any order, also after an error", function()
+    for _, size in ipairs { 100, 300000, 1, 262142, 262143, 50 } do
+      local text = ("x"):rep(size)
+      assert.is_true(text == value_of('"' .. text .. '"'))
+      rejected('["' .. text .. '",')
+    end
+  end)
+
   it("skips a byte order mark", function()
     assert.equal('{"a":1}', again '\xef\xbb\xbf{"a":1}')
     rejected "\xef\xbb\xbf"
