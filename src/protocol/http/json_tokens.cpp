@@ -111,6 +111,8 @@ struct walk {
         if (!is_number(raw, &is_integer)) return fail(JSON_BAD_NUMBER, at);
         token.number = strtod_l(at, nullptr, c_locale);
         if (std::isinf(token.number)) return fail(JSON_HUGE_NUMBER, at);
+        /* get_int64 also fails if a form feed follows, which ends the token only with SIMD. */
+        if (is_integer && std::fabs(token.number) < 0x1p63) return fail(JSON_BAD_NUMBER, at);
         return emit(is_integer ? JSON_LARGE_INTEGER : JSON_FLOAT, at, token);
     }
 

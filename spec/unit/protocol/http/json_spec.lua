@@ -281,6 +281,7 @@ describe("the JSON codec", function()
       ['"é\xff"'] = "line 1 column 3: invalid UTF-8",
       ['[1,"a]'] = "line 1 column 4: the string is not closed",
       ['{"a:1,"b":2}'] = "line 1 column 9: unexpected quotation mark",
+      ["0\f"] = "line 1 column 2: unexpected character outside of a string",
       ["[1\0]"] = "line 1 column 3: unexpected character outside of a string",
     } do
       assert.equal(message, rejected(json))
