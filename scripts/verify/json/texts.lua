@@ -78,9 +78,9 @@ end
 
 local DAMAGE =
   words [[" \ , : [ ] { } ],[ "" - + . e 0 1 \u \u12 ' // tru nul true null NaN é]]
-for bytes in
-  ("\0 \1 \f \26 \n \127 \x80 \xc0\x80 \xc3 \xed\xa0\x80 \xf4\x90\x80\x80 \xff \xef\xbb\xbf"):gmatch "[^ ]+"
-do
+local CONTROLS = "\0 \1 \f \26 \n \127 \xef\xbb\xbf "
+local NOT_UTF8 = "\x80 \xc0\x80 \xc3 \xed\xa0\x80 \xf4\x90\x80\x80 \xff"
+for bytes in (CONTROLS .. NOT_UTF8):gmatch "[^ ]+" do
   DAMAGE[#DAMAGE + 1] = bytes
 end
 

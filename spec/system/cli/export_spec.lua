@@ -268,7 +268,7 @@ describe("a cluster's state", function()
 
   it("is unchanged if any imported line is invalid, and the error names the line", function()
     for line, why in pairs {
-      ['{"path":["a"],"value":'] = "this is not JSON: column 22",
+      ['{"path":["a"],"value":'] = "this is not JSON: column 23: the text ends too early",
       ["[1]"] = "a line must be an object",
       ['{"path":"a","value":1}'] = '"path" must be a list',
       ['{"path":["a",1.5],"value":1}'] = "key 2 of",
