@@ -252,12 +252,18 @@ MP_INLINE const uint8_t *find(const struct packed *packed, const struct state_ke
             mp_skip_valid(&reader.bytes);
         return reader.bytes.at;
     }
-    for (; reader.bytes.at < reader.bytes.end; mp_skip_valid(&reader.bytes)) {
-        packed_next_key(&reader, found);
-        if (found->is_string != key->is_string) continue;
-        if (key->is_string ? slice_equal(found->string, key->string)
-                           : found->integer == key->integer)
-            return reader.bytes.at;
+    /* No function gets a pointer to `bytes`, so that it can stay in registers. */
+    for (struct mp_reader bytes = reader.bytes; bytes.at < bytes.end; mp_skip_valid(&bytes)) {
+        struct slice name;
+        if (mp_try_string(&bytes, &name)) {
+            if (!key->is_string || !slice_equal(name, key->string)) continue;
+            *found = state_key_string(name);
+            return bytes.at;
+        }
+        reader.bytes = bytes;
+        packed_read_key(&reader.bytes, found);
+        bytes = reader.bytes;
+        if (state_key_compare(*found, *key) == 0) return bytes.at;
     }
     return NULL;
 }

@@ -76,11 +76,16 @@ static bool release_changed(struct state *state, struct state_table *table)
     return true;
 }
 
+/* Returns true for a record that was packed before it was used. Others are left to state_pack. */
+static bool is_releasable(const struct state_table *table)
+{
+    return table->packed && !table->is_settled && table->queued && is_record(table);
+}
+
 /* Returns true if the table was packed. */
 static bool release(struct state_table *table)
 {
-    if (table->references > 0 || !table->queued || !is_record(table)) return false;
-    if (!table->packed || table->is_settled) return false;
+    if (table->references > 0 || !is_releasable(table)) return false;
     struct state *state = table->pack_queue->state;
     if (state->snapshot && snapshot_refers(state->snapshot, table)) return false;
     if (has_nested(table)) {
@@ -103,7 +108,7 @@ void state_table_release(struct state_table *table)
 
 bool state_record_is_used_within(const struct state_table *table)
 {
-    if (!table->queued || !is_record(table) || !has_nested(table)) return false;
+    if (!has_nested(table) || !is_releasable(table)) return false;
     struct state_table *tables[STATE_RECORD_KEYS_MAX];
     for (unsigned left = record_open_tables(table, tables); left > 0; left--) {
         const struct state_table *nested = tables[left - 1];

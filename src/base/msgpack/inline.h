@@ -62,14 +62,15 @@ MP_INLINE void mp_skip_valid(struct mp_reader *reader)
     const uint8_t *at = reader->at;
     for (unsigned left = 1; left > 0; left--) {
         const unsigned head = *at++;
-        if (head < 0x80 || head >= 0xe0) continue;
-        if (head < 0xa0) {
+        if (head - 0xa0 < 32) { /* a short string, as most keys are */
+            at += head - 0xa0;
+        } else if (head < 0x80) {
+            continue;
+        } else if (head < 0xa0) {
             left += head < 0x90 ? 2 * (head & 0x0f) : head & 0x0f;
-        } else if (head < 0xc0) {
-            at += head & 0x1f;
         } else if (head >= 0xca && head <= 0xd3) { /* a number of 1, 2, 4 or 8 bytes */
             at += 1u << (head & 3);
-        } else if (head > 0xc3) {
+        } else if (head > 0xc3 && head < 0xe0) {
             struct mp_reader rest = {at - 1, reader->end};
             mp_skip(&rest, NULL);
             at = rest.at;
