@@ -128,12 +128,14 @@ $(BUILD)/protocol/http/parser.o: $(BUILD)/HTTP_PARSER
 $(BUILD)/protocol/http/parser.o: override CFLAGS += $(HTTP_CFLAGS)
 FORCE:
 
-# `needs` stops make before the first file is compiled if the compiler finds another Lua than 5.4, or no HTTP parser,
-# or if it cannot compile C++.
+# `needs` stops make before the first file is compiled if a library is missing, if the compiler finds another Lua than
+# 5.4, or if it cannot compile C++. Libraries come first: if one is missing, pkg-config prints no flags for Lua either.
 # $(call last_line,HEADER,TEXT) is TEXT as the preprocessor sees it after that header, or nothing without the header.
 last_line = $(shell echo '$(2)' | $(CC) $(CFLAGS) $(HTTP_CFLAGS) -include $(1) -E -P - 2>/dev/null | tail -n 1)
 LUA_FOUND = $(filter 5%,$(shell echo $$(($(or $(call last_line,lua.h,LUA_VERSION_NUM),0))) | sed 's/0/./'))
+NOT_FOUND = $(shell for p in libuv sqlite3 'simdjson >= 3' openssl; do $(PKG_CONFIG) --exists "$$p" || echo $$p | tr -d ' '; done)
 needs:
+	$(if $(NOT_FOUND),$(error pkg-config does not find $(NOT_FOUND): run scripts/deps, or set PKG_CONFIG_PATH))
 	$(if $(filter 5.4,$(LUA_FOUND)),,$(error Moonclave needs Lua 5.4, but the compiler finds \
 	    $(if $(LUA_FOUND),Lua $(LUA_FOUND),no lua.h): run scripts/deps, or set LUA_PKG to pkg-config's name for Lua 5.4))
 	$(if $(call last_line,$(HTTP_PARSER).h,found),,$(error Moonclave needs llhttp or http-parser: run scripts/deps))

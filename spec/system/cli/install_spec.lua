@@ -299,6 +299,16 @@ describe("make", function()
     )
     assert.is_false(made)
   end)
+
+  it("names a library that is missing or too old, instead of blaming Lua", function()
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/simdjson.pc", "Name: simdjson\nDescription: old\nVersion: 2.2.3\n")
+    local path = shell.quote(folder.path)
+    local old = expect.exit(2, shell.run("PKG_CONFIG_PATH=%s make -s needs", path))
+    assert.matches("does not find simdjson>=3: run scripts/deps", old, 1, true)
+    local none = "PKG_CONFIG_PATH= PKG_CONFIG_LIBDIR=%s make -s needs"
+    assert.matches("does not find libuv sqlite3 ", expect.exit(2, shell.run(none, path)), 1, true)
+  end)
 end)
 
 describe("scripts/deps", function()
