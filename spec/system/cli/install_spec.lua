@@ -302,12 +302,20 @@ describe("make", function()
 
   it("names a library that is missing or too old, instead of blaming Lua", function()
     local folder <close> = shell.folder()
-    shell.write(folder.path .. "/simdjson.pc", "Name: simdjson\nDescription: old\nVersion: 2.2.3\n")
+    shell.write(
+      folder.path .. "/simdjson.pc",
+      "Name: simdjson\nDescription: old\nVersion: 2.2.3\n"
+    )
     local path = shell.quote(folder.path)
     local old = expect.exit(2, shell.run("PKG_CONFIG_PATH=%s make -s needs", path))
     assert.matches("does not find simdjson>=3: run scripts/deps", old, 1, true)
     local none = "PKG_CONFIG_PATH= PKG_CONFIG_LIBDIR=%s make -s needs"
-    assert.matches("does not find libuv sqlite3 ", expect.exit(2, shell.run(none, path)), 1, true)
+    assert.matches(
+      "does not find libuv sqlite3 ",
+      expect.exit(2, shell.run(none, path)),
+      1,
+      true
+    )
   end)
 end)
 
@@ -322,7 +330,8 @@ describe("scripts/deps", function()
     local stubs = shell.quote(folder.path)
     shell.must("chmod +x %s/*", stubs)
     for _, what in ipairs { "bulk", "realistic" } do
-      local recipe = shell.must("make -n -o all -o natives bench WHAT=%s ARGS=--program=x", what)
+      local recipe =
+        shell.must("make -n -o all -o natives bench WHAT=%s ARGS=--program=x", what)
       local mode = recipe:match "scripts/deps[%s\\]*(%-%-%l+)" or ""
       local text = expect.exit(1, shell.run('PATH=%s:"$PATH" scripts/deps %s', stubs, mode))
       assert.matches("libjansson-dev", text, 1, true)
