@@ -188,7 +188,8 @@ static int64_t now(lua_State *L, const char *call)
     return time(NULL);
 }
 
-/* Reads a whole number, or a string that Lua converts to one. Returns false for other values. */
+/* Reads a whole number, or a string that Lua converts to one. For other values it sets *number to 0
+ * and returns false. */
 static bool to_integer(lua_State *L, int at, int64_t *number)
 {
     if (lua_type(L, at) == LUA_TSTRING) charge(L, lua_rawlen(L, at) / BYTES_PER_STEP);
@@ -258,10 +259,10 @@ static int64_t check_field(lua_State *L, enum field field)
 /* Returns true if the date at 1 has the field, with another number than `date` has. */
 static bool is_outdated(lua_State *L, const struct date *date, enum field field)
 {
-    const bool differs = lua_getfield(L, 1, field_names[field]) != LUA_TNIL &&
-                         lua_tointeger(L, -1) != date->of[field];
+    int64_t number = date->of[field];
+    if (lua_getfield(L, 1, field_names[field]) != LUA_TNIL) to_integer(L, -1, &number);
     lua_pop(L, 1);
-    return differs;
+    return number != date->of[field];
 }
 
 /* Assigns the fields to the date at 1 as a script in the sandbox would. A date that is in the state

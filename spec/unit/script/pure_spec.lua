@@ -237,6 +237,20 @@ describe("in a state machine", function()
     end
   end)
 
+  it("os.time costs steps for a long numeral in a field that it only compares", function()
+    local function run(size)
+      local date = "local DATE = { year = 1970, month = 1, day = 1, yday = (' '):rep(%d) .. 1 }"
+      return fsm.run(
+        "for _ = 1, 100 do os.time(DATE) end",
+        { before = date:format(size), settings = { command_steps_max = 1000000 } }
+      )
+    end
+    assert.equal("ok", (run(10)))
+    local code, failure = run(200000)
+    assert.equal("command_failed", code)
+    assert.matches("more than 1000000 steps", failure.message)
+  end)
+
   it("json.decode fails a query if the value would exceed query_memory_max", function()
     local app = fsm.app("return json.decode('[' .. ('{},'):rep(4000) .. '1]')", MODULES)
     local machine = fsm.machine(app, { settings = { query_memory_max = 1 << 20 } })
