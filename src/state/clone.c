@@ -35,10 +35,10 @@ static void clone_table(struct state *state, struct state_table *table,
             continue;
         }
         struct state_table *inner = state_build(true);
-        table_append(table, key, slot_of(state_of_table(inner)), source->count);
-        if (key.is_string) /* The inner table borrows its key from the new item. */
-            key = item_key(btree_item(btree_seek(table->strings, NULL, false, true)));
-        table_set_parent(inner, table, key);
+        const struct state_item *item =
+            table_append(table, key, slot_of(state_of_table(inner)), source->count);
+        /* The inner table borrows a string key from the new item. */
+        table_set_parent(inner, table, item ? item_key(item) : key);
         clone_table(state, inner, slot.table);
         pack_queue_add(inner);
     }

@@ -108,10 +108,9 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
         table->pack_queue = outer->table->pack_queue;
         table->factor = key_factor(key, outer->table->depth);
         table->depth = (uint8_t)(outer->table->depth + 1u);
-        table_append(outer->table, key, slot_of(state_of_table(table)), outer->count);
-        if (key.is_string)
-            key = item_key(btree_item(btree_seek(outer->table->strings, NULL, false, true)));
-        table_set_parent(table, outer->table, key);
+        const struct state_item *holder =
+            table_append(outer->table, key, slot_of(state_of_table(table)), outer->count);
+        table_set_parent(table, outer->table, holder ? item_key(holder) : key);
     }
     table->undecided = slice_equal(head, slice_of(UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE));
     struct reading *reading = &restore->stack[restore->depth++];
