@@ -341,7 +341,7 @@ local function deploy()
   end, 1)
   local work = ("deploy with %s records, "):format(kit.number(count))
   add_row(work .. "the command", "s", 0.5, results, "seconds")
-  add_row(work .. "the command's peak", "MiB", 0.5, results, "mib")
+  add_row(work .. "the command's peak", "MiB", nil, results, "mib")
   add_row(work .. "the node", "s", nil, results, "node_seconds")
 end
 
