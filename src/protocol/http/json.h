@@ -1,7 +1,8 @@
 /*
  * Converts JSON text to msgpack values and back, using simdjson. Integers of up to 64 bits stay
  * exact, and a larger integer becomes a float if that keeps its digits. The depth is limited, and
- * errors give the line and column. Neither depends on the release of simdjson or on the processor.
+ * errors give the line and column. Values and errors do not depend on the release of simdjson or on
+ * the processor.
  *
  * Bytes that are not UTF-8 are written and read as {"$bytes": base64}. As the key of a map they are
  * written as "$bytes:base64", which is not converted back. The floats that JSON lacks are written

@@ -6,9 +6,9 @@
 #define SKIPPED_KEYS_MAX  1024       /* of one lookup for skip_page */
 #define LOADED_BYTES      (2u << 20) /* of rows from the file, before the map is built again */
 #define KEPT_BYTES        (1u << 20) /* A larger buffer is freed when it becomes empty. */
-/* A lookup takes about this long if the disk is not needed, so a call on the event loop may make
- * some 200 of them. For a slow disk the call has a time limit. The number is at least one tick
- * (script/sandbox/budget.h), so that this limit is checked before every lookup. */
+/* A lookup that does not need the disk takes about as long as this many steps, so a call on the
+ * event loop may make about 200 lookups. The call's time limit protects against a slow disk. This
+ * must be at least STEPS_PER_TICK, so that the time is checked before every lookup. */
 #define LOOKUP_STEPS 1000
 /* If the file lacks an index of a table with more rows, a read waits for the writer. */
 #define COLLECTED_ROWS_MAX 4096

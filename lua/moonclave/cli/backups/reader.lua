@@ -131,7 +131,7 @@ end
 -- ---- the reader ----
 
 -- Returns a reader, which must be closed. It decodes and checks the state, and keeps it in memory.
--- With `checksums_only` it keeps nothing, and has no access to the app or its state.
+-- With `checksums_only` it does not decode the snapshot, and has no access to the app or its state.
 function M.new(checksums_only)
   local self = setmetatable({
     checksums_only = checksums_only,

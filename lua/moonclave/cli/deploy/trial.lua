@@ -45,8 +45,8 @@ local function begin_restore(app, about)
   return machine
 end
 
--- Returns a machine with the app and the state of a backup. The state is moved out of `reader`,
--- which is then closed.
+-- Returns a machine with the app and the state of a backup. This moves the state out of `reader`,
+-- and closes the reader.
 function M.restored(reader, about)
   local app = reader:system()
   local machine = begin_restore(app, about)

@@ -245,8 +245,8 @@ static bool arrives_in_scan(struct exec *exec, const struct sql_table *table,
     return rows_is_in_scan(exec->call.fsm, table, index, now, &exec->low);
 }
 
-/* Pushes the name of an index for which arrives_in_scan holds, true for the primary key, or false.
- */
+/* Pushes the name of the first index for which arrives_in_scan is true. If there is none, pushes
+ * the result for the primary key, as a boolean. */
 static void push_arrival(lua_State *L, struct exec *exec, const struct sql_table *table,
                          struct slice old, struct slice now)
 {

@@ -627,7 +627,7 @@ bool rows_is_in_scan(const struct fsm *fsm, const struct sql_table *table,
 
 /* Adds the prefix in sql->low, which has `count` columns, to fsm->scanned. It leaves out a prefix
  * of the primary key that is read without options, such as the lines of one order, because batches
- * do not continue such a loop. The options are the next Lua table of the reader. */
+ * do not continue such a loop. `options` is at the loop's encoded options. */
 static void note_scan(lua_State *L, const struct iterator *scan, uint32_t count,
                       struct mp_reader options)
 {
