@@ -11,8 +11,8 @@ ctx.epoch ctx.every ctx.exceed_limit ctx.is_rollback
 ctx.new_id ctx.sql ctx.sql.delete ctx.sql.get ctx.sql.insert
 ctx.sql.put ctx.sql.range ctx.sql.update ctx.term ctx.time
 dates dates.date dates.time debug.getinfo debug.traceback error
-expire expires ipairs json json.decode json.encode key load log math.abs math.ceil math.max
-math.maxinteger math.min math.mininteger math.random math.tointeger math.type moonclave
+expire expires ipairs json json.decode json.encode key load log math.abs math.ceil math.huge
+math.max math.maxinteger math.min math.mininteger math.random math.tointeger math.type moonclave
 moonclave.array moonclave.as_app moonclave.limited moonclave.object moonclave.on_rollback
 moonclave.pure moonclave.deferrable moonclave.report_bug moonclave.savepoint moonclave.stop
 moonclave.stoppable moonclave.try moonclave.with_fresh_libraries next null os.date os.time
