@@ -161,7 +161,10 @@ static bool decode_table(struct decoder *decoder, unsigned level)
 {
     struct packed_reader table = {.bytes = decoder->bytes};
     struct totals *totals = &decoder->totals;
-    if (level > decoder->levels || !packed_read_head(&table)) return false;
+    if (level > decoder->levels) return false;
+    if (!mp_try_container(&table.bytes, &table.object, &table.count) &&
+        !packed_read_long_head(&table))
+        return false;
     if (table.count > STATE_RECORD_KEYS_MAX) return false;
     decoder->bytes = table.bytes;
     count_table(totals, &table, level);
@@ -231,9 +234,11 @@ void packed_read_value(struct mp_reader *bytes, struct state_value *value)
 {
     const uint8_t *start = bytes->at;
     if ((*start & 0xe0) != 0x80) {
-        const bool is_value = decode_value(bytes, value);
-        assert(is_value);
+        struct mp_item item;
+        mp_read(bytes, &item);
+        value_of_item(&item, value);
         if (value->type != STATE_TABLE) return;
+        bytes->at = start;
     }
     mp_skip_valid(bytes);
     value->type = STATE_TABLE;

@@ -65,19 +65,14 @@ bool packed_read_long_head(struct packed_reader *reader);
 void packed_read_key(struct mp_reader *bytes, struct state_key *key);
 void packed_read_value(struct mp_reader *bytes, struct state_value *value);
 
-/* Reads the head of a table. Returns false if the bytes do not begin with one. */
-MP_INLINE bool packed_read_head(struct packed_reader *reader)
-{
-    return mp_try_container(&reader->bytes, &reader->object, &reader->count) ||
-           packed_read_long_head(reader);
-}
-
 /* `bytes` are those of a packed record, or of a table in one. */
 MP_INLINE struct packed_reader packed_read(struct slice bytes)
 {
     struct packed_reader reader = {.bytes = {bytes.data, bytes.data + bytes.size}};
-    packed_read_head(&reader);
-    return reader;
+    if (mp_try_container(&reader.bytes, &reader.object, &reader.count)) return reader;
+    struct packed_reader slow = reader; /* This keeps `reader` in registers. */
+    packed_read_long_head(&slow);
+    return slow;
 }
 
 static inline enum table_kind packed_kind(const struct packed_reader *reader)
@@ -126,6 +121,8 @@ MP_INLINE struct packed_keys packed_count_keys(struct packed_reader reader)
 {
     if (!reader.object) return (struct packed_keys){.length = reader.count};
     struct packed_keys keys = {.strings = reader.count};
+    struct mp_reader first = reader.bytes;
+    if (mp_try_string(&first, &(struct slice){0})) return keys;
     for (struct state_key key; keys.strings > 0; keys.strings--) {
         packed_next_key(&reader, &key);
         if (key.is_string) break;
