@@ -31,12 +31,13 @@ function json.encode(value) end
 
 ---Parses JSON, including the `$bytes` and `$float` objects that `json.encode` writes. Integers of
 ---up to 64 bits are exact. A larger one becomes a float, or is invalid if it would lose digits.
----JSON's null becomes `null`. An object with a duplicate key is
----invalid.
+---JSON's null becomes `null`. Keys and nesting have the same
+---[restrictions as in a request](http.md#json-encoding), so a key that has a zero byte or is
+---not valid UTF-8 cannot be read back from the output of `json.encode`.
 ---@param text string The JSON text to parse.
 ---@return any value The decoded value, or nil if the text is invalid.
----@return string? problem The reason why the text is invalid. Outside the state machine, it
----  includes the line and column.
+---@return string? problem In the state machine, this is always "the text is not JSON". Elsewhere,
+---  the line, the column and the reason follow.
 function json.decode(text) end
 
 ---Encodes a value like `json.encode`, for clients that do not know `$bytes` and `$float`. This
