@@ -108,6 +108,31 @@ describe("tables within packed records", function()
   end)
 end)
 
+describe("a range with fields", function()
+  it("yields a record whose earlier handle ends during the same step", function()
+    local machine = support.machine(support.app [[
+      if command == "fill" then
+        for i = 1, 500 do state[i] = { text = ("x"):rep(1200), address = { zip = i } } end
+        return
+      end
+      -- The addresses keep their handles for longer than the large tables around them.
+      local held, sum = {}, 0
+      local function make_garbage(count) for _ = 1, count do local _ = ("x"):rep(10000) end end
+      for i, customer in ipairs(state) do
+        held[i] = customer.address
+        make_garbage(10)
+      end
+      for i = 1, #held do held[i] = nil end
+      for _ = 1, 10 do held[#held + 1] = ("x"):rep(500000) end
+      for _, address in range(state, { fields = { "address" } }) do sum = sum + address.zip end
+      return sum]])
+    assert.equal("ok", (machine:apply({ index = 2 }, "run", "fill")))
+    machine:pack()
+    local code, sum = machine:apply({ index = 3 }, "run", "sum")
+    assert.same({ "ok", 500 * 501 // 2 }, { code, sum })
+  end)
+end)
+
 describe("a live query that returns packed records", function()
   it("runs again after a write to a table deep within them", function()
     local folder <close> = shell.folder()

@@ -144,11 +144,12 @@ static void resize_anchors(struct fsm *fsm, uint32_t size)
 
 /* Ends the handles whose Lua values were collected. The anchors are on top of the stack. If few
  * numbers become free, the count of handles may grow by half before the next sweep, so that the
- * cost of sweeping is amortized over new handles. */
-static void sweep(struct fsm *fsm)
+ * cost of sweeping is amortized over new handles. The pointer to `spared` stays valid. */
+static void sweep(struct fsm *fsm, struct state_table *spared)
 {
     struct fsm_handles *handles = fsm->handles;
     uint32_t ended = 0;
+    state_table_take(spared);
     for (uint32_t number = handles->count; number > 0; number--) {
         struct fsm_handle *handle = &handles->all[number - 1];
         if (handle->is_kept) continue;
@@ -162,6 +163,7 @@ static void sweep(struct fsm *fsm)
         handles->first_free = number;
         ended++;
     }
+    state_table_drop(spared); /* before resize_anchors, which may raise an error */
     const uint32_t sweep_at =
         handles->count + (ended < handles->count / 4 ? handles->count / 2 : 0);
     if (sweep_at > handles->sweep_at) resize_anchors(fsm, sweep_at);
@@ -202,11 +204,8 @@ void fsm_push_table(struct fsm *fsm, struct state_table *table)
     lua_rawgeti(L, LUA_REGISTRYINDEX, handles->anchors);
     if (!handle) {
         if (handles->count >= SWEEP_MIN && handles->count >= handles->sweep_at &&
-            handles->first_free == 0) {
-            state_table_take(table); /* The sweep may pack the record around it. */
-            sweep(fsm);
-            state_table_drop(table);
-        }
+            handles->first_free == 0)
+            sweep(fsm, table);
         handle = add_handle(fsm, table);
     }
     uint32_t number = state_table_tag(handle->target ? handle->target : table);

@@ -248,7 +248,17 @@ static int walk_next(lua_State *L)
     return push_next(L, running_walk(L));
 }
 
-/* The iterator of a range with `fields`. It makes no handles for the records. */
+/* Pushes a field whose value is a table. The record gets a handle too, because only a sweep of that
+ * handle packs it again during the command. Making that handle may pack the field's table, so the
+ * field is read afterwards. */
+static void push_table_field(struct fsm *fsm, struct state_table *record, struct state_key field)
+{
+    fsm_push_table(fsm, record);
+    push_value(fsm, state_get(fsm_follow_link(fsm, record), field));
+    lua_remove(fsm->L, -2);
+}
+
+/* The iterator of a range with `fields`. It makes no handles for plain fields. */
 static int fields_next(lua_State *L)
 {
     struct walk *walk = running_walk(L);
@@ -269,16 +279,13 @@ static int fields_next(lua_State *L)
     for (int i = 0; i < walk->field_count; i++) {
         const struct state_key field = walk->fields[i];
         if (state_reading) state_read_field(walk->cursor.table, key, field);
-        struct state_value found = record ? packed_get(record, field) : state_nil();
-        if (found.type == STATE_TABLE) {
-            value = state_get(walk->cursor.table, key);
-            record = NULL;
-        }
-        if (!record) found = state_get(fsm_follow_link(fsm_of(L), value.table), field);
-        /* The record gets a handle too, so that a sweep packs it later, and not before then. */
-        if (found.type == STATE_TABLE) fsm_push_table(fsm_of(L), value.table);
-        push_value(fsm_of(L), found);
-        if (found.type == STATE_TABLE) lua_remove(L, -2);
+        const struct state_value found =
+            record ? packed_get(record, field)
+                   : state_get(fsm_follow_link(fsm_of(L), value.table), field);
+        if (tree_push_plain(L, found)) continue;
+        if (record) value = state_get(walk->cursor.table, key);
+        record = NULL;
+        push_table_field(fsm_of(L), value.table, field);
     }
     return 1 + walk->field_count;
 }
