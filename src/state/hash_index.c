@@ -44,6 +44,9 @@ struct hash_index {
     struct buckets next;     /* being cleared */
     size_t done;             /* buckets emptied or cleared */
     size_t count;
+    /* It is stored because each Lua module has its own copy of this code, at another address, and a
+     * tree may pass from one module to another. */
+    uint64_t seed;
 };
 
 /* ---- buckets ---- */
@@ -64,8 +67,7 @@ static void buckets_free(struct buckets *buckets)
 
 static uint64_t hash_of(const struct hash_index *index, struct slice key)
 {
-    return hash_seeded(key.data, key.size,
-                       (uintptr_t)index ^ (uint64_t)(uintptr_t)hash_index_new << 24);
+    return hash_seeded(key.data, key.size, index->seed);
 }
 
 static uint64_t tag_of(uint64_t hash)
@@ -158,8 +160,10 @@ static void clear_some(struct hash_index *index)
     memset(index->next.at + index->done, 0, (count < left ? count : left) * sizeof(struct bucket));
     index->done += count;
     if (count < left) return;
-    *index = (struct hash_index){
-        .current = index->next, .previous = index->current, .count = index->count};
+    index->previous = index->current;
+    index->current = index->next;
+    index->next = (struct buckets){0};
+    index->done = 0;
 }
 
 /* An emptied bucket keeps its count, so that searching past it still works. */
@@ -192,7 +196,9 @@ static void continue_growing(struct hash_index *index)
 struct hash_index *hash_index_new(const struct state_node *root)
 {
     struct hash_index *index = pool_alloc(sizeof *index);
-    *index = (struct hash_index){.current = buckets_new(BUCKETS_FIRST)};
+    *index =
+        (struct hash_index){.current = buckets_new(BUCKETS_FIRST),
+                            .seed = (uintptr_t)index ^ (uint64_t)(uintptr_t)hash_index_new << 24};
     memset(index->current.at, 0, BUCKETS_FIRST * sizeof(struct bucket));
     struct btree_position at = btree_seek(root, NULL, false, false);
     for (; at.leaf; at = btree_step(at, false))

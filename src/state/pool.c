@@ -8,6 +8,10 @@
  * little memory. Later chunks are huge pages: a large state causes few page faults and few TLB
  * misses.
  *
+ * Under a stock Lua each C module has its own pool, and may free blocks of another module's pool.
+ * That is safe, because a slab leaves a list through its own `link`. It makes the counts of a pool
+ * inexact, so they may only decide when memory is returned and which pages are huge.
+ *
  * Under AddressSanitizer every block comes from malloc, so that every misuse is reported.
  */
 #include "state/internal.h"
