@@ -26,7 +26,7 @@ static inline size_t pool_round(size_t size)
     return (size + POOL_STEP - 1) / POOL_STEP * POOL_STEP;
 }
 
-/* ---- the parts of state_size and state_weight ---- */
+/* ---- the parts of state_bytes and state_weight ---- */
 /* These constants approximate memory in bytes, apart from the bytes of strings (README.md). No
  * value, together with its key, counts less than its msgpack encoding. The numbers must not change
  * within a level, because every node uses them to decide whether the state may grow. */
@@ -507,8 +507,7 @@ void root_detach(struct state *state, struct state_table *root);
 void subtree_mark_deleted(struct state_table *table, const struct state_table *parent,
                           struct state_key key);
 /* These attach and detach any value of a table in the tree; the caller updates the sizes, and
- * calls rehash. For
- * value_attach, a string key must be the one in the table's item. */
+ * calls rehash. For value_attach, a string key must be the one in the table's item. */
 void value_attach(struct state *state, struct state_table *table, struct state_key key,
                   const struct state_slot *slot);
 void value_detach(struct state *state, struct state_table *table, struct state_key key,
@@ -534,8 +533,8 @@ bool snapshot_keeps(struct state_snapshot *snapshot, const struct state_slot *sl
 
 /* ---- the tree (state.c) ---- */
 enum undo_kind {
-    /* Replaced by a later undo record (release.c), or an end of a savepoint. With a table: that
-     * proxy was expanded for a change within it. */
+    /* Replaced by a later undo record (release.c), or an end of a savepoint. If `table` is set, it
+     * is a former proxy that was expanded because one of its nested tables changed. */
     UNDO_NONE,
     UNDO_PUT,
     UNDO_REMOVE,

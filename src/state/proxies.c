@@ -16,8 +16,8 @@
  */
 #include "state/internal.h"
 
-/* The latest records may soon be used again, so state_pack leaves this many bytes of them as they
- * are. A proxy is much cheaper to make again than an expanded record. */
+/* Records may soon be used again, so state_pack leaves up to this many bytes of them as they are. A
+ * proxy is much cheaper to make again than an expanded record. */
 #define PROXIES_KEPT_BYTES  (64 * sizeof(struct state_table))
 #define EXPANDED_KEPT_BYTES (2u << 20)
 #define WAITING_PACKED      16 /* waiting tables that are tried in one call */

@@ -14,8 +14,7 @@
  *
  * When the origin of a list moves (array_move_origin), only the element that goes to the other end
  * is saved. The other elements keep their original keys for the snapshot: the overlay and `last`
- * have original keys,
- * and the table and its cursor current ones.
+ * have original keys, and the table and its cursor current ones.
  *
  * A long string is checked and copied in pieces, because it may be longer than a step.
  */

@@ -105,8 +105,8 @@ static void fix_kind(struct state_table *table)
     table->object = state_is_object(table);
 }
 
-/* What a table counts without the tables in it. Out of the tree, where the size of those is not
- * kept, they are taken as empty. */
+/* The size of a table without its nested tables. A table outside the tree does not know their size,
+ * so only its own keys decide whether it counts as a record. */
 struct size {
     uint64_t bytes;
     int64_t of_gaps;
