@@ -145,8 +145,9 @@ static struct state_slot slot_of_field(struct state_table *inner, const struct s
     return (struct state_slot){.type = SLOT_PACKED, .packed = packed_of_bytes(field->value.string)};
 }
 
-/* The bytes stay, because callers may have borrowed strings from them. */
-void proxy_expand(struct state_table *proxy)
+/* The bytes stay, because callers may have borrowed strings from them. This function is never
+ * inlined, so that the cursor's functions with INLINE_CALLS stay small. */
+__attribute__((noinline)) void proxy_expand(struct state_table *proxy)
 {
     struct state_field field;
     assert(proxy->is_proxy);
