@@ -70,14 +70,17 @@ void locks_check_rows(lua_State *L, struct slice name)
     if (fsm_of(L)->obeys_locks && locks_cover_rows(fsm_of(L), name)) locks_refuse(L);
 }
 
-void locks_check_use(lua_State *L, const struct state_table *table)
+/* The next two functions run only while there are locks. They are never inlined, so that
+ * fsm_handle_index does not contain a copy of state_get for each of their lookups. */
+__attribute__((noinline)) void locks_check_use(lua_State *L, const struct state_table *table)
 {
     const struct state_table *record;
     for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++)
         if (locks_of(record, table).type == STATE_BOOLEAN) locks_refuse(L);
 }
 
-void locks_check_whole(lua_State *L, const struct state_table *table, const struct state_key *key)
+__attribute__((noinline)) void locks_check_whole(lua_State *L, const struct state_table *table,
+                                                 const struct state_key *key)
 {
     const struct state_table *record;
     for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++) {
