@@ -158,7 +158,9 @@ local function section(name, method, roles)
     if method == "job" then return job_cost(build.program) end
     if method == "workflow" then return workflow_cost(build.program) end
     if method == "HTTP put" then return http_cost(build) end
-    return cost.of_program(build.program, { method })[method]
+    -- The gets read the keys that the puts have written.
+    local methods = method == "get" and { "put", "get" } or { method }
+    return cost.of_program(build.program, methods)[method]
   end
   local function run()
     local results = kit.alternate({
