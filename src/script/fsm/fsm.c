@@ -13,6 +13,7 @@
 #include "script/fsm/features/import.h"
 #include "script/fsm/features/tools.h"
 #include "script/fsm/handles/handles.h"
+#include "script/fsm/core/locks.h"
 #include "script/fsm/sql/sql.h"
 
 static void machine_set_run_limits(void *context, struct machine_run_limits limits)
@@ -32,7 +33,8 @@ static void machine_configure(void *context, const struct settings *settings)
 static enum error_code call_by_name(struct fsm_call *call, struct slice body,
                                     const uint64_t *before)
 {
-    if (!before) fsm_lock_out_select(call, body);
+    call->has_locks = !before && locks_exist(call->fsm);
+    if (call->has_locks) fsm_lock_out_select(call, body);
     if (fsm_names_repair(call->name)) {
         if (before && exec_is_call(call->fsm, call->name)) return exec_call(call, *before);
         if (failures_is_call(call->fsm, call->name, before == NULL)) call->run = failures_run;

@@ -397,7 +397,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
 enum error_code fsm_call_query(struct fsm_call *call)
 {
     const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
-    call->fsm->obeys_locks = !call->run && locks_exist(call->fsm);
+    call->fsm->obeys_locks = !call->run && call->has_locks;
     const enum error_code code = run_call(call, FSM_QUERY);
     call->fsm->obeys_locks = false;
     return end_call(call, began_ns, code);

@@ -25,6 +25,7 @@ struct fsm_call {
     lua_CFunction run; /* If not null, this runs instead of the app's function of that name. */
     bool is_dry_run;   /* The command is rolled back even if it succeeds. */
     bool skips_rollback_hooks;
+    bool has_locks;      /* For a query of the app: an import has locked some tables. */
     struct slice caller; /* for ctx.user and ctx.caller, as from call_split */
     struct buffer *reply;
     enum error_code code;

@@ -22,12 +22,17 @@ struct state_table *fsm_table_of(lua_State *L, int at)
     return fsm_check_handle(L, at)->table;
 }
 
-struct state_table *fsm_check_table(lua_State *L, int at)
+/* Returns the table, after checking the locks and noting that all its keys are read. */
+static struct state_table *read_all_keys(lua_State *L, struct state_table *table)
 {
-    struct state_table *table = fsm_table_of(L, at);
     if (fsm_of(L)->obeys_locks) locks_check_whole(L, table, NULL);
     if (state_reading) state_read_range(table, NULL);
     return table;
+}
+
+struct state_table *fsm_check_table(lua_State *L, int at)
+{
+    return read_all_keys(L, fsm_table_of(L, at));
 }
 
 struct state_table *fsm_check_writable(lua_State *L, int at)
@@ -132,9 +137,11 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
 {
     if (!sandbox_is_handle(L, at)) return false;
     const struct fsm *fsm = fsm_of(L);
-    struct state_table *table = fsm_check_table(L, at);
+    const struct fsm_handle *handle = fsm_check_handle(L, at);
+    const bool has_links = handle->has_links;
+    struct state_table *table = read_all_keys(L, handle->table);
     fsm_expect_table(L, table);
-    if (fsm_check_handle(L, at)->has_links) {
+    if (has_links) {
         fsm_charge_copy(L, at);
         copy_out(L, table, depth);
         value_encode_with(

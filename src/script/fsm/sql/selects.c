@@ -227,8 +227,7 @@ void fsm_lock_out_select(struct fsm_call *call, struct slice body)
 {
     struct fsm *fsm = call->fsm;
     struct select_query select;
-    if (!locks_exist(fsm) || !find_select(fsm, body, &select) || !is_locked_out(fsm, &select))
-        return;
+    if (!find_select(fsm, body, &select) || !is_locked_out(fsm, &select)) return;
     call->run = refuse_select;
     call->function = fsm_find(&fsm->app->queries, call->name); /* for its statistics */
 }
