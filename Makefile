@@ -279,9 +279,10 @@ seeds: natives
 soak: all
 	@ulimit -n 4096; $(RUN_LUA) scripts/bench/soak.lua $(MINUTES)
 
-reference:
+reference: all natives
 	lua5.4 -e 'dofile("lua/moonclave/cli/docs/reference.lua").write("lua/moonclave/kit/meta", "src/guide")'
 	lua5.4 scripts/list-metrics.lua
+	@$(RUN_LUA) -e 'require("support.public_names").update()'
 
 behaviour: all natives
 	@$(RUN_LUA) -e 'require("rules.behaviour.records").update()'
@@ -329,7 +330,7 @@ help:
 	@echo '  make check, test    a selection of the specs, in about two minutes (./scripts/test)'
 	@echo '  make format         format the C with clang-format, and the Lua with StyLua'
 	@echo '  make lint           luacheck, cppcheck, and a check of the format'
-	@echo '  make reference      write the reference of the guide, after a change in lua/moonclave/kit/meta or of a metric'
+	@echo '  make reference      write the reference of the guide and the list of public names, and count those names'
 	@echo '  make behaviour      record the texts, step costs and names of a level that is not released yet'
 	@echo 'Verify (scripts/README.md)'
 	@echo '  make asan           all specs under AddressSanitizer and UndefinedBehaviorSanitizer'

@@ -1,7 +1,6 @@
 -- The lists in the guide's page on stability equal the program's own tables, so that nothing
--- becomes stable, or stops being stable, without a change to that page.
-local fsm = require "moonclave.fsmcore"
-local program = require "moonclave.program"
+-- becomes stable, or stops being stable, without a change to that page. public_names_spec.lua
+-- covers the other names.
 local shell = require "support.shell"
 
 local PATH = "src/guide/reference/stability.md"
@@ -50,33 +49,9 @@ local function assert_agree(real, written)
   assert(#wrong == 0, ("%s is out of date:\n  %s"):format(PATH, table.concat(wrong, "\n  ")))
 end
 
-local function help(words) return shell.must("'%s' help %s", shell.program, words) end
+local function help() return shell.must("'%s' help", shell.program) end
 
 describe("the page on stability", function()
-  it(
-    "lists each public module",
-    function() assert_agree(fsm.public_names(), listed "Modules") end
-  )
-
-  it("lists each setting", function()
-    local settings = {}
-    for _, row in ipairs(program.settings()) do
-      settings[row.name] = row.experimental and "unstable" or "stable"
-    end
-    assert_agree(settings, listed "Settings")
-  end)
-
-  it("lists each command, and calls it unstable if its help and its subcommands' do", function()
-    local commands = {}
-    for _, name in ipairs(shell.lines(help "--commands")) do
-      local stability = help(name):find "may change this command" and "unstable" or "stable"
-      local first = name:match "^%S+"
-      assert.equal(commands[first] or stability, stability, name)
-      commands[first] = stability
-    end
-    assert_agree(commands, listed "Commands")
-  end)
-
   it("lists the stable names of the REPL, which all exist", function()
     local session = require "moonclave.cli.repl.session".new {}
     local promised = {}
@@ -89,7 +64,7 @@ describe("the page on stability", function()
 
   it(
     "lists each exit code",
-    function() assert_agree(set_of(help "", "\n  (%d+) "), set_of(PAGE, "\n| (%d+) |")) end
+    function() assert_agree(set_of(help(), "\n  (%d+) "), set_of(PAGE, "\n| (%d+) |")) end
   )
 
   it("names each of Moonclave's environment variables", function()

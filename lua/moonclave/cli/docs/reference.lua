@@ -72,7 +72,8 @@ local function add_tag(entry, tag, rest)
 end
 
 -- Returns the entries of a file. An entry is { name, signature, class, text, parts }, and a part is
--- { tag, name, type, text }.
+-- { tag, name, type, text }. A function whose name begins with an underscore is private, and has no
+-- entry.
 function M.entries(source)
   local entries = {}
   for lines in (source:gsub("%-%-%[%[.-%]%]", "") .. "\n"):gmatch "(.-\n)\n" do
@@ -91,7 +92,8 @@ function M.entries(source)
         entry.name = entry.name or line:match "^([%w_.]+) = "
       end
     end
-    if entry.name and (entry.signature or entry.parts[1] or entry.text ~= "") then
+    local is_public = entry.name and not entry.name:find "[.:]_"
+    if is_public and (entry.signature or entry.parts[1] or entry.text ~= "") then
       entries[#entries + 1] = entry
     end
   end

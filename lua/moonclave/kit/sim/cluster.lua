@@ -137,12 +137,12 @@ local function ended(self, reported)
 end
 
 -- Returns the name that the next new node gets, as in node_init of src/sim/world/setup.c.
-function cluster:next_name()
+function cluster:_next_name()
   return self.pods and "pod-" .. #self.names or "n" .. #self.names + 1
 end
 
 local function add_name(self)
-  local name = self:next_name()
+  local name = self:_next_name()
   self.numbers[name] = #self.names
   table.insert(self.names, name)
 end
@@ -223,13 +223,13 @@ end
 -- ---- time ----
 
 -- Returns the violation that has ended the run, if there is one.
-function cluster:violation()
+function cluster:_violation()
   return self.policy.failure or self.box:violated() and self.box:so_far().violation
 end
 
 local function check_violation(self)
   if self.front then self.front:raise() end
-  local violation = self:violation()
+  local violation = self:_violation()
   if not violation then return end
   error(
     ("seed %d: %s does not hold at %.6f s\n  %s"):format(
@@ -971,8 +971,8 @@ function cluster:join(node, labels)
   if not self.numbers[node] then
     if #self.names == policies.NODES_MAX then
       error(("a cluster has at most %d nodes: reuse one that is down"):format(#self.names), 2)
-    elseif node ~= self:next_name() then
-      error(("join takes %s, or the name of a node that is down"):format(self:next_name()), 2)
+    elseif node ~= self:_next_name() then
+      error(("join takes %s, or the name of a node that is down"):format(self:_next_name()), 2)
     end
     add_name(self)
   elseif self:up(node) then

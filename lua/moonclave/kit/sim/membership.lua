@@ -179,7 +179,7 @@ end
 local function wait(self, seconds)
   local cluster = self.cluster
   cluster:run(2)
-  if not pcall(cluster.settle, cluster) and not cluster:violation() then
+  if not pcall(cluster.settle, cluster) and not cluster:_violation() then
     for _, name in ipairs(names.of(self.down)) do
       tell(self, "%s returns, because the cluster has no majority", name)
       cluster:restart(name)
@@ -195,7 +195,7 @@ end
 
 local function new_node_joins(self, random)
   if #self.cluster.names == policies.NODES_MAX then return false end
-  local name, draw = self.cluster:next_name(), self.scenario.join
+  local name, draw = self.cluster:_next_name(), self.scenario.join
   if draw then
     self.labels[name] = draw(random)
     policies.check_labels("sim.lua: the result of membership.join", self.labels[name])
@@ -489,7 +489,7 @@ function M.run(app, options)
   local record = options.record and records.new(options.record_rows)
   start(self, app.bundle, options.seed, random, record)
   local fine, problem = pcall(play, self, random, kept_events(trim.events), app.next_bundle)
-  local violation = self.cluster:violation()
+  local violation = self.cluster:_violation()
   local result = self.cluster.box:finish()
   if violation then
     violation.step = violation.step or result.steps

@@ -75,7 +75,7 @@ end
 ---Restarts the random number generator with another seed. The values of `random:unique` still do
 ---not repeat.
 ---@param seed integer The new seed for the generator.
-function random:reseed(seed) self.state = seed end
+function random:_reseed(seed) self.state = seed end
 
 ---Returns a random element of the list, with a probability proportional to its `weight`.
 ---@param list { weight: number }[] The tables to choose from, each with a `weight` field.

@@ -27,7 +27,7 @@ end
 -- After the arguments, a generator may return a function that gets the outcome of its request,
 -- and then the request's caller. A simulated worker may then name a SELECT to send instead.
 local function next_request(self, client, random, seed, stale)
-  random:reseed(seed)
+  random:_reseed(seed)
   local entry = random:weighted(self.scenario.list)
   local consistency = entry.kind == "query" and random() < stale and "stale" or nil
   local arguments, on_end, caller, select = entry.draw(random)
