@@ -31,6 +31,7 @@ files["scripts/bench/apps/tpcb"] = { std = "fsm" }
 files["scripts/bench/workflows/fsm.lua"] = { std = "fsm" }
 files["lua/moonclave/modules/workflows"] = { std = "fsm", read_globals = { "debug" } }
 files["lua/moonclave/worker/runner/worker.lua"] = { std = "lua54", read_globals = { "moonclave", "sleep" } }
+files["scripts/verify/endurance/app/fsm.lua"] = { std = "fsm" }
 files["scripts/verify/leases/public/api.lua"] = { read_globals = { "sleep" } }
 files["examples/orders/sim.lua"] = { read_globals = { "count" } }
 files["lua/moonclave_client"] = { std = "min", read_globals = { "core", "ngx", "vim", math = { fields = { "type" } } } }

@@ -135,4 +135,19 @@ M.program = M.build .. "/moonclave"
 -- Returns the output of `moonclave check` without the access rules at its beginning.
 function M.without_access(text) return (text:gsub("^access .-\n(%S)", "%1")) end
 
+-- Returns the disk space of the files in a folder, which may be changing or missing.
+function M.disk_bytes(path)
+  local bytes, scan = 0, uv.fs_scandir(path)
+  if not scan then return 0 end
+  for name, kind in uv.fs_scandir_next, scan do
+    local stat = uv.fs_lstat(path .. "/" .. name)
+    if kind == "directory" then
+      bytes = bytes + M.disk_bytes(path .. "/" .. name)
+    elseif stat then
+      bytes = bytes + stat.blocks * 512
+    end
+  end
+  return bytes
+end
+
 return M

@@ -6,6 +6,7 @@
 -- Like a load balancer, the clients use only nodes that are ready. If a connection breaks, they ask
 -- another node.
 local cluster = require "support.cluster"
+local shell = require "support.shell"
 local uv = require "luv"
 
 local ACCOUNTS_PER_COMMAND = 10000
@@ -195,20 +196,6 @@ function soak:kill()
   end
 end
 
-local function folder_bytes(path)
-  local bytes, scan = 0, uv.fs_scandir(path)
-  for name, kind in function() return uv.fs_scandir_next(scan) end do
-    local stat = uv.fs_lstat(path .. "/" .. name)
-    bytes = bytes
-      + (
-        kind == "directory" and folder_bytes(path .. "/" .. name)
-        or stat and stat.blocks * 512
-        or 0
-      )
-  end
-  return bytes
-end
-
 function soak:sample()
   local samples, previous = self.result.samples, self.began
   while self:wait(self.began + (#samples + 1) * self.plan.sample_s) do
@@ -227,7 +214,7 @@ function soak:sample()
       local node = self.c.nodes[name]
       local resident =
         cluster.read_file("/proc/" .. node.process.pid .. "/status"):match "VmRSS:%s*(%d+)"
-      sample.memory[i], sample.disk[i] = (resident or 0) * 1024, folder_bytes(node.data)
+      sample.memory[i], sample.disk[i] = (resident or 0) * 1024, shell.disk_bytes(node.data)
       if node.process.exited and name ~= self.down then
         error(name .. " has ended:\n" .. self.c:log(name))
       end
