@@ -4,6 +4,8 @@
 --   $ COMMAND                 is run; the lines below it are its output, in which `...` stands for
 --                             any text
 --   $ COMMAND & name=$!       runs until `kill $name`, or until the page ends
+--   n1 leader t1 #2> INPUT    in a ```console block, is given to the REPL, and must print the lines
+--                             below it
 --   ```console varies         in this block, numbers, hashes and the width of columns may differ
 --   ```text                   needs a fault or a package: the spec that has it uses `quotes` and
 --                             `command`
@@ -13,6 +15,7 @@
 --                             command waits until the nodes serve the app's present files
 --   NAME=value moonclave dev  sets the nodes' environment; the value may be $(moonclave secret)
 --   Press Ctrl-D              in the text, stops those nodes
+--   Create the folder `NAME`  in the text, creates that folder
 --   Save this as `FILE`:      before any block, writes that file. A ```lua block needs this line or
 --                             the next
 --   Add this to `FILE`, before its last line:
@@ -24,6 +27,9 @@ local shell = require "support.shell"
 
 local reader = {}
 reader.__index = reader
+
+-- The pattern of the REPL's prompt at the beginning of a line.
+reader.PROMPT = "\nn%d leader t%d+ #%d+> "
 
 local PORTS = {
   "5001",
@@ -271,6 +277,8 @@ function reader:follow(page)
       stop(self.nodes, "sigterm")
       self.nodes, self.app, self.served = nil, nil, nil
     end
+    local folder = before:match "Create the folder `([^`]*)`"
+    if folder then shell.must("mkdir '%s/%s'", self.folder, folder) end
     if app then self:start(app, flags, head:match "^[%u%d_]+=.* " or "") end
     if note == "fragment" then
       assert(load(block))
@@ -278,6 +286,10 @@ function reader:follow(page)
       assert(self:save(before, block) or kind ~= "lua", "this snippet is not saved:\n" .. block)
     end
     local typed = kind == "text" and "" or "\n" .. block:gsub("\\\n", "")
+    if kind == "console" then
+      typed =
+        typed:gsub(reader.PROMPT .. "([^\n]*)", "\n$ moonclave repl 127.0.0.1:5001 -e '%1'")
+    end
     for command, shown in typed:gsub("\n%$ ", "\0"):gmatch "\0([^\n\0]+)([^\0]*)" do
       self:type(command, shown:match "^%s*(.-)%s*$", note == "varies")
       count = count + 1

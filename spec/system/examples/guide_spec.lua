@@ -18,6 +18,9 @@ local function follows(...)
       for _, page in ipairs(pages) do
         local _, commands =
           cluster.read_file(page):gsub("```text\n.-```", ""):gsub("\n *%$ ", "")
+        for block in cluster.read_file(page):gmatch "```console(.-)```" do
+          commands = commands + select(2, block:gsub(reader.PROMPT, ""))
+        end
         assert.is_true(commands > 0)
         assert.equal(commands, someone:follow(page))
       end
