@@ -11,7 +11,7 @@ local uv = require "luv"
 local KEYS = { "a", "b" }
 local KINDS = { "read", "read", "read", "write", "append" }
 local CLIENTS = 3
-local BURSTS, PAUSE_S = 20, 0.5 -- of a window; in a burst, each client sends one request
+local BURSTS, PAUSE_S = 20, 1 -- of a window; in a burst, each client sends one request
 
 local M = {}
 

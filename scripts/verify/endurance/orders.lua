@@ -4,7 +4,7 @@
 local cluster = require "support.cluster"
 local testbed = require "scripts.verify.endurance.testbed"
 
-local PAUSE_S, SLEEP_S_MAX = 3, 20
+local PAUSE_S, SLEEP_S_MAX = 6, 20
 
 local M = {}
 
