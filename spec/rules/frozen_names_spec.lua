@@ -1,6 +1,7 @@
 -- A deployed app has its own copy of the shipped modules (lua/moonclave/modules), and later
 -- programs must still run that copy. These lists pin the names that the copies take from the
--- program. A name stays here even when the current modules no longer use it.
+-- program, including private ones. A name stays here even when the current modules no longer use
+-- it.
 local bundles = require "moonclave.fsmcore"
 local fsm = require "support.fsm"
 local shell = require "support.shell"
@@ -13,9 +14,9 @@ ctx.sql.put ctx.sql.range ctx.sql.update ctx.term ctx.time
 dates dates.date dates.time debug.getinfo debug.traceback error
 expire expires ipairs json json.decode json.encode key load log math.abs math.ceil math.huge
 math.max math.maxinteger math.min math.mininteger math.random math.tointeger math.type moonclave
-moonclave.array moonclave.as_app moonclave.limited moonclave.object moonclave.on_rollback
-moonclave.pure moonclave.deferrable moonclave.report_bug moonclave.savepoint moonclave.stop
-moonclave.stoppable moonclave.try moonclave.with_fresh_libraries next null os.date os.time
+moonclave.array moonclave._as_app moonclave._limited moonclave.object moonclave.on_rollback
+moonclave._pure moonclave._deferrable moonclave._report_bug moonclave._savepoint moonclave._stop
+moonclave._stoppable moonclave.try moonclave._with_fresh_libraries next null os.date os.time
 pairs pcall range rawset require select setmetatable sha256 sha256.digest sha256.hex string
 string.byte string.find string.format string.gmatch string.gsub string.lower string.match
 string.pack string.sub string.unpack table table.concat table.insert table.remove table.sort

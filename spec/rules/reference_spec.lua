@@ -33,10 +33,13 @@ local function documented(file, objects, set)
   return set
 end
 
+-- A name that begins with an underscore is private, and needs no documentation.
 local function assert_same(real, written)
   local wrong = {}
   for name in pairs(real) do
-    wrong[#wrong + 1] = not written[name] and name .. " is not documented" or nil
+    local is_private = name:find "^_" or name:find "%._"
+    wrong[#wrong + 1] = not (written[name] or is_private) and name .. " is not documented"
+      or nil
   end
   for name in pairs(written) do
     wrong[#wrong + 1] = not real[name] and name .. " does not exist" or nil
@@ -143,7 +146,7 @@ describe("the guide's reference", function()
     written["request.id"] = nil -- nil unless a server has passed on the request
     written["request.data"] = nil -- nil unless the route declares a body
     written["request.parts"] = nil -- nil unless the route declares a multipart form
-    assert_same(set_of((node.answers[exchange].body:gsub("%S+%.__%S+", ""))), written)
+    assert_same(set_of(node.answers[exchange].body), written)
   end)
 
   it(

@@ -56,7 +56,7 @@ end
 function M.report(ctx, work, name, err)
   if ctx.error_kind(err) ~= "bug" then return end
   local traceback = type(err.traceback) == "string" and err.traceback or nil
-  moonclave.report_bug(work, name, M.describe_bug(err), traceback)
+  moonclave._report_bug(work, name, M.describe_bug(err), traceback)
 end
 
 ---Returns the text of an error with a code. If the error is a bug only because nothing has caught

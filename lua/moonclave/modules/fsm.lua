@@ -108,7 +108,7 @@ local function calls_of(host)
     if not host.ctx then
       fail("fsm.lua calls `%s` while it loads: call it in a command, a query or init", name)
     end
-    if moonclave.pure() then
+    if moonclave._pure() then
       fail("the %s `%s` would run again in each replay: use flow:%s", kind, name, kind)
     end
     local body = host.bodies[kind][name]
@@ -122,7 +122,7 @@ local function calls_of(host)
       local err = { code = "bad_request", message = checked, fields = fields or {} }
       return nil, err, false, names_unknown(fields)
     end
-    local protect = kind == "query" and host.read_only or moonclave.savepoint
+    local protect = kind == "query" and host.read_only or moonclave._savepoint
     local entry = host.declare[name]
     local call = entry and entry.result and checking[kind] or run
     local fine, result = protect(call, caught, name, body, state, checked, host.ctx)

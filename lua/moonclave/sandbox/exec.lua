@@ -82,7 +82,7 @@ local function call(kind, name, arguments)
     if field.rule == "unknown" then error(checked, 2) end
   end
   if not root then error { code = "bad_request", message = checked, fields = fields } end
-  local protect = kind == "query" and host.read_only or moonclave.savepoint
+  local protect = kind == "query" and host.read_only or moonclave._savepoint
   local is_done, result = protect(result_of, detach, body, root, checked, ctx)
   if not is_done then error(result, 0) end
   return result

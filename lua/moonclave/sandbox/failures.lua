@@ -246,7 +246,7 @@ local function change_all(kind, action)
   for _, id in ipairs(ids) do
     local is_done, why = true, nil
     if kind.has(id) then
-      is_done, why = moonclave.savepoint(change_one, readable, kind, action, id)
+      is_done, why = moonclave._savepoint(change_one, readable, kind, action, id)
     end
     if not is_done then rejected[#rejected + 1] = { id = id, message = why } end
   end
@@ -270,7 +270,7 @@ end
 -- Makes the change, and rolls it back. Its reply and its errors are thus those of the real call.
 local function dry_run(kind, action)
   local reply
-  local _, err = moonclave.savepoint(function()
+  local _, err = moonclave._savepoint(function()
     reply = change(kind, action)
     error { code = "dry_run" }
   end, function(raised) return raised end)

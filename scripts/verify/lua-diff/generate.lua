@@ -45,13 +45,13 @@ local rules = {
     out(count(state.t,{after=$i}));for k,v in range($t,{to=$v,reverse=$v}) do out(k,v) end;
     out(os.date("!%c %G %V",$i));out(os.time({year=20$d$d,month=$i,day=$v}));out(debug.getinfo($d).currentline);
     out(xpcall(function() $x end,debug.traceback));out(debug.traceback($v,$d));
-    out(moonclave.savepoint(function() moonclave.as_app() state.x=$v $x end,type)) out(state.x);
-    out(moonclave.savepoint(function() moonclave.on_rollback(function() state.x=$d end) $x end,type)) out(state.x);
-    out(moonclave.deferrable(function() $x end,type));
+    out(moonclave._savepoint(function() moonclave._as_app() state.x=$v $x end,type)) out(state.x);
+    out(moonclave._savepoint(function() moonclave.on_rollback(function() state.x=$d end) $x end,type)) out(state.x);
+    out(moonclave._deferrable(function() $x end,type));
     out(moonclave.try(function() $x end)) out(moonclave.try(error,{code="no"}));
-    out(moonclave.with_fresh_libraries(function() $x end)) out(pcall(moonclave.report_bug,"job","a",$v));
-    out(moonclave.limited(1000,function() for n=1,$d$d do $x end end,type));
-    out(moonclave.stoppable(function() out(moonclave.pure($v)) $x pcall(moonclave.stop,$v) $x end,type));
+    out(moonclave._with_fresh_libraries(function() $x end)) out(pcall(moonclave._report_bug,"job","a",$v));
+    out(moonclave._limited(1000,function() for n=1,$d$d do $x end end,type));
+    out(moonclave._stoppable(function() out(moonclave._pure($v)) $x pcall(moonclave._stop,$v) $x end,type));
     out(range({$t},{fields={$i,$v}})());
     out(math.random($i));out(require("moonclave").object(),moonclave.array());log($v)]],
   x = list [[out($v);out($f);out($s);out($i);state.x=$v out(state.x);if $v then $x else $x end;for n=1,3 do $x end;

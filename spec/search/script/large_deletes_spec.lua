@@ -33,7 +33,7 @@ function fsm.commands.run(_, program, ctx)
   for _, call in ipairs { "delete", "put", "range" } do
     sql[call] = function(name, ...) return ctx.sql[call](name:gsub("^u", t.name), ...) end
   end
-  return run(program, { sql = sql, savepoint = moonclave.savepoint })
+  return run(program, { sql = sql, savepoint = moonclave._savepoint })
 end
 return fsm]]
 

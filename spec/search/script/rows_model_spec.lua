@@ -29,14 +29,14 @@ local function env(ctx)
   for _, call in ipairs { "delete", "get", "put", "range", "update" } do
     sql[call] = function(name, ...) return ctx.sql[call](name:gsub("^%%w+", app.names), ...) end
   end
-  return { sql = sql, savepoint = moonclave.savepoint, null = null }
+  return { sql = sql, savepoint = moonclave._savepoint, null = null }
 end
 function fsm.queries.run(_, program, ctx) return run(program, env(ctx)) end
 function fsm.commands.run(state, a, ctx)
   if a.timer then ctx.after(1, "run", { program = a.timer }) end
   if a.endless then
     local rounds = 0
-    moonclave.limited(2000, function()
+    moonclave._limited(2000, function()
       while pcall(run, a.endless, env(ctx)) ~= nil do rounds = rounds + 1 end
     end, tostring)
     state.rounds = rounds
@@ -353,7 +353,7 @@ return fsm]]
   it("stays small if other writes are undone between the reads of a queue", function()
     local code = [[for id = 1, 600 do
       take(sql, id, 0)
-      moonclave.savepoint(function() add(sql, 0, 1, 0) error "undone" end, tostring)
+      moonclave._savepoint(function() add(sql, 0, 1, 0) error "undone" end, tostring)
     end]]
     assert_few(700, count_lookups(QUEUE, code))
   end)

@@ -43,10 +43,10 @@ describe("random changes in savepoints that fail", function()
       for _, step in ipairs(steps) do
         local held = { [0] = c.held[0], c.held[1] }
         if step.limit then -- The steps run out anywhere, also within a change.
-          moonclave.limited(step.limit, function() while true do run(state, step.steps, c) end end, tostring)
+          moonclave._limited(step.limit, function() while true do run(state, step.steps, c) end end, tostring)
           c.held = held
         elseif step.steps then
-          if not moonclave.savepoint(function() run(state, step.steps, c); assert(not step.fails) end, tostring) then
+          if not moonclave._savepoint(function() run(state, step.steps, c); assert(not step.fails) end, tostring) then
             c.held = held
           end
         else

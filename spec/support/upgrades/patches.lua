@@ -43,12 +43,12 @@ return {
   error_text = {
     {
       "src/script/fsm/calls/savepoints.c",
-      "moonclave%.stop works only",
-      "moonclave.stop is valid only",
+      "moonclave%._stop works only",
+      "moonclave._stop is valid only",
     },
   },
   removed_function = {
-    { "src/script/fsm/calls/savepoints.c", '{"stoppable",', '{"abortable",' },
+    { "src/script/fsm/calls/savepoints.c", '{"_stoppable",', '{"_abortable",' },
   },
 
   -- Nodes with and without these changes can work together.

@@ -66,7 +66,7 @@ describe("moonclave check", function()
     "table.insert(s.list, table.remove(s.list, 1))",
     "s.c = s.a s.c = nil",
     "s.c = copy(s.a)",
-    "moonclave.savepoint(function() s.c = { s.a } s.b.a = s.a error 'no' end, tostring)",
+    "moonclave._savepoint(function() s.c = { s.a } s.b.a = s.a error 'no' end, tostring)",
     "s.c = s.a -- check: ignore",
     "return #{ nil, 'why' } + #{ 1, nil, 3 }",
     "s.d = s.d or { 1, 2 } s.e = s.e or { n = 1 } return #s.d + #s.e",
@@ -83,7 +83,7 @@ describe("moonclave check", function()
   )
 
   it("warns once about a loop, and changes neither its steps nor its result", function()
-    local source = app [[s.b[3] = 0 moonclave.limited(20000, function()
+    local source = app [[s.b[3] = 0 moonclave._limited(20000, function()
       while true do log(#s.b + #{ [2] = 2 }) s.c = { s.a } end
     end, tostring) s.c = s.a]]
     local outcomes = {}

@@ -204,7 +204,7 @@ describe("moonclave dev", function()
         [[
         fsm.commands.odd = require "odd"
         function fsm.commands.later(_, c, ctx) ctx.after(1, c.name, c.with) end
-        function fsm.commands.work() moonclave.report_bug("job", "mail", "bad", "odd.lua:1") end
+        function fsm.commands.work() moonclave._report_bug("job", "mail", "bad", "odd.lua:1") end
         fsm.sql = { tables = { t = { key = { "id" }, columns = { id = "integer" } } },
           queries = { wrong = "SELECT abs(-9223372036854775807 - 1) AS n" } }
         return fsm]]

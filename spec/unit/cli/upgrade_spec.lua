@@ -36,12 +36,12 @@ describe("the search for functions that this program lacks", function()
     local files = fsm.files(fsm.bundle { ["fsm.lua"] = source })
     for path, text in pairs(files) do
       files[path] = text
-        :gsub("moonclave%.stoppable", "%0_old")
+        :gsub("moonclave%._stoppable", "%0_old")
         :gsub("ctx%.new_id", "%0_old")
         :gsub("sha256%.hex", "%0_old")
     end
     assert.same(
-      { "ctx.new_id_old", "moonclave.stoppable_old", 'require("moonclave.sha256").hex_old' },
+      { "ctx.new_id_old", "moonclave._stoppable_old", 'require("moonclave.sha256").hex_old' },
       lacking(files)
     )
   end)

@@ -111,7 +111,7 @@ describe("deleting the parent of rows with set_null", function()
     start()
     run "for id = 4, 100 do sql.put('keys', { id = id, user = 1 }) end"
     local steps = run [[for steps = 1000, 1000000, 2000 do
-      if moonclave.limited(steps, sql.delete, tostring, 'users', { id = 1 }) then return steps end
+      if moonclave._limited(steps, sql.delete, tostring, 'users', { id = 1 }) then return steps end
       assert(sql.get('users', { id = 1 }) and sql.get('keys', { id = 1 }).user)
     end]]
     assert.is_true(steps > 10000)

@@ -81,8 +81,8 @@ struct budget {
     bool has_scanned_tables; /* In the running call, next has scanned a large table (order.c). */
     int64_t steps_left;
     uint64_t share;      /* The limit of the innermost budget_begin_share, or 0. */
-    unsigned stoppables; /* The number of running calls of moonclave.stoppable. */
-    /* moonclave.stop was called, and the innermost of those calls has not returned yet. */
+    unsigned stoppables; /* The number of running calls of moonclave._stoppable. */
+    /* moonclave._stop was called, and the innermost of those calls has not returned yet. */
     bool stopping;
     /* The instructions until the next tick, while the hook of the profiler or the debugger counts
      * them (fsm/calls/observer.c). Otherwise 0. */
@@ -183,7 +183,7 @@ int budget_end(lua_State *L, enum budget_stop why);
  * BUDGET_VIOLATION. May raise, because it charges for the instructions since the last tick. */
 void budget_resume(lua_State *L);
 /* Call it after every protected call. It raises again the errors that a script must not catch: a
- * spent budget, a violation, and moonclave.stop. */
+ * spent budget, a violation, and moonclave._stop. */
 void budget_rethrow(lua_State *L, int status);
 
 #endif

@@ -1,7 +1,7 @@
 -- Finds the names that a state machine's source takes from the program, and that this program
 -- lacks. Loading the app does not find them, because Lua looks a name up only when its line runs.
 --
--- A name is an expression, such as `moonclave.pure`, `ctx.sql.get` or
+-- A name is an expression, such as `moonclave.try`, `ctx.sql.get` or
 -- `require("moonclave.json").encode`. Locals that hold a name are followed. The shipped modules
 -- need every name that they mention. The app's own files may test for a name, so only their calls
 -- count. Rocks often have code for other versions of Lua, so only their calls of Moonclave count.

@@ -465,7 +465,7 @@ local function fail(world, call_key, call, failure, answer)
   unlease(world, call_key, call)
   call.failures, call.postponed, failure = failed, nil, values.cut(failure)
   if is_bug then
-    moonclave.report_bug("action", world.ctx.name .. "." .. M.action_of(call), failure)
+    moonclave._report_bug("action", world.ctx.name .. "." .. M.action_of(call), failure)
   end
   if
     answer.final

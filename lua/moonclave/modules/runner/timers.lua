@@ -8,7 +8,7 @@ local M = {}
 ---instead, the caller must record that, because ctx.cancel takes it off the list of failed timers.
 ---A query cannot call this function.
 function M.is_pending(ctx, timer)
-  return not moonclave.savepoint(function() assert(not ctx.cancel(timer)) end, tostring)
+  return not moonclave._savepoint(function() assert(not ctx.cancel(timer)) end, tostring)
 end
 
 ---Takes the error of ctx._attempt in a timer's command. Raises it if it is temporary, so that the

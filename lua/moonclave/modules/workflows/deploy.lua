@@ -29,7 +29,7 @@ local function objection(world, run)
   end
   -- There is nothing to replay if the workflow is running its compensations, or has not begun.
   if run.error or not steps[1] and world.define[run.name] then return nil end
-  local fine, pass = moonclave.limited(
+  local fine, pass = moonclave._limited(
     world.options.instructions_max,
     replay.run,
     function(err) return { bug = { message = tostring(err) } } end,

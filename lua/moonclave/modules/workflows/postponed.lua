@@ -60,7 +60,7 @@ end
 ---Returns the results of ctx._attempt for a command or query. If the code needs an index that is
 ---not ready or a locked table, returns nil and a temporary error.
 function M.call(ctx, kind, name, arguments)
-  return results_of(moonclave.deferrable(ctx._attempt, pass_on, kind, name, arguments))
+  return results_of(moonclave._deferrable(ctx._attempt, pass_on, kind, name, arguments))
 end
 
 ---Notes that a step has met the temporary error `err`, and that the workflow must try again.

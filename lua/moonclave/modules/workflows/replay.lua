@@ -46,7 +46,7 @@ local DURATION_MS_MAX = runner_options.DURATION_MS_MAX
 
 local function stop(pass)
   pass.stopped = true
-  moonclave.stop()
+  moonclave._stop()
 end
 
 -- Stops a dry pass where another pass would go on.
@@ -75,14 +75,14 @@ local function misfit(pass, ...)
 end
 
 local function purely(body, ...)
-  moonclave.pure(true)
+  moonclave._pure(true)
   return body(...)
 end
 
 -- Calls the workflow's function or a branch. Returns true and the result, false and the rejection,
 -- or nil if the function stopped.
 local function attempt(pass, body, ...)
-  local ended, result, err = moonclave.stoppable(purely, function(raised)
+  local ended, result, err = moonclave._stoppable(purely, function(raised)
     if not values.has_code(raised) then
       note_bug(
         pass,
@@ -412,9 +412,9 @@ end
 
 -- Executes a new step by calling `action`, which returns a result, or nil and an error.
 local function perform(pass, step, action, ...)
-  moonclave.pure(false)
+  moonclave._pure(false)
   local fine, result, err = pcall(action, ...)
-  moonclave.pure(true)
+  moonclave._pure(true)
   local kind = not fine and "bug" or err and failures.kind_of(err)
   if kind == "temporary" then wait_to_repeat(pass, step, err) end
   if kind == "bug" then
@@ -853,7 +853,7 @@ end
 ---A dry pass has `would_go_on` if another pass would have added a step, or decided a race.
 ---If `dry` is "lines", the pass also has `lines`: the debug.getinfo of each step, by its place.
 function M.run(world, run, steps, dry)
-  return moonclave.with_fresh_libraries(run_pass, world, run, steps, dry)
+  return moonclave._with_fresh_libraries(run_pass, world, run, steps, dry)
 end
 
 return M

@@ -154,7 +154,7 @@ function M.suspend(world, run, bug)
   run.awaits_worker, run.is_exhausted = bug.awaits_worker, bug.is_exhausted
   narrow_accepted(world, run)
   run.traceback = failures.positions(bug.traceback, true)
-  moonclave.report_bug("workflow", run.name, run.problem, run.traceback)
+  moonclave._report_bug("workflow", run.name, run.problem, run.traceback)
   log(
     ("warning: the workflow %s (%s) is suspended: %s"):format(
       run.id,
@@ -280,7 +280,7 @@ end
 local function close_batch(world, run)
   run.batch_size, run.batch_until = nil, nil
   if run.cancel or count(world.state.events, { prefix = key(run.id) }) <= 2 then return end
-  moonclave.limited(world.options.instructions_max // 8, deliver_batch, tostring, world, run)
+  moonclave._limited(world.options.instructions_max // 8, deliver_batch, tostring, world, run)
 end
 
 -- ---- starting and ending ----
@@ -472,7 +472,7 @@ end
 local function finish(world, run, ...)
   if not world.options.on_end then return end_run(world, run, ...) end
   local id = run.id
-  local fine, outcome = moonclave.savepoint(end_run, as_bug, world, run, ...)
+  local fine, outcome = moonclave._savepoint(end_run, as_bug, world, run, ...)
   if fine then return outcome end
   return M.find(world.state, id), outcome
 end
@@ -490,7 +490,7 @@ end
 -- Returns the new history.
 local function correct_compensations(world, run, steps)
   local corrected = history.decode(run.steps)
-  local fine, pass = moonclave.limited(
+  local fine, pass = moonclave._limited(
     most_instructions(world, run),
     replay.run,
     tostring,
@@ -584,7 +584,7 @@ local function interrupt(world, run, steps, pass, bug)
 end
 
 local function advance(world, run)
-  moonclave.as_app() -- A step must not depend on whose command has woken the workflow.
+  moonclave._as_app() -- A step must not depend on whose command has woken the workflow.
   local steps, cancel = history.decode(run.steps), run.cancel
   if run.error then
     if run.accepted or compensations.has_unserved(world.state, steps) then
@@ -685,8 +685,8 @@ end
 local function try_to_advance(world, run, instructions_max)
   world.state.busy, world.cut = true, nil
   postponed.begin(world, run)
-  local fine, outcome = moonclave.with_fresh_libraries(
-    moonclave.limited,
+  local fine, outcome = moonclave._with_fresh_libraries(
+    moonclave._limited,
     instructions_max,
     advance,
     as_bug,

@@ -8,7 +8,7 @@ function fsm.init() return { sum = words.weigh "a", spare = 0 } end
 
 function fsm.commands.add(state, args)
   local spare = 0
-  moonclave.limited(3000, function()
+  moonclave._limited(3000, function()
     words.weigh(args.word)
     while ("x"):rep(80) do
       spare = spare + 1

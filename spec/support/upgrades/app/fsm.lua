@@ -54,7 +54,7 @@ function fsm.commands.encode(state, args)
   state.encoded = args.calls
 end
 
-function fsm.commands.catch(state) state.caught = select(2, pcall(moonclave.stop)) end
+function fsm.commands.catch(state) state.caught = select(2, pcall(moonclave._stop)) end
 
 function fsm.commands.set_timers(_, args, ctx)
   for _ = 1, args.count do

@@ -147,7 +147,7 @@ end)
 describe("a program without a function that a deployed module calls #extra", function()
   with_patches { "removed_function" }
 
-  it_fails_the_test_suite "probe run return moonclave%.stoppable"
+  it_fails_the_test_suite "probe run return moonclave%._stoppable"
 
   it_cannot_change_the_past(
     function(service)

@@ -103,7 +103,7 @@ describe("a read that passes rows which the file still has", function()
 
     it("finds the rows again if the delete is rolled back", function()
       local code = [[delete(1, 5000) delete(5004, 10000)
-        moonclave.savepoint(function() delete(5001, 5003) error(ids 't.by_n') end, tostring)
+        moonclave._savepoint(function() delete(5001, 5003) error(ids 't.by_n') end, tostring)
         delete(0, 0)
         return ids 't.by_n']]
       assert.equal("5003 5002 5001", run(code))

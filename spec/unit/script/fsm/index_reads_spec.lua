@@ -53,7 +53,7 @@ describe("reading an index", function()
   end)
 
   it("finds a row again after its deletion was read and then undone", function()
-    local code = [[moonclave.savepoint(function()
+    local code = [[moonclave._savepoint(function()
       sql.delete('t', { id = 1 })
       error(ids('t.first', { place = 2 }))
     end, tostring)

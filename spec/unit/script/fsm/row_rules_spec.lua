@@ -116,7 +116,7 @@ describe("the rules of SQL tables", function()
 
   it("do not read the parent again if an update keeps the reference", function()
     run "put('users', { id = 3, mail = ('x'):rep(1000000) }) put('nodes', { id = 1, user = 3 })"
-    local limited = "return (moonclave.limited(3000, function() %s end, tostring))"
+    local limited = "return (moonclave._limited(3000, function() %s end, tostring))"
     assert.is_true(run(limited:format "sql.update('nodes', { id = 1 }, { pin = 1 })"))
     assert.is_false(run(limited:format "put('nodes', { id = 1, user = 3 })"))
   end)
@@ -147,7 +147,7 @@ describe("the rules of SQL tables", function()
         failure "pcall(sql.delete, 'users', { id = 1 })"
       )
     end
-    local limited = "moonclave.limited(50000, sql.delete, tostring, 'users', { id = 1 })"
+    local limited = "moonclave._limited(50000, sql.delete, tostring, 'users', { id = 1 })"
     assert.matches("many children", run(("return (select(2, %s))"):format(limited)))
     assert.matches(
       "endless loop",
@@ -169,7 +169,7 @@ describe("the rules of SQL tables", function()
   it("follow a long chain, and count its steps", function()
     run "for id = 1, 3000 do put('nodes', { id = id, up = math.max(id - 1, 1) }) end"
     local delete = "sql.delete, tostring, 'nodes', { id = 1 }"
-    assert.is_false(run(("return (moonclave.limited(100000, %s))"):format(delete)))
+    assert.is_false(run(("return (moonclave._limited(100000, %s))"):format(delete)))
     assert.equal(3000, count "nodes")
     assert.is_true(run(("return (xpcall(%s))"):format(delete)))
     assert.equal(0, count "nodes")
@@ -179,7 +179,7 @@ describe("the rules of SQL tables", function()
     "forget the values and the cascades of a savepoint that is rolled back",
     function()
       run [[put('nodes', { id = 1, user = 1 })
-      assert(select(2, moonclave.savepoint(function()
+      assert(select(2, moonclave._savepoint(function()
         sql.delete('users', { id = 1 })
         put('users', { id = 3, mail = 'ä' })
         put('users', { id = 4, mail = 'b' })

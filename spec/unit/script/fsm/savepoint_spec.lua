@@ -1,4 +1,4 @@
--- moonclave.savepoint, limited, stoppable and stop.
+-- moonclave._savepoint, _limited, _stoppable and _stop.
 local fsm = require "native.machine"
 local support = require "support.fsm"
 local value, failure = support.value, support.failure
@@ -14,14 +14,14 @@ describe("a savepoint", function()
       assert.same(
         { { true, 3, "b" }, { false, "no!" }, { a = 1, c = 3 } },
         result [[
-      local kept = { moonclave.savepoint(function(n)
+      local kept = { moonclave._savepoint(function(n)
         state.a = 1
-        moonclave.savepoint(function() state.a, state.b = 2, 2; error "inner" end, same)
+        moonclave._savepoint(function() state.a, state.b = 2, 2; error "inner" end, same)
         state.c = n
         return n, "b"
       end, same, 3) }
-      local undone = { moonclave.savepoint(function()
-        moonclave.savepoint(function() state.d = 4 end, same)
+      local undone = { moonclave._savepoint(function()
+        moonclave._savepoint(function() state.d = 4 end, same)
         error("no", 0)
       end, function(err) return state.d and err .. "!" end) }
       return { kept, undone, state }]]
@@ -37,7 +37,7 @@ describe("a savepoint", function()
         result [[
       state.old, state.z = { n = 1 }, true
       local old, new, walk = state.old, { n = 5 }, range(state)
-      moonclave.savepoint(function()
+      moonclave._savepoint(function()
         old.n, state.old, state.new = 2, nil, new
         walk()
         error "no"
@@ -59,7 +59,7 @@ describe("a savepoint", function()
         return
       end
       for i = 1, 3000 do state["k" .. i].n = 2 end
-      moonclave.savepoint(function() walk(); error "no" end, same)
+      moonclave._savepoint(function() walk(); error "no" end, same)
       local sum = 0
       for _, record in pairs(state) do sum = sum + record.n end
       return sum]],
@@ -78,7 +78,7 @@ describe("a savepoint", function()
           failure(
             [[
       state.large = ("x"):rep(100000)
-      for _ = 1, 100 do moonclave.savepoint(function() state.large = nil; error "no" end, log) end]],
+      for _ = 1, 100 do moonclave._savepoint(function() state.large = nil; error "no" end, log) end]],
             { settings = { command_steps_max = 500000 } }
           )
         )
@@ -98,7 +98,7 @@ describe("a savepoint", function()
       state.removed = { [long] = 1 }
       expire(state.removed, long, 1 << 50)
       state.removed = nil
-      for _ = 1, 1000 do moonclave.savepoint(type, log, 1) end]],
+      for _ = 1, 1000 do moonclave._savepoint(type, log, 1) end]],
             { settings = { command_steps_max = 500000 } }
           )
         )
@@ -111,7 +111,7 @@ describe("a savepoint", function()
       [[
       for i = 1, 40 do
         if command == "fill" then state[i] = { a = { n = i, s = ("x"):rep(500) }, b = { n = 1 } } else
-          moonclave.savepoint(function() state[i].b.n, state[i].a = 2, nil; state[i] = 1; error "no" end, same)
+          moonclave._savepoint(function() state[i].b.n, state[i].a = 2, nil; state[i] = 1; error "no" end, same)
         end
       end]],
       SAME
@@ -132,14 +132,14 @@ describe("a savepoint", function()
 
   it("does not let a query write, and does not catch the step limit", function()
     local machine = support.machine(
-      support.app("return { moonclave.savepoint(rawset, same, state, 1, 1) }", SAME)
+      support.app("return { moonclave._savepoint(rawset, same, state, 1, 1) }", SAME)
     )
     assert.matches("a query cannot change the state", select(2, machine:query "run")[2])
     assert.matches(
       "command_steps_max",
       (
         failure(
-          "moonclave.savepoint(function() while true do end end, log)",
+          "moonclave._savepoint(function() while true do end end, log)",
           { settings = { command_steps_max = 20000 } }
         )
       )
@@ -157,9 +157,9 @@ describe("a limited savepoint", function()
         [[
       local function deeper() return 1 + deeper() end
       local function forever() state.a = 1 while true do pcall(function() while true do end end) end end
-      state.loop = { moonclave.limited(5000, forever, same) }
-      state.deep = { moonclave.limited(200000, deeper, same) }
-      state.fine = { moonclave.limited(5000, same, same, 7) }
+      state.loop = { moonclave._limited(5000, forever, same) }
+      state.deep = { moonclave._limited(200000, deeper, same) }
+      state.fine = { moonclave._limited(5000, same, same, 7) }
       return state]],
         OPTIONS
       )
@@ -181,7 +181,7 @@ describe("a limited savepoint", function()
       local t = {}
       for i = 1, 200 do t["k" .. i] = i % 7 == 0 and { ("x"):rep(i), i } or i end
       for steps = 1000, 9000, 137 do
-        moonclave.limited(steps, function() state[steps] = copy(t); state.last = copy(t) end, same)
+        moonclave._limited(steps, function() state[steps] = copy(t); state.last = copy(t) end, same)
       end]],
       SAME
     )
@@ -200,7 +200,7 @@ describe("a limited savepoint", function()
         "more than 1000000 steps %(command_steps_max",
         (
           failure(
-            "for _ = 1, 11 do moonclave.limited(100000, function() while true do "
+            "for _ = 1, 11 do moonclave._limited(100000, function() while true do "
               .. "end end, same) end",
             OPTIONS
           )
@@ -210,7 +210,7 @@ describe("a limited savepoint", function()
   )
 end)
 
-describe("moonclave.stop", function()
+describe("moonclave._stop", function()
   it(
     "unwinds pcall, xpcall, load and savepoints, up to the innermost stoppable",
     function()
@@ -221,14 +221,14 @@ describe("moonclave.stop", function()
       local function deep()
         local _ <close> = setmetatable({}, { __close = function() assert(pcall(same)) end })
         state.undone = true
-        pcall(xpcall, load, function() state.handled = true end, moonclave.stop)
+        pcall(xpcall, load, function() state.handled = true end, moonclave._stop)
         state.went_on = true
       end
-      moonclave.stoppable(function()
-        local results = table.pack(moonclave.stoppable(function()
+      moonclave._stoppable(function()
+        local results = table.pack(moonclave._stoppable(function()
           local _ <close> = setmetatable({}, { __close = function() state.closed = true; error "ignored" end })
           state.kept = true
-          moonclave.savepoint(deep, same)
+          moonclave._savepoint(deep, same)
         end, same))
         state.results = { results.n, tostring(results[1]), select(2, pcall(error, "later")) }
       end, same)
@@ -239,27 +239,27 @@ describe("moonclave.stop", function()
     end
   )
 
-  it("ends moonclave.pure, which works only within a stoppable", function()
+  it("ends moonclave._pure, which works only within a stoppable", function()
     assert.equal(
       1,
       value(
-        "moonclave.stoppable(function() moonclave.stop(moonclave.pure(true)) end, same) "
+        "moonclave._stoppable(function() moonclave._stop(moonclave._pure(true)) end, same) "
           .. "return math.random(1)",
         { before = SAME }
       )
     )
-    assert.matches("only within moonclave.stoppable", (failure "moonclave.pure(true)"))
+    assert.matches("only within moonclave._stoppable", (failure "moonclave._pure(true)"))
   end)
 
   it("is an error outside of a stoppable, which otherwise works like xpcall", function()
     assert.matches(
-      "fsm.lua:%d+: moonclave.stop works only within moonclave.stoppable",
-      (failure "moonclave.stop()")
+      "fsm.lua:%d+: moonclave._stop works only within moonclave._stoppable",
+      (failure "moonclave._stop()")
     )
     assert.same(
       { { true, 1 }, { false, "NO" } },
       value(
-        "return { { moonclave.stoppable(math.abs, log, -1) }, { moonclave.stoppable(error, "
+        "return { { moonclave._stoppable(math.abs, log, -1) }, { moonclave._stoppable(error, "
           .. 'string.upper, "no") } }'
       )
     )

@@ -68,7 +68,7 @@ describe("ctx.new_id", function()
 
   it("is rolled back with its command or savepoint, and is an error in a query", function()
     rejected("ctx.new_id() error 'no'", "no")
-    run "moonclave.savepoint(function() ctx.new_id() error 'no' end, tostring)"
+    run "moonclave._savepoint(function() ctx.new_id() error 'no' end, tostring)"
     local _, err = machine:query("run", "return ctx.new_id()")
     assert.matches("a query cannot call ctx.new_id", err.message, 1, true)
     assert.equal(1, run "return ctx.new_id()")

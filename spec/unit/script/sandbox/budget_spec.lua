@@ -126,8 +126,8 @@ describe("the step limit", function()
       { "state.t = t t.me = t", "copy(t)" },
       { "state.t = t", "state.u = { t, log }" },
       { "t = {} for _ = 1, 12 do t = { t, t } end", "state.t = { t, log }" },
-      { "t[log] = 1", "assert(moonclave.limited(1 << 40, pairs, tostring, t))" },
-      { "t[log] = 1", "assert(moonclave.limited(1 << 40, next, tostring, t))" },
+      { "t[log] = 1", "assert(moonclave._limited(1 << 40, pairs, tostring, t))" },
+      { "t[log] = 1", "assert(moonclave._limited(1 << 40, next, tostring, t))" },
     } do
       local body = "local t = {} for i = 1, 2000 do t[i] = i end %s "
         .. "for _ = 1, %d do assert(not pcall(function() %s end)) end state.t = nil"

@@ -317,7 +317,7 @@ describe("a call has the same outcome on every node at the step limit", function
       local t = { [log] = 1 }
       for i = 1, 300 do t["k" .. i] = { 1, 2, 3 } end
       pcall(function() state.t = t end)
-      moonclave.limited(1 << 40, next, tostring, t)]],
+      moonclave._limited(1 << 40, next, tostring, t)]],
     },
   } do
     it("for " .. case[1], function() sweep_steps(case[2] .. " linger()") end)

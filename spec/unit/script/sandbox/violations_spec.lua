@@ -33,9 +33,9 @@ describe("a violation", function()
   for _, body in ipairs {
     "pcall(pcall, write)",
     "xpcall(write, function() return 'hidden' end)",
-    "moonclave.savepoint(write, tostring)",
-    "moonclave.deferrable(write, tostring)",
-    "moonclave.stoppable(write, tostring)",
+    "moonclave._savepoint(write, tostring)",
+    "moonclave._deferrable(write, tostring)",
+    "moonclave._stoppable(write, tostring)",
     "pcall(function() local _ <close> = setmetatable({}, { __close = write }) error 'x' end)",
     "pcall(function() local _ <close> = setmetatable({}, { __close = error }) write() end)",
     "pcall(function() local _ <close> = setmetatable({}, { __close = count }) write() end)",
@@ -46,9 +46,9 @@ describe("a violation", function()
     )
   end
 
-  it("ends only the function in moonclave.limited, and goes to its handler", function()
+  it("ends only the function in moonclave._limited, and goes to its handler", function()
     local result = support.value [[
-      local _, why = moonclave.limited(5000, function() state.n = 1 pcall(rawset, _G, "G", 1) end, string.upper)
+      local _, why = moonclave._limited(5000, function() state.n = 1 pcall(rawset, _G, "G", 1) end, string.upper)
       return { why = why, n = state.n }]]
     assert.same({ why = "THE GLOBAL 'G' CANNOT BE SET" }, result)
   end)

@@ -21,7 +21,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before);
 enum error_code fsm_call_query(struct fsm_call *call);
 /* A function for fsm_run, which ends with BAD_REQUEST if call->function rejects the arguments. */
 int fsm_check_arguments(lua_State *L);
-/* Returns the entry's random number generator, for a draw. Raises while moonclave.pure is on. */
+/* Returns the entry's random number generator, for a draw. Raises while moonclave._pure is on. */
 struct random *fsm_generator(lua_State *L);
 
 /* ---- arguments.c ---- */

@@ -2,6 +2,9 @@
  * Calls within a call: savepoints, a stop that no pcall catches, and the functions from which
  * lua/moonclave/modules/fsm.lua builds fsm.use. Each protected call here has the arguments and the
  * results of xpcall, except that moonclave.try has those of pcall.
+ *
+ * The functions whose Lua names begin with an underscore are private. Only the shipped modules call
+ * them, but deployed apps have copies of those, so see spec/rules/frozen_names_spec.lua.
  */
 #include "script/fsm/calls/calls.h"
 
@@ -116,16 +119,23 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_deferrable)
     return 3;
 }
 
+/* (f, handler, ...): rolls back the changes of f if it raises an error, after the handler has run.
+ * That covers the state, expiry times, timers and SQL rows, but not Lua variables. */
 static int savepoint(lua_State *L)
 {
     return run_savepoint(L, INT64_MAX, false);
 }
 
+/* (f, handler, ...): a savepoint that also ends if f needs an index that is not ready, or a table
+ * that an import has locked. It then returns nil, a message and the code of that condition. */
 static int deferrable(lua_State *L)
 {
     return run_savepoint(L, INT64_MAX, true);
 }
 
+/* (steps, f, handler, ...): a savepoint that returns false and a message, without running the
+ * handler, if f exceeds the steps or overflows the stack. The steps also count towards the limit of
+ * the command. Unlike pcall, it catches violations, such as a write outside the state. */
 static int limited(lua_State *L)
 {
     const lua_Integer steps = luaL_checkinteger(L, 1);
@@ -135,13 +145,17 @@ static int limited(lua_State *L)
     return run_savepoint(L, steps, false);
 }
 
-/* The end of the enclosing savepoint restores the caller. */
+/* Continues the command as if a timer had run it, without a user and with the role "internal". The
+ * end of the enclosing savepoint restores the caller. */
 static int as_app(lua_State *L)
 {
     fsm_of(L)->caller.size = 0;
     return 0;
 }
 
+/* (f, ...): returns the results of f, which finds the libraries in fsm.reset_after_each_call as
+ * they were loaded. Afterwards they are as the caller had left them, so f must not return their
+ * tables. */
 static int with_fresh_libraries(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TFUNCTION);
@@ -195,7 +209,8 @@ static int try_call(lua_State *L)
     return lua_gettop(L);
 }
 
-/* (kind, name, message, traceback). It has no effect on the state. */
+/* (kind, name, message, traceback): lists a bug that a module has caught in `moonclave errors`,
+ * unless the command is rolled back. It has no effect on the state. */
 static int report_bug(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
@@ -210,7 +225,8 @@ static int report_bug(lua_State *L)
 
 /* ---- stopping ---- */
 
-/* A __close may call this while an outer call is stopping. */
+/* (f, handler, ...): returns nil if f calls moonclave._stop, and keeps the changes of f. A __close
+ * may call this while an outer call is stopping. */
 static int stoppable(lua_State *L)
 {
     struct budget *budget = budget_of(L);
@@ -229,35 +245,39 @@ static int stoppable(lua_State *L)
     return 1;
 }
 
+/* Leaves the innermost moonclave._stoppable. No pcall catches that, and no error handler runs, but
+ * the savepoints on the way are rolled back, and to-be-closed variables are closed. */
 static int stop(lua_State *L)
 {
     if (budget_of(L)->stoppables == 0)
-        return sandbox_raise(L, "moonclave.stop works only within moonclave.stoppable");
+        return sandbox_raise(L, "moonclave._stop works only within moonclave._stoppable");
     budget_of(L)->stopping = true;
     lua_pushliteral(L, "stopped");
     return lua_error(L);
 }
 
+/* ([on]): sets or returns whether math.random and nested calls raise an error, as they must in a
+ * workflow. The setting lasts until the innermost moonclave._stoppable returns. */
 static int pure(lua_State *L)
 {
     luaL_argcheck(L, lua_isnone(L, 1) || budget_of(L)->stoppables > 0, 1,
-                  "it works only within moonclave.stoppable");
+                  "it works only within moonclave._stoppable");
     if (!lua_isnone(L, 1)) fsm_of(L)->is_pure = lua_toboolean(L, 1);
     lua_pushboolean(L, fsm_of(L)->is_pure);
     return 1;
 }
 
-const luaL_Reg fsm_control_functions[] = {{"savepoint", savepoint},
-                                          {"limited", limited},
-                                          {"as_app", as_app},
-                                          {"with_fresh_libraries", with_fresh_libraries},
-                                          {"stoppable", stoppable},
-                                          {"stop", stop},
-                                          {"pure", pure},
+const luaL_Reg fsm_control_functions[] = {{"_savepoint", savepoint},
+                                          {"_limited", limited},
+                                          {"_as_app", as_app},
+                                          {"_with_fresh_libraries", with_fresh_libraries},
+                                          {"_stoppable", stoppable},
+                                          {"_stop", stop},
+                                          {"_pure", pure},
                                           {"on_rollback", on_rollback},
-                                          {"deferrable", deferrable},
+                                          {"_deferrable", deferrable},
                                           {"try", try_call},
-                                          {"report_bug", report_bug},
+                                          {"_report_bug", report_bug},
                                           {NULL, NULL}};
 
 /* ---- for lua/moonclave/modules/fsm.lua ---- */
