@@ -648,6 +648,10 @@ describe("moonclave check", function()
         "app/api.lua:2: no api [loading]",
       },
       {
+        { ["fsm.lua"] = good, ["api.lua"] = "return { results = {} }" },
+        "app/api.lua: nothing reads `results`",
+      },
+      {
         { ["fsm.lua"] = good, ["policy.lua"] = "\nreturn { admitt = function() end }" },
         "admitt",
       },

@@ -77,7 +77,9 @@ local function check_loading(bundle, config, files, findings, unhealthy)
     core.pack(config or core.object {}),
     code == "ok" and machine:names() or nil,
     {},
-    function(file, why) findings[#findings + 1] = finding_of(file, "loading", why) end
+    function(file, why)
+      findings[#findings + 1] = finding_of(file, "loading", (why:gsub("^api%.lua: ", "")))
+    end
   )
   local mistake = files["policy.lua"] and policy.find_mistake(bundle)
   if mistake then findings[#findings + 1] = finding_of("policy.lua", "raises", mistake) end
