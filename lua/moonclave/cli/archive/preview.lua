@@ -60,6 +60,19 @@ local function find_open_work(machine, state)
   return list
 end
 
+-- Returns the names of the backup's modules for workflows whose calls the running app may have made
+-- with other code. A new cluster that runs an unrelated app has made none.
+local function changed_workflows(machine, running, is_same_cluster)
+  local names, is_running = fsm.array {}, {}
+  for _, module in ipairs((running.modules or {}).list or {}) do
+    is_running[module.name] = true
+  end
+  for _, name in ipairs(modules.named(machine, "workflows")) do
+    if is_same_cluster or is_running[name] then names[#names + 1] = name end
+  end
+  return names
+end
+
 -- Returns what a trial would report about an app that has no API, and nil for any other app.
 local function default_api(machine, bundle)
   if fsm.files(bundle)["api.lua"] or machine:names().modules then return nil end
@@ -73,9 +86,9 @@ end
 --   access    the backup's access rules, or nil if they are not known. `opens`, `closes` and
 --             `reveals` are the changes, as in ../check/access.lua
 --   narrows   as in ../deploy/narrowing.lua
---   code      { before, after }, each with the app's hash and version, and `workflows`, the names
---             of the modules that run workflows; nil if the app is the same. A module without open
---             workflows counts too, because clients may repeat a start that the restore has undone
+--   code      { before, after }, each with the app's hash and version, and `workflows`, from
+--             changed_workflows; nil if the app is the same. A module without open workflows counts
+--             too, because clients may repeat a start that the restore has undone
 --   erased    true if the backup is of this cluster, and older than its last purge
 --   overdue   the result of find_overdue
 --   old       true if the backup is so old that overdue work makes the cluster hold its time
@@ -107,7 +120,7 @@ function M.make(reader, about, status, app, without_rows, api, running)
     code = app and status.app.hash ~= about.app and {
       before = { hash = status.app.hash, version = app.version },
       after = { hash = about.app, version = machine:version() },
-      workflows = fsm.array(modules.named(machine, "workflows")),
+      workflows = changed_workflows(machine, running, status.cluster == about.cluster),
     } or nil,
     erased = status.cluster == about.cluster and status.purge_index > about.index,
     importing = system_root.is_importing(machine, root) or nil,

@@ -58,9 +58,9 @@ local function warn_of_hidden_routes(warnings, running, routes)
   end
 end
 
--- Returns { commands, queries, declare, routes, route_types } for the running app, whose `bundle`
--- is fetched if it is nil. `app` is nil or the response to the method of that name. It lacks the
--- internal commands and queries, so they are taken from it only if the app does not load here.
+-- Returns { commands, queries, declare, modules, routes, route_types } for the running app, whose
+-- `bundle` is fetched if it is nil. `app` is nil or the response to the method of that name. It
+-- lacks the internal commands and queries, so it is used for them only if the app does not load.
 function M.running_declarations(cluster, app, settings, level, bundle)
   local machine = fsm.new(settings, level)
   bundle = bundle or cluster:rpc("app/bundles").running
@@ -71,6 +71,7 @@ function M.running_declarations(cluster, app, settings, level, bundle)
     commands = names.commands,
     queries = names.queries,
     declare = names.declare,
+    modules = names.modules,
     routes = access.running(app).routes,
     route_types = app and app.route_types,
   }

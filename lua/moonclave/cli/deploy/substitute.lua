@@ -262,6 +262,11 @@ function M.make_backup(terminal, backup, bundle, level, folder)
   local text = "app:      %016x, version %d, takes the place of the backup's app %s"
   terminal:print(text:format(select(2, fsm.files(bundle)), machine:version(), job.about.app))
   check_open_work(terminal, job, path, objections)
+  for _, name in ipairs(modules.named(machine, "workflows")) do
+    text = "keys:     %s: a repeated call keeps its idempotency key if the workflow makes the same "
+      .. "calls as in the backup's app"
+    terminal:print(text:format(name))
+  end
   return path, objections
 end
 

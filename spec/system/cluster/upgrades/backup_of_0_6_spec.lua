@@ -74,6 +74,9 @@ describe("the kept backup of release 0.6.0", function()
       )
       code, output = restore(c, kept.path .. "/backup", "--app", APP, "--force")
       assert(code == 0, output)
+      -- The app that the new cluster ran before has no workflows, so it is no reason to warn.
+      assert.not_matches("new idempotency keys", output)
+      assert.matches("keys: +flows: a repeated call keeps its idempotency key", output)
 
       local client <close> = connect(c)
       code, output = cluster.moonclave("rollback", "--yes", "--addr=" .. c:address "n1")
