@@ -29,6 +29,7 @@ local M = {}
 ---The functions `sha256`, `hmac` and `hex` of moonclave.crypto, with which a test signs a request.
 M.crypto = require "moonclave.kit.sim.crypto"
 
+---Unstable. The options of `sim.run`.
 ---@class moonclave.sim.options
 ---@field seed integer        the seed of all random numbers
 ---@field nodes? integer the size of the cluster, 1 to 7; default: random, 3 or 5
@@ -44,6 +45,7 @@ M.crypto = require "moonclave.kit.sim.crypto"
 ---@field record? boolean     store the run in result.record, for moonclave.kit.sim.page
 ---@field record_rows? integer  how many of the last events to keep in the record (200,000)
 
+---Unstable. The result of `sim.run`.
 ---@class moonclave.sim.result
 ---@field ok boolean
 ---@field cut boolean         ended by options.steps
@@ -78,7 +80,7 @@ local RUN_OPTIONS = {
   "record_rows",
 }
 
--- Runs one seed. A violated invariant is a result, not an error.
+---Unstable. Runs one seed. A violated invariant is a result, not an error.
 ---@param options moonclave.sim.options
 ---@return moonclave.sim.result
 function M.run(options)
@@ -89,7 +91,7 @@ function M.run(options)
   return require("moonclave.kit.sim.run").app(options)
 end
 
--- Describes a result in one or two lines.
+---Unstable. Describes a result in one or two lines.
 ---@param result moonclave.sim.result
 function M.report(result)
   local text = ("seed %d: %d nodes, %.1f virtual s, %d steps, trace %s: "):format(
@@ -121,9 +123,11 @@ function M.cluster(options) return require("moonclave.kit.sim.cluster").new(opti
 ---@field nodes? integer
 ---@field faults? string  "crash,partition", "-pause": see the flag of `moonclave sim`
 ---@field config? table   the app's config, which fsm.init and api.start get
----@field deploy? string the folder or file of the app's next version, which each seed deploys
+---@field deploy? string Unstable. The folder or file of the app's next version, which each seed
+---  deploys
 ---@field jobs? integer   number of processes; default: one for each core
----@field shrink_seconds? number  how long to shrink a failure; default 10; 0 disables shrinking
+---@field shrink_seconds? number Unstable. How long to shrink a failure; default 10; 0 disables
+---  shrinking
 
 -- Runs seeds of an app in child processes. Shrinks the first failure, and raises its report.
 ---@param app string
@@ -131,7 +135,7 @@ function M.cluster(options) return require("moonclave.kit.sim.cluster").new(opti
 ---@return { seeds: integer, steps: integer, requests: integer, virtual_us: integer }
 function M.check(app, options) return require("moonclave.kit.sim.check").run(app, options or {}) end
 
--- Registers assert.linearizable(history [, model]) with luassert.
+---Unstable. Registers assert.linearizable(history [, model]) with luassert.
 function M.busted() require("moonclave.kit.sim.assertions").register(require "luassert") end
 
 if package.loaded.luassert then M.busted() end

@@ -119,6 +119,16 @@ local function add_shipped(add)
   end
 end
 
+-- The guide's tables describe what a module can define, and the fields that its ctx adds.
+local function add_module_interface(add)
+  local text = shell.read "src/guide/reference/modules.md":match "\n## The module interface\n.*"
+  for names, description in text:gmatch "\n| (`[^|]*`) |([^\n]*)" do
+    for name in names:gsub(" in .*", ""):gmatch "`([%w_.]+)" do
+      add("module-interface", description:find "^ Unstable%.", name)
+    end
+  end
+end
+
 -- ---- the program ----
 
 local function add_command_line(add)
@@ -173,7 +183,14 @@ function M.collect()
     one.line = ("%s %s %s"):format(kind, one.stability, name)
     table.insert(list, one)
   end
-  for _, source in ipairs { add_lua, add_shipped, add_command_line, add_codes, add_routes } do
+  for _, source in ipairs {
+    add_lua,
+    add_shipped,
+    add_module_interface,
+    add_command_line,
+    add_codes,
+    add_routes,
+  } do
     source(add)
   end
   table.sort(list, function(a, b) return a.kind .. " " .. a.name < b.kind .. " " .. b.name end)

@@ -34,8 +34,10 @@ local HEAD = [[
 This page lists the functions, tables and fields that apps can use.
 
 To look up a single entry, run `moonclave help expire` in a shell, or `help "expire"` in the REPL.
-A `?` after a name or type means that the value is optional or can be nil. The page is generated
-from the annotations in `lua/moonclave/kit/meta`, which editors also use for completion.]]
+A `?` after a name or type means that the value is optional or can be nil. Any release may change a
+name whose description begins with "Unstable."; all others are [stable](stability.md#lua). The page
+is generated from the annotations in `lua/moonclave/kit/meta`, which editors also use for
+completion.]]
 
 local function escape(text)
   return (

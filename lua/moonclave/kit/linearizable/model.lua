@@ -56,8 +56,10 @@ local M = {}
 ---  ("failed"), or may have been ("unknown"). The default is "ok" if `returned` is set, and
 ---  "unknown" otherwise.
 ---@field unknown? true Set by the checker if the request may or may not have been executed.
----@field invoked number The time at which the request was sent, on a clock that all clients share.
----@field returned? number The time at which the response arrived, on the same clock as `invoked`.
+---@field invoked number Unstable. The time at which the request was sent, on a clock that all
+---  clients share.
+---@field returned? number Unstable. The time at which the response arrived, on the same clock as
+---  `invoked`.
 ---@field index? integer The log index at which a command was applied. For a query, it is the index
 ---  of the last command that the query saw.
 ---@field time? integer The value of `ctx.time` at the operation's log index. The simulator provides

@@ -26,8 +26,8 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---@field tasks? table<string, fun(task: moonclave.task)> Long-running
 ---  [background functions](routes.md#tasks) that run only on the leader, by name.
 ---@field stop? fun() Runs when a newer version of the app takes over, and when the node shuts down.
----@field on_event? fun(event: moonclave.event) Receives each event that occurs on this node after
----  `api.lua` has loaded. It must not call functions that wait.
+---@field on_event? fun(event: moonclave.event) Unstable. Receives each event that occurs on this
+---  node after `api.lua` has loaded. It must not call functions that wait.
 ---@field globals? string[] The names of the global variables that handlers and tasks may assign.
 ---  Assigning any other global raises an error.
 ---@field authenticate? fun(request: moonclave.request): moonclave.user?, moonclave.error?
@@ -85,7 +85,7 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---@field limits? { body_bytes?: integer, rate_per_node?: number, stream_ms?: integer } The
 ---  [limits](security.md#limits-of-a-route-or-a-user) on the size of a body, on each caller's
 ---  requests per second on each node, and on the duration of a streamed response.
----@field operations? string[] Up to 256 names for `request:set_operation`.
+---@field operations? string[] Unstable. Up to 256 names for `request:set_operation`.
 ---@field params? table The [types](routes.md#declared-routes) of the parameters in the path.
 ---@field query? table The names and types of the parameters in the query string.
 ---@field body? string|table The type of the body, for `request.data`. It is usually a record.
@@ -140,8 +140,8 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---@field term integer The election term in which this node is the leader. It is comparable with
 ---  `ctx.term`.
 
----Something that has happened on this node, such as an election, as passed to `api.on_event`.
----[The monitoring reference](monitoring.md#events) lists all types of events.
+---Unstable. Something that has happened on this node, such as an election, as passed to
+---`api.on_event`. [The monitoring reference](monitoring.md#events) lists all types of events.
 ---@class moonclave.event
 ---@field id integer The sequence number of the event. The numbering starts over when the node
 ---  restarts.
@@ -194,13 +194,13 @@ local request = {}
 ---  no default. Raising it responds with status 400.
 function request:json(default) end
 
----Counts this request under one of the route's `operations` in the metrics, as in `POST / Send`.
----Use it when one route serves a whole protocol.
+---Unstable. Counts this request under one of the route's `operations` in the metrics, as in
+---`POST / Send`. Use it when one route serves a whole protocol.
 ---@param name any A value that the route does not list is ignored, so it may come from the client.
 function request:set_operation(name) end
 
----Excludes the rest of this request's time from the route's latency. Call it before waiting on
----purpose. `cluster.live` does so automatically when it waits for a change.
+---Unstable. Excludes the rest of this request's time from the route's latency. Call it before
+---waiting on purpose. `cluster.live` does so automatically when it waits for a change.
 function request:mark_long_poll() end
 
 ---Writes a line to the node's log output, as `print` also does. As in `fsm.lua`, the line has the
@@ -217,7 +217,7 @@ function sleep(ms) end
 ---@class moonclave.global
 moonclave = {}
 
----The value that represents JSON's null. The global `null` is the same value.
+---Unstable. The value that represents JSON's null. The global `null` is the same value.
 ---@type userdata
 moonclave.null = nil
 

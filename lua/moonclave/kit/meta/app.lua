@@ -53,16 +53,17 @@ function fsm.command(name, arguments) end
 ---@return any result The query's result, which may be nil.
 function fsm.query(name, arguments) end
 
----Checks whether a name can be called with `fsm.command` or `fsm.query`.
+---Unstable. Checks whether a name can be called with `fsm.command` or `fsm.query`.
 ---@param name string The full name of a command or query.
 ---@return "command"|"query"|nil kind The kind of function that has this name, or nil if there is
 ---  none.
 ---@return string? objection If the name is that of a SELECT, explains why it cannot be called.
 function fsm.has(name) end
 
----Checks that a command exists and accepts the given arguments, without running it. Use it in
----`on_deploy` to verify that calls which you have stored for later still work with the new version.
----If the call is invalid, it raises a rejection with the code `no_such_command` or `bad_request`.
+---Unstable. Checks that a command exists and accepts the given arguments, without running it. Use
+---it in `on_deploy` to verify that calls which you have stored for later still work with the new
+---version. If the call is invalid, it raises a rejection with the code `no_such_command` or
+---`bad_request`.
 ---@param name string The full name of the command.
 ---@param arguments? any The arguments to validate.
 ---@return true accepted Always true.

@@ -87,7 +87,7 @@ function cluster.sql(statement, arguments, options) end
 ---@field interruptible? boolean Ends the loop of a [long poll](routes.md#long-polling) when the
 ---  client closes its side of the connection, at a deploy, and at a shutdown. It is meant for
 ---  handlers.
----@field immediate? boolean Lets a fast query run again without a delay.
+---@field immediate? boolean Unstable. Lets a fast query run again without a delay.
 
 ---Follows a [live query](apps.md#live-queries). The iterator returns the current result first, and
 ---then waits for each change. A handler can also return the iterator to
@@ -147,7 +147,7 @@ function cluster.http_status(err) end
 ---@return table<string, any>
 function cluster.status() end
 
----Returns the list of the cluster's members, with the same fields as the response to
+---Unstable. Returns the list of the cluster's members, with the same fields as the response to
 ---`GET /v1/members`.
 ---@return table[]
 function cluster.members() end
@@ -168,7 +168,7 @@ function cluster.members() end
 ---  different one.
 ---@field help string A short explanation of the setting.
 
----Returns all settings as this node sees them, with the same fields as the response to
+---Unstable. Returns all settings as this node sees them, with the same fields as the response to
 ---`GET /v1/config`.
 ---@return { applied_index: integer, id: string, settings: table<string, moonclave.setting> }
 function cluster.config() end

@@ -27,14 +27,14 @@ function crypto.token() end
 ---@return string
 function crypto.sha256(text) end
 
----Returns the SHA-1 hash of a string as 20 raw bytes. SHA-1 is not secure, so use it only where a
----protocol requires it.
+---Unstable. Returns the SHA-1 hash of a string as 20 raw bytes. SHA-1 is not secure, so use it only
+---where a protocol requires it.
 ---@param text string The data to hash.
 ---@return string
 function crypto.sha1(text) end
 
----Returns the MD5 hash of a string as 16 raw bytes. MD5 is not secure, so use it only where a
----protocol requires it.
+---Unstable. Returns the MD5 hash of a string as 16 raw bytes. MD5 is not secure, so use it only
+---where a protocol requires it.
 ---@param text string The data to hash.
 ---@return string
 function crypto.md5(text) end

@@ -307,7 +307,7 @@ function ctx.new_id() end
 ---@type userdata
 null = nil
 
----The value that represents JSON's null. The global `null` is the same value.
+---Unstable. The value that represents JSON's null. The global `null` is the same value.
 ---@type userdata
 moonclave.null = nil
 

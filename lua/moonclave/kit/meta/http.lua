@@ -66,9 +66,9 @@ function http.parse_query(text) end
 ---@field headers table<string, string> The part's headers by lowercase name, such as "content-type".
 ---@field body string The value of the field, or the contents of the file.
 
----Parses a body of the type `multipart/form-data`, in which browsers upload files. A form can have
----1,000 parts, each with at most 16 headers in 4 KiB, and 256 KiB of headers in all. A header can
----have 8 parameters.
+---Unstable. Parses a body of the type `multipart/form-data`, in which browsers upload files. A form
+---can have 1,000 parts, each with at most 16 headers in 4 KiB, and 256 KiB of headers in all. A
+---header can have 8 parameters.
 ---@param request moonclave.request The request that a handler has received.
 ---@return moonclave.http.part[]? parts The parts, in their original order.
 ---@return moonclave.error? err An error if the body has another type, is malformed or incomplete,

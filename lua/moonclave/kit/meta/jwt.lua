@@ -51,8 +51,8 @@ local jwt = {}
 ---  assign to `api.authenticate`.
 function jwt.verifier(options) end
 
----Verifies the signature of a JSON Web Token and its `iss`, `aud`, `nbf` and `exp` claims. A token
----without an `exp` claim is rejected.
+---Unstable. Verifies the signature of a JSON Web Token and its `iss`, `aud`, `nbf` and `exp`
+---claims. A token without an `exp` claim is rejected.
 ---
 ---To verify tokens from an OpenID provider, each process that runs `api.lua` fetches the provider's
 ---public keys. It caches them for five minutes, or for up to a day while the provider is down. A

@@ -72,10 +72,10 @@ when a node is removed. Apps without this file use the default policy.
 ---@field replace_wiped? boolean If true, a member that is `wiped` is removed, so that it can join
 ---  again. By default an operator must remove it, except with the StatefulSet policy. The new
 ---  member has no pin, so use `replicas` for nodes that must never vote.
----@field fixed_role? function Gets a member and the view. It returns "voter" if the member should
----  vote even while it is silent, "learner" if it must not vote, or nil to let the policy choose.
----  A second result is the reason. The plan lists such a learner in its `replicas`. Pins and drains
----  take precedence.
+---@field fixed_role? function Unstable. Gets a member and the view. It returns "voter" if the
+---  member should vote even while it is silent, "learner" if it must not vote, or nil to let the
+---  policy choose. A second result is the reason. The plan lists such a learner in its `replicas`.
+---  Pins and drains take precedence.
 
 ---The information that the functions in `policy.lua` receive about one node, as observed by the
 ---leader.
@@ -94,9 +94,10 @@ when a node is removed. Apps without this file use the default policy.
 ---  former leader.
 ---@field silent_ms integer The number of milliseconds since the node last responded. The count
 ---  continues when the leader changes.
----@field unhealthy_ms integer The number of milliseconds for which the node has been continuously
----  unhealthy, even if it responds. Time counts only while a majority of the voters keeps up.
----@field lag integer The number of log entries by which the node is behind the leader.
+---@field unhealthy_ms integer Unstable. The number of milliseconds for which the node has been
+---  continuously unhealthy, even if it responds. Time counts only while a majority of the voters
+---  keeps up.
+---@field lag integer Unstable. The number of log entries by which the node is behind the leader.
 ---@field pin? "voter"|"learner" The role that an operator has pinned, if any.
 ---@field drained boolean True if an operator has drained the node or its zone.
 ---@field leaving boolean True if the node has been told to stop, and is waiting before it shuts
@@ -119,8 +120,8 @@ when a node is removed. Apps without this file use the default policy.
 ---@field leader string The id of the current leader.
 ---@field term integer The current election term.
 ---@field quorum integer The number of voters that form a majority.
----@field tolerance integer The number of additional voters that can fail without losing the
----  majority. It is negative if the majority is already lost.
+---@field tolerance integer Unstable. The number of additional voters that can fail without losing
+---  the majority. It is negative if the majority is already lost.
 ---@field time integer The cluster's time in milliseconds since 1970, like `ctx.time`.
 ---@field settings moonclave.policy.settings The settings that the default policy uses.
 

@@ -40,8 +40,8 @@ function json.encode(value) end
 ---  the line, the column and the reason follow.
 function json.decode(text) end
 
----Encodes a value like `json.encode`, for clients that do not know `$bytes` and `$float`. This
----function is not available in `fsm.lua`.
+---Unstable. Encodes a value like `json.encode`, for clients that do not know `$bytes` and `$float`.
+---This function is not available in `fsm.lua`.
 ---@param value any The value to encode. A string that is not valid UTF-8, an infinity or NaN raises
 ---  an error.
 ---@return string

@@ -39,17 +39,18 @@ function timezones.date(zone, format, time) end
 ---@return integer time The time in seconds since 1970.
 function timezones.time(zone, date) end
 
----Returns the offset of a time zone from UTC at a given time.
+---Unstable. Returns the offset of a time zone from UTC at a given time.
 ---@param zone string The name of the time zone, such as "Europe/Berlin".
 ---@param time integer The time in seconds since 1970.
 ---@return integer offset The offset in seconds, which is positive east of Greenwich.
 ---@return integer? ends The time of the zone's next clock change, or nil if there is none.
 function timezones.offset(zone, time) end
 
----Returns a sorted list of the names of all time zones.
+---Unstable. Returns a sorted list of the names of all time zones.
 ---@return string[]
 function timezones.names() end
 
----The release of the time zone database (tzdata) that was deployed with the app, such as "2025b".
+---Unstable. The release of the time zone database (tzdata) that was deployed with the app, such as
+---"2025b".
 ---@type string
 timezones.version = ""

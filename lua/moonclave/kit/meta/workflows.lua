@@ -49,6 +49,10 @@ as JSON, and are limited to 256 KiB each.
 ---  delay doubles after each failure, up to one minute or 120 times this value, whichever is
 ---  longer.
 
+---The options of a [queue](modules.md#queue), which also takes the options of an action.
+---@class moonclave.queue.options: moonclave.workflows.action_options
+---@field action? string The name of the function in `api.actions` that runs the jobs.
+
 ---The retry options of a single call, which override the options of its action.
 ---@class moonclave.workflows.retry_options
 ---@field group? string The group that the call belongs to, such as a customer id. The action's
@@ -99,7 +103,8 @@ as JSON, and are limited to 256 KiB each.
 ---  32 hexadecimal digits in a workflow, and the id of the job in a queue.
 ---@field attempt integer The number of this attempt, starting at 1. Attempts that were released or
 ---  lost are also counted.
----@field failures integer The number of earlier attempts that count towards the `attempts` limit.
+---@field failures integer Unstable. The number of earlier attempts that count towards the
+---  `attempts` limit.
 ---@field id string|integer The id of the workflow or queue job that has made the call.
 ---@field timeout_ms integer The time limit of this attempt, in milliseconds.
 

@@ -41,7 +41,7 @@ cluster.__index = cluster
 ---@field settings? table<string, integer>  settings of the policy, such as policy_dead_ms
 ---@field seed? integer     default 1
 ---@field start? string     the date and time at which the nodes start: "2031-01-31T09:00:00Z"
----@field disk? "model"|"sqlite"  only for Moonclave's own specs
+---@field disk? "model"|"sqlite" Unstable. Only for Moonclave's own specs
 ---@field model? moonclave.model  default: the one of the app's sim.lua
 ---@field settle? boolean   false: do not wait for a leader
 ---@field http? fun(call: moonclave.sim.call): moonclave.sim.answer? answers the app's calls of
@@ -50,11 +50,11 @@ cluster.__index = cluster
 ---@field secrets? table<string, string>  the values of api.secrets; default: a stand-in for each
 ---@field api? boolean      false: api.lua is not loaded, so no task runs, and `request` raises
 
----A request and its outcome. `done` is set when the outcome is known.
+---A request and its outcome.
 ---@class moonclave.sim.operation: moonclave.model.operation
 ---@field number integer
 ---@field node string
----@field done boolean
+---@field done boolean Unstable. True once the outcome is known.
 
 local OPTIONS = {
   app = "string",
@@ -394,6 +394,7 @@ function cluster:start_command(name, arguments, options)
   return start(self, "command", name, arguments, options)
 end
 
+---Unstable. Sends a query without waiting.
 ---@param name string
 ---@param arguments? any
 ---@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table,
@@ -446,7 +447,7 @@ function cluster:query(name, arguments, options)
   return self:wait(start(self, "query", name, arguments, options))
 end
 
----Runs an ad hoc SELECT on the app's SQL tables.
+---Unstable. Runs an ad hoc SELECT on the app's SQL tables.
 ---@param statement string
 ---@param arguments? table  a list for `?`, or the values by name for `:name`
 ---@param options? { node?: string, timeout?: number, client?: any, consistency?: string }
@@ -506,8 +507,8 @@ function cluster:retry(kind, id) return change_failures(self, "$failures.retry",
 ---@return moonclave.error? err
 function cluster:dismiss(kind, id) return change_failures(self, "$failures.dismiss", kind, id) end
 
----Returns the workflows that `dismiss` with the same arguments can compensate, and changes nothing.
----Each workflow also stands for its children and their descendants.
+---Unstable. Returns the workflows that `dismiss` with the same arguments can compensate, and
+---changes nothing. Each workflow also stands for its children and their descendants.
 ---@param kind string
 ---@param id? integer|string
 ---@return { id: string, name: string, children: integer }[]? workflows
@@ -568,8 +569,8 @@ end
 ---@field json? any         the body, as a value
 ---@field token? string     is sent as `Authorization: Bearer TOKEN`
 ---@field node? string      default: the leader, or any running node
----@field interrupt_after? integer  ends the handler when this many of its commands have been
----  applied, as a crash would; the response then has the status 504
+---@field interrupt_after? integer Unstable. Ends the handler when this many of its commands have
+---  been applied, as a crash would; the response then has the status 504
 
 ---@class moonclave.sim.response
 ---@field status integer
@@ -578,11 +579,11 @@ end
 ---@field body string       for a stream, the data received so far
 ---@field json fun(self: moonclave.sim.response): any  the body as a value; raises if it is not JSON
 ---@field next_event fun(self: moonclave.sim.response, seconds?: number): moonclave.sim.event?
----  waits for the next event of a stream, by default for 5 virtual seconds; if there is none,
----  returns nil and "timeout" or "ended"
+---  Unstable. Waits for the next event of a stream, by default for 5 virtual seconds; if there
+---  is none, returns nil and "timeout" or "ended"
 ---@field read_all fun(self: moonclave.sim.response, seconds?: number): string?
----  waits for the end of a stream that a handler writes, by default for 5 virtual seconds, and
----  returns the whole body; or nil and "timeout" or "truncated"
+---  Unstable. Waits for the end of a stream that a handler writes, by default for 5 virtual
+---  seconds, and returns the whole body; or nil and "timeout" or "truncated"
 
 ---@alias moonclave.sim.event { event: string?, id: string?, data: string, json: fun(self: table):
 ---  any }
@@ -607,7 +608,7 @@ local function front_of(self)
     or error("this cluster runs no api.lua and serves no HTTP: leave out `api = false`", 3)
 end
 
----Sends an HTTP request without waiting. Pass the result to `wait`.
+---Unstable. Sends an HTTP request without waiting. Pass the result to `wait`.
 ---@param request moonclave.sim.request
 ---@return moonclave.sim.exchange
 function cluster:start_request(request)
@@ -738,29 +739,29 @@ function cluster:restart(node)
   until_true(self, function() return self.box:up(number) end, node .. " did not start")
 end
 
----Pauses a node's process, as SIGSTOP does.
+---Unstable. Pauses a node's process, as SIGSTOP does.
 ---@param node string
 ---@param seconds? number  default 1
 function cluster:pause(node, seconds)
   self.box:inject("pause", node_number(self, node), length_us(seconds, "pause", 1))
 end
 
----Drops all messages in one direction.
+---Unstable. Drops all messages in one direction.
 ---@param from string
 ---@param to string
 function cluster:cut(from, to)
   self.box:inject("cut", node_number(self, from), node_number(self, to))
 end
 
----Closes the connection between two nodes and refuses new connections until `heal`. To each node,
----the other's process appears to have exited.
+---Unstable. Closes the connection between two nodes and refuses new connections until `heal`. To
+---each node, the other's process appears to have exited.
 ---@param a string
 ---@param b string
 function cluster:refuse(a, b)
   self.box:inject("refuse", node_number(self, a), node_number(self, b))
 end
 
----Ends a `cut` in one direction.
+---Unstable. Ends a `cut` in one direction.
 ---@param from string
 ---@param to string
 function cluster:mend(from, to)
@@ -804,7 +805,7 @@ end
 ---Repairs the network: no message is lost any more.
 function cluster:heal() open_box(self):inject("heal", 0) end
 
----Drops this share of all messages between nodes.
+---Unstable. Drops this share of all messages between nodes.
 ---@param share number  0 to 1
 function cluster:loss(share)
   if type(share) ~= "number" or share < 0 or share > 1 then
@@ -813,8 +814,8 @@ function cluster:loss(share)
   open_box(self):inject("loss", 0, math.floor(share * 1000 + 0.5))
 end
 
----Takes a snapshot on a node, and waits for it. The node starts from it after a restart, and sends
----it to nodes that need entries which are not in the log any more.
+---Unstable. Takes a snapshot on a node, and waits for it. The node starts from it after a restart,
+---and sends it to nodes that need entries which are not in the log any more.
 ---@param node string
 ---@return { index: integer, size: integer }? snapshot  its last index, and its size in bytes
 ---@return moonclave.error? err
@@ -873,32 +874,34 @@ function cluster:disk_full(node, seconds)
   self.box:inject("disk_full", node_number(self, node), length_us(seconds, "disk_full", 1))
 end
 
+---Unstable. Makes the node's disk slow for some virtual seconds.
 ---@param node string
 ---@param seconds? number  default 1
 function cluster:disk_slow(node, seconds)
   self.box:inject("disk_slow", node_number(self, node), length_us(seconds, "disk_slow", 1))
 end
 
----Makes every write to the node's log take longer from now on, also after a restart.
+---Unstable. Makes every write to the node's log take longer from now on, also after a restart.
 ---@param node string
 ---@param seconds number  the additional time for each write; 0 ends the fault
 function cluster:disk_latency(node, seconds)
   self.box:inject("disk_latency", node_number(self, node), length_us(seconds, "disk_latency"))
 end
 
----Stalls the node's disk, so that no operation completes. A leader then transfers its leadership.
+---Unstable. Stalls the node's disk, so that no operation completes. A leader then transfers its
+---leadership.
 ---@param node string
 ---@param seconds? number  default 1
 function cluster:disk_stall(node, seconds)
   self.box:inject("disk_stall", node_number(self, node), length_us(seconds, "disk_stall", 1))
 end
 
----Makes the node's next disk write or read fail. The node stops, and is restarted.
+---Unstable. Makes the node's next disk write or read fail. The node stops, and is restarted.
 ---@param node string
 function cluster:disk_fail(node) self.box:inject("disk_fail", node_number(self, node)) end
 
----Makes the node's wall clock jump. `ctx.time` follows only if the clocks of a majority jump, and
----then only after 60 election timeouts.
+---Unstable. Makes the node's wall clock jump. `ctx.time` follows only if the clocks of a majority
+---jump, and then only after 60 election timeouts.
 ---@param node string
 ---@param seconds number  may be negative
 function cluster:clock_jump(node, seconds)
@@ -923,7 +926,8 @@ local ADMIN_ACTIONS = {
   "unpin",
 }
 
----Changes the members as an operator does with POST /v1/admin/ACTION, and waits for the response.
+---Unstable. Changes the members as an operator does with POST /v1/admin/ACTION, and waits for the
+---response.
 ---@param action string  such as "promote", "drain" or "transfer"
 ---@param arguments? table  for example { id = "n2", labels = { zone = "a" } }
 ---@return table? result
@@ -1003,7 +1007,7 @@ end
 ---@return boolean
 function cluster:up(node) return self.box:up(node_number(self, node)) end
 
----Returns the node's status, as GET /v1/status does, or nil if the node is down.
+---Unstable. Returns the node's status, as GET /v1/status does, or nil if the node is down.
 ---@param node string
 ---@return table<string, any>?
 function cluster:status(node)

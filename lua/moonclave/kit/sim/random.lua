@@ -77,7 +77,7 @@ end
 ---@param seed integer The new seed for the generator.
 function random:_reseed(seed) self.state = seed end
 
----Returns a random element of the list, with a probability proportional to its `weight`.
+---Unstable. Returns a random element of the list, with a probability proportional to its `weight`.
 ---@param list { weight: number }[] The tables to choose from, each with a `weight` field.
 function random:weighted(list)
   local at = self() * collections.sum(list, "weight")
