@@ -1,5 +1,5 @@
--- Moves three nodes of release 0.6.0, which run that release's examples/orders, to this program. The
--- commands are those of steps 2 to 5 in the guide's page. No acknowledged write may be lost, every
+-- Moves three nodes of release 0.6.0, which run that release's examples/orders, to this program.
+-- The commands are those of steps 2 to 5 in the guide's page. No acknowledged write may be lost, every
 -- workflow must finish, and each repeated call must have its old idempotency key.
 -- Usage: scripts/verify/move [ORDERS (500)], which the clients place before the move.
 local cluster = require "support.cluster"
@@ -68,7 +68,7 @@ local function now_s() return uv.hrtime() / 1e9 end
 
 -- ---- the payment service ----
 
--- `calls[id][path]` lists the calls for an order, each as { key, by }, where `by` is "old" or "new".
+-- `calls[id][path]` lists an order's calls, each as { key, by }, where `by` is "old" or "new".
 -- `passed` is the set of the moments that have passed.
 local service = { calls = {}, passed = {} }
 
