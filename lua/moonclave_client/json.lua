@@ -146,7 +146,8 @@ local function encode(value, path, depth)
         ):format(tostring(key))
       )
     end
-    parts[#parts + 1] = quoted(key) .. ":" .. encode(inner, path .. "." .. key, depth + 1)
+    local name = quoted(key):gsub('^"%$bytes:', '"\\u0024bytes:') -- See key_of.
+    parts[#parts + 1] = name .. ":" .. encode(inner, path .. "." .. key, depth + 1)
   end
   return "{" .. table.concat(parts, ",") .. "}"
 end
@@ -194,7 +195,7 @@ local function number_of(word)
 end
 
 -- A node writes a key that is not UTF-8 as "$bytes:BASE64". Any other key with that prefix is
--- ordinary text.
+-- ordinary text, and is written with an escape for its $.
 local function key_of(text)
   local digits = text:match "^%$bytes:([A-Za-z0-9+/]+=?=?)$"
   local bytes = digits and #digits % 4 == 0 and from_base64(digits)
@@ -212,8 +213,9 @@ local function read_table(text, at, close)
     count = count + 1
     local key = count
     if close == "}" then
+      local may_be_bytes = text:find('^%s*"%$', at)
       key, at = read_string(text, at)
-      key, at = key_of(key), assert(text:match("^%s*:()", at))
+      key, at = may_be_bytes and key_of(key) or key, assert(text:match("^%s*:()", at))
     end
     result[key], at = read(text, at)
     mark, after = text:match("^%s*(.)()", at)

@@ -411,7 +411,8 @@ local function base64(bytes) return require "moonclave.base64".encode(bytes) end
 
 local function json_key(key)
   if type(key) ~= "string" then return json_string(scalar(key)) end
-  return json_string(utf8.len(key) and key or "$bytes:" .. base64(key))
+  if not utf8.len(key) then return json_string("$bytes:" .. base64(key)) end
+  return (json_string(key):gsub('^"%$bytes:', '"\\u0024bytes:')) -- It only looks like such a key.
 end
 
 -- Returns true if moonclave.object has marked the table as a map.

@@ -170,6 +170,7 @@ describe("a workflow", function()
       { ["$bytes"] = "x" },
       { ["$float"] = "x" },
       { ["\xff"] = 1 },
+      { [" "] = 1, ["$bytes:/w=="] = 1 },
       { ["$bytes"] = "YQ==" },
       { ["$float"] = "inf" },
     } do

@@ -29,12 +29,12 @@ static size_t next_escape(struct slice text, size_t at)
     return at;
 }
 
-/* Appends a quoted string. Runs of characters that need no escape are copied at once. */
-static void append_string(struct buffer *out, struct slice text)
+/* Appends a string and its closing quote. Runs of characters that need no escape are copied at
+ * once. */
+static void finish_string(struct buffer *out, struct slice text)
 {
     static const char short_escapes[] = "btn\0fr"; /* for 8 ... 13; 11 has none */
     size_t plain = 0;
-    buffer_append_byte(out, '"');
     for (size_t i; (i = next_escape(text, plain)) < text.size;) {
         uint8_t byte = text.data[i];
         if (i > plain) buffer_append(out, text.data + plain, i - plain);
@@ -58,6 +58,12 @@ static void append_string(struct buffer *out, struct slice text)
     buffer_append_byte(out, '"');
 }
 
+static void append_string(struct buffer *out, struct slice text)
+{
+    buffer_append_byte(out, '"');
+    finish_string(out, text);
+}
+
 static void append_bytes(struct buffer *out, const char *before, struct slice bytes,
                          const char *after)
 {
@@ -71,22 +77,32 @@ static bool is_at_string(struct mp_reader reader)
     return mp_read_string(&reader, &(struct slice){0});
 }
 
-/* A map that only looks like a tag has its $ escaped. That is the same JSON, but a reader can tell
+/* `value` is at the key's value. */
+static bool looks_like_tag(struct slice key, bool is_alone, struct mp_reader value)
+{
+    if (key.size == 0 || key.data[0] != '$') return false;
+    return (is_alone && slice_is_listed(key, "$bytes, $float") && is_at_string(value)) ||
+           slice_take_prefix(&key, JSON_BYTES_KEY);
+}
+
+/* A key that only looks like a tag has its $ escaped. That is the same JSON, but a reader can tell
  * the two apart. */
 static bool print_key(struct mp_reader *reader, bool is_alone, struct buffer *out)
 {
     struct mp_item item;
     if (!mp_read(reader, &item)) return false;
-    if (item.type == MP_INTEGER)
+    if (item.type == MP_INTEGER) {
         buffer_append_format(out, "\"%" PRId64 "\"", item.integer);
-    else if (item.type != MP_STRING)
+    } else if (item.type != MP_STRING) {
         return false;
-    else if (is_alone && slice_is_listed(item.string, "$bytes, $float") && is_at_string(*reader))
-        buffer_append_format(out, "\"\\u0024%.5s\"", (const char *)item.string.data + 1);
-    else if (utf8_valid(item.string))
+    } else if (!utf8_valid(item.string)) {
+        append_bytes(out, "\"" JSON_BYTES_KEY, item.string, "\"");
+    } else if (looks_like_tag(item.string, is_alone, *reader)) {
+        buffer_append_text(out, "\"\\u0024");
+        finish_string(out, slice_from(item.string, 1));
+    } else {
         append_string(out, item.string);
-    else
-        append_bytes(out, "\"$bytes:", item.string, "\"");
+    }
     buffer_append_byte(out, ':');
     return true;
 }

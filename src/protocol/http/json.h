@@ -5,9 +5,9 @@
  * the processor.
  *
  * Bytes that are not UTF-8 are written and read as {"$bytes": base64}. As the key of a map they are
- * written as "$bytes:base64", which is not converted back. The floats that JSON lacks are written
- * and read as {"$float": "inf"}, "-inf" and "nan". null becomes nil, but in a map its key is left
- * out. A map that only looks like such a tag is written and read with \u0024 for its $.
+ * written and read as "$bytes:base64". The floats that JSON lacks are written and read as
+ * {"$float": "inf"}, "-inf" and "nan". null becomes nil, but in a map its key is left out. A map or
+ * a key that only looks like such a tag is written and read with \u0024 for its $.
  */
 #ifndef MOONCLAVE_PROTOCOL_HTTP_JSON_H
 #define MOONCLAVE_PROTOCOL_HTTP_JSON_H
@@ -19,13 +19,15 @@
  * memory. */
 #define JSON_CONTAINERS_MAX 262144
 
+#define JSON_BYTES_KEY "$bytes:" /* precedes the base64 of a key that is not UTF-8 */
+
 /* Appends one canonical msgpack value. Fails with BAD_REQUEST ("line 3 column 7: ...") for invalid
  * JSON, a number that a float cannot hold, NUL in a key, a duplicate key or invalid base64. `out`
  * is then unchanged. */
 enum error_code json_to_value(struct slice json, struct buffer *out, struct error *error);
 /* Like json_to_value, but a null in an object is kept as nil. Apps and admin actions use this. */
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error);
-/* Like json_to_data, but "$bytes" and "$float" are ordinary keys. */
+/* Like json_to_data, but "$bytes", "$bytes:..." and "$float" are ordinary keys. */
 enum error_code json_to_plain_data(struct slice json, struct buffer *out, struct error *error);
 /* For imports. Like json_to_data, but an integer may lose digits. Sets *rounded to true if an
  * integer has become a float. */

@@ -28,6 +28,7 @@ struct reading {
 /* A key and its value, in an object that has not ended yet. */
 struct member {
     struct slice key;
+    bool is_binary;    /* `key` is still its tagged form, and the output has its bytes */
     size_t offset;     /* of the key in the text */
     size_t start, end; /* of the key and the value in the output */
     enum json_token_type type;
@@ -230,6 +231,21 @@ static bool write_tagged_bytes(struct reader *reader, size_t offset)
     return true;
 }
 
+/* Writes the bytes of a key that is the tagged form of a string that is not UTF-8. Returns false,
+ * and writes nothing, for any other key. */
+static bool write_binary_key(struct reader *reader, const struct json_token *token)
+{
+    struct slice key = slice_of(token->string, token->string_size);
+    if (reader->how.plain || reader->text.data[token->offset + 1] != '$' ||
+        !slice_take_prefix(&key, JSON_BYTES_KEY))
+        return false;
+    buffer_clear(&reader->scratch);
+    if (!base64_decode(key, &reader->scratch) || utf8_valid(buffer_slice(&reader->scratch)))
+        return false;
+    mp_write_string(reader->out, buffer_slice(&reader->scratch));
+    return true;
+}
+
 /* ---- arrays and objects ---- */
 
 static bool begin_container(struct reader *reader, const struct json_token *token)
@@ -251,7 +267,9 @@ static bool begin_member(struct reader *reader, const struct json_token *token)
     struct member *member = &reader->members[reader->member_count++];
     member->offset = token->offset;
     member->start = reader->out->size;
-    member->key = write_string(reader, token);
+    member->is_binary = write_binary_key(reader, token);
+    member->key = member->is_binary ? slice_of(token->string, token->string_size)
+                                    : write_string(reader, token);
     return !memchr(member->key.data, 0, member->key.size) ||
            reject(reader, token->offset, "a key must not contain \\u0000");
 }
@@ -278,8 +296,13 @@ static bool write_object(struct reader *reader, struct member *members, uint32_t
         return write_tagged_bytes(reader, members->offset);
     if (count == 1 && is_tag(reader, members, "$float"))
         return write_tagged_float(reader, members->offset);
-    for (uint32_t i = 0; i < count; i++)
+    for (uint32_t i = 0; i < count; i++) {
         members[i].end = i + 1 < count ? members[i + 1].start : start + reader->scratch.size;
+        if (!members[i].is_binary) continue;
+        struct mp_reader key =
+            mp_reader_of(buffer_from(&reader->scratch, members[i].start - start));
+        mp_read_string(&key, &members[i].key);
+    }
     qsort(members, count, sizeof *members, compare_members);
     uint32_t kept = 0;
     for (uint32_t i = 0; i < count; i++) {

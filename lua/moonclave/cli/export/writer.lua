@@ -90,6 +90,7 @@ local function convert(bytes, at, levels)
   if kind == "array" then return "[" .. concat(parts, ",") .. "]", after end
   for i = 1, 2 * count, 2 do
     if byte(parts[i]) ~= QUOTE or find(parts[i], "\\u0000", 1, true) then is_plain = false end
+    if find(parts[i], '^"%$bytes:') then is_plain = false end
   end
   if count == 1 and byte(parts[1], 2) == DOLLAR then is_plain = false end
   local between = is_plain and ":" or ","

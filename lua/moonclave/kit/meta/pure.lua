@@ -32,8 +32,8 @@ function json.encode(value) end
 ---Parses JSON, including the `$bytes` and `$float` objects that `json.encode` writes. Integers of
 ---up to 64 bits are exact. A larger one becomes a float, or is invalid if it would lose digits.
 ---JSON's null becomes `null`. Keys and nesting have the same
----[restrictions as in a request](http.md#json-encoding), so a key that has a zero byte or is
----not valid UTF-8 cannot be read back from the output of `json.encode`.
+---[restrictions as in a request](http.md#json-encoding), so a key in UTF-8 that has a zero byte
+---cannot be read back from the output of `json.encode`.
 ---@param text string The JSON text to parse.
 ---@return any value The decoded value, or nil if the text is invalid.
 ---@return string? problem In the state machine, this is always "the text is not JSON". Elsewhere,

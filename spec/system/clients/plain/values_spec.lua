@@ -70,6 +70,7 @@ describe("the plain client's JSON", function()
       list = { false, { {} }, true },
       ["$bytes"] = "YQ==",
       ["$bytes:YQ=="] = 1,
+      ["$bytes:/w=="] = 2,
       ['"é\n'] = "",
     }
     assert.same(

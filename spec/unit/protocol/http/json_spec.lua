@@ -238,6 +238,18 @@ describe("the JSON codec", function()
     assert.equal('{"$bytes:/w==":1}', json_of { ["\xff"] = 1 })
   end)
 
+  it("reads binary keys back, and tells them from keys that only look like one", function()
+    local value =
+      { ["\xff"] = 1, ["\0\x80"] = 2, ["$bytes:/w=="] = 3, ["$bytes:\n"] = 4, z = 5 }
+    assert.same(value, value_of(json_of(value)))
+    assert.equal(json_of(value), again(json_of(value)))
+    assert.same(
+      { ["$bytes:YQ=="] = 1, ["$bytes:?"] = 2 },
+      value_of '{"$bytes:YQ==":1,"$bytes:?":2}'
+    )
+    assert.matches("duplicate", rejected '{"$bytes:/w==":1,"$bytes:/w==":2}')
+  end)
+
   it("gives equal bytes for equal values, whatever the key order and white space", function()
     local one = http.json_to_value '{"a":1,"b":{"x":[],"y":"z"}}'
     assert.equal(
