@@ -45,9 +45,8 @@ struct json_cost json_decoding_cost(struct slice json);
  * event loop for too long. */
 #define JSON_FLOATS_MAX 262144
 #define JSON_FLOATS_TEXT \
-    "the request was applied, but its result has more than 262144 floats, which is too many for " \
-    "JSON: " \
-    "fetch it in pages, or over msgpack-RPC"
+    "the response has more than 262144 floats, which is too many for JSON: fetch the data in " \
+    "pages, or over msgpack-RPC. If the request has run a command, this error does not undo it"
 bool json_has_too_many_floats(struct slice value);
 /* Appends compact JSON. Map keys that are integers become strings. Fails with BAD_REQUEST if the
  * bytes are not one msgpack value, and `out` is then unchanged. */

@@ -454,6 +454,7 @@ describe("a large answer", function()
     local answer = c:http("n1", "GET", path .. 262145)
     assert.equal(500, answer.status)
     assert.matches("more than 262144 floats.*msgpack%-RPC", answer.body)
+    assert.not_matches("was applied", answer.body)
     local curl = cluster.process("curl", {
       "-sN",
       "--noproxy",
