@@ -2,7 +2,7 @@
 -- change what its preview has shown, and a batch must be the next one of its run.
 -- src/script/fsm/features/exec.c provides `host`, and guide/reference/http.md describes the request
 -- and the result.
--- luacheck: read globals copy moonclave null
+-- luacheck: read globals copy moonclave null range
 local request, state, ctx, host, is_dry_run = ...
 
 local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
@@ -18,7 +18,8 @@ local SYSTEM_PARTS = {
 }
 -- This has no newline, so that the lines of the code keep their numbers. The to-be-closed variable
 -- prevents tail calls, after which an error could not name the line.
-local LOCALS = "local state, ctx, command, query, cursor, print = ...; local _exec <close>; "
+local LOCALS =
+  "local state, ctx, command, query, cursor, print, range = ...; local _exec <close>; "
 
 local FIELDS = {
   batch = "integer",
@@ -97,6 +98,25 @@ local function calls_of(kind, name)
       return call(kind, ...)
     end,
   })
+end
+
+-- For each table that a batch has iterated over, a list of the loops that have returned a key. Each
+-- is a copy of its options, with that `first` key.
+local loops = {}
+
+-- The `range` of a batch. Unlike the loops of the app's commands, its loops may have a cursor.
+local function noting_range(values, options)
+  local is_valid, step = pcall(range, values, options)
+  if not is_valid then error(step, 2) end
+  local loop = copy(options or {})
+  local function note(first, ...)
+    if first ~= nil and loop.first == nil then
+      loop.first, loops[values] = first, loops[values] or {}
+      table.insert(loops[values], loop)
+    end
+    return first, ...
+  end
+  return function() return note(step()) end
 end
 
 -- ---- differences ----
@@ -294,8 +314,40 @@ local function restore_within(outer, path, old)
   return true
 end
 
+local AHEAD = "the batch iterates over %s and inserts a %s ahead of its loop, where a later batch "
+  .. "would meet it: nothing was changed. Give the loop a `to` or a `from` that leaves out the new "
+  .. "keys, or insert them into another table"
+
+local function precedes(a, b)
+  if type(a) ~= type(b) then return type(b) == "string" end
+  return a < b
+end
+
+-- Returns true if a loop would reach the key if it continued without a limit.
+local function is_ahead(loop, key)
+  local low, high = loop.first, loop.to
+  if loop.reverse then
+    low, high = loop.from, loop.first
+  end
+  if low and precedes(key, low) or high and precedes(high, key) then return false end
+  return not loop.prefix or type(key) == "string" and key:sub(1, #loop.prefix) == loop.prefix
+end
+
+local function check_new_key(path)
+  local parent = state
+  for i = 1, #path - 1 do
+    parent = parent[path[i]]
+  end
+  for _, loop in ipairs(loops[parent] or {}) do
+    if path[#path] ~= loop.first and is_ahead(loop, path[#path]) then
+      local name = table.concat({ "state", table.unpack(path, 1, #path - 1) }, ".")
+      reject("index_changed", AHEAD, name, "key")
+    end
+  end
+end
+
 -- Adds `keys`, `timers` and `expiries` to the report, and returns their sum.
-local function add_keys(report)
+local function add_keys(report, has_next_batch)
   report.keys, report.timers, report.expiries = new_effects(), new_effects(), new_effects()
   report.keys.first = is_dry_run and moonclave.array {} or nil
   local writes = {}
@@ -318,6 +370,9 @@ local function add_keys(report)
     end
     each_difference(write.path, write.old, write.new, function(old, new, becomes)
       local change = becomes and "changed" or change_of(old, new)
+      if change == "added" and write.is_in_app and has_next_batch then
+        check_new_key(write.path)
+      end
       effects[change] = effects[change] + math.max(count_values(old), count_values(new))
       show(effects, change, write.path, old, new, becomes)
     end)
@@ -340,8 +395,11 @@ local MOVED = "the batch iterates over the index %s.%s and changes a row's value
 local function add_rows(report, has_next_batch)
   local total, has_inserted_in_scan = 0, {}
   report.rows = moonclave.object {}
-  host.each_written_row(function(path, old, new, arrives_in)
+  host.each_written_row(function(path, old, new, arrives_in, is_inserted_ahead)
     if not old and not new then return end
+    if is_inserted_ahead and has_next_batch then
+      reject("index_changed", AHEAD, path[1], "row")
+    end
     if arrives_in and has_next_batch then
       if old then reject("index_changed", MOVED, path[1], arrives_in, path[1]) end
       has_inserted_in_scan[path[1]] = true
@@ -451,8 +509,16 @@ local modules = outline_of_modules()
 local code, problem = load(LOCALS .. request.code, "@exec")
 if not code then reject("bad_request", "%s", problem) end
 host.begin_code()
-local result =
-  result_of(code, state, ctx, calls_of "command", calls_of "query", request.cursor, host.print)
+local result = result_of(
+  code,
+  state,
+  ctx,
+  calls_of "command",
+  calls_of "query",
+  request.cursor,
+  host.print,
+  request.batch and noting_range or range
+)
 local report = { applied = not is_dry_run, run = run_id }
 report.result, report.output = host.begin_report(result)
 report.index, report.epoch = ctx.index - ctx.epoch, ctx.epoch
@@ -463,7 +529,8 @@ if outline_of_modules() ~= modules then
   )
 end
 local next_cursor = request.batch and report.result ~= null and report.result or nil
-report.total_rows, report.total_keys = add_rows(report, next_cursor ~= nil), add_keys(report)
+report.total_rows = add_rows(report, next_cursor ~= nil)
+report.total_keys = add_keys(report, next_cursor ~= nil)
 check_total("rows", report.total_rows, request.max_rows)
 check_total("keys", report.total_keys, request.max_keys)
 local fingerprint = ("%016x"):format(sum)

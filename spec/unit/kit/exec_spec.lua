@@ -303,9 +303,52 @@ describe("a one-off transaction", function()
         end
         assert.equal("ok", outcome(PAGE, MOVE:format "list"))
         assert.equal("ok", outcome(PAGE, MOVE:format "rank"))
-        assert.equal("ok", outcome(PAGE, 'row.id = 9 ctx.sql.put("tasks", row)'))
         assert.equal("ok", outcome('"tasks", { list = 1 }', MOVE:format "id"))
       end)
+
+      it("can insert a row behind its loop or beyond its bounds, but not ahead", function()
+        local PAGE = '"tasks", { list = 1 }, { limit = 1, %s }'
+        for _, case in ipairs {
+          { "index_changed", PAGE:format "", 9 },
+          { "index_changed", PAGE:format "to = 9", 9 },
+          { "index_changed", PAGE:format "reverse = true", 0 },
+          { "index_changed", OPEN, 9 },
+          { "ok", PAGE:format "", 0 },
+          { "ok", PAGE:format "to = 8", 9 },
+          { "ok", PAGE:format "reverse = true", 9 },
+        } do
+          local body = ('row.id = %d ctx.sql.put("tasks", row)'):format(case[3])
+          assert.equal(case[1], outcome(case[2], body), case[2] .. case[3])
+        end
+        local UNLESS_FOUND = [[if not ctx.sql.range("orders.by_ref", { ref = "B" })() then
+          ctx.sql.insert("orders", { id = 99, ref = "B" })
+        end]]
+        assert.equal("ok", outcome(OPEN, UNLESS_FOUND))
+      end)
+    end)
+
+    it("can add a key behind its loop or beyond its bounds, but not ahead", function()
+      local LOOP = "for name in range(state.users, { limit = 1, %s }) do %s = 1 end return 1"
+      for _, case in ipairs {
+        { "index_changed", "", "state.users.bob" },
+        { "index_changed", "to = 'bob'", "state.users.bob" },
+        { "index_changed", "prefix = 'a'", "state.users.anna" },
+        { "index_changed", "reverse = true", "state.users[7]" },
+        { "ok", "", "state.users.al" },
+        { "ok", "", "state.users.ann" },
+        { "ok", "", "state.users.ann.bob" },
+        { "ok", "", "state.bob" },
+        { "ok", "to = 'b'", "state.users.bob" },
+        { "ok", "prefix = 'a'", "state.users.bob" },
+        { "ok", "reverse = true", "state.users.bob" },
+      } do
+        local code = LOOP:format(case[2], case[3])
+        local _, err = c:exec(code, { batch = 1, dry_run = true })
+        assert.equal(case[1], err and err.code or "ok", code)
+      end
+      assert(c:exec(LOOP:format("", "state.users.bob")))
+      local _, err = c:exec("\nrange(state.users, { limt = 1 })", { batch = 1 })
+      assert.matches("^exec:2: .*limt", err.message)
     end)
 
     it("replaces only the run that it names, and only if it is applied", function()

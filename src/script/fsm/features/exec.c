@@ -242,7 +242,21 @@ static bool arrives_in_scan(struct exec *exec, const struct sql_table *table,
     if (old.size > 0 && (!index || !index_key_of_row(&exec->low, table, index, old) ||
                          slice_equal(buffer_slice(&exec->low), buffer_slice(&exec->high))))
         return false;
-    return rows_is_in_scan(exec->call.fsm, table, index, now, &exec->low);
+    return rows_is_in_scan(exec->call.fsm, table, index, now, (struct slice){0}, &exec->low);
+}
+
+/* Returns true if a loop of the code would reach the row if it continued without a limit. */
+static bool is_ahead_of_scan(struct exec *exec, const struct sql_table *table, struct slice row)
+{
+    const struct fsm *fsm = exec->call.fsm;
+    for (uint32_t i = 0; i < table->named_count; i++) {
+        const struct sql_index *index = &table->named[i];
+        if (index_key_of_row(&exec->high, table, index, row) &&
+            rows_is_in_scan(fsm, table, index, row, buffer_slice(&exec->high), &exec->low))
+            return true;
+    }
+    key_of_row(&exec->high, table, row);
+    return rows_is_in_scan(fsm, table, NULL, row, buffer_slice(&exec->high), &exec->low);
 }
 
 /* Pushes the name of the first index for which arrives_in_scan is true. If there is none, pushes
@@ -258,8 +272,9 @@ static void push_arrival(lua_State *L, struct exec *exec, const struct sql_table
     lua_pushboolean(L, arrives_in_scan(exec, table, NULL, old, now));
 }
 
-/* (visit): calls visit(path, old row, new row, result of push_arrival) once for each row that was
- * put or deleted. To read the old rows, the changes are taken back for a moment. */
+/* (visit): calls visit(path, old row, new row, result of push_arrival, whether it was inserted
+ * ahead of a loop) once for each row that was put or deleted. To read the old rows, the changes are
+ * taken back for a moment. */
 static int each_written_row(lua_State *L)
 {
     struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
@@ -284,7 +299,8 @@ static int each_written_row(lua_State *L)
         const struct slice now = rows_read_key(L, table, key);
         push_stored_row(L, table, now);
         push_arrival(L, exec, table, old, now);
-        lua_call(L, 4, 0);
+        lua_pushboolean(L, old.size == 0 && now.size > 0 && is_ahead_of_scan(exec, table, now));
+        lua_call(L, 5, 0);
     }
     return 0;
 }
