@@ -256,12 +256,18 @@ return function(pattern, route)
     handler = checking_response(handler, pattern, route.status, shape)
   end
   local unknown, inputs = route.unknown or is_read(pattern) and "ignore", {}
+  -- A client that sends its names in the wrong part must not be ignored either.
+  local has_body = route.body or route.multipart
+  local empty_part = unknown ~= "ignore"
+    and (has_body and not route.query and "query" or route.query and not has_body and "body")
   for _, part in ipairs(PARTS) do
     local given, at = route[part.name], place .. "." .. part.name
     if given ~= nil then
       local form = part.declare(at, given, pattern)
       table.insert(inputs, input_of(part, form, at, unknown == "ignore"))
       declared[part.name] = form
+    elseif part.name == empty_part then
+      table.insert(inputs, input_of(part, types.read_record(at, {}), at, false))
     end
   end
   if inputs[1] then handler = checking_request(handler, inputs) end

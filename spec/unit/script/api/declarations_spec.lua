@@ -200,6 +200,28 @@ describe("a declared route", function()
     assert.equal('[{},{"by":{"id":1}}]', outcome(c, request))
   end)
 
+  it("rejects names in a body or a query string if it declares only the other", function()
+    local c <close> = start [[
+      local fields = { a = "integer?" }
+      routes["POST /query"] = { query = fields, handler = ok }
+      routes["POST /body"] = { body = fields, handler = ok }
+      routes["POST /hook"] = { query = fields, unknown = "ignore", handler = ok }]]
+    assert.equal("a:unknown", outcome(c, { path = "/query", body = '{"a":1}' }))
+    assert.equal("a:unknown", outcome(c, { path = "/body?a=1", body = "{}" }))
+    for path, bodies in pairs {
+      ["/query?a=1"] = { [""] = 200, ["{}"] = 200, text = 400 },
+      ["/hook"] = { text = 200 },
+    } do
+      for body, status in pairs(bodies) do
+        assert.equal(
+          status,
+          c:request({ method = "POST", path = path, body = body }).status,
+          body
+        )
+      end
+    end
+  end)
+
   it("checks the parts of a multipart form", function()
     local c <close> = start [[routes["POST /"] = {
       multipart = { file = { type = "bytes", max = 3 }, n = "integer?", more = "list?" },
