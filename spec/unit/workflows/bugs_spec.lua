@@ -29,6 +29,8 @@ local function follow(flow, plan)
     parts[i] = function() return follow(flow, part) end
   end
   if plan.kind == "caught" then return select(2, pcall(parts[1])).code end
+  if plan.kind == "tried" then return select(2, moonclave.try(parts[1])).code end
+  if plan.kind == "typo" then return plan.missing.field end
   if parts[1] then return (flow[plan.kind](flow, parts)) end
   return flow[plan.kind](flow, plan.name, plan.input, plan.options)
 end
@@ -229,6 +231,13 @@ describe("a workflow", function()
   it("can catch the rejection of a constraint", function()
     start(group("caught", COMMANDS["a duplicate key"]))
     assert.equal("duplicate", get().result)
+  end)
+
+  it("catches a failed call with moonclave.try, but not a mistake in its own lines", function()
+    start(group("tried", OUTAGE))
+    assert.equal("call_failed", get().result)
+    start(group("tried", { kind = "typo" }), "typo")
+    assert.matches("field 'missing'", listed()[1].error)
   end)
 
   it("cannot catch a bug, also around a race", function()

@@ -122,6 +122,8 @@ describe("flow:child", function()
       assert.same({ "c", "c", false }, { first.id, second.id, first.key == second.key })
       app:start "other"
       assert.equal("already_started", settle(app):get "other".error.code)
+      local listed = app:query("$failures", { kind = "flows" }).items
+      assert.same({ 1, "other" }, { #listed, listed[1] and listed[1].id })
     end
   )
 
@@ -455,6 +457,7 @@ describe("flow:map", function()
         flow:map("large", { 1, 2, 3, 4, 5, 6, 7 }, { concurrency = 1 })
       end]])
     assert.same({ "too_large", 5 }, { app:get "w".error.code, app:get "w".child_count })
+    assert.equal(1, #app:query("$failures", { kind = "flows" }).items)
   end)
 
   it(

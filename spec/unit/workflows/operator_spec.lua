@@ -369,6 +369,22 @@ describe("a bug that a timeout or a parent's cancel has overtaken", function()
     end)
   end
 
+  for status, rest in pairs { done = "", running = 'flow:wait "end"' } do
+    it(("is listed if a dropped call reports it to a %s workflow"):format(status), function()
+      local app = workflows.new(([[function flows.define.main(flow)
+        flow:first { function() flow:call "act" end, function() flow:sleep(1000) end }
+        %s
+      end]]):format(rest))
+      app:start "w"
+      local call = app:take("act")[1]
+      app:pass(1000)
+      assert.same({ status, {} }, { app:get("w").status, listed(app) })
+      app:answer(call, bug_answer())
+      app:command("flows.signal", { id = "w", name = "end" })
+      assert_kept(app, "w", "typo")
+    end)
+  end
+
   it("stays listed if the race is lost before the workflow sees the last attempt", function()
     local app = workflows.new [[
       function flows.define.main(flow)

@@ -25,7 +25,8 @@
 -- `on_failing`, then on_failing(state, call, is_failing) is called when a call enters or leaves
 -- state.retrying. If it has `on_late_success`, then on_late_success(world, key, token) gets the
 -- successes of calls that have ended, and returns true if it accepts one. If it has `on_bug`, then
--- on_bug(state, call) follows each attempt that has reported a bug and is not the last.
+-- on_bug(state, call) follows each attempt that has reported a bug and is not the last. If it has
+-- `on_dropped_bug`, then on_dropped_bug(state, call, failure) follows a bug of a dropped call.
 --
 -- A function that ends a call returns its *ending*, unless the call was dropped. That is a table
 -- with the `call`, which is no longer in the state, and one of `result` and `error` (JSON text; no
@@ -466,6 +467,9 @@ local function fail(world, call_key, call, failure, answer)
   call.failures, call.postponed, failure = failed, nil, values.cut(failure)
   if is_bug then
     moonclave._report_bug("action", world.ctx.name .. "." .. M.action_of(call), failure)
+    if call.dropped and world.on_dropped_bug then
+      world.on_dropped_bug(world.state, call, failure)
+    end
   end
   if
     answer.final

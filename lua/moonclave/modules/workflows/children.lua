@@ -213,6 +213,7 @@ local function add_result(world, run, group)
   end
   M.fail(world, run.group, group, run.id, {
     code = "too_large",
+    raised_by = "flow:map",
     message = (
       "the results of flow:map have more than %d bytes as JSON: store them with flow:command, "
       .. "and return less"

@@ -76,7 +76,8 @@ end
 function M.abandon_call(world, run, steps, step)
   local call_key = calls.key(run, step)
   local group = run.group and world.state.groups[run.group]
-  if not run.cancel or group and group.cancel then -- It is not a client that has given up.
+  local is_overtaken = not run.cancel or group and group.cancel -- No client has given up.
+  if is_overtaken then
     local text = bug_of_call(world, run, step, world.state.calls[call_key])
     if text then kept_runs.note_overtaken(world.state, run, text) end
   end
@@ -87,6 +88,8 @@ function M.abandon_call(world, run, steps, step)
     M.settle(run, steps, step, { unknown = true })
   end
   calls.drop(world, call_key)
+  local running = world.state.calls[call_key]
+  if running and is_overtaken then running.abandoned_by = run.id end -- for runs.on_dropped_bug
 end
 
 ---Appends the compensation that the parent has declared, if any, for a workflow whose function has

@@ -107,6 +107,7 @@ return function(name, given)
       versions = versions,
       on_failing = runs.on_failing,
       on_bug = runs.on_bug,
+      on_dropped_bug = runs.on_dropped_bug,
       is_suspended = runs.is_suspended,
       replayed = 0,
       accepted = {}, -- see compare_input in replay.lua

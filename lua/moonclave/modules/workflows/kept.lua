@@ -20,7 +20,10 @@ function M.items(state) return state.listed or state.runs.suspended end
 function M.needs_operator(run)
   if run.overtaken then return true end
   if run.status ~= "failed" or run.parent or run.cancel then return false end
-  return values.decode(run.error).code == "call_failed"
+  local err = values.decode(run.error)
+  return err.code == "call_failed"
+    or err.raised_by == "flow:child"
+    or err.raised_by == "flow:map"
 end
 
 ---Returns true if a workflow is suspended, or is retrying a call after a bug.

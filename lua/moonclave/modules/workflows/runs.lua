@@ -99,6 +99,12 @@ function M.remove(state, run)
   state.runs[run.status][run.id] = nil
 end
 
+local function set_expiry(state, run, time)
+  expire(state.runs[run.status], run.id, time)
+  listing.expire(state, run, time)
+  if run.parent then expire(state.children, key(run.parent, run.id), time) end
+end
+
 ---Notes that a call has failed for the first time, or that such a call has ended.
 function M.on_failing(state, call, is_failing)
   local run = M.find(state, call.id)
@@ -115,6 +121,17 @@ function M.on_bug(state, call)
   run.retries_bug = true
   if run.parent and run.cancel then kept_runs.note_overtaken(state, run, call.failure) end
   kept_runs.update(state, run)
+end
+
+---Lists the workflow that has abandoned a call, whose last attempt has now reported a bug. If the
+---workflow has ended meanwhile, it no longer expires.
+function M.on_dropped_bug(state, call, failure)
+  local run = call.abandoned_by and M.find(state, call.abandoned_by)
+  if not run or run.started > call.began then return end -- The id may be in use again.
+  kept_runs.note_overtaken(state, run, failure)
+  if not run.ended then return end
+  kept_runs.add(state, run)
+  set_expiry(state, run, nil)
 end
 
 ---Returns true if a held call must go on waiting for a retry of its workflow.
@@ -332,10 +349,7 @@ end
 function M.expire(world, run)
   if run.held or kept_runs.has(world.state, run) then return end
   if run.is_orphan then return M.delete(world, run) end
-  local state, time = world.state, world.ctx.time + world.options.keep_ms
-  expire(state.runs[run.status], run.id, time)
-  listing.expire(state, run, time)
-  if run.parent then expire(state.children, key(run.parent, run.id), time) end
+  set_expiry(world.state, run, world.ctx.time + world.options.keep_ms)
 end
 
 ---Deletes an ended workflow. Its children are deleted soon afterwards.

@@ -35,6 +35,7 @@ local function start_child(world, group_key, group, item)
   elseif other then
     return children.fail(world, group_key, group, id, {
       code = "already_started",
+      raised_by = group.is_map and "flow:map" or "flow:child",
       message = ("the workflow %s was started before (%s): give the child another id"):format(
         id,
         other.status
