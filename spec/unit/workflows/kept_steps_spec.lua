@@ -235,6 +235,23 @@ describe("a module's rejection that ends a branch of flow:all", function()
     end
   )
 
+  it("does not count a command twice whose pass is repeated after an endless loop", function()
+    local app = started 'flow:command "charge" while true do end'
+    app:pass()
+    assert.same({ "suspended", "charged" }, { app:get "w".status, app:notes() })
+    assert.equal(1, app:query("limiter.used", { name = "bank" }))
+  end)
+
+  it("counts a command once if its own endless loop suspends the workflow", function()
+    local app =
+      apps.new(app_with('limiter.take { name = "a" } while true do end', 'flow:command "send"'))
+    app:start "w"
+    assert.same(
+      { "suspended", 1 },
+      { app:get "w".status, (app:query("limiter.used", { name = "a" })) }
+    )
+  end)
+
   it("can be caught around flow:all", function()
     local app = started(("return select(2, pcall(flow.all, flow, %s)).code"):format(BRANCHES))
     assert.same({ "not_found", "charged" }, { app:get "w".result, app:notes() })

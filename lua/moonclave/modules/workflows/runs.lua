@@ -695,10 +695,13 @@ local function take_back_call(world, run, bug)
   return M.wake_later(world, run)
 end
 
--- Advances a workflow in a savepoint. Returns true and its new record, or false and a bug.
-local function try_to_advance(world, run, instructions_max)
-  world.state.busy, world.cut = true, nil
-  postponed.begin(world, run)
+-- Returns true if a wake-up that `bug` has rolled back had steps to keep.
+local function must_repeat(world, bug) return world.cut and not (bug.event or bug.is_temporary) end
+
+-- moonclave._limited leaves the functions of moonclave.on_rollback to an enclosing savepoint, so
+-- this raises a bug to have them called. They are skipped if the pass will be repeated: a rate
+-- limiter would count its commands twice, and might never admit the repeated pass.
+local function advance_within(instructions_max, world, run)
   local fine, outcome = moonclave._with_fresh_libraries(
     moonclave._limited,
     instructions_max,
@@ -707,15 +710,25 @@ local function try_to_advance(world, run, instructions_max)
     world,
     run
   )
-  world.state.busy = nil
   if type(outcome) == "string" then outcome = { message = M.TOO_LONG, detail = outcome } end
-  return fine, outcome
+  if not (fine or must_repeat(world, outcome)) then error(outcome) end
+  return outcome, fine
 end
 
--- Returns true, and sets run.repeated, if a wake-up that `bug` has rolled back had steps to keep.
--- If it was already repeated, those steps could not be stored, and the next one keeps half of them.
+-- Advances a workflow in a savepoint. Returns true and its new record, or false and a bug.
+local function try_to_advance(world, run, instructions_max)
+  world.state.busy, world.cut = true, nil
+  postponed.begin(world, run)
+  local _, outcome, fine =
+    moonclave._savepoint(advance_within, as_bug, instructions_max, world, run)
+  world.state.busy = nil
+  return fine or false, outcome
+end
+
+-- Returns true, and sets run.repeated, if a wake-up that `bug` has rolled back must be repeated.
+-- If it was already repeated, its steps could not be stored, and the next one keeps half of them.
 local function prepare_repeat(world, run, bug)
-  if not world.cut or bug.event or bug.is_temporary then return false end
+  if not must_repeat(world, bug) then return false end
   local repeated, known = run.repeated, run.length or 0
   if repeated then
     repeated.cut = (known + repeated.cut) // 2

@@ -109,7 +109,7 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_deferrable)
     const bool goes_on = status != LUA_ERRMEM && fsm->budget.stop == BUDGET_RUNS;
     if (may_write && status != LUA_OK && goes_on) {
         fsm_charge_written(L, written);
-        fsm_call_rollback_hooks(L, hooks);
+        if (!is_limited) fsm_call_rollback_hooks(L, hooks); /* Its caller may repeat the work. */
     }
     if (is_violation && goes_on) call_handler_late(L);
     if (!is_deferred) return sandbox_xpcall_results(L, status);
@@ -135,7 +135,8 @@ static int deferrable(lua_State *L)
 
 /* (steps, f, handler, ...): a savepoint that returns false and a message, without running the
  * handler, if f exceeds the steps or overflows the stack. The steps also count towards the limit of
- * the command. Unlike pcall, it catches violations, such as a write outside the state. */
+ * the command. Unlike pcall, it catches violations, such as a write outside the state. It leaves
+ * the functions of moonclave.on_rollback to an enclosing rollback. */
 static int limited(lua_State *L)
 {
     const lua_Integer steps = luaL_checkinteger(L, 1);
