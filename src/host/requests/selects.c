@@ -48,7 +48,7 @@ struct select {
     struct live_result *result;
     select_callback *done; /* not null: the host itself waits for it instead */
     bool started;
-    bool is_refused;  /* a repeated check has not passed */
+    bool is_denied;   /* a repeated check has not passed */
     bool has_outcome; /* it has finished, and `outcome` waits for the check that is due */
     struct select_outcome outcome;
 };
@@ -302,7 +302,7 @@ static void send_elsewhere(struct host *host, struct select *select)
 static void end_recheck(struct host *host, struct select *select, enum error_code code)
 {
     const bool is_shared = select->result != NULL && !live_select_is_personal(select->result);
-    select->is_refused = code != ERROR_OK || (is_shared && machine_saw(host, MACHINE_USER));
+    select->is_denied = code != ERROR_OK || (is_shared && machine_saw(host, MACHINE_USER));
     select->checked = select->due;
     select->due = 0;
 }
@@ -357,7 +357,7 @@ static void recheck(struct host *host, struct select *select, uint64_t until_us)
     assert(select->due == host->replica.applied);
     const struct waiter *waiter = waiter_of(host, select);
     if (host->now_us >= until_us || (select->result == NULL && waiter == NULL)) {
-        select->is_refused = true;
+        select->is_denied = true;
         return;
     }
     const struct slice body =
@@ -380,7 +380,7 @@ enum permission {
 /* Brings `checked` and `due` up to date with the batches that have ended. Runs no script. */
 static enum permission update_permission(struct host *host, struct select *select)
 {
-    if (select->is_refused) return PERMISSION_LOST;
+    if (select->is_denied) return PERMISSION_LOST;
     if (select->done == NULL && select->invalidations != host->replica.invalidations)
         return PERMISSION_LOST;
     if (select->checked == 0 || select->checked == host->replica.applied) return PERMISSION_GRANTED;

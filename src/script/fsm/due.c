@@ -34,7 +34,7 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
      * walk over a Lua table, whose order differs between nodes, so it is charged all steps. */
     timer->steps = fsm->budget.steps_max;
     if (fsm->budget.stop == BUDGET_RUNS || fsm->budget.stop == BUDGET_VIOLATION ||
-        fsm->budget.stop == BUDGET_REFUSED)
+        fsm->budget.stop == BUDGET_NOT_READY)
         timer->steps -= (uint64_t)fsm->budget.steps_left;
     fsm->timer = NULL;
     fsm->entry = last;

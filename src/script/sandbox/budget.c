@@ -382,7 +382,7 @@ int budget_end(lua_State *L, enum budget_stop why)
 void budget_resume(lua_State *L)
 {
     struct budget *budget = budget_of(L);
-    assert(budget->stop == BUDGET_REFUSED || budget->stop == BUDGET_VIOLATION);
+    assert(budget->stop == BUDGET_NOT_READY || budget->stop == BUDGET_VIOLATION);
     budget->stop = BUDGET_RUNS;
     tick_after(L, budget, STEPS_PER_TICK);
     budget_charge(L, STEPS_PER_TICK);

@@ -49,7 +49,7 @@
 #define WARNINGS_MAX    16     /* One call reports at most this many warnings. */
 
 /* Why a call was ended. BUDGET_MEMORY: a query exceeds memory_max. BUDGET_STATE: a command adds
- * more to the state than state_bytes_max allows. BUDGET_REFUSED: an SQL index is not ready, or an
+ * more to the state than state_bytes_max allows. BUDGET_NOT_READY: an SQL index is not ready, or an
  * import has locked a table. BUDGET_VIOLATION: see violations.h. */
 enum budget_stop {
     BUDGET_RUNS,
@@ -59,7 +59,7 @@ enum budget_stop {
     BUDGET_MEMORY,
     BUDGET_BLOCK,
     BUDGET_STATE,
-    BUDGET_REFUSED,
+    BUDGET_NOT_READY,
     BUDGET_EXHAUSTED,
     BUDGET_INTERRUPTED
 };
@@ -179,7 +179,7 @@ void budget_blame(struct budget *budget, int64_t steps_before, const char *forma
     __attribute__((format(printf, 3, 4)));
 /* Ends the command: raises now and in every further instruction. */
 int budget_end(lua_State *L, enum budget_stop why);
-/* Lets the script continue after a protected call has ended with BUDGET_REFUSED or
+/* Lets the script continue after a protected call has ended with BUDGET_NOT_READY or
  * BUDGET_VIOLATION. May raise, because it charges for the instructions since the last tick. */
 void budget_resume(lua_State *L);
 /* Call it after every protected call. It raises again the errors that a script must not catch: a

@@ -321,7 +321,7 @@ static enum error_code run_call(struct fsm_call *call, enum fsm_mode mode)
     if (code == ERROR_COMMAND_FAILED || code == ERROR_INTERNAL) {
         call->reply->size = before;
         if (code == ERROR_COMMAND_FAILED && fsm_reject_mistake(call)) return ERROR_REJECTED;
-        if (fsm->budget.stop == BUDGET_REFUSED) {
+        if (fsm->budget.stop == BUDGET_NOT_READY) {
             fsm_write_not_ready(fsm, call->reply);
             return ERROR_REJECTED;
         }

@@ -77,7 +77,7 @@ static void call_handler_late(lua_State *L)
     lua_call(L, 1, 1);
 }
 
-/* With `is_deferrable`, BUDGET_REFUSED ends only the savepoint, which then returns nil, a message
+/* With `is_deferrable`, BUDGET_NOT_READY ends only the savepoint, which then returns nil, a message
  * and a code. */
 static int run_savepoint(lua_State *L, int64_t steps, bool is_deferrable)
 {
@@ -98,7 +98,7 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_deferrable)
     const bool is_limited = steps < INT64_MAX, is_violation = fsm->budget.stop == BUDGET_VIOLATION;
     if (is_limited) violation_forgive(L, status);
     const bool is_deferred =
-        is_deferrable && status == LUA_ERRRUN && fsm->budget.stop == BUDGET_REFUSED;
+        is_deferrable && status == LUA_ERRRUN && fsm->budget.stop == BUDGET_NOT_READY;
     char reason[FSM_MESSAGE_MAX];
     const char *code = NULL;
     if (is_deferred) {

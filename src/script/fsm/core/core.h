@@ -85,7 +85,7 @@ struct fsm {
 
     /* What the last calls have left for their callers. */
     struct buffer traceback;
-    /* After BUDGET_REFUSED: "TABLE.INDEX", or "" if an import has locked a table. */
+    /* After BUDGET_NOT_READY: "TABLE.INDEX", or "" if an import has locked a table. */
     char missed_index[2 * ROWS_NAME_MAX + 1];
     unsigned seen; /* The fields of ctx that were read since the last query began (machine_seen). */
     enum timer_error timer_error; /* The kind of the error table that a timer has raised. */
@@ -143,7 +143,7 @@ char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX]);
 /* Appends the advice (base/advice.h) to a text that is not replicated, and returns the text. */
 const char *fsm_add_advice(char text[FSM_MESSAGE_MAX]);
 void fsm_write_failure(struct fsm *fsm, struct buffer *reply);
-/* Appends the temporary error of a call that has ended with BUDGET_REFUSED. */
+/* Appends the temporary error of a call that has ended with BUDGET_NOT_READY. */
 void fsm_write_not_ready(struct fsm *fsm, struct buffer *reply);
 /* Returns the code of that error, as a static string. */
 const char *fsm_not_ready_code(const struct fsm *fsm);

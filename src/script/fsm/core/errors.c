@@ -148,7 +148,7 @@ char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
                  budget->block_max);
         break;
     case BUDGET_STATE: fsm_full_text(fsm, text); break;
-    case BUDGET_REFUSED:
+    case BUDGET_NOT_READY:
         if (fsm->missed_index[0])
             snprintf(text, FSM_MESSAGE_MAX, "the index %s is not ready", fsm->missed_index);
         else

@@ -31,13 +31,13 @@ bool locks_exist(const struct fsm *fsm)
     return false;
 }
 
-void locks_refuse(lua_State *L)
+void locks_defer_call(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     if (state_reading) state_read_anything(); /* A live query may catch the rejection. */
     fsm->seen |= MACHINE_LOCK;
     fsm->missed_index[0] = '\0';
-    budget_end(L, BUDGET_REFUSED);
+    budget_end(L, BUDGET_NOT_READY);
 }
 
 static struct state_value locks_below(struct state_value locks, struct state_key key)
@@ -67,7 +67,7 @@ bool locks_cover_rows(const struct fsm *fsm, struct slice name)
 
 void locks_check_rows(lua_State *L, struct slice name)
 {
-    if (fsm_of(L)->obeys_locks && locks_cover_rows(fsm_of(L), name)) locks_refuse(L);
+    if (fsm_of(L)->obeys_locks && locks_cover_rows(fsm_of(L), name)) locks_defer_call(L);
 }
 
 /* The next two functions run only while there are locks. They are never inlined, so that
@@ -76,7 +76,7 @@ __attribute__((noinline)) void locks_check_use(lua_State *L, const struct state_
 {
     const struct state_table *record;
     for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++)
-        if (locks_of(record, table).type == STATE_BOOLEAN) locks_refuse(L);
+        if (locks_of(record, table).type == STATE_BOOLEAN) locks_defer_call(L);
 }
 
 __attribute__((noinline)) void locks_check_whole(lua_State *L, const struct state_table *table,
@@ -85,6 +85,6 @@ __attribute__((noinline)) void locks_check_whole(lua_State *L, const struct stat
     const struct state_table *record;
     for (uint64_t i = 0; (record = record_at(fsm_of(L), i)) != NULL; i++) {
         const struct state_value locks = locks_of(record, table);
-        if ((key ? locks_below(locks, *key) : locks).type != STATE_NIL) locks_refuse(L);
+        if ((key ? locks_below(locks, *key) : locks).type != STATE_NIL) locks_defer_call(L);
     }
 }

@@ -5,9 +5,9 @@
 #include "script/fsm/core/core.h"
 
 bool locks_exist(const struct fsm *fsm);
-void locks_refuse(lua_State *L); /* Ends the running call with BUDGET_REFUSED. */
+void locks_defer_call(lua_State *L); /* Ends the running call with BUDGET_NOT_READY. */
 bool locks_cover_rows(const struct fsm *fsm, struct slice name); /* the name of an SQL table */
-/* Ends a call with BUDGET_REFUSED if the SQL table of this name is locked. */
+/* Ends a call with BUDGET_NOT_READY if the SQL table of this name is locked. */
 void locks_check_rows(lua_State *L, struct slice name);
 /* These two do the same for the state. Call them only if fsm->obeys_locks. The first temporarily
  * rejects a table within a locked one. The second is for changing or copying the value of a key

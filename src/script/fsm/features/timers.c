@@ -380,7 +380,7 @@ void timers_settle(struct fsm *fsm, struct machine_timer *timer, uint64_t time_m
                    const struct reply *reply)
 {
     const enum timer_error kind = reply->code == ERROR_OK ? TIMER_UNJUDGED : kind_of(fsm, reply);
-    const bool is_deferred = fsm->budget.stop == BUDGET_REFUSED, waits = kind == TIMER_TEMPORARY;
+    const bool is_deferred = fsm->budget.stop == BUDGET_NOT_READY, waits = kind == TIMER_TEMPORARY;
     if (waits) retry_later(fsm, timer, time_ms);
     if (kind == TIMER_REJECTED || kind == TIMER_BUG)
         keep_failed(fsm, timer, time_ms, reply->body, kind == TIMER_BUG);

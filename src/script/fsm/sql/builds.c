@@ -166,16 +166,17 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
     const enum rule_stage stage = rows_index_stage(fsm, table, index);
     assert(index->unique || !as_unique);
     if (stage == RULE_READY || stage == RULE_DEPLOYING) return;
-    if (stage == RULE_BUILDING || as_unique) rows_refuse_index(L, table, index);
+    if (stage == RULE_BUILDING || as_unique) rows_defer_for_index(L, table, index);
 }
 
-void rows_refuse_index(lua_State *L, const struct sql_table *table, const struct sql_index *index)
+void rows_defer_for_index(lua_State *L, const struct sql_table *table,
+                          const struct sql_index *index)
 {
     struct fsm *fsm = fsm_of(L);
     if (state_reading)
         state_read_key(state_system_root(fsm->state), state_key_integer(PART_BUILDS));
     name_of((struct rule){table, .index = index}, fsm->missed_index);
-    budget_end(L, BUDGET_REFUSED);
+    budget_end(L, BUDGET_NOT_READY);
 }
 
 /* ---- checking rows ---- */

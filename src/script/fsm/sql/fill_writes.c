@@ -212,7 +212,7 @@ static bool is_incomplete(const struct fsm *fsm, const struct sql_table *table,
 void fills_require_index(lua_State *L, const struct sql_table *table, const struct sql_index *index)
 {
     if (is_incomplete(fsm_of(L), table, index, (struct slice){0}))
-        rows_refuse_index(L, table, index);
+        rows_defer_for_index(L, table, index);
 }
 
 /* Returns true if the write gives its row new values in a unique index, now or once it is filled.
@@ -266,7 +266,7 @@ void fills_require_children(lua_State *L, const struct sql_table *table,
     const struct fsm *fsm = fsm_of(L);
     const struct fill fill = {table, index->columns[0]};
     if (column_of(fill)->is_filled && is_first(fill_pass(fsm, fill)) && waits_for_passes(fsm))
-        rows_refuse_index(L, table, index);
+        rows_defer_for_index(L, table, index);
 }
 
 /* A new unique value may belong to a row that the pass has not reached. */
@@ -279,7 +279,7 @@ static void check_claims(lua_State *L, struct write *write)
         if (!index->unique || !is_incomplete(fsm, write->table, index, write->key)) continue;
         luaL_checkstack(L, LUA_MINSTACK, NULL);
         push_row(L, write->table, write->values); /* A `where` compares stored values. */
-        if (claims_values(L, write, index)) rows_refuse_index(L, write->table, index);
+        if (claims_values(L, write, index)) rows_defer_for_index(L, write->table, index);
     }
 }
 

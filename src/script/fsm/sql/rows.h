@@ -48,7 +48,8 @@ enum rule_stage rows_index_stage(const struct fsm *fsm, const struct sql_table *
 void rows_require_index(lua_State *L, const struct sql_table *table, const struct sql_index *index,
                         bool as_unique);
 /* Ends the call in that way, whatever the stage of the index is. */
-void rows_refuse_index(lua_State *L, const struct sql_table *table, const struct sql_index *index);
+void rows_defer_for_index(lua_State *L, const struct sql_table *table,
+                          const struct sql_index *index);
 
 /* ---- fill_writes.c ---- */
 /* Computes the filled columns of a write that are missing or outdated. The arguments are those of

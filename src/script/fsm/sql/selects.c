@@ -217,9 +217,9 @@ static bool is_locked_out(void *context, const struct select_query *select)
     return false;
 }
 
-static int refuse_select(lua_State *L)
+static int defer_select(lua_State *L)
 {
-    locks_refuse(L);
+    locks_defer_call(L);
     return 0;
 }
 
@@ -228,7 +228,7 @@ void fsm_lock_out_select(struct fsm_call *call, struct slice body)
     struct fsm *fsm = call->fsm;
     struct select_query select;
     if (!find_select(fsm, body, &select) || !is_locked_out(fsm, &select)) return;
-    call->run = refuse_select;
+    call->run = defer_select;
     call->function = fsm_find(&fsm->app->queries, call->name); /* for its statistics */
 }
 
