@@ -213,6 +213,8 @@ describe("a cluster's state", function()
   it("imports a map that only looks like a tag, as an HTTP response has it #extra", function()
     must(import [[{"path":["items","a"],"value":[{"\u0024bytes":"aGk="},{"$bytes":"aGk="}]}]])
     assert.matches('[{"$pairs":[["$bytes","aGk="]]},"hi"]', export "--table=items", 1, true)
+    must(import [[{"path":["items","a"],"value":{"!":1,"\u0024bytes:/w==":2,"z":{}}}]])
+    assert.matches('{"$pairs":[["!",1],["$bytes:/w==",2],', export "--table=items", 1, true)
   end)
 
   it("is exported under any key, and with integer keys at any depth", function()

@@ -192,6 +192,7 @@ describe("REPL output", function()
       '[{"$bytes":"/w=="},{"$bytes":"/wA="},{"$bytes:/2Fi/g==":"\u{ff}"}]',
       printer.json { "\xff", "\xff\0", { ["\xffab\xfe"] = "\u{ff}" } }
     )
+    assert.equal('{"\\u0024bytes:/w==":1}', printer.json { ["$bytes:/w=="] = 1 })
     assert.equal("[]", printer.json {})
     assert.equal("{}", printer.json({}, { is_object = function() return true end }))
     assert.equal('{"1":"a","3":"c"}', printer.json { "a", [3] = "c" })
