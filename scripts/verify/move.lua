@@ -1,6 +1,6 @@
 -- Moves three nodes of release 0.6.0, which run that release's examples/orders, to this program.
--- The commands are those of steps 2 to 5 in the guide's page. No acknowledged write may be lost, every
--- workflow must finish, and each repeated call must have its old idempotency key.
+-- The commands are those of steps 2 to 5 in the guide's page. No acknowledged write may be lost,
+-- every workflow must finish, and each repeated call must have its old idempotency key.
 -- Usage: scripts/verify/move [ORDERS (500)], which the clients place before the move.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
