@@ -9,7 +9,8 @@
  * because it still responds for a while. A node that has no majority to protect stops without
  * asking.
  *
- * A drained member (orders.c) may be stopped at any time, so a drain is judged here too.
+ * A drained member (orders.c) may be stopped at any time. It therefore counts as stopped already,
+ * and stops before the other leaving nodes. A drain is judged here too.
  */
 #include "host/members/internal.h"
 
@@ -27,21 +28,34 @@ static bool keeps_up(const struct host *host, const struct member *member)
     return is_self(host, member->id.text) || (policy_answers(host, peer) && peer->caught_up);
 }
 
+static bool is_drained(const struct host *host, const struct member *member)
+{
+    return server_is_drained(raft_configuration_find(host->status.configuration, &member->id));
+}
+
+/* Returns true if `member` may be gone by the time that `leaving` has stopped. */
+static bool stops_first(const struct host *host, const struct member *member,
+                        const struct member *leaving)
+{
+    if (is_drained(host, member)) return true;
+    if (!member_is_leaving(host, member)) return false;
+    if (is_self(host, member->id.text) ? host_may_stop(host) : member->spared) return true;
+    return !is_drained(host, leaving) && strcmp(member->id.text, leaving->id.text) >= 0;
+}
+
 /* Returns whether a majority remains without this member, and without the members that stop before
  * it. */
 static bool can_spare(struct host *host, const struct member *leaving)
 {
     size_t voters = 0, left = 0;
     if (!admin_may_edit(host)) return false; /* the voters or the leader are about to change */
+    if (!leaving->votes) return true;
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *member = &host->members[i];
-        bool spared = is_self(host, member->id.text) ? host_may_stop(host) : member->spared;
-        bool goes = member_is_leaving(host, member) &&
-                    (spared || strcmp(member->id.text, leaving->id.text) >= 0);
         voters += member->votes;
-        left += member->votes && !goes && keeps_up(host, member);
+        left += member->votes && !stops_first(host, member, leaving) && keeps_up(host, member);
     }
-    return !leaving->votes || left > voters / 2;
+    return left > voters / 2;
 }
 
 /* ---- on the leader, with the drained members ---- */
@@ -224,8 +238,8 @@ void leaving_poll(struct host *host)
     leaving->warn_us = 0;
     host_log(host, LOG_LEVEL_WARN,
              "does not stop yet, because the cluster would lose its majority: start the voters "
-             "that are down (see "
-             "`moonclave health`), or send the signal again");
+             "that are down, undrain those that are drained (see `moonclave health`), "
+             "or send the signal again");
 }
 
 bool host_leaving(const struct host *host)

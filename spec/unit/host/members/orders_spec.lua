@@ -143,6 +143,26 @@ describe("a drain", function()
     end
   end)
 
+  it("keeps another voter from stopping, although the drained node still runs", function()
+    local w <close> = world.cluster { settings = { stop_delay_ms = 500 } }
+    must(w, "drain", { id = "n2" })
+    w.n3.host:leave()
+    w:advance(3000)
+    assert.is_false(w.n3.host:may_stop())
+    must(w, "undrain", { id = "n2" })
+    w:advance(1000)
+    assert.is_true(w.n3.host:may_stop())
+  end)
+
+  it("lets the drained node stop before a leaving voter with a higher id", function()
+    local w <close> = world.cluster { settings = { stop_delay_ms = 500 } }
+    must(w, "drain", { id = "n2" })
+    w.n2.host:leave()
+    w.n3.host:leave()
+    w:advance(3000)
+    assert.same({ true, false }, { w.n2.host:may_stop(), w.n3.host:may_stop() })
+  end)
+
   it("keeps other voters from being removed or demoted without force", function()
     for action, arguments in pairs {
       remove = { id = "n2" },
