@@ -118,7 +118,7 @@ static enum error_code add_server(struct task *task, uint64_t incarnation, bool 
         code = level_admit(task->host, task->id, &contact->info.platform, &task->error);
     if (code == ERROR_OK) code = take_labels(task);
     if (code == ERROR_OK)
-        drains_inherit(task->wanted, task->id, &task->host->status.configuration->servers[0]);
+        orders_inherit(task->wanted, task->id, &task->host->status.configuration->servers[0]);
     if (code == ERROR_OK && !by_itself && mp_is_true(task->arguments, "learner"))
         code = set_pin(task, task->id, PIN_LEARNER);
     if (code == ERROR_OK && (by_itself || !mp_is_true(task->arguments, "force")))

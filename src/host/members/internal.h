@@ -147,8 +147,11 @@ enum error_code drain_zone(struct raft_configuration *wanted, const char *zone, 
 /* Returns CONFLICT if the server would leave or enter a drained zone. `zone` may be null. */
 enum error_code drains_check_zone(const struct raft_server *server, const char *zone,
                                   struct error *error);
-/* Gives a new server the marks of the drained zones, which `from` has like every member. */
-void drains_inherit(struct raft_configuration *wanted, const char *id,
+/* Keeps a pin, given as its pin_name, for the next server that is added with this id. */
+void orders_keep_pin(struct raft_configuration *wanted, const char *id, const char *pin);
+/* Gives a new server the marks of the drained zones and of the kept pins, and the pin that was kept
+ * for its id. `from` is any member of the present configuration. */
+void orders_inherit(struct raft_configuration *wanted, const char *id,
                     const struct raft_server *from);
 
 /* ---- leaving.c ---- */

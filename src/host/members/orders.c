@@ -5,6 +5,9 @@
  * A drained member has the label LABEL_DRAINED. The drain of a zone is a label of every member of
  * the cluster, which a new member inherits. So it covers the nodes that come into the zone later,
  * and outlasts the replacement of all nodes of the zone.
+ *
+ * When the policy removes a pinned member so that its empty successor can join, the pin is kept in
+ * the same way, until a node with that id is added.
  */
 #include "host/members/internal.h"
 
@@ -13,6 +16,7 @@
 
 #define LABEL_DRAINED HOST_OWN_LABELS "drained"
 #define ZONE_PREFIX   LABEL_DRAINED "_zone."
+#define PIN_PREFIX    LABEL_PIN "_of."
 
 static const char *const pin_names[] = {[PIN_VOTER] = "voter", [PIN_LEARNER] = "learner"};
 
@@ -36,23 +40,55 @@ const char *pin_name(enum pin pin)
     return pin_names[pin];
 }
 
-/* ---- drains ---- */
+/* ---- labels that every member has ---- */
 
 struct label_name {
     char text[sizeof ZONE_PREFIX + LABEL_MAX];
 };
 
-static struct label_name label_of_zone(const char *zone)
+static struct label_name label_of(const char *prefix, const char *subject)
 {
     struct label_name name;
-    snprintf(name.text, sizeof name.text, ZONE_PREFIX "%s", zone);
+    snprintf(name.text, sizeof name.text, "%s%s", prefix, subject);
     return name;
 }
+
+static bool has_prefix(const struct raft_label *label, const char *prefix)
+{
+    return strncmp(label->name, prefix, strlen(prefix)) == 0;
+}
+
+/* A null value removes the label. */
+static void label_all(struct raft_configuration *wanted, struct label_name name, const char *value)
+{
+    for (size_t i = 0; i < wanted->server_count; i++)
+        raft_configuration_set_label(wanted, wanted->servers[i].id.text, name.text, value, NULL);
+}
+
+void orders_keep_pin(struct raft_configuration *wanted, const char *id, const char *pin)
+{
+    label_all(wanted, label_of(PIN_PREFIX, id), pin);
+}
+
+void orders_inherit(struct raft_configuration *wanted, const char *id,
+                    const struct raft_server *from)
+{
+    for (size_t i = 0; i < from->label_count; i++) {
+        const struct raft_label *label = &from->labels[i];
+        if (has_prefix(label, ZONE_PREFIX) || has_prefix(label, PIN_PREFIX))
+            raft_configuration_set_label(wanted, id, label->name, label->value, NULL);
+    }
+    const struct label_name kept = label_of(PIN_PREFIX, id);
+    raft_configuration_set_label(wanted, id, LABEL_PIN, server_label(from, kept.text), NULL);
+    label_all(wanted, kept, NULL);
+}
+
+/* ---- drains ---- */
 
 /* Any member can be asked about any zone. `zone` may be null. */
 static bool zone_is_drained(const struct raft_server *server, const char *zone)
 {
-    return zone != NULL && server_label(server, label_of_zone(zone).text) != NULL;
+    return zone != NULL && server_label(server, label_of(ZONE_PREFIX, zone).text) != NULL;
 }
 
 bool server_is_drained(const struct raft_server *server)
@@ -77,16 +113,15 @@ enum error_code drain_member(struct raft_configuration *wanted, const char *id, 
 enum error_code drain_zone(struct raft_configuration *wanted, const char *zone, bool drains,
                            struct error *error)
 {
-    const struct label_name name = label_of_zone(zone);
+    const struct label_name name = label_of(ZONE_PREFIX, zone);
     bool is_known = false;
     for (size_t i = 0; i < wanted->server_count; i++) {
         const struct raft_server *server = &wanted->servers[i];
         const char *own = server_label(server, "zone");
         is_known = is_known || (own != NULL && strcmp(own, zone) == 0) ||
                    server_label(server, name.text) != NULL;
-        raft_configuration_set_label(wanted, server->id.text, name.text, drains ? "true" : NULL,
-                                     NULL);
     }
+    label_all(wanted, name, drains ? "true" : NULL);
     return is_known ? ERROR_OK : error_set(error, ERROR_NOT_FOUND, "no member is in zone %s", zone);
 }
 
@@ -100,14 +135,4 @@ enum error_code drains_check_zone(const struct raft_server *server, const char *
     return error_set(error, ERROR_CONFLICT,
                      "%s cannot change its zone while zone %s is drained: undrain it first",
                      server->id.text, drained);
-}
-
-void drains_inherit(struct raft_configuration *wanted, const char *id,
-                    const struct raft_server *from)
-{
-    for (size_t i = 0; i < from->label_count; i++) {
-        const struct raft_label *label = &from->labels[i];
-        if (strncmp(label->name, ZONE_PREFIX, strlen(ZONE_PREFIX)) == 0)
-            raft_configuration_set_label(wanted, id, label->name, label->value, NULL);
-    }
 }

@@ -408,9 +408,9 @@ static bool change_voters(struct steps *steps)
 /* ---- removal ---- */
 
 static enum error_code edit_remove(struct raft_configuration *wanted, const char *id,
-                                   const char *value)
+                                   const char *kept_pin)
 {
-    (void)value;
+    orders_keep_pin(wanted, id, kept_pin);
     return raft_configuration_remove(wanted, id, NULL);
 }
 
@@ -422,7 +422,8 @@ static bool remove_member(struct steps *steps, struct seat *seat)
     if (!policy_dead(host, member) && !policy_wiped(host, member))
         return OBSTACLE(steps, "%s cannot be removed until it has been silent for policy_dead_ms",
                         seat->id.text);
-    const enum error_code code = admin_edit(steps->host, edit_remove, &seat->id, NULL);
+    const char *kept_pin = policy_wiped(host, member) ? pin_name(seat->pin) : NULL;
+    const enum error_code code = admin_edit(steps->host, edit_remove, &seat->id, kept_pin);
     if (code == ERROR_MEMBERSHIP_DENIED)
         return OBSTACLE(steps, "%s cannot be removed: it may have the last intact SQL tables",
                         seat->id.text);

@@ -144,6 +144,25 @@ describe("nodes with --auto-join", function()
     assert.equal("x", w[pod(2)].machine.commands[1].body)
   end)
 
+  it("keep their pin when they are replaced, but not after an operator's removal", function()
+    local w <close> = replicas(4, 0)
+    local function order(action)
+      local request = leader(w):admin(action, { id = pod(3) })
+      assert.equal("ok", (members.done(w, leader(w), request)))
+    end
+    local function pin_after_wipe()
+      wipe(w, 3)
+      start(w, 3)
+      run(w, 10)
+      assert.not_equal(0, w[pod(3)].disk.cluster)
+      return leader(w).host:members()[4].pin
+    end
+    order "demote"
+    assert.equal("learner", pin_after_wipe())
+    order "remove"
+    assert.is_nil(pin_after_wipe())
+  end)
+
   it("are not replaced by the default policy", function()
     local w <close> = replicas(3, 0, policyvm.new())
     wipe(w, 2)
