@@ -147,7 +147,8 @@ describe("moonclave config", function()
       assert.is_truthy(c:log("n1"):find("command_steps_max is 1000000, was ", 1, true))
 
       -- A node's own setting changes on that node only.
-      told = done(c, "n2", "set", "http_body_bytes_max=2000", "follower_reads=off")
+      told =
+        done(c, "n2", "set", "http_body_bytes_max=2000", "follower_reads=off", "--experimental")
       assert.is_truthy(
         told:find(
           "http_body_bytes_max is 2000 on n2 until it is restarted; to keep it",

@@ -399,6 +399,7 @@ static void propose_pause(struct task *task, bool pauses)
     }
     struct buffer change = {0};
     struct mp_map map = mp_map_begin(&change);
+    mp_put_boolean(&map, "experimental", true);
     mp_put_u64(&map, "policy_paused", pauses);
     settings_propose(task->host, task->waiter, buffer_slice(&change));
     buffer_deinit(&change);

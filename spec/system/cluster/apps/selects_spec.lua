@@ -257,7 +257,7 @@ describe("a named SELECT", function()
     "stops on the leader when the client of a follower or a handler disconnects #extra",
     function()
       local function sum(name) return figure(name, "endless") end
-      must(follower, "POST", "/v1/admin/config", '{"follower_reads":false}')
+      must(follower, "POST", "/v1/admin/config", '{"experimental":true,"follower_reads":false}')
       for _, path in ipairs { "/v1/query/endless?timeout=600", "/query/endless" } do
         for _, leave in ipairs { "shutdown", "close_reset" } do
           local calls, ended = sum "calls_total", sum "errors_total"
@@ -268,7 +268,7 @@ describe("a named SELECT", function()
           if leave == "shutdown" then report.socket:close() end
         end
       end
-      must(follower, "POST", "/v1/admin/config", '{"follower_reads":true}')
+      must(follower, "POST", "/v1/admin/config", '{"experimental":true,"follower_reads":true}')
     end
   )
 

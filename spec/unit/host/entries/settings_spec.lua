@@ -663,7 +663,7 @@ describe("the arguments of a change of settings", function()
       { 1, 0 },
       { setting(w.n1, "follower_reads").value, setting(w.n1, "log_cache_bytes_max").value }
     )
-    assert.equal("ok", (ask_config(w, "n1", { follower_reads = false })))
+    assert.equal("ok", (ask_config(w, "n1", { follower_reads = false, experimental = true })))
     assert.equal(0, setting(w.n1, "follower_reads").value)
     for given, reported in pairs { [true] = '"true"', [false] = '"false"', [-7] = '"-7"' } do
       local code, message = ask_config(w, "n1", { waiting_requests_max = given })

@@ -412,7 +412,7 @@ end)
 describe("a paused policy", function()
   it("changes no role and no leader under any leader, until it is resumed", function()
     local w <close>, says = cluster { settings = { policy_stable_ms = 0 } }
-    order(w, "config", { policy_paused = 1 })
+    order(w, "pause")
     says.plan = { voters = { "n1", "n2" }, leader = "n1" }
     order(w, "transfer", { id = "n2" })
     w:advance(20000)
@@ -421,14 +421,14 @@ describe("a paused policy", function()
       { true, true, 0 },
       { status(w.n2).paused, status(w.n3).paused, status(w.n2).stuck_ms }
     )
-    order(w, "config", { policy_paused = 0 })
+    order(w, "resume")
     w:advance(1000)
     assert.same({ "n1", "n1 voter, n2 voter, n3 learner" }, { w.n1.leader, roles(w.n2) })
   end)
 
   it("still admits nodes as learners, and a pinned voter gets its vote", function()
     local w <close>, says = cluster()
-    order(w, "config", { policy_paused = 1 })
+    order(w, "pause")
     join(w, "n4")
     assert.equal("n4", says.case.candidate.id)
     w:isolate "n4"

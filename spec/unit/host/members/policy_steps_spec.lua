@@ -401,7 +401,7 @@ describe("a drained member", function()
 
   it("gives up the leadership at once, even while the policy is paused", function()
     local w <close> = cluster(3, 0)
-    order(w, "config", { policy_paused = 1 })
+    order(w, "pause")
     order(w, "drain", { id = "n1" })
     w:advance(300)
     assert.is_true(w.n2.host:is_leader())

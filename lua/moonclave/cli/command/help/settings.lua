@@ -23,8 +23,7 @@ local function one_of(names)
   return function(row) return (" " .. names .. " "):find("%s" .. row.name .. "%s") end
 end
 
-local is_common =
-  one_of [[election_timeout_ms heartbeat_ms request_timeout_ms lease_reads follower_reads
+local is_common = one_of [[election_timeout_ms heartbeat_ms request_timeout_ms lease_reads
   snapshot_log_bytes clients_max client_memory_max api_workers command_steps_max query_memory_max
   state_bytes_max]]
 
