@@ -55,7 +55,7 @@ end
 -- Returns the rows of a backup as a map from their table and key to their values.
 local function rows_of(backup)
   local rows = {}
-  must(cluster.program, "backup", "--verify", backup, "--tables", backup .. ".db")
+  must(cluster.program, "restore", "--verify", backup, "--tables", backup .. ".db")
   local text = must("sqlite3", "file:" .. backup .. ".db?immutable=1", DUMP)
   for key, values in text:gmatch "([^|\n]+)|([^\n]*)" do
     rows[key] = values

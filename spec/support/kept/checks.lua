@@ -194,7 +194,7 @@ M.old_archive = with_advice(
     local index = math.tointeger(text:match "restores  index (%d+)")
     if release.level == releases.LEVEL_0_6 then
       local file = shell.lines(shell.must("ls '%s'/*.backup", archive))[1]
-      expect.exit(0, cluster.moonclave("backup", "--verify", file))
+      expect.exit(0, cluster.moonclave("restore", "--verify", file))
       assert_gives_steps(release, expect.exit(1, restore(index)))
     else
       expect.exit(0, restore(index))

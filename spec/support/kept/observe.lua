@@ -21,7 +21,7 @@ local function add(lines, format, ...) lines[#lines + 1] = format:format(...) en
 
 local function digest(bytes) return sha256.hex(bytes):sub(1, 16) end
 
-local function about(backup) return json.decode(must("backup", "--verify", backup, "--json")) end
+local function about(backup) return json.decode(must("restore", "--verify", backup, "--json")) end
 
 ---The position and the hash of the backup, and its values and rows. These are exported from the
 ---file `converted` if it is given.

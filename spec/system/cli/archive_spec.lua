@@ -589,7 +589,7 @@ describe("an archive of one node #extra", function()
       must("restore", place, via, "--to=latest", "--output", path "latest.backup")
       assert.equal(
         hash(c:status "n1"),
-        hash(must("backup", "--verify", "--json", path "latest.backup"))
+        hash(must("restore", "--verify", "--json", path "latest.backup"))
       )
     end
   )

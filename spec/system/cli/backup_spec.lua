@@ -83,7 +83,7 @@ local function verify(bytes, ...)
   local more = { ... }
   cluster.run(function()
     with_file(bytes, function(path)
-      code, text = moonclave("backup", "--verify", path, table.unpack(more))
+      code, text = moonclave("restore", "--verify", path, table.unpack(more))
     end)
   end)
   return code, text
@@ -648,7 +648,7 @@ describe("backup and restore", function()
       "--addr",
       c:address "n1",
     })))
-    assert.equal(0, (moonclave("backup", "--verify", path)))
+    assert.equal(0, (moonclave("restore", "--verify", path)))
   end)
 end)
 

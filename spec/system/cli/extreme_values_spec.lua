@@ -179,7 +179,7 @@ describe("with values at every limit,", function()
 
   cluster.it("a backup can be verified, replayed and exported", function()
     on(c, "backup", path "backup", "--history")
-    run("backup", "--verify", path "backup")
+    run("restore", "--verify", path "backup")
     run("inspect", "replay", path "backup", "--json")
     on(c, "export", path "node.jsonl")
     run("export", path "backup.jsonl", "--backup", path "backup")

@@ -620,7 +620,11 @@ describe("an import beside the app's clients", function()
     kill_import(REPLACEMENT)
     local address = "--addr=" .. c:address "n1"
     says(0, "an import was unfinished", cluster.moonclave("backup", path "halfway", address))
-    says(0, "an import was unfinished", cluster.moonclave("backup", "--verify", path "halfway"))
+    says(
+      0,
+      "an import was unfinished",
+      cluster.moonclave("restore", "--verify", path "halfway")
+    )
     says(
       0,
       "during an import",

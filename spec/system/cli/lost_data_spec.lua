@@ -197,15 +197,13 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
   cluster.it("is not called damaged in a backup that was made without rows", function()
     local file = path "state.backup"
     assert_has(must("backup", file, "--without-rows"), "without the rows of the SQL tables")
-    for _, command in ipairs { "backup", "restore" } do
-      local text = expect.exit(70, cluster.moonclave(command, "--verify", file))
-      assert_has(text, "its state is intact")
-      assert.not_matches("damaged", text)
-      assert_has(
-        offline(command, "--verify", file, "--without-rows"),
-        "a backup without the rows of its SQL tables, all checksums and hashes match"
-      )
-    end
+    local text = expect.exit(70, cluster.moonclave("restore", "--verify", file))
+    assert_has(text, "its state is intact")
+    assert.not_matches("damaged", text)
+    assert_has(
+      offline("restore", "--verify", file, "--without-rows"),
+      "a backup without the rows of its SQL tables, all checksums and hashes match"
+    )
     assert_has(offline("inspect", "replay", file, "--query", "all"), "d = { cents = 7 }")
   end)
 

@@ -412,7 +412,7 @@ describe("moonclave inspect replay", function()
         add(20)
         local range = ("entries %d to %d"):format(zero + 11, zero + 30)
         has(expect.exit(0, ask("backup", path, "--history")), range)
-        has(expect.exit(0, run("backup", "--verify", path)), range)
+        has(expect.exit(0, run("restore", "--verify", path)), range)
         has(
           expect.exit(0, replay(path)),
           range,
@@ -431,7 +431,7 @@ describe("moonclave inspect replay", function()
         has(select(2, pcall(past.state, past, zero + 11)).message, "ask another node")
         for _, damaged in ipairs { bytes:sub(1, -2), (bytes:gsub("xxxxxx", "xxxxxy", 1)) } do
           cluster.write_file(path, damaged)
-          has(expect.exit(70, run("backup", "--verify", path)), "its history is damaged")
+          has(expect.exit(70, run("restore", "--verify", path)), "its history is damaged")
         end
       end
     )

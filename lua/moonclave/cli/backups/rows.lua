@@ -1,6 +1,6 @@
 -- Reads the rows of SQL tables for an export. The backup's database file is copied to a
 -- temporary folder, and read in pages.
--- `backup --verify` also checks the file in such a folder.
+-- `restore --verify` also checks the file in such a folder.
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"

@@ -7,7 +7,6 @@ local format = require "moonclave.cli.base.format"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
-local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 
 local RESPONSE_S = 5.0
@@ -19,7 +18,7 @@ end
 
 local function check_follow(options)
   if options[1] then flags.usage "--follow takes no FILE: its value is the archive" end
-  for _, flag in ipairs { "history", "tables", "unfollow", "verify" } do
+  for _, flag in ipairs { "history", "unfollow" } do
     if options[flag] then flags.usage("--%s cannot be used with --follow", flag) end
   end
   if options.without_rows then flags.usage "--without-rows cannot be used with --follow" end
@@ -67,12 +66,10 @@ with --unfollow.
 
   moonclave backup kv.backup --addr 127.0.0.1:5002
   moonclave backup - | ssh store 'cat > kv.backup'
-  moonclave backup --verify kv.backup
-  moonclave backup --verify bank.backup --tables bank.db && sqlite3 bank.db
   moonclave backup --follow /mnt/archive/kv --keep 30d
   moonclave backup --follow s3:bucket/kv --via rclone
 
-The exit code is 70 if the file is damaged.
+`moonclave restore --verify FILE` checks an existing backup.
 ]],
   connects = function(options) return not options.follow end,
   arguments = { "FILE" },
@@ -96,11 +93,6 @@ The exit code is 70 if the file is damaged.
     { "history", "add an older state and the log since, for `moonclave inspect replay FILE`" },
     { "json", "print what is in it as JSON" },
     {
-      "tables",
-      "with --verify: write the SQL tables of FILE to this SQLite database",
-      value = "PATH",
-    },
-    {
       "timeout",
       "how long the node may take to begin, and the command of --via to end (60)",
       value = "SECONDS",
@@ -109,7 +101,6 @@ The exit code is 70 if the file is damaged.
       default = 60,
     },
     { "unfollow", "tell the nodes that the stopped archiver will not return" },
-    { "verify", "check an existing FILE; asks no node" },
     { "without-rows", "leave out the rows of the SQL tables; works even if they are damaged" },
   },
   check = function(options)
@@ -119,24 +110,10 @@ The exit code is 70 if the file is damaged.
       if options[flag:gsub("-", "_")] then flags.usage("--%s goes with --follow", flag) end
     end
     if options.unfollow then
-      if path or options.verify then flags.usage "--unfollow takes no FILE" end
+      if path then flags.usage "--unfollow takes no FILE" end
       return
     end
     if not path then flags.usage("FILE is missing: %s backup FILE", arg[0]) end
-    if options.verify and files.is_archive(path) then
-      flags.usage(
-        "%s is an archive: check it with `%s restore --verify %s`",
-        path,
-        arg[0],
-        path
-      )
-    end
-    if options.verify then
-      return backups.verify(terminal.alone(options), path, options.tables, options.without_rows)
-    end
-    if options.tables then
-      flags.usage "--tables goes with --verify: a backup always has the SQL tables"
-    end
     if options.history and options.without_rows then
       flags.usage "--history cannot be used with --without-rows"
     end

@@ -446,7 +446,7 @@ local function check_backup(options, path)
     flags.usage("--output needs --app, or the folder of an archive with --to")
   end
   if options.verify then
-    return backups.verify(terminal.alone(options), path, nil, options.without_rows)
+    return backups.verify(terminal.alone(options), path, options.tables, options.without_rows)
   end
   if path == "-" then flags.usage "FILE is read twice, so it cannot be stdin" end
   options.backup = check_file(terminal.alone(options), path, path, options.without_rows)
@@ -492,6 +492,7 @@ time, which is in UTC unless it has an offset. Use `moonclave inspect log DIR` t
 
   moonclave restore kv.backup --addr 127.0.0.1:5001
   moonclave restore --verify kv.backup
+  moonclave restore --verify bank.restore --verify --tables bank.db && sqlite3 bank.db
   moonclave restore shop.backup --app ./shop
   moonclave restore /mnt/archive/kv --to 2026-12-26T14:30:05Z
   moonclave restore s3:bucket/kv --via rclone --to 81233 --output before.backup
@@ -522,6 +523,11 @@ The exit code is 70 if a file is damaged.
       one_of = { "backup", "cluster" },
     },
     {
+      "tables",
+      "with --verify: write the SQL tables of FILE to this SQLite database",
+      value = "PATH",
+    },
+    {
       "timeout",
       "give up after this long without an answer (60)",
       value = "SECONDS",
@@ -541,7 +547,11 @@ The exit code is 70 if a file is damaged.
     if not path then flags.usage("FILE is missing: %s restore FILE", arg[0]) end
     if options.output then check_output(options) end
     if options.app then read_app(options) end
-    if not (options.via or program.folder(path)) then return check_backup(options, path) end
+    local is_archive = options.via or program.folder(path)
+    if options.tables and (is_archive or not options.verify) then
+      flags.usage "--tables goes with --verify and the FILE of a backup"
+    end
+    if not is_archive then return check_backup(options, path) end
     if options.to or not options.verify then offline.check_moment(options, path) end
   end,
   run = function(options, cluster)

@@ -103,7 +103,7 @@ describe("a corrupted byte in memory", function()
     logs(c, leader, "is in " .. evidence .. ".backup")
     has(cluster.read_file(evidence .. ".backup"), "NEEDLE-1")
     has(cluster.read_file(evidence .. ".json"), '["name",')
-    assert.are.equal(0, run("backup", "--verify", evidence .. ".backup"))
+    assert.are.equal(0, run("restore", "--verify", evidence .. ".backup"))
   end)
 
   cluster.it(

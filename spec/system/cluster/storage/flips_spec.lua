@@ -78,7 +78,7 @@ describe("a flipped bit in the SQL file of a node #extra", function()
         cluster.write_file(path, answer and answer.body or "")
         os.remove(path .. ".db")
         local code, text =
-          cluster.moonclave("backup", "--verify", path, "--tables", path .. ".db")
+          cluster.moonclave("restore", "--verify", path, "--tables", path .. ".db")
         assert(not text:find "already damaged", text)
         local outcome = code == 0 and "backups" or "failed_backups"
         counts[outcome] = counts[outcome] + 1

@@ -638,7 +638,7 @@ describe("a cluster whose logs are damaged at different entries", function()
     local text =
       run("repair", "salvage", nodes.n1.data, "--from", nodes.n2.data, "--output", backup)
     assert.is_nil(text:find "lost:", text)
-    assert.matches(state, run("backup", "--verify", backup), 1, true)
+    assert.matches(state, run("restore", "--verify", backup), 1, true)
     local new <close> = cluster.started { nodes = 1 }
     run("restore", backup, "--yes", "--addr", new:address "n1")
     assert.matches("value 4", call(new, 'get { key = "k4" }'))

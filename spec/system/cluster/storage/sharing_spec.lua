@@ -127,7 +127,7 @@ describe("a backup that begins during a long SELECT", function()
       assert.equal(1, status(c).snapshot.taken)
       cluster.signal(long.process, "sigkill")
       assert.equal(0, cluster.wait(backup.process), cluster.read_file(backup.process.log))
-      assert.equal(0, (moonclave("backup", "--verify", path)))
+      assert.equal(0, (moonclave("restore", "--verify", path)))
     end
   )
 end)
@@ -238,7 +238,7 @@ describe("the SQL file of a node", function()
     os.remove(held)
     assert.equal(0, cluster.wait(backup.process))
     local code, text =
-      moonclave("backup", "--verify", held .. ".out", "--tables", held .. ".db")
+      moonclave("restore", "--verify", held .. ".out", "--tables", held .. ".db")
     assert.equal(0, code, text)
     assert.equal(
       "80",

@@ -213,7 +213,7 @@ describe("the SQL tables of a cluster", function()
     local path, database, address =
       c.folder .. "/backup", c.folder .. "/backup.db", c:address "n1"
     under_load(function() run("backup", path, "--addr", address) end)
-    run("backup", "--verify", path, "--tables", database)
+    run("restore", "--verify", path, "--tables", database)
     local rows, last = sqlite(database, SUMMARY), "SELECT max(_index) FROM entries"
     add("n1", 100)
     c:kill "n3" -- it is not sent the file, and fetches a copy
@@ -228,14 +228,14 @@ describe("the SQL tables of a cluster", function()
     assert.is_true(tonumber(sqlite(file "n3", last)) > tonumber(sqlite(database, last)))
 
     local whole = cluster.read_file(path)
-    assert.equal(0, (moonclave("backup", "--verify", path)))
+    assert.equal(0, (moonclave("restore", "--verify", path)))
     cluster.write_file(path, whole:sub(1, whole:find("mcB1", 2, true) - 1))
     assert.matches(
       "ends before the rows of its SQL tables",
       select(2, moonclave("restore", path, "--yes"))
     )
     cluster.write_file(path, assert(c:http("n2", "GET", "/v1/backup")).body)
-    assert.matches("and SQL tables of", run("backup", "--verify", path))
+    assert.matches("and SQL tables of", run("restore", "--verify", path))
   end)
 
   cluster.it(
@@ -338,7 +338,7 @@ describe("the SQL tables of a cluster", function()
       pages.seal(path) -- Otherwise the node would notice the damage, and make no backup.
       alone:start()
       run("backup", backup, "--addr", address)
-      local code, text = moonclave("backup", "--verify", backup, "--tables", backup .. ".db")
+      local code, text = moonclave("restore", "--verify", backup, "--tables", backup .. ".db")
       assert.equal(70, code, text)
       assert.matches("already damaged on the node", text)
       assert.equal(#bytes, uv.fs_stat(backup .. ".db").size)
@@ -519,7 +519,7 @@ describe("the file of the SQL tables #extra", function()
         function() return uv.fs_stat(c.nodes.n1.data .. "/tables.db-wal").size == 0 end
       )
       write(1)
-      assert.equal(0, moonclave("backup", "--verify", held .. ".out"))
+      assert.equal(0, moonclave("restore", "--verify", held .. ".out"))
     end
   )
 

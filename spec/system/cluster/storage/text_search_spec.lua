@@ -65,7 +65,7 @@ describe("a search index", function()
       run("backup", backup, address)
       assert.is_true(has_marker(data .. "/tables.db"))
       assert.is_false(has_marker(backup))
-      run("backup", "--verify", backup, "--tables", backup .. ".db")
+      run("restore", "--verify", backup, "--tables", backup .. ".db")
       local checks = "PRAGMA integrity_check; SELECT count(*) FROM notes; "
         .. "SELECT count(*) FROM notes_search('arger')"
       assert.matches(
