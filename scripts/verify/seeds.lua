@@ -65,7 +65,7 @@ end
 
 -- Runs the key-value example in the program's simulator.
 local function by_program()
-  local flags = ("--seeds 200 --seed %d --all --no-shrink"):format(seed)
+  local flags = ("--seeds 200 --seed %d --all --shrink-seconds 0"):format(seed)
   local command = ("%s/moonclave sim examples/kv %s 2>&1"):format(build, flags)
   local pipe = assert(io.popen(command))
   local text = pipe:read "a"

@@ -62,7 +62,7 @@ describe("an app that needs its app_config #extra", function()
       run(0, "sim app --seeds 1 --config node.lua --deploy next.lua")
       assert.matches(
         "sim app --seed 1 --config low.lua",
-        run(1, "sim app --seeds 1 --config low.lua --no-shrink"),
+        run(1, "sim app --seeds 1 --config low.lua --shrink-seconds 0"),
         1,
         true
       )

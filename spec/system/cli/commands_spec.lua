@@ -747,8 +747,6 @@ describe("moonclave bench", function()
     assert.are.same({ "4", "3", "100", "0" }, { clients, pipeline, size, errors })
     assert.is_true(tonumber(throughput) > 10, row)
     assert.matches("\noperation ", "\n" .. text)
-    text = expect.exit(0, bench(node, "--size=100", "--no-header"))
-    assert.is_nil(text:find("operation", 1, true), text)
   end)
 
   cluster.it(

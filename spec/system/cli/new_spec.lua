@@ -185,7 +185,7 @@ describe("moonclave new", function()
       )
       text = expect.exit(
         1,
-        shell.run("'%s' sim '%s' --seeds 3 --no-shrink", shell.program, close.path)
+        shell.run("'%s' sim '%s' --seeds 3 --shrink-seconds 0", shell.program, close.path)
       )
       assert.matches("take ", text, 1, true)
     end

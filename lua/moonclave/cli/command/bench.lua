@@ -242,7 +242,7 @@ local function report(options, operation, figures, seconds)
 end
 
 local function print_report(options, state, seconds)
-  if not options.json and not options.no_header then
+  if not options.json then
     io.stdout:write(
       HEAD:format(
         "operation",
@@ -330,7 +330,6 @@ CPU time; --json shows how much it used.
     { "json", "print one JSON object per operation" },
     flags.SECRET,
     flags.CONFIG,
-    { "no-header", "print the table without its header" },
   },
   run = function(options)
     options.addr = options.addr or options.http and "127.0.0.1:9091" or "127.0.0.1:5001"

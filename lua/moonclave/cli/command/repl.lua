@@ -31,6 +31,14 @@ an empty value to keep no history. Set NO_COLOR to turn colours off.
   arguments = { "ADDR" },
   flags = {
     { "addr", "the same as ADDR", value = "HOST:PORT,..." },
+    {
+      "eval",
+      "run this expression, and exit; same as -e, and may be repeated",
+      short = "e",
+      list = true,
+      value = "EXPR",
+      missing = "-e needs an expression: -e 'members()'",
+    },
     { "json", "print each result as a line of JSON, errors too (on standard error)" },
     { "yes", "do not ask for confirmation; same as -y" },
     flags.SECRET,
@@ -38,17 +46,9 @@ an empty value to keep no history. Set NO_COLOR to turn colours off.
     -- from nodes/children.lua
     { "app", hidden = true, value = "FOLDER" },
     { "nodes", hidden = true, value = "FOLDER" },
-    {
-      "expressions",
-      hidden = true,
-      short = "e",
-      list = true,
-      value = "EXPR",
-      missing = "-e needs an expression: -e 'members()'",
-    },
   },
   run = function(options)
-    options.address = options[1] or options.addr
+    options.address, options.expressions = options[1] or options.addr, options.eval
     return nil, nil, 0, { repl = options }
   end,
 }

@@ -188,7 +188,7 @@ local function json_of(state, jobs, options, story)
 end
 
 local function story_of(options, app, run, jobs, failing)
-  if options.no_shrink or options.replay then
+  if options.shrink_seconds == 0 or options.replay then
     -- There is no result yet if the process was aborted.
     if failing.result.violation.invariant == "process_ended" then
       local again = collections.merge({ seed = failing.seed }, run)

@@ -27,8 +27,7 @@ end
 
 return {
   summary = "show the help of a command, or read and search the guide",
-  usage = "[COMMAND | settings | TOPIC | WORD...] [--man] [--completion bash|zsh] "
-    .. "[--commands] [--topics]",
+  usage = "[COMMAND | settings | TOPIC | WORD...] [--man] [--completion bash|zsh]",
   help = [[
 Explains a command and its flags, or shows a page of the guide. Write TOPIC/SECTION to see only one
 section, and guide/TOPIC if a command has the same name as the page. For any other words, the guide
@@ -57,8 +56,9 @@ This command can also print manual pages and completion scripts, in case they ar
       value = "SHELL",
       one_of = { "bash", "zsh" },
     },
-    { "commands", "only the names of the commands and groups, one per line" },
-    { "topics", "only the names of the guide's topics, one per line" },
+    -- These two list names, one per line, for scripts/package/install.
+    { "commands", hidden = true },
+    { "topics", hidden = true },
   },
   run = function(options)
     if options.completion then

@@ -241,7 +241,6 @@ old nodes could continue as a separate cluster.
       "folders of other survivors: reject if one of them has more",
       value = "DATA,...",
     },
-    { "trust-tables", "do not check the SQL tables, which takes long if they are large" },
     { "id", "reject if the folder belongs to another node", value = "ID" },
     { "yes", "do not ask for confirmation" },
   },
@@ -249,7 +248,7 @@ old nodes could continue as a separate cluster.
     local folder <close> = folders.open(options[1])
     local about, others = folder:about(), {}
     check(folder, about, options.id)
-    local tables = not options.trust_tables and view.tables(folder)
+    local tables = view.tables(folder)
     for path in (options.compare or ""):gmatch "[^,]+" do
       compare(about, path)
     end
