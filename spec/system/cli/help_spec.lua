@@ -131,6 +131,12 @@ describe("the commands", function()
     assert.is_true(advised >= 10)
   end)
 
+  it("mark their unstable flags in the help and in the manual page", function()
+    assert.matches("^%[unstable%] write", help_of "sim".flags.trace.help)
+    assert.not_matches("unstable", help_of "sim".flags.seeds.help)
+    assert.matches("trace[^\n]*\n%[unstable%] write", expect.exit(0, run "help --man sim"))
+  end)
+
   it("explain a setting by its name, and say if it is experimental", function()
     for name, start in pairs {
       append_window = "^An experimental setting.-:\n  %-%-append%-window N +maximum number",

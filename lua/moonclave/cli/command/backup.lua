@@ -90,7 +90,11 @@ with --unfollow.
       value = "DURATION",
     },
     files.VIA,
-    { "history", "add an older state and the log since, for `moonclave inspect replay FILE`" },
+    {
+      "history",
+      "add an older state and the log since, for `moonclave inspect replay FILE`",
+      unstable = true,
+    },
     { "json", "print what is in it as JSON" },
     {
       "timeout",

@@ -56,6 +56,7 @@ that may well be correct, so they do not affect the exit code.
       value = "S",
       min = 0,
       default = 1,
+      unstable = true,
     },
     { "json", "one JSON object: {files, entries, findings, access}" },
   },

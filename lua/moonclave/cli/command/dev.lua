@@ -165,13 +165,22 @@ data was last used, they are deployed as soon as the cluster is ready, except wi
   arguments = { "APP" },
   needs = 1,
   flags = {
-    { "nodes", "number of nodes (3)", value = "N", min = 1, max = 9, default = 3 },
+    {
+      "nodes",
+      "number of nodes (3)",
+      value = "N",
+      min = 1,
+      max = 9,
+      default = 3,
+      unstable = true,
+    },
     {
       "port",
       "port of n1 for nodes and RPC; n2 has the next one, and so on (5001)",
       value = "PORT",
       min = 1,
       max = 65000,
+      unstable = true,
     },
     {
       "http-port",
@@ -193,7 +202,7 @@ data was last used, they are deployed as soon as the cluster is ready, except wi
     },
     { "config", "a Lua config file for every node", value = "FILE" },
     { "no-reload", "do not deploy the app when a file is saved" },
-    { "no-repl", "do not open a REPL" },
+    { "no-repl", "do not open a REPL", unstable = true },
     { "no-open", "do not open the dashboard in a browser" },
     flags.EXPERIMENTAL,
     { "relay", hidden = true }, -- runs the relay of one node, which the argument describes

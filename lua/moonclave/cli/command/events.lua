@@ -62,7 +62,7 @@ exec.
     { "type", "only events of these types", value = "A,B,C" },
     { "json", "print one JSON object per line" },
     { "once", "print the events that the node has kept, then exit" },
-    { "new", "only new events" },
+    { "new", "only new events", unstable = true },
   },
   check = function(options)
     if options.once and options.new then

@@ -232,8 +232,16 @@ work up for good, and ends a repeating timer if the app no longer has its comman
     { "retry", "run the items again" },
     { "dismiss", "give the items up" },
     { "all", "retry or dismiss all items of the kind" },
-    { "after", "list the items after this one", value = "ID" },
-    { "limit", "how many items to list (20)", value = "N", min = 1, max = 500, default = 20 },
+    { "after", "list the items after this one", value = "ID", unstable = true },
+    {
+      "limit",
+      "how many items to list (20)",
+      value = "N",
+      min = 1,
+      max = 500,
+      default = 20,
+      unstable = true,
+    },
     { "yes", "do not ask for confirmation" },
   },
   check = function(options)

@@ -15,7 +15,8 @@
 --   short      a letter: with "e", -e is the same flag
 --   list       true if the flag may be repeated; its value is then a list
 --   missing    the error message for a flag without its value
---   hidden     true if the help does not show the flag
+--   unstable   true if any release may change or remove the flag, which its help then says
+--   hidden     true if the flag is private, so that the help does not show it
 local collections = require "moonclave.cli.base.collections"
 local fail = require "moonclave.cli.base.errors".fail
 local program = require "moonclave.program"
@@ -33,6 +34,9 @@ M.CONFIG =
 -- Every command that sets settings has this flag.
 M.EXPERIMENTAL =
   { "experimental", "allow experimental settings, which any release may change or remove" }
+
+-- Returns the description of a flag for the help and the manual pages.
+function M.describe(row) return (row.unstable and "[unstable] " or "") .. row[2] end
 
 function M.usage(text, ...) fail("usage", text, ...) end
 

@@ -49,12 +49,13 @@ This command can also print manual pages and completion scripts, in case they ar
 ]],
   arguments = { "TOPIC", "WORD..." },
   flags = {
-    { "man", "as a manual page, in man(7)" },
+    { "man", "as a manual page, in man(7)", unstable = true },
     {
       "completion",
       "a completion script for bash or zsh",
       value = "SHELL",
       one_of = { "bash", "zsh" },
+      unstable = true,
     },
     -- These two list names, one per line, for scripts/package/install.
     { "commands", hidden = true },

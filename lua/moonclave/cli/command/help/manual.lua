@@ -3,6 +3,7 @@
 -- gives the same bytes.
 local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.command"
+local flags = require "moonclave.cli.shell.flags"
 local guide = require "moonclave.cli.docs.guide"
 local help = require "moonclave.cli.command.help.text"
 local markdown = require "moonclave.cli.docs.markdown"
@@ -57,7 +58,7 @@ local function add_flags(lines, rows)
     if not row.hidden then
       local value = row.value and " \\fI" .. text(row.value) .. "\\fR" or ""
       lines[#lines + 1] = ".TP\n.B \\-\\-" .. dashed(row[1]) .. value
-      lines[#lines + 1] = text(row[2])
+      lines[#lines + 1] = text(flags.describe(row))
     end
   end
 end

@@ -2,6 +2,7 @@
 -- the settings.
 local collections = require "moonclave.cli.base.collections"
 local commands = require "moonclave.cli.command"
+local flags = require "moonclave.cli.shell.flags"
 local guide = require "moonclave.cli.docs.guide"
 local settings = require "moonclave.cli.command.help.settings"
 local text = require "moonclave.cli.docs.text"
@@ -87,7 +88,8 @@ local function add_flags(lines, heading, rows)
       if #head > FLAG_COLUMN - 2 then
         lines[#lines + 1], head = head, ""
       end
-      lines[#lines + 1] = text.entry(head .. (" "):rep(FLAG_COLUMN - #head), row[2], WIDTH)
+      lines[#lines + 1] =
+        text.entry(head .. (" "):rep(FLAG_COLUMN - #head), flags.describe(row), WIDTH)
     end
   end
 end
