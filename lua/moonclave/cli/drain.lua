@@ -44,6 +44,9 @@ end
 local function state_of(forecast, member)
   if member.role == "learner" then return member.id .. " does not vote" end
   if member.leader then return member.id .. " still votes and leads" end
+  if member.keeps_vote then
+    return ("%s keeps its vote, because %s"):format(member.id, member.obstacle)
+  end
   if member.wanted ~= "voter" then return member.id .. " has not lost its vote yet" end
   if forecast.idle then
     return ("%s keeps its vote, because the policy %s"):format(member.id, forecast.idle)
@@ -60,7 +63,8 @@ local function describe(forecast, target)
         fail("conflict", "%s was undrained meanwhile: do not stop it", member.id)
       end
       lines[#lines + 1] = state_of(forecast, member)
-      moves = moves or member.role == "voter" and member.wanted ~= "voter"
+      moves = moves
+        or member.role == "voter" and member.wanted ~= "voter" and not member.keeps_vote
     end
   end
   return lines, moves

@@ -3,6 +3,7 @@
 -- long enough. The leader's present plan would hide every change that waits for policy_stable_ms.
 local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
+local plural = require "moonclave.cli.base.format".plural
 local scripts = require "moonclave.scripts"
 
 local M = {}
@@ -16,6 +17,7 @@ local CHANGES = {
   leader = "makes %s the leader",
   removed = "removes %s",
 }
+local WISHES = { learner = "make %s a learner", removed = "remove %s" }
 local ROLE_AFTER = { promote = "voter", demote = "learner", remove = "removed" }
 
 local Forecast = {}
@@ -67,9 +69,35 @@ local function wanted_role(member, plan)
   return is_removed and not member.drained and "removed" or "learner"
 end
 
----Asks the leader again. Sets `members` to those of its view, each with its `wanted` role and the
----policy's `reason`. Sets `leader` to the id of the wanted leader, `status` to the policy's
----status, and `idle` to the reason why the policy changes nothing, if there is one.
+-- Sets the `obstacle` of each member whose wanted role the limits in policy_steps.c may prevent.
+local function note_obstacles(view)
+  local settings, voters, wanted, losers = view.settings, 0, 0, {}
+  for _, member in ipairs(view.members) do
+    local is_replaced = member.wanted == "removed" and member.wiped
+    if
+      member.wanted == "removed"
+      and not is_replaced
+      and member.silent_ms < settings.dead_ms
+    then
+      member.obstacle = "it has not been silent for policy_dead_ms"
+    end
+    if member.wanted == "voter" then wanted = wanted + 1 end
+    if member.role == "voter" and not is_replaced then
+      voters = voters + 1
+      if member.wanted ~= "voter" then table.insert(losers, member) end
+    end
+  end
+  local kept = math.min(voters, settings.voters_min)
+  for _, member in ipairs(wanted < kept and losers or {}) do
+    member.keeps_vote = true
+    member.obstacle = "policy_voters_min keeps " .. plural(kept, "voter")
+  end
+end
+
+---Asks the leader again. Sets `members` to those of its view, each with its `wanted` role, the
+---policy's `reason`, and an `obstacle` if a setting prevents that role. `keeps_vote` is true if the
+---obstacle is policy_voters_min. Sets `leader` to the id of the wanted leader, `status` to the
+---policy's status, and `idle` to the reason why the policy changes nothing, if there is one.
 ---@param suppose? fun(member: table)  changes each member before the policy runs
 ---@return boolean known  false if no leader has answered
 function Forecast:update(suppose)
@@ -89,6 +117,7 @@ function Forecast:update(suppose)
     local may_lead = member.wanted == "voter" and not member.drained
     if plan and plan.leader == member.id and may_lead then self.leader = member.id end
   end
+  note_obstacles(leader.view)
   return true
 end
 
@@ -104,8 +133,13 @@ end
 function Forecast:changes(roles, leader)
   local lines = {}
   local function add(change, member)
-    local text = "the policy then " .. CHANGES[change]:format(member.id)
-    lines[#lines + 1] = M.with_reason(text, member)
+    if member.obstacle and WISHES[change] then
+      local wish = WISHES[change]:format(member.id)
+      lines[#lines + 1] = ("the policy wants to %s, but %s"):format(wish, member.obstacle)
+    else
+      local text = "the policy then " .. CHANGES[change]:format(member.id)
+      lines[#lines + 1] = M.with_reason(text, member)
+    end
   end
   for _, member in ipairs(self.members) do
     if member.wanted ~= (roles[member.id] or member.role) then add(member.wanted, member) end
