@@ -128,6 +128,26 @@ describe("moonclave check", function()
     assert.equal(6, #lines)
   end)
 
+  it("finds names that the global `moonclave` and the pure modules lack", function()
+    local lines = expect.exit(
+      1,
+      check {
+        ["fsm.lua"] = [[local fsm = require "moonclave.fsm" { version = 1 }
+        function fsm.queries.a() return moonclave.try(tostring, 1) or moonclave.nap() end
+        return fsm]],
+        ["api.lua"] = [[local json, routes = require "moonclave.json", {}
+        routes["GET /a"] = function() moonclave.sleep(1) return 200, moonclave.time_ms() end
+        routes["GET /b"] = function() return 200, json.parse(json.encode(moonclave.null)) end
+        routes["GET /c"] = function(moonclave) return 200, moonclave.path end
+        return { routes = routes }]],
+      }
+    )
+    assert.matches("^app/fsm.lua:2: moonclave.nap does not exist", lines[1])
+    assert.matches("^app/api.lua:2: moonclave has no `sleep`: it has .*time_ms", lines[2])
+    assert.matches("^app/api.lua:3: moonclave.json has no `parse`: it has decode", lines[3])
+    assert.equal(4, #lines)
+  end)
+
   local function check_api(api)
     return check {
       ["fsm.lua"] = [[local fsm = require "moonclave.fsm" { version = 1 }

@@ -6,16 +6,29 @@ local names = require "moonclave.cli.base.names"
 local reader = require "moonclave.cli.check.reader"
 local source = require "moonclave.cli.check.source"
 
-local SHIPPED = { cluster = true, crypto = true, http = true, jwt = true, types = true }
+-- The shipped modules that are tables of functions, each with its file in kit/meta.
+local SHIPPED = {
+  base64 = "pure",
+  cluster = "cluster",
+  crypto = "crypto",
+  http = "http",
+  json = "pure",
+  jwt = "jwt",
+  sha256 = "pure",
+  types = "types",
+}
 local LISTS = { command = "commands", query = "queries", live = "queries" }
 
 local function value_of(node) return node.variable and node.variable.value or node end
 
 local function listed(set) return next(set) and table.concat(names.of(set), ", ") or "nothing" end
 
--- Returns a text like "args.id" that is the same for all uses of one local variable, or nil.
--- After `local a = args.a`, both have the same text.
+-- Returns a text like "args.id" that is the same for all uses of one local variable or of the
+-- global `moonclave`, or nil. After `local a = args.a`, both have the same text.
 local function path_of(node)
+  if node.kind == "name" and node.name == "moonclave" and not node.variable then
+    return node.name
+  end
   if node.variable then
     return node.variable.value and path_of(node.variable.value) or tostring(node.variable)
   end
@@ -98,18 +111,29 @@ local function declared_in(file, app)
   return known
 end
 
--- Returns the name and the set of the functions of the shipped module that `node` stands for.
-local function module_of(node)
-  local call = value_of(node)
-  local argument = call.kind == "call" and call.target.name == "require" and call.arguments[1]
-  local name = argument and (argument.value or ""):match "^moonclave%.(%l+)$"
-  if not SHIPPED[name] then return nil end
-  local annotations = require "moonclave.library".read("moonclave/kit/meta/" .. name .. ".lua")
-  local functions = {}
-  for key in annotations:gmatch "\nfunction %l+%.([%w_]+)" do
-    functions[key] = true
+-- Returns the set of the fields that a file in kit/meta gives to the table with this name.
+local function annotated_fields(file, name)
+  local annotations = require "moonclave.library".read("moonclave/kit/meta/" .. file .. ".lua")
+  local fields = {}
+  for _, start in ipairs { "\nfunction ", "\n" } do
+    for key in annotations:gmatch(start .. name .. "%.([%w_]+)") do
+      fields[key] = true
+    end
   end
-  return argument.value, functions
+  return fields
+end
+
+-- Returns the name and the set of the fields of the shipped module that `node` stands for. In the
+-- files of api.lua, this includes the global `moonclave`, which rules.lua checks for fsm.lua.
+local function module_of(node, is_api)
+  local call = value_of(node)
+  if is_api and call.kind == "name" and call.name == "moonclave" and not call.variable then
+    return "moonclave", annotated_fields("api", "moonclave")
+  end
+  local argument = call.kind == "call" and call.target.name == "require" and call.arguments[1]
+  local name = argument and (argument.value or ""):match "^moonclave%.(%w+)$"
+  if not SHIPPED[name] then return nil end
+  return argument.value, annotated_fields(SHIPPED[name], name)
 end
 
 -- Returns the declared fields of the record at `path`, unless the file may have changed it.
@@ -126,7 +150,8 @@ local function check_fields(file, app, report)
   for _, node in ipairs(file.indexes) do
     local base = path_of(node.base)
     if base and node.key and not file.assigned[base .. "." .. node.key] then
-      local fields, module, functions = fields_at(file, known, base), module_of(node.base)
+      local fields, module, functions =
+        fields_at(file, known, base), module_of(node.base, file.is_api)
       if fields and not fields[node.key] then
         local text = "`%s` is always nil, because the declaration lacks it: it has %s"
         report(node, text:format(node.key, listed(fields)))
@@ -215,7 +240,10 @@ return function(files, served, routes)
   local own, parsed, findings = source.own_files(files), {}, {}
   for _, first in ipairs { "fsm.lua", "api.lua" } do
     for path in pairs(source.reached(own, first)) do
-      parsed[path] = parsed[path] or read(own[path])
+      if not parsed[path] then
+        parsed[path] = read(own[path])
+        parsed[path].is_api = first == "api.lua"
+      end
     end
   end
   local waits = waits_of(parsed)
