@@ -101,12 +101,16 @@ local function check_source(found)
   collections.append(found.report.warnings, lines)
 end
 
--- The leader would reject an invalid SELECT, so even --force does not send it.
-local function check_selects(found, machine)
+-- The leader would reject an invalid SELECT, so even --force does not send it. A note that also
+-- applies to the running app in `old_machine` is left to `moonclave check`.
+local function check_selects(found, machine, old_machine)
+  local old_notes = old_machine and selects.check(old_machine, fsm.files(found.app.bundle))
+    or {}
+  local is_known = collections.set(collections.pluck(old_notes, "text"))
   for _, one in ipairs(selects.check(machine, found.contents)) do
     local text = ("fsm.lua%s: %s"):format(one.line > 0 and ":" .. one.line or "", one.text)
     if not one.note then fail("script_error", "nothing was sent: %s", text) end
-    table.insert(found.report.warnings, text)
+    if not is_known[one.text] then table.insert(found.report.warnings, text) end
   end
 end
 
@@ -188,7 +192,7 @@ local function dry_run(options, cluster, found)
   end
   if found.report.same or found.doubt then return end
   if not found.trial.rejected then
-    check_selects(found, found.trial.machine)
+    check_selects(found, found.trial.machine, found.trial.old_machine)
     check_space(options, cluster, found, (found.trial.machine:sql() or {}).tables)
     scripts.check(found, cluster, found.app.config, found.trial.machine, found.report.problems)
     local running = fsm.files(found.app.bundle)

@@ -3,9 +3,7 @@ local by_name = require "moonclave.sandbox.declaration".by_name
 local collections = require "moonclave.cli.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.cli.base.errors".fail
-local fsm = require "moonclave.fsmcore"
 local printer = require "moonclave.cli.printer"
-local readers = require "moonclave.cli.deploy.readers"
 local row_formats = require "moonclave.rows"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"
@@ -57,7 +55,7 @@ function M.try_fills(old, new, entry, cache, sampled)
 end
 
 local ENDED = "%s no longer has a fill: writes do not set it, and a put that omits it clears it"
-local KEPT = "%s keeps its existing values, even if its fill has changed: correct wrong ones "
+local KEPT = "%s keeps its existing values, although its fill has changed: correct wrong ones "
   .. "with `moonclave exec --batches`"
 local NOT_RESTARTED = "the fill of %s does not restart, because commands may have cleared values: "
   .. "if rows lack one, `moonclave failures` lets you fill them or leave them"
@@ -73,12 +71,12 @@ local ABANDONED = "the fill of %s is abandoned, and the remaining rows get no va
   .. "do not drop its inputs unless you want to lose their data"
 
 -- Returns the warning for a column that was `was`, and has `pass` after the deploy, or nil.
-local function warning_of(was, column, is_unfinished, pass, deploy)
+local function warning_of(was, column, is_unfinished, pass, job)
   if not column.fill then
     return was.fill and column.optional and (is_unfinished and ABANDONED or ENDED)
   end
   if pass and pass.needs_consent then return NOT_RESTARTED end
-  return deploy.changes_code and KEPT
+  return job and job.has_changed_fill and KEPT
 end
 
 local function is_input(column) return column and not (column.fill or column.computed) end
@@ -108,18 +106,9 @@ local function add_indexes(texts, name, declared, column)
   end
 end
 
--- Returns true if two bundles differ in a file that the state machine may load.
-function M.changes_code(running, bundle)
-  local before = fsm.files(running)
-  for path, text in pairs(fsm.files(bundle)) do
-    if readers.may_load(path) and before[path] ~= text then return true end
-  end
-  return false
-end
-
 -- Returns a list of warnings about the filled and computed columns of the machines before and
--- after a deploy. `deploy` is { is_rollback, changes_code }.
-function M.warnings(old, new, deploy)
+-- after a deploy. `sampled` is the result of pass_risks.sample.
+function M.warnings(old, new, sampled, is_rollback)
   local texts, unfinished, passes = {}, old:fills(), new:fills()
   local before = schema.with_names_of(rows.schema(old), rows.schema(new))
   local declared = dormant.declared(rows.schema(new))
@@ -129,11 +118,11 @@ function M.warnings(old, new, deploy)
       local was, path = columns[column.name], name .. "." .. column.name
       local is_unfinished = was and unfinished[before[name].old_name .. "." .. was.old_name]
       local pass = passes[path]
-      local text = was and warning_of(was, column, is_unfinished, pass, deploy)
+      local text = was and warning_of(was, column, is_unfinished, pass, sampled[path])
       if text then texts[#texts + 1] = text:format(path) end
-      if was and column.fill and not (column.fill_from or deploy.is_rollback) then
+      if was and column.fill and not (column.fill_from or is_rollback) then
         add_lost_inputs(texts, LOST_INPUT, path, before[name], declared[name])
-      elseif was and column.computed and not deploy.is_rollback and is_empty(new, name) then
+      elseif was and column.computed and not is_rollback and is_empty(new, name) then
         add_lost_inputs(texts, UNTRIED_INPUT, path, before[name], declared[name])
       end
       if pass and pass.computed ~= "again" and not pass.needs_consent then

@@ -63,9 +63,12 @@ end
 -- would call the new one.
 local function sample_row(sample, job, key, row)
   local stored, code, result = row[job.position], call(job.new, key)
-  if code == "ok" and (result == stored or not job.column.computed) then return end
+  local is_fill = not job.column.computed
+  if code == "ok" and (result == stored or is_fill and stored == nil) then return end
   local old_code, old_result = call(job.old, key)
-  if code == "ok" then
+  if code == "ok" and is_fill then
+    job.has_changed_fill = job.has_changed_fill or old_code ~= "ok" or old_result ~= result
+  elseif code == "ok" then
     if old_code == "ok" and old_result ~= result then
       sample.differing = sample.differing + 1
     end
@@ -99,8 +102,9 @@ end
 
 -- Samples each filled or computed column, before any pass has run. `old` and `new` are
 -- { machine, files }, before and after the deploy. Returns a table for M.list, which has
--- { sample = { rows, is_whole, differing } } by "TABLE.COLUMN". `differing` counts the rows whose
--- computed value changes, and `is_whole` says that the sample has all rows.
+-- { sample = { rows, is_whole, differing }, has_changed_fill } by "TABLE.COLUMN". `differing` counts
+-- the rows whose computed value changes, and `is_whole` says that the sample has all rows. A fill
+-- has changed if it gives a row a value that is neither the stored one nor that of the old fill.
 function M.sample(old, new, cache)
   local jobs, tables = {}, rows.schema(new.machine)
   local before = schema.with_names_of(rows.schema(old.machine), tables)

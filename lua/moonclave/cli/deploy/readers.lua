@@ -10,7 +10,7 @@ local M = {}
 local NOT_ROWS = collections.set { "args", "arguments", "columns", "ctx", "fsm", "state" }
 
 -- Returns true for the path of a file in a bundle that the state machine may load.
-function M.may_load(path)
+local function may_load(path)
   return path:find "%.lua$" and path ~= "api.lua" and path ~= "policy.lua"
 end
 
@@ -56,7 +56,7 @@ local function find(app)
     end
   end
   for _, path in ipairs(collections.keys(app.files)) do
-    local source = M.may_load(path) and not path:find "^lua_modules/" and app.files[path] or ""
+    local source = may_load(path) and not path:find "^lua_modules/" and app.files[path] or ""
     local texts = collections.matches(source .. "\n", "[ \t]*([^\n]*)\n")
     for _, line in ipairs(lines_reading(source, app.column)) do
       table.insert(found, { place = path .. ":" .. line, identity = texts[line] or line })

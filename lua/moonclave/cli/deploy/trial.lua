@@ -169,6 +169,7 @@ local function run(reader, about, bundle, log, options, cache)
   trial.dormant = new:dormant()
   function trial.try_rollback() return trial.had_app and try_rollback(new, app, entry) or nil end
   trial.machine, trial.unfit = new, workflows.unfit(new, false)
+  trial.old_machine = trial.had_app and old or nil
   trial.still_unfit = workflows.unfit(new, true)
   trial.bytes_after = new:state_bytes()
   local trip = {
@@ -185,15 +186,12 @@ local function run(reader, about, bundle, log, options, cache)
   elseif trial.had_app then
     trial.repeated = round_trip.repeated_migration(trip)
   end
-  trial.fill_warnings = backfills.warnings(old, new, {
-    is_rollback = options.rollback,
-    changes_code = backfills.changes_code(app.bundle, bundle),
-  })
   local sampled = pass_risks.sample(
     { machine = old, files = trial.had_app and fsm.files(app.bundle) or {} },
     { machine = new, files = fsm.files(bundle) },
     cache
   )
+  trial.fill_warnings = backfills.warnings(old, new, sampled, options.rollback)
   trial.fills = backfills.try_fills(old, new, entry, cache, sampled)
   trial.pass_risks = pass_risks.list(sampled, trial.fills, options.rollback or trial.round_trip)
   trial.retryable, trial.exhausted = timers.retryable(new), workflows.exhausted(new)
@@ -237,7 +235,7 @@ end
 --   round_trip                 for a rollback, the result of round_trip.run
 --   repeated                   otherwise, the result of round_trip.repeated_migration
 --   dormant                    the result of machine:dormant
---   machine                    the new version's machine
+--   machine, old_machine       the machines of the new version and, with `had_app`, of the old one
 --   try_rollback()             returns the result of try_rollback, and spoils that machine
 function M.run(reader, about, bundle, log, options, select)
   local cache = row_caches.new(select)

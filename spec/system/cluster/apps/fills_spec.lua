@@ -62,12 +62,17 @@ describe("a declared backfill", function()
     assert.matches("fills: 0 running, 1 failed; 1699 rows done", run "status")
     assert.matches("id = 1700.*no number", run("failures", "fill:t.n"))
     assert.matches("before its fill has finished", deploy(1, SWITCHED))
+    local scan = "\nfsm.sql.queries = { texts = 'SELECT text FROM t' }"
+    assert.matches("sql.queries.texts: it reads all of t", deploy(0, FILLED .. scan))
+    assert.not_matches("it reads all of", deploy(0, FILLED .. "\n" .. scan))
     local function report_without_fill()
       cluster.write_file(c.app, APP:format "columns.n = 'integer?'")
       return run("deploy", c.app, "--dry-run", "--json")
     end
     assert.matches("the fill of t.n is abandoned", report_without_fill())
-    assert.matches("t.n keeps its existing values.*exec", deploy(0, FILLED .. " -- edited"))
+    cluster.write_file(c.app, APP:format((FILLED:gsub("return assert", "return -assert"))))
+    assert.matches("t.n keeps its existing values.*exec", run("deploy", c.app, "--dry-run"))
+    assert.not_matches("keeps its existing values", deploy(0, FILLED .. " -- edited"))
     c:kill "n1"
     c:start()
     await_failure()

@@ -339,7 +339,7 @@ describe("a named SELECT", function()
       )
       local code, text = run("deploy", folder .. "/next", "-y")
       assert.equal(0, code, text)
-      assert.matches("sql.queries.events: it reads all of", text)
+      assert.not_matches("it reads all of", text) -- The running app has the same scans.
       note { owner = "cy", n = 1, tag = "new" }
       assert.matches('"tag":"new"', sql "SELECT * FROM notes".body)
     end
