@@ -71,7 +71,7 @@ when a node is removed. Apps without this file use the default policy.
 ---  first to get a vote, but hand the leadership to another voter.
 ---@field replace_wiped? boolean If true, a member that is `wiped` is removed, so that it can join
 ---  again. By default an operator must remove it, except with the StatefulSet policy. The new
----  member has no pin, so use `replicas` for nodes that must never vote.
+---  member keeps the old one's pin.
 ---@field fixed_role? function Unstable. Gets a member and the view. It returns "voter" if the
 ---  member should vote even while it is silent, "learner" if it must not vote, or nil to let the
 ---  policy choose. A second result is the reason. The plan lists such a learner in its `replicas`.
