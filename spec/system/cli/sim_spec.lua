@@ -18,7 +18,6 @@ describe("moonclave sim", function()
       "jobs",
       "trace",
       "coverage",
-      "no-shrink",
       "shrink-seconds",
       "replay",
       "deploy",
