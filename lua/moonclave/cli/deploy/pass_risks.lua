@@ -102,9 +102,9 @@ end
 
 -- Samples each filled or computed column, before any pass has run. `old` and `new` are
 -- { machine, files }, before and after the deploy. Returns a table for M.list, which has
--- { sample = { rows, is_whole, differing }, has_changed_fill } by "TABLE.COLUMN". `differing` counts
--- the rows whose computed value changes, and `is_whole` says that the sample has all rows. A fill
--- has changed if it gives a row a value that is neither the stored one nor that of the old fill.
+-- { sample = { rows, is_whole, differing }, has_changed_fill } by "TABLE.COLUMN". `differing`
+-- counts the rows whose computed value changes, and `is_whole` says that the sample has all rows. A
+-- fill has changed if it gives a row a value that is neither the stored one nor the old fill's.
 function M.sample(old, new, cache)
   local jobs, tables = {}, rows.schema(new.machine)
   local before = schema.with_names_of(rows.schema(old.machine), tables)
