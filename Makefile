@@ -49,7 +49,7 @@ WARNINGS := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -
             -Wvla -Wformat=2 -Wundef
 CFLAGS   ?= -g
 override CFLAGS += -std=c11 -D_GNU_SOURCE -I$(SOURCE) $(PKG_CFLAGS) $(SEARCHED) $(OPTIMIZE) $(WARNINGS) -fPIC -fvisibility=hidden \
-            -fno-plt -ffp-contract=off -fsigned-char -DMOONCLAVE_VERSION='"$(VERSION)"'
+            -fno-plt -ffp-contract=off -fsigned-char
 # gcc on x86 clears a struct with `rep stos`, which is slow to start. With memset, seeds run 9% faster.
 CLEARING := $(shell $(CC) -mstringop-strategy=libcall -E - </dev/null >/dev/null 2>&1 && echo -mstringop-strategy=libcall)
 override CFLAGS += $(CLEARING)
@@ -123,7 +123,9 @@ $(BUILD)/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
 # These files change only when their value does. A new commit compiles no C; a new version only the files that name it.
 $(BUILD)/VERSION $(BUILD)/COMMIT $(BUILD)/HTTP_PARSER: FORCE
 	@mkdir -p $(@D); now='$($(@F))'; [ "$$now" = "$$(cat $@ 2>/dev/null)" ] || printf %s "$$now" >$@
-$(patsubst src/%.c,$(BUILD)/%.o,$(shell grep -rl --include='*.c' MOONCLAVE_VERSION src)): $(BUILD)/VERSION
+VERSION_OBJ := $(patsubst src/%.c,$(BUILD)/%.o,$(shell grep -rl --include='*.c' MOONCLAVE_VERSION src))
+$(VERSION_OBJ): $(BUILD)/VERSION
+$(VERSION_OBJ): override CFLAGS += -DMOONCLAVE_VERSION='"$(VERSION)"'
 $(BUILD)/protocol/http/parser.o: $(BUILD)/HTTP_PARSER
 $(BUILD)/protocol/http/parser.o: override CFLAGS += $(HTTP_CFLAGS)
 FORCE:
