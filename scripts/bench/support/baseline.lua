@@ -20,7 +20,7 @@ function M.choose(options)
     kit.reject "--program needs --against, with a program that was built in the same way"
   end
   kit.say("building release %s, unless an earlier run has done so ...", RELEASE.version)
-  options.against = programs.of_commit(RELEASE.commit, { optimized = true })
+  options.against = programs.of_commit(RELEASE.commit)
   return RELEASE.version
 end
 

@@ -1,6 +1,5 @@
 -- Builds other programs than the one under test: this tree with patches, and earlier releases.
--- Unless a program is to be measured, new objects are compiled without optimization, which is
--- several times faster.
+-- Patched files are compiled without optimization, which is several times faster.
 local patches = require "support.upgrades.patches"
 local shell = require "support.shell"
 local uv = require "luv"
@@ -95,17 +94,15 @@ Tree.__close = Tree.remove
 function M.has_commit(commit) return shell.run("git cat-file -e '%s^{commit}'", commit) == 0 end
 
 -- Returns the path of a commit's program. It is built without sanitizers, and kept for later runs.
--- With `{ optimized = true }` it is compiled like the build under test, so that their costs can be
--- compared.
-function M.of_commit(commit, options)
-  local optimized = options and options.optimized
-  local folder = shell.build .. "/commits/" .. commit .. (optimized and "-optimized" or "")
+-- It is optimized like the build under test, so that their costs can be compared.
+function M.of_commit(commit)
+  local folder = shell.build .. "/commits/" .. commit .. "-optimized"
   local program = folder .. "/moonclave"
   if uv.fs_stat(program) then return program end
   shell.make_folders(folder)
   local path = assert(uv.fs_mkdtemp(folder .. "/XXXXXX"))
   local tree <close> =
-    setmetatable({ path = path, variables = "SANITIZE=", optimized = optimized }, Tree)
+    setmetatable({ path = path, variables = "SANITIZE=", optimized = true }, Tree)
   shell.must("git archive %s | tar -xm -C %s", commit, shell.quote(path))
   tree:make "build/moonclave"
   assert(os.rename(path .. "/build/moonclave", program))

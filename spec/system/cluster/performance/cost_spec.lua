@@ -64,7 +64,7 @@ local function compare_with(release, limit)
     return pending(title .. ": git lacks the commit " .. release.commit .. "; use a full clone")
   end
   it(title, function()
-    local old = programs.of_commit(release.commit, { optimized = true })
+    local old = programs.of_commit(release.commit)
     local growth, report
     for runs = 1, RUNS_MAX do
       cluster.run(function()
@@ -89,5 +89,7 @@ describe("the cost of a request #extra", function()
 
   local list = releases.list()
   compare_with(list[#list], SINCE_LAST)
-  if releases.version() ~= list[#list].version then compare_with(list[1], SINCE_FIRST) end
+  if #list > 1 and releases.version() ~= list[#list].version then
+    compare_with(list[1], SINCE_FIRST)
+  end
 end)
