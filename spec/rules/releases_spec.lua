@@ -76,10 +76,22 @@ describe("scripts/package/set-version", function()
     local tree <close> = shell.folder()
     local places = "Makefile README.md examples scripts/package src/clients src/guide"
     shell.must("cp -r --parents %s '%s'", places, tree.path)
-    shell.must("'%s/scripts/package/set-version' 99.0.0", tree.path)
     local named =
-      [[(moonclave[-_: ]|^ *"?(version|VERSION)"? *[?:=]+ "?)[0-9]+\.[0-9]+\.[0-9]+]]
-    local found = shell.must("cd '%s' && grep -rIoE '%s' .", tree.path, named)
-    assert.equal("", (found:gsub("[^\n]*99%.0%.0\n", "")))
+      [[(moonclave[-_: ]|^ *"?(version|VERSION)"? *[?:=]+ "?)[0-9]+\.[0-9]+\.[0-9]+(.?rc[0-9])?]]
+    local function set(version)
+      shell.must("'%s/scripts/package/set-version' %s", tree.path, version)
+      return shell.must("cd '%s' && grep -rIohE '%s' . | LC_ALL=C sort -u", tree.path, named)
+    end
+    local expected = [[
+  "version": "99.0.0-rc2
+VERSION  ?= 99.0.0-rc2
+moonclave 99.0.0-rc2
+moonclave-99.0.0rc2
+moonclave:99.0.0-rc2
+moonclave_99.0.0~rc2
+version = "99.0.0rc2
+]]
+    assert.equal(expected, set "99.0.0-rc2")
+    assert.equal((expected:gsub("[-~]?rc2", "")), set "99.0.0")
   end)
 end)

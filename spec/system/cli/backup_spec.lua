@@ -168,7 +168,7 @@ describe("a backup file", function()
       assert.matches(
         "format version "
           .. level
-          .. ", but this program %(moonclave [%d.]+%) reads only version 1",
+          .. ", but this program %(moonclave %d%S+%) reads only version 1",
         text
       )
     end

@@ -99,7 +99,7 @@ describe("the command line", function()
       assert.are.same({ 0, help }, { flag_code, flag_help })
     end
     text = expect.exit(0, run "--version")
-    assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+ %(commit [%w, ]+%)\n$", text)
+    assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d[-%w]* %(commit [%w, ]+%)\n$", text)
   end)
 
   -- Each row has the command line, and a part of the error.

@@ -246,8 +246,9 @@ describe("the commands in the guide install", function()
   -- The .deb is slow to build. scripts/package/release builds it, and passes its folder in
   -- MOONCLAVE_RELEASE.
   if not os.getenv "MOONCLAVE_RELEASE" then return end
-  if select(2, shell.run "dpkg --print-architecture") ~= "amd64\n" then
-    return pending "the .deb (the page names the file for x86-64)"
+  local system = '. /etc/os-release && echo "$ID$VERSION_ID $(dpkg --print-architecture)"'
+  if select(2, shell.run(system)) ~= "debian12 amd64\n" then
+    return pending "the .deb (the page names the file for Debian 12 on x86-64)"
   end
 
   cluster.it("the .deb (apt only resolves its dependencies)", function()

@@ -257,7 +257,7 @@ describe("a user without root who follows the README and the guide #extra", func
   end
 
   local version = shell.read "Makefile":match "\nVERSION +%?= (%S+)"
-  local binary = ("moonclave-%s-1.linux-x86_64.rock"):format(version)
+  local binary = ("moonclave-%s-1.linux-x86_64.rock"):format((version:gsub("-", "")))
   -- scripts/package/release names the folder of its binary rock. Otherwise the spec packs one.
   local release = os.getenv "MOONCLAVE_RELEASE"
 

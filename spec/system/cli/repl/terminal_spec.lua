@@ -68,7 +68,7 @@ end
 local function alike(text)
   return (
     text
-      :gsub("moonclave %d+%.%d+%.%d+:", "moonclave VERSION:")
+      :gsub("moonclave %d+%.%d+%.%d[-%w]*:", "moonclave VERSION:")
       :gsub("127%.0%.0%.1:%d+", "127.0.0.1:PORT")
       :gsub("n%d no leader t%d+ #%d+>", "ID no leader tTERM #INDEX>")
       :gsub("t%d+ #%d+>", "tTERM #INDEX>")

@@ -386,7 +386,7 @@ describe("a stock lua5.4", function()
     ]],
       })
       assert.are.equal(0, code, text)
-      assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d+\tobject\tnil\n$", text)
+      assert.is_truthy(text:match "^moonclave %d+%.%d+%.%d[-%w]*\tobject\tnil\n$", text)
       local count = "nm '" .. cluster.program .. "' | grep -c ' T luaopen_moonclave_channel'"
       code, text = cluster.execute("sh", { "-c", count })
       assert.are.same({ 0, "1\n" }, { code, text })
