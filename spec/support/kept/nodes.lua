@@ -71,8 +71,17 @@ local function begin_import(client, record, writes)
   return submit({ since = index, line = record.line + #writes }, table.unpack(writes))
 end
 
+local function join(c, name)
+  c:join(name, "n1")
+  cluster.eventually(
+    name .. " is a member",
+    function() return ask(c, "member", "list", "--json"):find('"' .. name .. '"') end
+  )
+end
+
 local function send(c, client, scenario, step)
   if step.run then return ask(c, table.unpack(step.run)) end
+  if step.join then return join(c, step.join) end
   if step.variant then return deploy_variant(c, scenario, step.variant) end
   if step.deploy then return ask(c, "deploy", scenario .. "/app", table.unpack(step.deploy)) end
   if step.import then return begin_import(client, step.import, step.writes) end
@@ -151,7 +160,7 @@ function M.record(folder, level)
   stop_archiver()
   c:kill "n1"
   shell.must("cd '%s' && cp -a data killed && rm -f killed/control.sock", folder)
-  c:start():stop "n1"
+  c:start("n1"):stop "n1"
 end
 
 ---Starts a node from `folder`/`source`, one of the results of M.record, and finishes the open work

@@ -6,6 +6,7 @@
 -- An operator's step has one of these fields instead:
 --
 --   run      the words of a command of the program
+--   join     the name of a further node, which is started
 --   deploy   the flags with which the folder `app` is deployed again
 --   variant  a file that extends the app, and is deployed
 --   import   the record of an import that stops after its `writes`
@@ -57,6 +58,7 @@ local IMPORT = {
   },
 }
 local ABANDON = { run = { "import", "--abandon", "--yes" } }
+local function member(...) return { run = { "member", ... } } end
 local WIDER = { variant = "wider.lua" }
 
 local ONCE = { "add", { amount = 1 }, key = "Once", gives = 1 }
@@ -87,12 +89,22 @@ return {
     { "delete_code", { id = 1002 } },
     batch(1),
 
+    { run = { "config", "set", "policy_stable_ms=20000" } },
+    member "pause",
+    { join = "n2" },
+    member("label", "n2", "zone=b"),
+    member("promote", "n1"),
+    member("demote", "n2", "--yes"),
+    member("drain", "n2"),
+    member("drain", "--zone=b"),
+
     ONCE,
     { "rows", { id = 10, text = "second" } },
     { query = "sizes", gives = { { id = 1, size = 5 }, { id = 10, size = 6 } } },
     { "tag", { id = 1, note = 10, name = "Ärger" }, gives = 10 },
     { "compute", { text = "The moon is kept", ms = DAY_MS }, user = { id = "Ann" } },
     { "timers", { name = "Late timer", ms = DAY_MS } },
+    { "nest", { wide = 40 } },
     { "fail_later" },
     { "locks.acquire", { name = "Lock", owner = "Ann", ttl_ms = DAY_MS } },
     { "leases.grant", { ttl_ms = DAY_MS, values = { Agent = "here" } } },
@@ -135,6 +147,8 @@ return {
 
   -- Only the data folder and the archive have these steps, so later steps must not depend on them.
   after_backup = {
+    member("remove", "n2", "--yes"),
+    member "resume",
     { "count", { by = 10 }, gives = 10 },
     { "rows", { id = 20, text = "third" } },
     { "rows", { id = 20, text = "twice" }, rejects = "duplicate" },
@@ -195,6 +209,8 @@ return {
       query = "sizes",
       gives = { { id = 1, size = 5 }, { id = 3, size = 4 }, { id = 10, size = 6 } },
     },
+    { "nest", { wide = 41 }, gives = { 2, 40 } },
+    { "nest", { wide = "many" }, rejects = "bad_request" },
     { "rows", { id = 30, text = "fourth" } },
     { "tag", { id = 4, note = 30, name = "ärger" }, rejects = "duplicate" },
     { query = "found", gives = { { id = 10 } } },

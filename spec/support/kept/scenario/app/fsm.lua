@@ -6,6 +6,7 @@ local json = require "moonclave.json"
 local next_number = require "counter"
 local sha256 = require "moonclave.sha256"
 local timezones = require "moonclave.timezones"
+local types = require "moonclave.types"
 
 local DAY_MS = 86400000
 
@@ -85,9 +86,9 @@ fsm.sql = {
 }
 
 fsm.declare.compute = { access = "user" }
+fsm.declare.nest = { arguments = { wide = "integer" }, result = types.list "integer" }
 fsm.declare.tags = { arguments = { note = "integer?" } }
-fsm.declare.finish_if_large =
-  { arguments = require("moonclave.types").patch { reason = "string?" } }
+fsm.declare.finish_if_large = { arguments = types.patch { reason = "string?" } }
 
 fsm.reset_after_each_call = { "counter" }
 
@@ -176,6 +177,21 @@ function commands.compute(state, args, ctx)
   }
   expire(state.values, args.text, ctx.time + args.ms)
   return state.values[args.text]
+end
+
+-- Stores and changes tables that are nested, empty and wide, which have compact forms in memory.
+function commands.nest(state, args)
+  state.order = state.order
+    or { customer = { address = { city = "Ulm" } }, lines = {}, wide = {} }
+  local order, fields = state.order, 0
+  table.insert(order.lines, { item = order.customer.address.city, options = {} })
+  for _ in pairs(order.wide) do
+    fields = fields + 1
+  end
+  for i = fields + 1, args.wide do
+    order.wide["Field" .. i] = i
+  end
+  return { #order.lines, fields }
 end
 
 function commands.timers(_, args, ctx)
