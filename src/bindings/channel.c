@@ -19,6 +19,7 @@
  *   random() -> number                 Returns a number from 0 up to, but not including, 1.
  *   upgrade_steps(level) -> text       Says how to get from a level that is too old to this
  *                                      release.
+ *   is_other_candidate(version) -> boolean    See base/candidate.h.
  *
  *   channel:send(method, params) -> id, offset    Queues a request with packed params, which ends
  *                                                 at this offset.
@@ -42,6 +43,7 @@
  *
  * A channel that the other side has closed keeps the responses that have been read.
  */
+#include "base/candidate.h"
 #include "base/level.h"
 #include "base/msgpack/mp.h"
 #include "bindings/common/fields.h"
@@ -542,6 +544,12 @@ static int upgrade_steps(lua_State *L)
     return 1;
 }
 
+static int is_other_candidate(lua_State *L)
+{
+    lua_pushboolean(L, candidate_is_other(luaL_checkstring(L, 1)));
+    return 1;
+}
+
 /* Does not use math.random, which the script may have seeded. */
 static int random_unit(lua_State *L)
 {
@@ -567,6 +575,7 @@ int luaopen_moonclave_channel(lua_State *L)
         {"resolve", resolve},
         {"set", new_set},
         {"clock", monotonic},
+        {"is_other_candidate", is_other_candidate},
         {"random", random_unit},
         {"unpack", unpack},
         {"upgrade_steps", upgrade_steps},

@@ -87,6 +87,7 @@ static struct platform check_platform(lua_State *L, int table)
     struct platform platform = {.level_min = (uint32_t)field_u64(L, table, "level_min"),
                                 .level_max = (uint32_t)field_u64(L, table, "level_max")};
     field_copy_text(L, table, "lua_release", platform.lua, sizeof platform.lua);
+    field_copy_text(L, table, "version", platform.version, sizeof platform.version);
     return platform;
 }
 

@@ -153,6 +153,16 @@ describe("the check of a cluster whose level this program does not run", functio
     assert.matches("use a newer release", text_of(report_for(high, high).problems))
   end)
 
+  it("has a problem with a member that runs another candidate for 1.0.0", function()
+    local function problems(version)
+      return text_of(report_for(0, 0, { id = "n1", version = version }).problems)
+    end
+    assert.matches("release: n1 runs the release candidate 1.0.0%-rc0", problems "1.0.0-rc0")
+    for _, version in ipairs { channel.version, "1.0.0", "1.1.0-rc1" } do
+      assert.not_matches("candidate", problems(version))
+    end
+  end)
+
   it("names the members that have other releases of Lua or SQLite", function()
     local n1 = { id = "n1", version = "1", lua = fsm.LUA .. "0", sqlite = fsm.SQLITE }
     local n2 = { id = "n2", version = "1", lua = fsm.LUA, sqlite = "3.0.0" }

@@ -5,6 +5,7 @@
  */
 #include "host/members/internal.h"
 
+#include "base/candidate.h"
 #include "base/hash.h"
 #include "base/memory.h"
 
@@ -233,6 +234,12 @@ static enum error_code check_program(struct host *host, const struct hello *hell
                          its->level_max < LEVEL_1_0
                              ? level_upgrade_steps(its->level_max)
                              : "run releases with a common level on all nodes");
+    if (candidate_is_other(its->version))
+        return error_set(error, ERROR_VERSION,
+                         "%s runs the release candidate %s, which cannot share a cluster with "
+                         "another release: take a backup with it, and restore that in a new "
+                         "cluster",
+                         hello->identity.id, its->version);
     size_t minor = minor_length(host->platform.lua);
     if (minor != minor_length(hello->platform.lua) ||
         strncmp(host->platform.lua, hello->platform.lua, minor) != 0)

@@ -561,6 +561,7 @@ describe("an uninitialized node", function()
     local w <close> = two()
     local function say(change) return select(2, w:hello("n2", "n1", change)) end
     assert.equal("version", say { lua_release = "5.3.6" })
+    assert.equal("version", say { version = "1.0.0-rc0" })
     assert.equal("version", say { level_min = 3, level_max = 4 })
     assert.equal("bad_request", say { incarnation = 0 })
     w.n3:start()
