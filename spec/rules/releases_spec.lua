@@ -17,7 +17,7 @@ for _, release in ipairs(releases.kept()) do
       function() checks[is_0_6 and "modules_of_0_6" or "modules"](release) end
     )
 
-    if release.level >= channel.level_min then
+    if release.level >= channel.level_min and not releases.is_candidate(release) then
       it("no golden value or record was rewritten", function() checks.records(release) end)
 
       it(
@@ -39,7 +39,7 @@ describe("the releases", function()
     for _, release in ipairs(releases.kept()) do
       levels[release.version] = release.level
     end
-    for _, release in ipairs(releases.list()) do
+    for _, release in ipairs(releases.list(true)) do
       assert.equal(levels[release.version], release.level, "the level of " .. release.version)
       commits[release.version] = release.commit
     end

@@ -1,5 +1,6 @@
 -- The releases with which the program must stay compatible (spec/rules/releases/README.md).
 local shell = require "support.shell"
+local uv = require "luv"
 
 local M = { FOLDER = "spec/rules/releases" }
 
@@ -20,25 +21,34 @@ end
 ---Returns the Makefile's VERSION.
 function M.version() return shell.read "Makefile":match "\nVERSION +%?= (%S+)" end
 
+---Returns true for a candidate for 1.0.0. Its level stays open, and only its backups are promised.
+function M.is_candidate(release) return release.version:find "^1%.0%.0%-rc" ~= nil end
+
 ---Returns the releases whose commit is recorded, oldest first: { version, level, commit, path }.
-function M.list()
+---Candidates for 1.0.0 are left out unless `with_candidates` is true, because no test builds them.
+function M.list(with_candidates)
   local list = {}
-  for i, line in ipairs(M.read_lines(M.FOLDER .. "/COMMITS")) do
-    local version, level, commit = line:match "^(%d+%.%d+%.%d+) (%d+) (%x+)$"
+  for _, line in ipairs(M.read_lines(M.FOLDER .. "/COMMITS")) do
+    local version, level, commit = line:match "^(%d+%.%d+%.%d%S*) (%d+) (%x+)$"
     assert(
       commit and #commit >= 40,
       "COMMITS needs VERSION LEVEL FULL_COMMIT, but has: " .. line
     )
     local path = M.FOLDER .. "/" .. version
-    list[i] = { version = version, level = tonumber(level), commit = commit, path = path }
+    local release = { version = version, level = tonumber(level), commit = commit, path = path }
+    if with_candidates or not M.is_candidate(release) then list[#list + 1] = release end
   end
   return list
 end
 
----Describes a folder of kept data as { version, level, path }.
+---Describes a folder of kept data as { version, level, path, converted }. The last is the folder
+---of a candidate's converted scenario, if it has one (spec/support/converted/README.md).
 function M.open(path)
   local level = tonumber(shell.read(path .. "/LEVEL"))
-  return { version = path:match "[^/]*$", level = level, path = path }
+  local release = { version = path:match "[^/]*$", level = level, path = path }
+  local converted = "spec/support/converted/" .. release.version
+  if M.is_candidate(release) and uv.fs_stat(converted) then release.converted = converted end
+  return release
 end
 
 ---Returns M.open of each kept release. Unlike M.list, this includes one that is just being made.

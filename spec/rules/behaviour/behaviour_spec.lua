@@ -56,11 +56,19 @@ describe("the records of a level", function()
   end
 
   it("are frozen by a kept release of that level, and by a higher level", function()
-    assert.is_false(records.is_frozen(5, 5, { { level = 4 } }))
-    assert.is_true(records.is_frozen(5, 5, { { level = 4 }, { level = 5 } }))
-    assert.is_true(records.is_frozen(5, 6, { { level = 4 } }))
-    assert.is_false(records.is_frozen(6, 6, { { level = 5 } }))
+    local old, new = { version = "0.6.0", level = 4 }, { version = "1.0.0", level = 5 }
+    assert.is_false(records.is_frozen(5, 5, { old }))
+    assert.is_true(records.is_frozen(5, 5, { old, new }))
+    assert.is_true(records.is_frozen(5, 6, { old }))
+    assert.is_false(records.is_frozen(6, 6, { new }))
   end)
+
+  it(
+    "are not frozen by a candidate for 1.0.0",
+    function()
+      assert.is_false(records.is_frozen(5, 5, { { version = "1.0.0-rc1", level = 5 } }))
+    end
+  )
 
   it("keep the hash of a Lua file for the one edit that an exception names", function()
     local function record(text, line)

@@ -38,11 +38,24 @@ local function recorded(release, name)
   return releases.read_lines(("%s/%s.txt"):format(release.path, name))
 end
 
--- Returns a temporary folder with the release's data, or only with the named part.
+-- Returns a temporary folder with the release's data, or only with the named part. A converted
+-- scenario replaces the release's own.
 local function unpack(release, part)
   local folder = shell.folder()
   shell.must("tar -xJf '%s/data.tar.xz' -C '%s' %s", release.path, folder.path, part or "")
+  if release.converted then
+    local scenario = folder.path .. "/scenario"
+    shell.must("rm -rf '%s' && cp -r '%s' '%s'", scenario, release.converted, scenario)
+  end
   return folder
+end
+
+-- Writes the backup in `folder` again with another app, and returns the path of the new file.
+local function convert(folder, app)
+  local _ <close> = nodes.use_zones(folder .. "/zones")
+  local new = folder .. "/converted"
+  nodes.must("restore", folder .. "/backup", "--app", app, "--output", new, "--force", "--yes")
+  return new
 end
 
 local function with_advice(advice, check)
@@ -68,7 +81,8 @@ end)
 
 M.backup = with_advice("The backups of all releases must stay readable.", function(release)
   local folder <close> = unpack(release, "backup")
-  assert_same(recorded(release, "backup"), observe.backup(folder.path))
+  local new = release.converted and convert(folder.path, release.converted .. "/app")
+  assert_same(recorded(release, "backup"), observe.backup(folder.path, new))
 end)
 
 -- What version 2 of the workflows module changes in the backup of 0.6.0: patterns, and their texts.
@@ -83,9 +97,7 @@ local MIGRATED = {
 ---The app of 0.6.0 no longer loads, so the values are read after `restore --app`.
 M.backup_of_0_6 = with_advice("The backups of 0.6.0 must stay readable.", function(release)
   local folder <close> = unpack(release, "backup")
-  local _ <close> = nodes.use_zones(folder.path .. "/zones")
-  local app, new = "--app=spec/support/converted/app", folder.path .. "/converted"
-  nodes.must("restore", folder.path .. "/backup", app, "--output", new, "--force", "--yes")
+  local new = convert(folder.path, "spec/support/converted/app")
   local expected = recorded(release, "backup")
   for i in ipairs(expected) do
     for _, change in ipairs(MIGRATED) do
@@ -142,9 +154,48 @@ M.continue = with_advice(
     .. NEW_LEVEL,
   function(release, source, upgrades)
     local folder <close> = unpack(release)
+    if release.converted then
+      local new = convert(folder.path, release.converted .. "/app")
+      assert(os.rename(new, folder.path .. "/backup"))
+    end
     nodes.continue(folder.path, source, upgrades)
   end
 )
+
+-- ---- a candidate for 1.0.0, whose level may have changed ----
+
+local function assert_is_rejected(code, text)
+  assert(code > 0 and code < 128, "its data folder or its archive is accepted:\n" .. text)
+  assert(text:find "backup", "the error does not advise a backup:\n" .. text)
+end
+
+---Checks that the program either treats the candidate's data folders and archive as the candidate
+---did, or does not run them at all. Must be called within cluster.run.
+function M.same_or_rejected(release)
+  local is_same, difference = pcall(function()
+    for _, check in ipairs { M.records, M.replay, M.formats } do
+      check(release)
+    end
+    M.continue(release, "killed")
+    M.continue(release, "archive")
+  end)
+  if is_same then return end
+  local is_rejected, problem = pcall(function()
+    local folder <close> = unpack(release)
+    local output = "--output=" .. folder.path .. "/latest"
+    assert_is_rejected(
+      cluster.moonclave("restore", folder.path .. "/archive", "--to=latest", output)
+    )
+    for _, source in ipairs { "data", "killed" } do
+      local c <close> = cluster.new { nodes = 1, app = false }
+      c.nodes.n1.data = folder.path .. "/" .. source
+      assert_is_rejected(cluster.execute(cluster.program, c:arguments "n1"))
+    end
+  end)
+  local text = "The level differs from that of %s, but %s\nMake this program reject them: see "
+    .. '"Release candidates" in CONTRIBUTING.md. The difference is:\n%s'
+  assert(is_rejected, text:format(release.version, problem, difference))
+end
 
 -- ---- a release whose level the program no longer runs ----
 

@@ -17,6 +17,15 @@ for _, release in ipairs(releases.kept()) do
       )
     end
 
+    -- The level may change freely until the version is raised for the next release.
+    if releases.is_candidate(release) and release.level >= channel.level_min then
+      if release.version == channel.version then return end
+      return cluster.it(
+        "either runs its data folders and its archive unchanged, or rejects them #extra",
+        function() checks.same_or_rejected(release) end
+      )
+    end
+
     if release.level < channel.level_min then
       cluster.it(
         "rejects its data folders without changing them, and says what to do",
@@ -84,6 +93,13 @@ describe("the data that a release of this tree would keep", function()
     )
   end
 
+  cluster.it("can be restored with a converted app, as a candidate may need #extra", function()
+    local candidate = releases.open(release.path)
+    candidate.converted = "spec/support/kept/scenario"
+    checks.backup(candidate)
+    checks.continue(candidate, "backup", true)
+  end)
+
   cluster.it("has the same formats in each run #extra", function() checks.formats(release) end)
 
   it("is small, and names no folder of this machine", function()
@@ -116,6 +132,7 @@ describe("the data that a release of this tree would keep", function()
       { "replay", "replay", "compute takes ", "%09", "compute takes 9.*a new level" },
       { "formats", "formats", "mcL1", "mcL0", "mcL0.*a new level" },
       { "modules", "modules", "%.owner", ".holder", "holder.*owner.*a higher `version`" },
+      { "same_or_rejected", "records", "formats: ", "%0ff", "is accepted.*formats: ff" },
       { "modules_of_0_6", "modules", "%.owner", ".holder", "holder.*a higher `version`" },
     } do
       assert.matches(case[5], failure(checks[case[1]], table.unpack(case, 2, 4)))
