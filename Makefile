@@ -20,7 +20,7 @@ RELEASE  ?=
 MUTANTS  ?=
 SOURCE   ?= src
 OPTIMIZE ?= $(if $(RELEASE),-O3,-O2)
-VERSION  ?= 0.7.0
+VERSION  ?= 1.0.0-rc1
 COMMIT   ?= $(shell scripts/package/commit)
 
 # ---- what the code needs: found by pkg-config, or in folders that are named here (a rock names them) ----

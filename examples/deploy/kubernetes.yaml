@@ -37,7 +37,7 @@ spec:
                   matchLabels: { app: moonclave }
       containers:
         - name: moonclave
-          image: moonclave:0.7.0
+          image: moonclave:1.0.0-rc1
           args:
             - start
             - --id=$(POD)
