@@ -6,7 +6,9 @@ local shapes = require "support.kept.shapes"
 local shell = require "support.shell"
 
 local HEAD = "# Written by scripts/package/keep. Never change this file.\n"
-local TAR = "tar --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 -cJf"
+-- The files repeat the app's bundle. The large dictionary lets xz store it only once.
+local TAR = "tar --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 "
+  .. "-I 'xz --lzma2=dict=32MiB' -cf"
 
 ---Creates the folder `path`, with data of this level. Must be called within cluster.run.
 return function(path, level)

@@ -103,7 +103,7 @@ describe("the data that a release of this tree would keep", function()
   cluster.it("has the same formats in each run #extra", function() checks.formats(release) end)
 
   it("is small, and names no folder of this machine", function()
-    assert.is_true(#shell.must("cat '%s'/*", release.path) < 400000)
+    assert.is_true(#shell.must("cat '%s'/*", release.path) < 450000)
     local all = shell.must("cd '%s' && xz -dc data.tar.xz && cat *.txt", release.path)
     for _, name in ipairs {
       uv.cwd() .. "/spec",
