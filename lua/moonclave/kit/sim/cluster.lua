@@ -277,6 +277,13 @@ function cluster:time() return self.start_ms + open_box(self):now() // 1000 end
 ---@return number
 function cluster:now() return open_box(self):now() / 1e6 end
 
+local function is_any_node_up(self)
+  for number = 0, #self.names - 1 do
+    if self.box:up(number) then return true end
+  end
+  return false
+end
+
 ---Lets virtual seconds pass. Timers run and keys expire meanwhile. Periods in which a healthy
 ---cluster has nothing to do take almost no real time.
 ---@param seconds number
@@ -288,7 +295,8 @@ function cluster:run(seconds)
   local step_us = NOTICE_US
   while box:now() + step_us + QUIET_US < until_us do
     advance(self, step_us)
-    step_us = QUIET_US
+    -- Idle time is skipped only under a leader. While all nodes are down, the steps grow instead.
+    step_us = is_any_node_up(self) and QUIET_US or 2 * step_us
     if not (self.front and self.front:is_busy()) then
       self.policy:skip_idle(QUIET_US, began_us, until_us - QUIET_US - box:now())
     end
