@@ -8,72 +8,70 @@ local need = require "search.sim.mutants_need"
 local search = require "search.sim.search"
 
 local BUDGET = 800
--- For the mutants that take many seeds to kill: the seed in which a rule failed, and the seed in
--- which harm was done, when this spec last printed them. They are tried first, which saves minutes.
+-- For the mutants that take many seeds to kill: the seed that this spec last printed. It is tried
+-- first, which saves minutes.
 local LIKELY = {
-  ack_not_durable = { rule = 97, harm = 83 },
-  body_not_compared = { rule = 3, harm = 3 },
-  clock_of_leader = { rule = 54, harm = 54 },
-  commit_past_append = { rule = 34, harm = 51 },
-  committed_cut = { rule = 1, harm = 1 },
-  configuration_outlives_install = { rule = 1, harm = 1 },
-  counted_prior_term = { rule = 120, harm = 120 },
-  damage_unseen = { rule = 6, harm = 6 },
-  deploy_bundle_kept = { rule = 9, harm = 9 },
-  deploy_not_skipped = { rule = 37, harm = 37 },
-  deploy_over_restore = { rule = 48 },
-  deploy_stamps_kept = { rule = 9, harm = 9 },
-  deploy_twice = { rule = 9, harm = 9 },
-  deploy_uncompared = { rule = 9, harm = 9 },
-  divergence_forgotten = { rule = 4, harm = 4 },
-  divergence_unseen = { rule = 11, harm = 11 },
-  early_election_breaks_lease = { rule = 11 },
-  expiry_outlives = { rule = 9, harm = 9 },
-  failed_write_ignored = { rule = 15, harm = 15 },
-  finalize_with_silent = { rule = 25, harm = 25 },
-  full_disk_campaigns = { rule = 94 },
-  full_disk_leads = { rule = 12 },
-  higher_term_ignored = { rule = 44, harm = 44 },
-  inherited_ignored = { rule = 4, harm = 4 },
-  install_overtakes = { rule = 98, harm = 98 },
-  keys_by_clock = { rule = 138, harm = 138 },
-  keys_shared = { rule = 63, harm = 63 },
-  learner_rejects = { rule = 9, harm = 75 },
-  lease_after_transfer = { rule = 35, harm = 242 },
-  lease_in_transfer = { rule = 106, harm = 352 },
-  migrate_half_kept = { rule = 9, harm = 9 },
-  no_check_quorum = { rule = 261, harm = 261 },
-  no_pre_vote = { rule = 1, harm = 28 },
-  old_read_index = { rule = 101, harm = 101 },
-  old_round_echoed = { rule = 21 },
-  old_term_result = { rule = 74 },
-  old_timeout_now = { rule = 11 },
-  old_vote_counted = { rule = 3, harm = 110 },
-  old_write_vouches = { rule = 16, harm = 16 },
-  own_promise_counted = { rule = 33 },
-  page_unverified = { rule = 103, harm = 103 },
-  policy_believed = { rule = 8 },
-  pre_vote_restarts = { rule = 5, harm = 5 },
-  progress_kept = { rule = 134, harm = 134 },
-  rejoined_trusted = { rule = 148 },
-  removed_leads_on = { rule = 9 },
-  salt_compared = { rule = 51, harm = 51 },
-  session_outlives = { rule = 40, harm = 88 },
-  settings_checked_once = { rule = 115, harm = 115 },
-  stale_read = { rule = 56, harm = 46 },
-  stranger_heeded = { rule = 4 },
-  timers_half_seen = { rule = 117, harm = 117 },
-  tracked_past_snapshot = { rule = 191, harm = 191 },
-  transfer_outlives_term = { rule = 9, harm = 9 },
-  truncate_without_conflict = { rule = 53, harm = 78 },
-  two_changes = { rule = 9, harm = 31 },
-  unapplied_ignored = { rule = 3, harm = 12 },
-  ungated_vote = { rule = 482, harm = 20 },
-  ungated_vote_request = { rule = 87, harm = 76 },
-  unsure_vote_counted = { rule = 111, harm = 111 },
-  unwritten_counted = { rule = 1, harm = 63 },
-  vote_to_spare = { rule = 19 },
-  word_forgotten = { rule = 42 },
+  ack_not_durable = 83,
+  body_not_compared = 3,
+  clock_of_leader = 54,
+  commit_past_append = 51,
+  counted_prior_term = 120,
+  damage_unseen = 6,
+  deploy_bundle_kept = 9,
+  deploy_not_skipped = 37,
+  deploy_over_restore = 48,
+  deploy_stamps_kept = 9,
+  deploy_twice = 9,
+  deploy_uncompared = 9,
+  divergence_forgotten = 4,
+  divergence_unseen = 11,
+  early_election_breaks_lease = 11,
+  expiry_outlives = 9,
+  failed_write_ignored = 15,
+  finalize_with_silent = 25,
+  full_disk_campaigns = 94,
+  full_disk_leads = 12,
+  higher_term_ignored = 44,
+  inherited_ignored = 4,
+  install_overtakes = 98,
+  keys_by_clock = 138,
+  keys_shared = 63,
+  learner_rejects = 75,
+  lease_after_transfer = 242,
+  lease_in_transfer = 352,
+  migrate_half_kept = 9,
+  no_check_quorum = 261,
+  no_pre_vote = 28,
+  old_read_index = 101,
+  old_round_echoed = 21,
+  old_term_result = 74,
+  old_timeout_now = 11,
+  old_vote_counted = 110,
+  old_write_vouches = 16,
+  own_promise_counted = 33,
+  page_unverified = 103,
+  policy_believed = 8,
+  pre_vote_restarts = 5,
+  progress_kept = 134,
+  rejoined_trusted = 148,
+  removed_leads_on = 9,
+  salt_compared = 51,
+  session_outlives = 88,
+  settings_checked_once = 115,
+  stale_read = 46,
+  stranger_heeded = 4,
+  timers_half_seen = 117,
+  tracked_past_snapshot = 191,
+  transfer_outlives_term = 9,
+  truncate_without_conflict = 78,
+  two_changes = 31,
+  unapplied_ignored = 12,
+  ungated_vote = 20,
+  ungated_vote_request = 76,
+  unsure_vote_counted = 111,
+  unwritten_counted = 63,
+  vote_to_spare = 19,
+  word_forgotten = 42,
 }
 
 -- Those that only break a rule in so many seeds, and why: another check backs them up, or they cost
@@ -141,8 +139,9 @@ local unreached = {
 }
 local OF_THE_STORE = { unsynced_snapshot = true } -- as those called store_...: disk_spec.lua
 
--- A seed that kills it: by any rule, or (outcome_only) by harm.
-local function kill(cpath, mutant, outcome_only)
+-- Returns the violation of a seed that kills the mutant: by any rule, or (outcome_only) by harm.
+-- The seed `likely` is optional, and is tried first.
+local function kill(cpath, mutant, outcome_only, likely)
   local options = merged({
     first = 1,
     last = BUDGET,
@@ -151,7 +150,6 @@ local function kill(cpath, mutant, outcome_only)
     stop = true,
     outcome_only = outcome_only,
   }, need[mutant])
-  local likely = LIKELY[mutant] and LIKELY[mutant][outcome_only and "harm" or "rule"]
   local first = likely
       and search.seeds(merged(options, { first = likely, last = likely })).violations[1]
     or search.seeds(options).violations[1]
@@ -160,10 +158,10 @@ local function kill(cpath, mutant, outcome_only)
     alone.mutant = nil
     assert.same({}, search.seeds(alone).violations)
   end
-  return first and ("seed %d %s"):format(first.seed, first.invariant)
+  return first
 end
 
-describe("mutants #extra", function()
+describe("mutants #extra #plain", function()
   local cpath = search.mutants_cpath()
   if not cpath then
     pending "die within their seeds (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
@@ -210,10 +208,12 @@ describe("mutants #extra", function()
     -- those of the store: disk_spec.lua
     if mutant:find "^store_" or OF_THE_STORE[mutant] then spec = function() end end
     spec(("%s dies within %d seeds"):format(mutant, BUDGET), function()
-      local rule = kill(cpath, mutant, false)
+      -- A seed that does harm also fails with all rules, so one search is enough.
+      local harm = not RULE_ONLY[mutant] and kill(cpath, mutant, true, LIKELY[mutant])
+      local rule = kill(cpath, mutant, false, harm and harm.seed or LIKELY[mutant])
       assert.is_truthy(rule, mutant .. " survives")
-      local harm = RULE_ONLY[mutant] == nil and kill(cpath, mutant, true)
-      print(("    %-26s %-34s %s"):format(mutant, rule, harm or "by rule only"))
+      local effect = harm and harm.invariant or "by rule only"
+      print(("    %-32s seed %3d  %-26s %s"):format(mutant, rule.seed, rule.invariant, effect))
       assert.is_truthy(harm or RULE_ONLY[mutant], mutant .. " breaks a rule, but does no harm")
     end)
   end
