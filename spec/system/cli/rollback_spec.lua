@@ -77,7 +77,7 @@ describe("moonclave rollback", function()
     cluster.eventually("it is computed", function() return all(c) == '[{"id":1,"n":1}]' end)
   end)
 
-  cluster.it("says how to go back if the previous app's tables no longer fit", function()
+  cluster.it("says how to go back if the previous app's tables no longer fit #extra", function()
     local first = file("first", FIRST .. "items.columns.size = 'integer'")
     local c <close> = cluster.started { nodes = 1, app = first }
     must(c, "deploy", file("second", FIRST), "--yes", "--keep-data")
@@ -156,7 +156,7 @@ describe("moonclave rollback", function()
     assert.equal('[{"b":2,"id":1}]', all(c))
   end)
 
-  cluster.it("warns about changed defaults, dropped data and earlier errors", function()
+  cluster.it("warns about changed defaults, dropped data and earlier errors #extra", function()
     local ROLE = SECOND .. 'items.columns.role = { type = "string", default = %q } '
     local admin =
       file("admin", ROLE:format "admin" .. 'function fsm.commands.bug() error "oops" end')
@@ -306,7 +306,7 @@ describe("moonclave rollback", function()
     has(must(c, "status"), "timers: 1 pending")
   end)
 
-  cluster.it("does not report a retired index that returns as unusable", function()
+  cluster.it("does not report a retired index that returns as unusable #extra", function()
     local unique = FIRST
       .. [[items.indexes = { by_name = { "name", unique = true } }
       function fsm.commands.load(_, _, ctx)
@@ -321,7 +321,7 @@ describe("moonclave rollback", function()
     assert.not_matches("can fail until then", output)
   end)
 
-  cluster.it("warns about a SELECT * with UNION ALL in the previous app", function()
+  cluster.it("warns about a SELECT * with UNION ALL in the previous app #extra", function()
     local united = FIRST
       .. [[
       fsm.sql.tables.old = { key = { "id" }, columns = { id = "integer", name = "string?" } }
