@@ -229,7 +229,7 @@ release:
 check test:
 	@BUILD=$(BUILD) ./scripts/test
 
-# Every spec under AddressSanitizer and UndefinedBehaviorSanitizer.
+# The specs under AddressSanitizer and UndefinedBehaviorSanitizer, except for those tagged #plain.
 asan:
 	@BUILD=$(BUILD)-asan SANITIZE=1 ./scripts/test --all
 
@@ -335,7 +335,7 @@ help:
 	@echo '  make reference      write the reference of the guide and the list of public names, and count those names'
 	@echo '  make behaviour      record the texts, step costs and names of a level that is not released yet'
 	@echo 'Verify (scripts/README.md)'
-	@echo '  make asan           all specs under AddressSanitizer and UndefinedBehaviorSanitizer'
+	@echo '  make asan           the specs under AddressSanitizer and UndefinedBehaviorSanitizer'
 	@echo '  make seeds          simulated clusters for MINUTES=$(MINUTES)'
 	@echo '  make explore        search all states of small Raft clusters; make explore-mutants tests that search'
 	@echo '  make soak           real nodes under load and kills for MINUTES=$(MINUTES)'

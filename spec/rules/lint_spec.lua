@@ -2,11 +2,9 @@
 local expect = require "support.expect"
 local shell = require "support.shell"
 
-local function make(target)
-  expect.exit(0, shell.run("env -u LD_PRELOAD -u MAKEFLAGS make -s %s", target))
-end
+local function make(target) expect.exit(0, shell.run("env -u MAKEFLAGS make -s %s", target)) end
 
-describe("the source", function()
+describe("the source #plain", function()
   it("passes luacheck #extra", function() make "lint-lua" end)
 
   it("passes cppcheck #extra", function() make "lint-c" end)

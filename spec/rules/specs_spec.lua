@@ -74,8 +74,28 @@ describe("MOONCLAVE_DEPTH", function()
     assert.equal("2\tfalse\n", run("quick", code))
     assert.equal("30\ttrue\n", run("deep", code))
     assert.equal("300\ttrue\n", run("10", code))
-    assert.matches("MOONCLAVE_DEPTH is '0', but must be quick, deep", run("0", code))
+    assert.matches("MOONCLAVE_DEPTH is '0', but must be quick, medium", run("0", code))
   end)
+
+  it("chooses the medium count, which is the deep count unless it is given", function()
+    local code = "print(depth(2, 8, 30), depth(2, 30), depth.is_deep)"
+    assert.equal("8\t30\ttrue\n", run("medium", code))
+    assert.equal("30\t30\ttrue\n", run("deep", code))
+  end)
+
+  it(
+    "extends a medium search until it meets a rare situation, or has the deep count",
+    function()
+      local code = [[
+      io.stdout:setvbuf "no"
+      local function play(first, last) played = last io.write(first, "-", last, " ") end
+      depth.until_met({ 2, 8, 15 }, play, function() assert(played >= %d, "never met") end)]]
+      assert.equal("1-2 ", run("quick", code:format(99)))
+      assert.equal("1-8 ", run("medium", code:format(8)))
+      assert.equal("1-8 9-11 ", run("medium", code:format(9)))
+      assert.matches("1%-8 9%-11 12%-14 15%-15 .*never met", run("medium", code:format(16)))
+    end
+  )
 
   it("replays only the seed that a failure has named", function()
     local code = "depth.each_seed(5, function(seed) print(seed) assert(seed ~= 3) end)"

@@ -1,24 +1,27 @@
 -- The size of every search. The environment variable MOONCLAVE_DEPTH chooses it:
 --
 --   quick     the default
---   deep      as `scripts/test --all` does
+--   medium    as `scripts/test --all` does
+--   deep      as before a release
 --   10        ten times as deep as that
 --   seed=17   only this seed, in the searches that use depth.each_seed
 --
--- `depth(quick, deep)` returns one of the two counts, or the multiple of `deep`:
+-- `depth(quick, medium, deep)` returns one of the counts, or the multiple of `deep`. A cheap search
+-- gives only two counts, and has the second at both of the larger depths:
 --
 --   for seed = 1, depth(10, 200) do ... end
 local setting = os.getenv "MOONCLAVE_DEPTH" or "quick"
-local factor = setting == "deep" and 1 or tonumber(setting:match "^[1-9]%d*$")
+local is_medium = setting == "medium"
+local factor = (is_medium or setting == "deep") and 1 or tonumber(setting:match "^[1-9]%d*$")
 local only_seed = tonumber(setting:match "^seed=(%d+)$")
 if not (setting == "quick" or factor or only_seed) then
-  local choices = "quick, deep, a factor such as 10, or a seed such as seed=17"
+  local choices = "quick, medium, deep, a factor such as 10, or a seed such as seed=17"
   error(("MOONCLAVE_DEPTH is '%s', but must be %s"):format(setting, choices), 0)
 end
 
 local depth = {}
 
--- True at the deep depth and beyond. Only such a search is sure to meet the rare situations.
+-- True at the medium depth and beyond. Only such a search is sure to meet the rare situations.
 depth.is_deep = factor ~= nil
 
 -- True if one seed is replayed. Assertions about the sum of all seeds do not hold then.
@@ -41,6 +44,25 @@ function depth.each_seed(count, play)
   if problems[1] then error(table.concat(problems, "\n"), 0) end
 end
 
+-- Calls play(first, last) for as many seeds as `counts`, which is { quick, medium, deep }, gives.
+-- Except at the quick depth, it then calls `assert_met`, which raises an error unless the seeds
+-- have met the rare situations. A medium search goes on until they have, and fails only after all
+-- seeds of the deep search.
+function depth.until_met(counts, play, assert_met)
+  local last, limit = depth(table.unpack(counts)), counts[3]
+  play(1, last)
+  if not depth.is_deep then return end
+  while last < limit and not pcall(assert_met) do
+    local first = last + 1
+    last = math.min(first + counts[2] // 4, limit)
+    play(first, last)
+  end
+  assert_met()
+end
+
 return setmetatable(depth, {
-  __call = function(_, quick, deep) return factor and factor * deep or quick end,
+  __call = function(_, quick, medium, deep)
+    if not factor then return quick end
+    return is_medium and medium or factor * (deep or medium)
+  end,
 })

@@ -1,9 +1,10 @@
 -- A seed plays the same run in every build: by gcc and by clang, at different optimisation levels,
 -- with and without sanitizers. scripts/test makes the builds and names their folders in
 -- MOONCLAVE_VARIANTS.
+local depth = require "support.depth"
 local sim = require "support.sim"
 
-local SEEDS = 12
+local SEEDS = depth(6, 6, 12)
 local variants = os.getenv "MOONCLAVE_VARIANTS"
 -- a part of the specs was asked for, or all of them under sanitizers
 if not variants then return end

@@ -5,68 +5,54 @@ local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "support.sim"
 
-local SEEDS = depth(4, 300)
-
-local function complain(found)
-  local lines = {}
-  for i, violation in ipairs(found.violations) do
-    if i <= 5 then
-      lines[#lines + 1] = violation.text
-        .. "\n  replay: "
-        .. sim.replay_command { seed = violation.seed, disk = "sqlite" }
-    end
+local function assert_reach_everything(sums)
+  for _, name in ipairs {
+    "store_crashes",
+    "store_failed_opens",
+    "store_kept_doubts",
+    "store_checkpoints",
+    "store_power_cuts",
+    "store_rots_rejected",
+    "store_rots_harmless",
+    "store_rots_undetectable",
+    "store_rots_dropped",
+    "store_tears_dropped",
+    "rejections",
+    "disk_errors",
+    "lost_writes",
+    "rots",
+    "rots_read",
+    "lost_tails",
+    "disks_abandoned",
+  } do
+    assert.is_true(sums["coverage." .. name] > 0, name .. " was never met")
   end
-  return table.concat(lines, "\n")
+  assert.is_true(sums["state.fault blackout, someone leads"] > 0, "no blackout was played")
 end
 
 describe("clusters on the real store", function()
   it(
     "keep every invariant, and their stores keep every write that they have reported",
     function()
-      local found = search.seeds { first = 1, last = SEEDS, jobs = 2, disk = "sqlite" }
-      assert.are.equal(0, #found.violations, complain(found))
-      local sums = found.sums
+      local sums = search.check({ 4, 75, 300 }, { disk = "sqlite" }, assert_reach_everything)
       print(
         (
           "    %d seeds on the real store: %.2f virtual hours, %d steps, %d opens, "
           .. "%.0f s of processor time"
         ):format(
-          SEEDS,
+          sums.seeds,
           sums.virtual_us / 3.6e9,
           sums.steps,
           sums["coverage.starts"],
-          found.cpu
+          sums.cpu_s
         )
       )
-      if not depth.is_deep then return end -- too few to reach everything
-      for _, name in ipairs {
-        "store_crashes",
-        "store_failed_opens",
-        "store_kept_doubts",
-        "store_checkpoints",
-        "store_power_cuts",
-        "store_rots_rejected",
-        "store_rots_harmless",
-        "store_rots_undetectable",
-        "store_rots_dropped",
-        "store_tears_dropped",
-        "rejections",
-        "disk_errors",
-        "lost_writes",
-        "rots",
-        "rots_read",
-        "lost_tails",
-        "disks_abandoned",
-      } do
-        assert.is_true(sums["coverage." .. name] > 0, name .. " was never met")
-      end
-      assert.is_true(sums["state.fault blackout, someone leads"] > 0, "no blackout was played")
     end
   )
 
   it("replay to the byte, with every call of the disk in the trace hash #extra", function()
     local seen = {}
-    for seed = 1, depth(1, 12) do
+    for seed = 1, depth(1, 3, 12) do
       local first, again =
         sim.run { seed = seed, disk = "sqlite" }, sim.run { seed = seed, disk = "sqlite" }
       assert.are.equal(first.trace_hash, again.trace_hash)
@@ -87,7 +73,7 @@ describe("clusters on the real store", function()
 end)
 
 -- Each is src/store with one check off; the seeds that the store survives must show it.
-describe("a broken store #extra", function()
+describe("a broken store #extra #plain", function()
   local cpath = search.mutants_cpath()
   if not cpath then
     pending "dies within 300 seeds (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
@@ -123,33 +109,18 @@ describe("a broken store #extra", function()
 end)
 
 describe("under all faults #extra", function()
-  -- Runs seeds, which must have no violation and must meet each of these counters.
-  local function met(options, counters)
-    options.first = 1
-    local found = search.seeds(options)
-    assert.are.equal(0, #found.violations, found.violations[1] and found.violations[1].text)
-    for _, name in ipairs(counters) do
-      assert.is_true(found.sums["coverage." .. name] > 0, name .. " was never met")
-    end
-  end
-
   it(
     "a node notices bit rot in a read or at its next start, and never cuts the damage off",
-    function() met({ last = depth(200, 200) }, { "rots", "rots_read", "disks_abandoned" }) end
+    function() search.check({ 10, 20, 200 }, {}, { "rots", "rots_read", "disks_abandoned" }) end
   )
 
   it(
     "a cluster keeps every invariant while clock rates change and wall clocks jump",
-    function() met({ last = depth(40, 40) }, { "clock_rates", "clock_jumps" }) end
+    function() search.check({ 4, 10, 40 }, {}, { "clock_rates", "clock_jumps" }) end
   )
 
-  it(
-    "a state machine that runs out of memory stops its node, and does not diverge",
-    function()
-      met(
-        { last = depth(40, 40), machine = "lua", app = "spec/search/sim/app" },
-        { "fsm_exhausted" }
-      )
-    end
-  )
+  it("a state machine that runs out of memory stops its node, and does not diverge", function()
+    local options = { machine = "lua", app = "spec/search/sim/app" }
+    search.check({ 10, 10, 40 }, options, { "fsm_exhausted" })
+  end)
 end)

@@ -90,6 +90,7 @@ local MISTAKES = {
 
 -- Without `--all`, only these apps are simulated.
 local QUICK = { bank = true, locks = true }
+local SLOW = { billing = true, warehouse = true }
 
 describe("under the simulator's faults", function()
   for _, app in ipairs {
@@ -105,10 +106,7 @@ describe("under the simulator's faults", function()
     "consul",
   } do
     it(app .. " passes `sim` and `check`" .. (QUICK[app] and "" or " #extra"), function()
-      sim.check(
-        "examples/" .. app,
-        { seeds = depth(1, ({ billing = 1, warehouse = 1 })[app] or 5) }
-      )
+      sim.check("examples/" .. app, { seeds = SLOW[app] and depth(1, 1) or depth(1, 2, 5) })
       local entries = "--entries=" .. depth(300, 500)
       local code, findings = shell.moonclave { "check", "examples/" .. app, entries }
       assert.equal(0, code, findings)
@@ -117,7 +115,7 @@ describe("under the simulator's faults", function()
 
   for _, row in ipairs(MISTAKES) do
     local app, mistake, right, wrong, expected, file = table.unpack(row)
-    it(("a copy of %s that %s is caught #extra"):format(app, mistake), function()
+    it(("a copy of %s that %s is caught #extra #plain"):format(app, mistake), function()
       local temporary <close> = shell.folder()
       local folder = temporary.path
       local path = folder .. "/" .. (file or "fsm.lua")

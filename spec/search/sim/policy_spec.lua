@@ -6,42 +6,29 @@ local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "support.sim"
 
-local SEEDS = depth(8, 60)
-
-local function sound(policy)
-  local found = search.seeds { first = 1, last = SEEDS, jobs = 2, policy = policy }
-  local first = found.violations[1]
-  assert.are.equal(
-    0,
-    #found.violations,
-    first and ("seed %s: %s"):format(first.seed, first.text)
-  )
-  return function(name) return found.sums["coverage.policy_" .. name] end
-end
+local SEEDS = { 8, 16, 60 }
 
 describe("a simulated cluster", function()
   it("promotes servers by the default policy, which never raises an error", function()
-    local met = sound "script"
-    if depth.is_deep then assert.is_true(met "promotions" > 0) end
-    assert.are.equal(0, met "failed")
+    local sums = search.check(SEEDS, { policy = "script" }, { "policy_promotions" })
+    assert.are.equal(0, sums["coverage.policy_failed"])
   end)
 
   it("takes only safe steps towards random and hostile plans", function()
-    local met = sound "random"
-    local figures = {}
-    for _, name in ipairs {
-      "asked",
-      "failed",
-      "promotions",
-      "demotions",
-      "transfers",
-      "removals",
-    } do
-      if depth.is_deep then assert.is_true(met(name) > 0, name .. " was never met") end
-      figures[#figures + 1] = ("%d %s"):format(met(name), name)
+    local situations = {
+      "policy_asked",
+      "policy_failed",
+      "policy_promotions",
+      "policy_demotions",
+      "policy_transfers",
+      "policy_removals",
+    }
+    local sums, figures = search.check(SEEDS, { policy = "random" }, situations), {}
+    for i, name in ipairs(situations) do
+      figures[i] = ("%d %s"):format(sums["coverage." .. name], name:match "_(.*)")
     end
     if depth.is_deep then
-      print(("\n%d seeds, no unsafe step: %s"):format(SEEDS, table.concat(figures, ", ")))
+      print(("\n%d seeds, no unsafe step: %s"):format(sums.seeds, table.concat(figures, ", ")))
     end
   end)
 

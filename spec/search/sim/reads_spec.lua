@@ -25,11 +25,11 @@ return fsm]]
 )
 
 describe("reads of rows under all faults", function()
-  local seeds = depth(1, 25)
+  local seeds = depth(1, 5, 25)
 
   -- Some situations are rare, so a deep search goes on with further seeds until it has met all.
   local function assert_meets(situations, options)
-    for round = 1, 8 do
+    for round = 1, math.max(8, 200 // seeds) do
       options.first, options.last = (round - 1) * seeds + 1, round * seeds
       local found = search.seeds(options)
       assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
@@ -68,7 +68,7 @@ describe("reads of rows under all faults", function()
     local folder = shell.must("mktemp -d"):match "%S+"
     finally(function() shell.must("rm -r '%s'", folder) end)
     assert(io.open(folder .. "/fsm.lua", "w")):write(NEXT):close()
-    for seed = 1, depth(1, 24) do
+    for seed = 1, depth(1, 6, 24) do
       local result = sim.run { app = APP, deploy = folder, seed = seed, divergence = true }
       assert(result.ok, sim.report(result))
     end

@@ -3,10 +3,14 @@
 --   local found = search.seeds { first = 1, last = 2000, mutant = "double_vote", stop = true }
 --   found.violations   array of { seed, invariant, text }, ascending; an assert that ended a
 --                      process counts as one
---   found.sums         seeds, steps, virtual_us, coverage.*, state.* (the cells of
+--   found.sums         seeds, steps, virtual_us, cpu_s, coverage.*, state.* (the cells of
 --                      spec/support/native/sim/checks/coverage.c)
 --
 -- A runner that does not start, or ends with a Lua error, is no violation: `seeds` raises an error.
+local depth = require "support.depth"
+local merged = require "support.merged"
+local sim = require "support.sim"
+
 local M = {}
 
 local runner = debug.getinfo(1, "S").source:match "^@(.*)search%.lua$" .. "runner.lua"
@@ -65,7 +69,7 @@ local function read(pipe, found)
       found.sums[name] = (found.sums[name] or 0) + math.tointeger(count)
     elseif word == "cpu" then
       ended = true
-      found.cpu = (found.cpu or 0) + tonumber(rest)
+      found.sums.cpu_s = (found.sums.cpu_s or 0) + tonumber(rest)
     else
       complaint = complaint and complaint .. " " .. line or line
     end
@@ -82,9 +86,10 @@ local function read(pipe, found)
   table.insert(found.violations, { seed = seed, invariant = "process_ended", text = complaint })
 end
 
-function M.seeds(options)
-  local jobs = options.jobs or 1
-  local pipes, found = {}, { violations = {}, sums = {} }
+-- Adds to `found`, if that is given.
+function M.seeds(options, found)
+  local jobs, pipes = options.jobs or 1, {}
+  found = found or { violations = {}, sums = {} }
   for job = 1, jobs do
     pipes[job] = assert(io.popen(command(options, options.first + job - 1, jobs)))
   end
@@ -93,6 +98,34 @@ function M.seeds(options)
   end
   table.sort(found.violations, function(a, b) return a.seed < b.seed end)
   return found
+end
+
+local function assert_no_violation(found, options)
+  local lines = { ("%d of the seeds failed:"):format(#found.violations) }
+  for _, violation in ipairs { table.unpack(found.violations, 1, 5) } do
+    local replay = sim.replay_command(merged(options, { seed = violation.seed }))
+    lines[#lines + 1] = violation.text .. "\n  replay: " .. replay
+  end
+  if found.violations[1] then error(table.concat(lines, "\n"), 0) end
+end
+
+-- Runs seeds from 1 on with these options of sim.run, as depth.until_met describes, and returns
+-- their sums. Raises an error if a seed has a violation. `situations` is optional. It lists the
+-- coverage counters that the seeds must meet, or is a function that asserts such facts of the sums.
+function M.check(counts, options, situations)
+  local found = { violations = {}, sums = {} }
+  local function play(first, last)
+    M.seeds(merged(options, { first = first, last = last, jobs = 2 }), found)
+    assert_no_violation(found, options)
+    assert(found.sums.seeds == last, "some seeds were not played")
+  end
+  depth.until_met(counts, play, function()
+    if type(situations) == "function" then return situations(found.sums) end
+    for _, name in ipairs(situations or {}) do
+      assert(found.sums["coverage." .. name] > 0, name .. " was never met")
+    end
+  end)
+  return found.sums
 end
 
 -- Where the modules of a build with mutants are; nil: there is none.

@@ -8,52 +8,31 @@ local APP = "spec/search/sim/tables"
 
 describe("SQL tables under all faults", function()
   it("equal the model on every node, through crashes, damage, copies and repairs", function()
-    local seeds = depth(1, 25)
-    local found = search.seeds { first = 1, last = seeds, app = APP, divergence = true }
-    assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
-    if not depth.is_deep then return end
-    for _, met in ipairs { "ahead", "copied", "flips_found", "copies_flipped" } do
-      assert.is_true(found.sums["coverage.sql_" .. met] > 0, met)
-    end
+    local situations = { "sql_ahead", "sql_copied", "sql_flips_found", "sql_copies_flipped" }
+    search.check({ 1, 8, 25 }, { app = APP, divergence = true }, situations)
   end)
 
   -- MOONCLAVE_DEPTH=100 runs 2,000 seeds.
-  it("reach no second node or backup with a page whose write was lost or misplaced", function()
-    local seeds = depth(2, 20)
-    local found =
-      search.seeds { first = 1, last = seeds, jobs = 2, app = APP, lost_writes = true }
-    assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
-    if not depth.is_deep then return end
-    for _, met in ipairs {
-      "writes_lost",
-      "writes_misplaced",
-      "lost_writes_found",
-      "copied",
-      "backups",
-      "backups_rejected",
-    } do
-      assert.is_true(found.sums["coverage.sql_" .. met] > 0, met)
+  it(
+    "reach no second node or backup with a page whose write was lost or misplaced",
+    function()
+      search.check({ 2, 8, 20 }, { app = APP, lost_writes = true }, {
+        "sql_writes_lost",
+        "sql_writes_misplaced",
+        "sql_lost_writes_found",
+        "sql_copied",
+        "sql_backups",
+        "sql_backups_rejected",
+      })
     end
-  end)
+  )
 
   it(
     "are restored from backups that have their rows, and from backups that do not #extra",
     function()
-      local seeds = depth(1, 25)
-      local found = search.seeds {
-        first = 1,
-        last = seeds,
-        machine = "lua",
-        app = "spec/search/sim/app_rows",
-        restores = true,
-      }
-      assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
-      if not depth.is_deep then return end
-      assert.is_true(found.sums["coverage.sql_restored"] > 0)
-      assert.is_true(
-        found.sums["coverage.sql_queued"] > 0,
-        "commands go on during a long write"
-      )
+      local options = { machine = "lua", app = "spec/search/sim/app_rows", restores = true }
+      -- sql_queued: commands go on during a long write.
+      search.check({ 1, 8, 25 }, options, { "sql_restored", "sql_queued" })
     end
   )
 
@@ -78,7 +57,7 @@ describe("SQL tables under all faults", function()
     path = path .. ".lua"
     finally(function() os.remove(path) end)
     assert(io.open(path, "w")):write(changed):close()
-    for seed = 1, depth(1, 20) do
+    for seed = 1, depth(1, 5, 20) do
       local result = sim.run { app = APP, deploy = path, seed = seed }
       assert(result.ok, sim.report(result))
     end

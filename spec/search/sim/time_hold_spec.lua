@@ -1,34 +1,24 @@
 -- A leader holds the replicated time instead of moving it by more than 30 days, until a simulated
 -- operator confirms or corrects the clocks (src/sim/faults/time_hold.c).
-local depth = require "support.depth"
-local merged = require "support.merged"
 local search = require "search.sim.search"
 local sim = require "support.sim"
 
 local APP, DAY_S = "spec/search/sim/app_timer", 86400
 
 -- Runs the seeds. In a deep search, they must meet each of the situations.
-local function check_seeds(count, options, situations)
-  local found = search.seeds(merged(options, { first = 1, last = count, jobs = 2 }))
-  local first = found.violations[1]
-  if first then
-    local replay = sim.replay_command(merged(options, { seed = first.seed }))
-    error(("%s\n  replay: %s"):format(first.text, replay), 0)
-  end
-  local counts = {}
+local function check_seeds(options, situations)
+  local sums, counts = search.check({ 3, 15, 60 }, options, situations), {}
   for i, name in ipairs(situations) do
-    local met = found.sums["coverage." .. name]
-    assert.is_true(met > 0 or not depth.is_deep, name .. " was never met")
-    counts[i] = ("%d %s"):format(met, name)
+    counts[i] = ("%d %s"):format(sums["coverage." .. name], name)
   end
-  print(("    %d seeds: %s"):format(count, table.concat(counts, ", ")))
+  print(("    %d seeds: %s"):format(sums.seeds, table.concat(counts, ", ")))
 end
 
 describe("seeds in which the clocks are often wrong", function()
   it(
     "keep every invariant while operators confirm or correct the clocks",
     function()
-      check_seeds(depth(3, 60), { clock_jumps = true }, {
+      check_seeds({ clock_jumps = true }, {
         "time_holds",
         "time_holds_of_new_leaders",
         "time_holds_confirmed",
@@ -41,7 +31,6 @@ describe("seeds in which the clocks are often wrong", function()
     "keep every invariant when the restore of an old backup holds the time",
     function()
       check_seeds(
-        depth(3, 60),
         { clock_jumps = true, restores = true, machine = "lua", app = APP },
         { "restores_held", "time_holds_confirmed" }
       )

@@ -116,17 +116,19 @@ describe("the warehouse under all faults", function()
   -- MOONCLAVE_DEPTH=250 runs 2,000 seeds.
   it(
     "keeps its indexes equal to its tables, and free of duplicates",
-    function() assert.equal(depth(1, 8), check(depth(1, 8), "not state.problem", ADDED).seeds) end
+    function()
+      assert.equal(depth(1, 2, 8), check(depth(1, 2, 8), "not state.problem", ADDED).seeds)
+    end
   )
 
-  it("gets to audit the index that is added to a large table #extra", function()
+  it("gets to audit the index that is added to a large table #extra #plain", function()
     assert.error_matches(
       function() check(50, 'not state.audited["products.by_name"]', ADDED) end,
       "audit does not hold"
     )
   end)
 
-  it("is caught if the added index is ready with a duplicate #extra", function()
+  it("is caught if the added index is ready with a duplicate #extra #plain", function()
     local mistake = '\nfunction compare(rows) return #rows > 1000 and "has a duplicate" end'
     assert.error_matches(
       function() check(50, "not state.problem", ADDED .. mistake) end,
@@ -134,7 +136,7 @@ describe("the warehouse under all faults", function()
     )
   end)
 
-  it("is caught if the audit expects another order than an index has #extra", function()
+  it("is caught if the audit expects another order than an index has #extra #plain", function()
     local mistake = [[
       local right = compare
       function compare(rows, indexed, primary) return right(rows, indexed, primary, {}) end]]

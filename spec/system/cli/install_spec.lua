@@ -187,7 +187,7 @@ describe("make install", function()
   end)
 end)
 
-describe("make install with DESTDIR", function()
+describe("make install with DESTDIR #plain", function()
   it(
     "stages a tree for a package, and removes files left by an earlier version #extra",
     function()
@@ -215,7 +215,7 @@ describe("make install with DESTDIR", function()
   )
 end)
 
-describe("the commands in the guide install", function()
+describe("the commands in the guide install #plain", function()
   local home
   before_each(function() home = shell.folder() end)
   after_each(function() home.remove() end)

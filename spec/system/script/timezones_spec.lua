@@ -3,6 +3,7 @@ require "moonclave.sim" -- lets `require` find the deployed modules
 
 local cluster = require "support.cluster"
 local compile = require "moonclave.node.tzdata"
+local depth = require "support.depth"
 local machines = require "support.fsm"
 local native = require "native.machine"
 local rules = require "moonclave.timezones.rules"
@@ -67,10 +68,16 @@ describe("the compiled rules", function()
   local function zones_in(folder) return assert(load(compile.source(folder)))().zones end
 
   -- Some systems have no files for the other names of a zone, so zdump gets the zones' own names.
-  local function compare(folder, first, last)
+  -- With `count`, only so many zones are compared.
+  local function compare(folder, first, last, count)
     local zones, names = zones_in(folder), {}
     for name, zone in pairs(zones) do
       names[#names + 1] = type(zone) == "table" and name or nil
+    end
+    table.sort(names)
+    math.randomseed(first)
+    while count and #names > count do
+      table.remove(names, math.random(#names))
     end
     local expected = dumped(folder, names, first, last)
     for _, name in ipairs(names) do
@@ -88,9 +95,13 @@ describe("the compiled rules", function()
     end
   )
 
+  local COUNT = depth(10, 100, 1000) -- There are fewer than 1,000.
   for first = 1830, 2010, 90 do
-    local title = "agree with zdump for every zone from %d to %d #extra"
-    it(title:format(first, first + 90), function() compare(SYSTEM, first, first + 90) end)
+    local title = "agree with zdump from %d to %d #extra"
+    it(
+      title:format(first, first + 90),
+      function() compare(SYSTEM, first, first + 90, COUNT) end
+    )
   end
 
   it("have every name in the system's list of zones, and other names of them", function()

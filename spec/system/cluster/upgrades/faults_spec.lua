@@ -165,7 +165,7 @@ describe("a program without a function that a deployed module calls #extra", fun
   end)
 end)
 
-describe("a program with a new field in FORWARD and a new replicated setting #extra", function()
+describe("a program with a new FORWARD field and replicated setting #extra #plain", function()
   with_patches { "next_level", "forward_field", "new_setting" }
 
   cluster.it(
