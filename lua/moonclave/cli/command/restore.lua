@@ -492,7 +492,7 @@ time, which is in UTC unless it has an offset. Use `moonclave inspect log DIR` t
 
   moonclave restore kv.backup --addr 127.0.0.1:5001
   moonclave restore --verify kv.backup
-  moonclave restore --verify bank.restore --verify --tables bank.db && sqlite3 bank.db
+  moonclave restore --verify bank.backup --tables bank.db && sqlite3 bank.db
   moonclave restore shop.backup --app ./shop
   moonclave restore /mnt/archive/kv --to 2026-12-26T14:30:05Z
   moonclave restore s3:bucket/kv --via rclone --to 81233 --output before.backup
