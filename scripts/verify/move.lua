@@ -146,7 +146,7 @@ local function new_cluster()
       return self.installed.program, self:arguments(name, { self.installed.app })
     end,
   }
-  local old = programs.of_commit(COMMIT, { optimized = true })
+  local old = programs.of_commit(COMMIT)
   c.programs = { moonclave = cluster.program, ["moonclave-old"] = old }
   c.installed = { program = old, app = c.folder .. "/old-shop" }
   write_apps(c.folder)
