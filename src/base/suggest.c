@@ -33,5 +33,7 @@ bool suggest_is_near(const char *wrong, const char *name, size_t *distance)
     size_t max = (size + 1) / 3 + 1;
     /* the first character is seldom mistyped */
     if (wrong[0] != name[0]) max = size < 6 ? 1 : size / 3;
+    /* Long names often share whole words, so a larger distance means another name. */
+    if (max > 4) max = 4;
     return *distance <= max && *distance < size;
 }

@@ -211,6 +211,7 @@ describe("settings", function()
       comand_steps_max = "command_steps_max",
       ["session-windw"] = "session_window",
       colour = false,
+      policy_lag_max = false,
       heart = "heartbeat_ms",
       [("x"):rep(300)] = false,
     } do
