@@ -36,6 +36,7 @@ describe("an app that needs its app_config #extra", function()
       ["next.lua"] = FSM .. " -- the next version",
       ["node.lua"] = "return { id = 'n1', app_config = { shop = { first = 1000 } } }",
       ["low.lua"] = "return { app_config = { shop = { first = 0 } } }",
+      ["old.lua"] = "return { policy_lag_max = 100 }",
       ["bad.lua"] = "return { app_config = { shop = type } }",
     })
   end)
@@ -89,6 +90,13 @@ describe("an app that needs its app_config #extra", function()
     for _, command in ipairs { "check", "sim" } do
       assert.matches("fsm.lua:4: .*%-%-config", run(1, command .. " app"))
       assert.matches("bad.lua: app_config.shop", run(2, command .. " app --config bad.lua"))
+    end
+  end)
+
+  it("is not loaded with a config file that has a key which no node accepts", function()
+    for _, command in ipairs { "check", "sim", "types" } do
+      local text = run(2, command .. " app --config old.lua")
+      assert.matches("old.lua: there is no flag %-%-policy_lag_max: see .* help start", text)
     end
   end)
 end)

@@ -1,5 +1,6 @@
 local config = require "moonclave.cli.shell.config"
 local rocks = require "moonclave.cli.base.rocks"
+local start = require "moonclave.cli.command.start"
 
 return {
   summary = "find mistakes in an app",
@@ -67,7 +68,7 @@ that may well be correct, so they do not affect the exit code.
         arg[0]
       )
     rocks.add_to_cpath(options.app)
-    options.app_config = config.read_app_config(options.config)
+    options.app_config = start.read_app_config(options.config)
     return nil, nil, require "moonclave.cli.check.command".main(options)
   end,
 }

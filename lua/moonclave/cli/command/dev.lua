@@ -3,7 +3,6 @@ local children = require "moonclave.cli.nodes.children"
 local cluster = require "moonclave.cli.cluster"
 local credentials = require "moonclave.cli.client.credentials"
 local fail = require "moonclave.cli.base.errors".fail
-local config = require "moonclave.cli.shell.config"
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsmcore"
 local hints = require "moonclave.cli.dev.hints"
@@ -223,7 +222,7 @@ data was last used, they are deployed as soon as the cluster is ready, except wi
     local self = setmetatable({
       options = options,
       show = show,
-      reload = reloads.new(options[1], config.read_app_config(options.config), show, deploy),
+      reload = reloads.new(options[1], start.read_app_config(options.config), show, deploy),
       has_repl = not options.no_repl and at_terminal,
       opens_browser = not options.no_open and at_terminal,
     }, dev)

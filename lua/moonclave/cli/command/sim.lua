@@ -1,4 +1,5 @@
 local config = require "moonclave.cli.shell.config"
+local start = require "moonclave.cli.command.start"
 
 return {
   summary = "test an app in simulated clusters with faults",
@@ -96,7 +97,7 @@ an invalid command line.
   },
   run = function(options)
     options.app = options[1]
-    options.app_config = config.read_app_config(options.config)
+    options.app_config = start.read_app_config(options.config)
     return nil, nil, require "moonclave.kit.sim.command".main(options)
   end,
 }

@@ -296,6 +296,13 @@ function start.read_config(options)
   return file
 end
 
+-- Returns the `app_config` of a node's config file, or nil if it has none or `path` is nil. Raises
+-- an error if the file has a key or a value that no node accepts.
+function start.read_app_config(path)
+  read_file(start, path)
+  return path and config.read(path).app_config
+end
+
 -- Returns the options for running the node in C: struct node_options of src/node/node.h, read in
 -- src/cli/cli.c.
 function start.run(options)

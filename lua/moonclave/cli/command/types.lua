@@ -1,4 +1,5 @@
 local config = require "moonclave.cli.shell.config"
+local start = require "moonclave.cli.command.start"
 
 return {
   summary = "generate an app's types for TypeScript, Python or Lua",
@@ -37,7 +38,7 @@ SQL rows. It also creates .luarc.json, unless that exists.
       return nil, ("wrote %s/.types/"):format(options[1])
     end
     local calls =
-      require "moonclave.cli.types.calls".of(options[1], config.read_app_config(options.config))
+      require "moonclave.cli.types.calls".of(options[1], start.read_app_config(options.config))
     return nil, require("moonclave.cli.types." .. options.language).source(calls)
   end,
 }

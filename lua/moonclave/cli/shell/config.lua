@@ -1,6 +1,5 @@
 -- Reads a node's config file: a Lua file that returns a table. The file is meant as data: it runs
 -- once, with string, table, math and os.getenv, and its steps are limited.
-local channel = require "moonclave.channel"
 local collections = require "moonclave.cli.base.collections"
 local credentials = require "moonclave.cli.client.credentials"
 local fail = require "moonclave.cli.base.errors".fail
@@ -82,14 +81,5 @@ end
 -- The flag of the commands that load an app without a cluster.
 M.APP_FLAG =
   { "config", "a node's config file: give its app_config to the app", value = "FILE" }
-
--- Returns the file's `app_config`, or nil if it has none or `path` is nil. Raises an error if the
--- file is invalid, or if a node could not store the value.
-function M.read_app_config(path)
-  local value = path and M.read(path).app_config
-  local is_packed, why = pcall(channel.pack, value)
-  if not is_packed then fail("usage", "%s: app_config%s", path, why) end
-  return value
-end
 
 return M
