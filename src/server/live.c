@@ -151,7 +151,7 @@ static void make_event(struct live_event *event, struct slice reply)
     buffer_append_format(&event->text, "%sdata: ", failed || rejected ? "event: failed\n" : "");
     if (rejected)
         buffer_append_text(&event->text,
-                           "{\"code\":\"internal\",\"message\":\"" JSON_FLOATS_TEXT "\"}\n\n");
+                           "{\"code\":\"too_large\",\"message\":\"" JSON_FLOATS_TEXT "\"}\n\n");
     else if (value.size >= LARGE_RESULT_BYTES)
         event->value = value;
     else

@@ -448,7 +448,9 @@ void web_send(struct web_connection *connection, const struct http_response *res
         return;
     }
     if (response->kind == HTTP_BODY_VALUE && json_has_too_many_floats(response->body)) {
-        web_fail(connection, ERROR_INTERNAL, JSON_FLOATS_TEXT);
+        /* Only a query is sure to have changed nothing, as a definite error promises. */
+        const bool is_query = connection->route == METRICS_QUERY;
+        web_fail(connection, is_query ? ERROR_TOO_LARGE : ERROR_INTERNAL, JSON_FLOATS_TEXT);
         return;
     }
     assert(connection->busy); /* A request gets exactly one answer. */

@@ -442,19 +442,22 @@ describe("a large answer", function()
     c.app = c.folder .. "/app.lua"
     cluster.write_file(
       c.app,
-      [[return { commands = {}, queries = { halves = function(_, query)
-      local list = {}
-      for i = 1, tonumber(query.n) do list[i] = 0.5 end
-      return list
-    end } }]]
+      [[local function halves(_, args)
+        local list = {}
+        for i = 1, tonumber(args.n) do list[i] = 0.5 end
+        return list
+      end
+      return { commands = { fill = halves }, queries = { halves = halves } }]]
     )
     c:start()
     local path = "/v1/query/halves?timeout=60&n="
     assert.equal(4 * 262144 + 1, #c:http("n1", "GET", path .. 262144).body)
     local answer = c:http("n1", "GET", path .. 262145)
-    assert.equal(500, answer.status)
-    assert.matches("more than 262144 floats.*msgpack%-RPC", answer.body)
+    assert.equal(413, answer.status)
+    assert.matches('"too_large".*more than 262144 floats.*msgpack%-RPC', answer.body)
     assert.not_matches("was applied", answer.body)
+    answer = c:http("n1", "POST", "/v1/command/fill?timeout=60", '{"n":262145}')
+    assert.matches('"internal".*more than 262144 floats', answer.body)
     local curl = cluster.process("curl", {
       "-sN",
       "--noproxy",
@@ -466,7 +469,7 @@ describe("a large answer", function()
       function()
         return cluster
           .read_file(curl.log)
-          :find 'event: failed\ndata: {"code":"internal","message":"[^"]* floats'
+          :find 'event: failed\ndata: {"code":"too_large","message":"[^"]* floats'
       end
     )
     c:close()
