@@ -719,12 +719,29 @@ describe("Ctrl-C", function()
     assert.equal(CHECKS .. "begin chunk commit", asked)
   end)
 
+  it("is not needed to end a restore into a cluster that is still forming", function()
+    for _, role in ipairs { "uninitialized", "follower" } do
+      local status = { id = "n1", role = role, level = 0, time_ms = 0, wall_ms = 0 }
+      local answers = { status = status, config = { settings = {} }, begin = "silence" }
+      with_file(GOLDEN, function(path)
+        local code, text, asked =
+          interrupted("nothing", answers, "restore", path, "--yes", "--force", "--timeout=1")
+        assert.equal(1, code)
+        assert.matches("^moonclave: restore: nothing was sent: n1 has no data", text)
+        assert.not_matches("admin/deploy", asked)
+      end)
+    end
+  end)
+
   it("is not needed to end a restore whose --timeout is shorter than one attempt", function()
     with_file(GOLDEN, function(path)
       local began = uv.hrtime()
-      local answers = { status = { level = 5 }, config = { settings = {} }, begin = "silence" }
-      local code = interrupted("nothing", answers, "restore", path, "--yes", "--timeout=1")
+      local status = { level = 5, role = "leader", time_ms = 0, wall_ms = 0 }
+      local answers = { status = status, config = { settings = {} }, begin = "silence" }
+      local code, _, asked =
+        interrupted("nothing", answers, "restore", path, "--yes", "--timeout=1")
       assert.equal(1, code)
+      assert.matches("begin", asked)
       assert.is_true(uv.hrtime() - began < 9e9) -- an attempt may take ten seconds
     end)
   end)

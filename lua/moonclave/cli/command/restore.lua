@@ -195,6 +195,8 @@ local function restore(job, cluster, path, reader)
   error(result, 0)
 end
 
+local function has_app(status) return not ((status.app or {}).hash or ""):find "^0*$" end
+
 -- Prints what the cluster has now, and what replaces it. A backup is about as large as the last
 -- snapshot.
 local function print_what_is_replaced(cluster, status, about)
@@ -203,7 +205,7 @@ local function print_what_is_replaced(cluster, status, about)
     ("replaces: cluster %s at index %s, app %s%s"):format(
       status.cluster,
       status.applied_index,
-      app:find "^0*$" and "none" or app,
+      has_app(status) and app or "none",
       snapshot > 0 and ", last snapshot " .. format.bytes(snapshot) or ""
     )
   )
@@ -241,11 +243,10 @@ local function plan_settings(cluster, status, about, from)
     { taken = channel.object {}, dropped = channel.object {} }, cluster:rpc "config".settings
   -- A cluster without an app takes all settings from the backup. Those of the membership policy
   -- belong to the members, so they are never restored.
-  local has_app = not ((status.app or {}).hash or ""):find "^0*$"
   for _, name in ipairs(printer.sorted_keys(about.settings)) do
     local value, own = about.settings[name], present[name] and present[name].value
     if own and own ~= value and not name:find "^policy_" then
-      local taken = not has_app or from == "backup" and is_taken(name, value, own)
+      local taken = not has_app(status) or from == "backup" and is_taken(name, value, own)
       settings[taken and "taken" or "dropped"][name] = value
       cluster:print(
         taken
@@ -324,6 +325,18 @@ local function check_space(cluster, about, without_rows)
   local why = space.shortage(cluster, "the restore", needed, {})
   if not why then return end
   fail("disk_full", "nothing was sent: %s: free some space; --force restores it anyway", why)
+end
+
+-- A cluster that needs a restore may be unable to confirm a status. However, a node that is still
+-- founding or joining a cluster knows neither the data that would be replaced, nor the settings.
+local function check_unconfirmed(status)
+  if has_app(status) or status.role == "leader" then return end
+  fail(
+    "unavailable",
+    "nothing was sent: %s has no data of a cluster yet: repeat the command when "
+      .. "`moonclave status` shows a leader",
+    status.id
+  )
 end
 
 -- A cluster without an app has no level yet, and its leader decides.
@@ -579,7 +592,11 @@ The exit code is 70 if a file is damaged.
       print_moment(cluster, backup.about)
     end
     local status, node = cluster:current_status()
-    if node then check_level(status, backup.about) end -- Otherwise the first step finds out.
+    if node then
+      check_level(status, backup.about)
+    else
+      check_unconfirmed(status) -- The first step checks the level.
+    end
     if options.app then
       local level = math.max(status.level, channel.level_min) -- It is 0 if there is no app yet.
       local path = make_substitute(options, cluster, temporary, backup, level)
