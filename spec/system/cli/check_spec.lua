@@ -721,6 +721,27 @@ describe("moonclave check", function()
   end)
 
   it(
+    "notes the globals that handlers read, and that neither a worker nor the app sets",
+    function()
+      local files = {
+        ["fsm.lua"] = machine "",
+        ["api.lua"] = [[local names = {}
+        for name in pairs(_G) do names[#names + 1] = name end
+        error(("<%s>"):format(table.concat(names, ",")))]],
+      }
+      local of_worker = assert(select(3, check(files)):match "<([%w_,]+)>")
+      files["words.lua"] = "Words = {} _G.Rules = {}"
+      files["api.lua"] = ([[require "words"
+      local function all() return Words, Rules, unpack or table.unpack, %s end
+      local function read(request) return 200, json.decode(request.body) end
+      return { routes = { ["POST /read"] = read } }]]):format(of_worker)
+      local code, lines, text = check(files)
+      assert.same({ 0, 2 }, { code, #lines }, text)
+      assert.matches("^app/api.lua:3: note: there is no variable json here", lines[1])
+    end
+  )
+
+  it(
     "lets a module probe for features as it loads, and honours `check: ignore file`",
     function()
       local library = "local unpack = table.unpack or unpack\nlocal M, n = {}, 0\n"

@@ -5,6 +5,7 @@
 -- fsm.lua and the files that it requires run in the sandbox. The checker asks the sandbox itself
 -- which globals exist and what to use instead, so that the two cannot disagree.
 local calls = require "moonclave.cli.check.calls"
+local collections = require "moonclave.cli.base.collections"
 local reader = require "moonclave.cli.check.reader"
 
 local M = {}
@@ -447,7 +448,21 @@ end
 
 -- The functions of api.lua that may set globals (worker/globals.lua).
 local HOOKS = { start = true, stop = true, on_event = true }
-local api_listener = { name = listener.name, call = note_call, results = listener.results }
+-- The globals that a worker has before it loads api.lua.
+-- stylua: ignore
+local API_GLOBALS = collections.set {
+  "_ENV", "_G", "_VERSION", "assert", "collectgarbage", "coroutine", "debug", "dofile", "error",
+  "getmetatable", "io", "ipairs", "key", "load", "loadfile", "log", "math", "moonclave", "next",
+  "null", "os", "package", "pairs", "pcall", "print", "rawequal", "rawget", "rawlen", "rawset",
+  "require", "select", "setmetatable", "sleep", "string", "table", "tonumber", "tostring", "type",
+  "unkey", "utf8", "warn", "xpcall",
+}
+local api_listener = {
+  name = listener.name,
+  binary = listener.binary,
+  call = note_call,
+  results = listener.results,
+}
 api_listener.__index = api_listener
 
 function api_listener:field(key, _, value)
@@ -460,19 +475,41 @@ end
 
 function api_listener:assign(target, value, scope)
   if target.key and value then self:field(target.key, target.line, value) end
+  if target.key and target.base.name == "_G" then self.assigned[target.key] = true end
   if target.kind ~= "name" or target.variable then return end
+  self.assigned[target.name] = true
   self.written[#self.written + 1] = { name = target.name, line = target.line, scope = scope }
+end
+
+-- A rock may set a global, so a global that the app's own files never set is only a note.
+local function note_missing_globals(self)
+  for _, one in ipairs(self.globals) do
+    local name = one.node.name
+    if
+      not (API_GLOBALS[name] or self.shared[name] or self.assigned[name] or one.node.is_tested)
+    then
+      local text = "there is no variable %s here: correct the name, or `require` its module"
+      find(self, one.node.line, "not there", text, name)
+      self.findings[#self.findings].note = true
+    end
+  end
 end
 
 ---Finds mistakes in api.lua or a file that it requires, such as globals that handlers set.
 ---@param shared table<string, true>  the names of api.globals; those that this file lists are added
+---@param assigned table<string, true>  the globals that the app sets; those of this file are added
 ---@return moonclave.cli.check.finding[]
-function M.check_api(file, text, shared)
-  local self = setmetatable(
-    { file = file, findings = {}, globals = {}, written = {}, shared = shared },
-    api_listener
-  )
+function M.check_api(file, text, shared, assigned)
+  local self = setmetatable({
+    file = file,
+    findings = {},
+    globals = {},
+    written = {},
+    shared = shared,
+    assigned = assigned,
+  }, api_listener)
   local comments = reader.read(text, self)
+  note_missing_globals(self)
   for _, one in ipairs(self.written) do
     if not (shared[one.name] or only_loads(one.scope, {})) then
       find(

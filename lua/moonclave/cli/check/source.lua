@@ -236,9 +236,9 @@ function M.check(files, findings)
   files = M.own_files(files)
   local ask, of_fsm, of_api, compiles =
     sandbox(), reached(files, "fsm.lua"), reached(files, "api.lua"), true
-  local shared = {} -- api.globals, which the other files need first
-  if of_api["api.lua"] and load(files["api.lua"], "=", "t") then
-    rules.check_api("", files["api.lua"], shared)
+  local shared, assigned = {}, {} -- the globals of all API files, which each file needs first
+  for path in pairs(of_api) do
+    if load(files[path], "=", "t") then rules.check_api("", files[path], shared, assigned) end
   end
   for _, path in ipairs(names.of(files)) do
     local chunk, problem = load(path:find "%.lua$" and files[path] or "", "@" .. path, "t")
@@ -248,7 +248,7 @@ function M.check(files, findings)
     elseif (of_fsm[path] or of_api[path]) and not is_reset(files, path) then
       local text = files[path]
       local found = of_fsm[path] and rules.check(path, text, ask)
-        or rules.check_api(path, text, shared)
+        or rules.check_api(path, text, shared, assigned)
       collections.append(findings, found)
       if not of_fsm[path] then collections.append(findings, retries_in(path, text)) end
     end

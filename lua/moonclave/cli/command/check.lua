@@ -10,7 +10,7 @@ Looks for mistakes in an app by reading its files, loading them as a node does, 
 commands. The output first lists who may call each command, query and route. It then lists each
 finding with its file, its line and advice. These are the kinds of findings:
 
-  not there     a global that state machines do not have: os, io, print ...
+  not there     a global that does not exist, such as io in a state machine or json in api.lua
   global        an assignment to a global in the state machine, or in a handler or task of api.lua
   order         __lt without __le: `<=` differs between builds of Lua
   kept outside  a variable outside the state that a function changes after loading
