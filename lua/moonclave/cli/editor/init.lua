@@ -12,6 +12,7 @@
 -- `handlers` has these functions:
 --   prompt()            returns the prompt, which may have colours
 --   finished(text)      returns true if Enter ends the input, or false to begin another line
+--                       and optionally a hint, which is shown below until the next key
 --   complete(text, at)  returns how many bytes before the cursor to remove, the text to insert, and
 --                       a text to show below or nil
 --   idle()              returns the seconds until its next call, and a descriptor that triggers
@@ -291,7 +292,11 @@ bind({ "\27[200~" }, function(self)
 end)
 
 bind({ "\r", "\n" }, function(self)
-  if not self.handlers.finished(self.text) then return self:insert "\n" end
+  local is_finished, hint = self.handlers.finished(self.text)
+  if not is_finished then
+    self.below = hint and "\n" .. hint
+    return self:insert "\n"
+  end
   self:leave()
   return self.text
 end)
@@ -371,6 +376,7 @@ function editor:read(draft)
   self:insert(draft or "")
   while true do
     local key, why = self:key()
+    self.below = nil
     if key == "\18" or key == "\19" then
       key, why = search(self, key == "\18" and -1 or 1)
     end

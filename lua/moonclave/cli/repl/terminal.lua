@@ -313,7 +313,10 @@ local function split_ending(text) return ("\n" .. text):match "^%s*(.-)\n *\\([e
 local function open_editor(console)
   return editors.new({
     prompt = function() return prompt(console) end,
-    finished = function(text) return split_ending(text) ~= nil or reader.finished(text) end,
+    finished = function(text)
+      if split_ending(text) or reader.finished(text) then return true end
+      return false, sql.is_select(text) and "-- End the statement with ; or an empty line."
+    end,
     complete = function(text, cursor)
       return completer.complete(context_of(console), text, cursor)
     end,

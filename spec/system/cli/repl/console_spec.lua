@@ -171,7 +171,9 @@ describe("the REPL", function()
     "runs or discards an unfinished statement as psql does, and explains BEGIN",
     function()
       local screen <close> = open {}
-      screen:type "SELECT nothing\n\\r\n"
+      screen:type "SELECT nothing\n"
+      screen:expect "End the statement with ;"
+      screen:type "\\r\n"
       screen:expect "\\r\n[^\n]*>$"
       screen:type "SELECT 6 * 7 AS n\n\\g\n"
       screen:expect "\n42\n1 row\n.*>$"
