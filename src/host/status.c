@@ -201,6 +201,7 @@ static void write_peers(const struct host *host, const struct raft_status *statu
         mp_put_boolean(&map, "stuck", peer->stuck);
         if (peer->snapshot_index != 0 && member != NULL)
             put_transfer(&map, "tables_copy", member->copied_bytes, member->copy_bytes);
+        mp_put_boolean(&map, "wiped", member != NULL && member->wiped);
     }
 }
 

@@ -87,9 +87,9 @@ end
 
 -- ---- evaluating a report ----
 
--- Silence, a backlog and the wait for a snapshot rank below the other problems that disable a node,
--- because those may be their cause.
-local SYMPTOMS = { silent = 6, behind = 6, snapshot = 7 }
+-- Silence, a backlog and the wait for a snapshot or for admission rank below the other problems
+-- that disable a node, because those may be their cause.
+local SYMPTOMS = { silent = 6, behind = 6, snapshot = 7, uninitialized = 7 }
 -- Only the app's problems have a severity. They rank below the cluster's, except for notes.
 local SEVERITIES = { warning = 2, critical = 3 }
 

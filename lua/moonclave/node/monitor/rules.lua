@@ -41,6 +41,8 @@ local LONG_WAL_BYTES = 64 * MIB -- the same as in src/rows/file/freeze.c
 
 local HALTED = "has stopped applying: it crashed twice on one entry. Give it what it lacks, "
   .. "such as memory, and restart it"
+local WIPED = "has lost its data: remove it and let it join again. "
+  .. "If the policy should do that, the node must not be drained"
 
 -- Returns the formatted text if the condition holds.
 local function when(condition, format, ...) return condition and format:format(...) end
@@ -258,10 +260,7 @@ return {
   end },
 
   -- ---- the condition of this node ----
-  { "wiped", "node", "disables", function(s)
-    return s.wiped and "has lost its data: remove it and let it join again. "
-      .. "If the policy should do that, the node must not be drained"
-  end },
+  { "wiped", "node", "disables", function(s) return s.wiped and WIPED end },
   { "disk_full", "node", "disables", function(s)
     return s.disk_full and "has a full disk: free some space, and it resumes by itself"
   end },
@@ -524,6 +523,10 @@ return {
   -- ---- the other nodes, as the leader sees them ----
   { "forgot", "peer", "disables", function(_, peer)
     return peer.forgot and "has lost entries that it acknowledged: remove it and let it join again"
+  end },
+  -- An empty node that was started with --join keeps asking, and does not report this itself.
+  { "wiped", "peer", "disables", function(s, peer)
+    return peer.wiped and peer_silence(s, peer) and WIPED
   end },
   { "silent", "peer", "disables", peer_silence },
   { "diverged", "peer", "disables", function(_, peer)

@@ -36,6 +36,19 @@ describe("a node whose data folder was wiped", function()
     end
   )
 
+  cluster.it("is reported by `health` as a node to replace, also if it asks to join", function()
+    local c <close> = cluster.started()
+    c:kill("n3")
+    cluster.remove(c.nodes.n3.data)
+    local leader = c:leader "n3"
+    c:join("n3", leader)
+    local address = c:address(leader)
+    cluster.eventually("the remedy is replace_node", function()
+      local _, text = cluster.execute(cluster.program, { "health", "--addr=" .. address })
+      return text:find("remedy: replace_node", 1, true)
+    end)
+  end)
+
   cluster.it(
     "is not confused with an intact folder, which fails to start under another id",
     function()
