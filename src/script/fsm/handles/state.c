@@ -161,7 +161,7 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
 /* ---- metamethods ---- */
 
 /* These are also rawget, rawset and rawlen of a handle. */
-INLINE_CALLS int fsm_handle_index(lua_State *L)
+int fsm_handle_index(lua_State *L)
 {
     struct state_table *table = fsm_table_of(L, 1);
     struct state_key key;
