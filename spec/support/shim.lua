@@ -68,25 +68,28 @@ local function preload(path, source)
 end
 
 -- Makes a process compute differently from others, which the sandbox lets no app do by itself.
--- Compiles `path`.so, a library that gives `x % 12345.0` the value of the C `expression`, in which
--- `calls` counts these operations from 1. Returns the list of assignments for `env` that load it.
--- LD_PRELOAD allows no space in the path.
-function M.wrong_modulo(path, expression)
+-- Compiles `path`.so, a library that gives `tonumber(x .. ".00000")` the value of the C
+-- `expression`, in which `calls` counts these conversions from 1. Returns the list of assignments
+-- for `env` that load it. LD_PRELOAD allows no space in the path. (Replacing fmod would not work
+-- everywhere: gcc 16 has inlined that function in Debian's Lua 5.4.9.)
+function M.wrong_strtod(path, expression)
   return preload(
     path,
     ([[
     #include <dlfcn.h>
-    double fmod(double x, double y)
+    #include <string.h>
+    double strtod(const char *text, char **end)
     {
         static int calls;
-        if (y != 12345) return ((double (*)(double, double))dlsym(RTLD_NEXT, "fmod"))(x, y);
+        double value = ((__typeof__(strtod) *)dlsym(RTLD_NEXT, __func__))(text, end);
+        if (strcmp(text + strspn(text, "0123456789"), ".00000") != 0) return value;
         calls++;
         return %s;
     }]]):format(expression)
   )
 end
 
--- Like wrong_modulo, but replaces Moonclave's collation with one in which no two texts are equal.
+-- Like wrong_strtod, but replaces Moonclave's collation with one in which no two texts are equal.
 function M.wrong_collation(path)
   return preload(
     path,

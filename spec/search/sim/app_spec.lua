@@ -90,11 +90,11 @@ describe("moonclave sim", function()
       ["sim.lua"] = example_sim,
       ["fsm.lua"] = function(text)
         local put = "function fsm.commands.put(state, command, ctx)"
-        return with(text, put, put .. " state.noise = ctx.index % 12345.0")
+        return with(text, put, put .. " state.noise = tonumber(ctx.index .. '.00000')")
       end,
     }
     local text =
-      is_found(folder, "state_agrees", 12, shim.wrong_modulo(folder .. "/modulo", "calls"))
+      is_found(folder, "state_agrees", 12, shim.wrong_strtod(folder .. "/strtod", "calls"))
     assert.matches("index %d+ is put {", text)
   end)
 
@@ -210,10 +210,10 @@ return {
 
   it("finds replicas that disagree in an app without a sim.lua #extra", function()
     local folder = app {
-      ["fsm.lua"] = "return { commands = { add = function(state, _, ctx) state.sum = ctx.index % "
-        .. "12345.0 end } }",
+      ["fsm.lua"] = "return { commands = { add = function(state, _, ctx) "
+        .. "state.sum = tonumber(ctx.index .. '.00000') end } }",
     }
-    is_found(folder, "state_agrees", 12, shim.wrong_modulo(folder .. "/modulo", "calls"))
+    is_found(folder, "state_agrees", 12, shim.wrong_strtod(folder .. "/strtod", "calls"))
   end)
 
   it("finds an index that disagrees with its table #extra", function()

@@ -773,17 +773,18 @@ describe("moonclave check", function()
         return check(
           { ["fsm.lua"] = source },
           "--entries 50",
-          shim.wrong_modulo(scratch .. "/modulo", expression)
+          shim.wrong_strtod(scratch .. "/strtod", expression)
         )
       end
-      local _, lines, text = replay("return math.floor(ctx.index % 12345.0)", "calls % 3 == 2")
+      local _, lines, text =
+        replay("return math.floor(tonumber(ctx.index .. '.00000'))", "calls % 3 == 2")
       assert.equal(2, #lines, text)
       assert.matches(
         "^app/fsm.lua: entry %d+, sell {}: it answers 0, but 1 on a node that answers queries",
         lines[1]
       )
       assert.equal("check: 1 file, 1 finding; machines differ", lines[2])
-      _, lines, text = replay("state.n = ctx.index % 12345.0", "calls % 3 == 0")
+      _, lines, text = replay("state.n = tonumber(ctx.index .. '.00000')", "calls % 3 == 0")
       assert.equal(2, #lines, text)
       assert.matches(
         "^app/fsm.lua: entry %d+, sell {}: its state differs on a node that was restored",

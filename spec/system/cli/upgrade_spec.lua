@@ -1,4 +1,4 @@
--- `moonclave upgrade` on a real node. A C library that computes a different remainder stands for a
+-- `moonclave upgrade` on a real node. A C library that reads a number differently stands for a
 -- program that behaves differently.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
@@ -15,7 +15,7 @@ local APP = [[
       end,
       later = function(_, _, ctx) ctx.after(0, "ring", {}) end,
       ring = function(state) state.has_rung = true end,
-      price = function(state, c) state.price = c.x % 12345.0 end,
+      price = function(state, c) state.price = tonumber(c.x .. ".00000") end,
       clear = function(state) state.price = nil end,
     },
     queries = { has_rung = function(state) return state.has_rung end },
@@ -72,7 +72,7 @@ describe("moonclave upgrade", function()
     "check fails for a different result, even if a later command overwrites it",
     function()
       local _ <close> = start { "--compare-states=0" } -- No recorded hash may stop the replay.
-      local words = shim.wrong_modulo(c.folder .. "/modulo", "8.5")
+      local words = shim.wrong_strtod(c.folder .. "/strtod", "8.5")
       for _, word in ipairs { cluster.program, "upgrade", "check", "--addr", c:address "n1" } do
         table.insert(words, word)
       end

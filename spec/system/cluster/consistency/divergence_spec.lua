@@ -1,5 +1,5 @@
 -- Divergent states in real processes, caused by overwriting a byte of a node's memory, or by a C
--- library that computes a different remainder.
+-- library that reads a number differently.
 local cluster = require "support.cluster"
 local reader = require "support.reader"
 local shim = require "support.shim"
@@ -11,7 +11,7 @@ local APP = [[
     commands = {
       count = function(state) state.count = state.count + 1 return state.count end,
       name = function(state) state.owner = { name = ("needle"):upper() .. "-0" } end,
-      price = function(state, c) state.prices[7] = 2 * c.x % 12345.0 end,
+      price = function(state, c) state.prices[7] = tonumber(2 * c.x .. ".00000") end,
     },
     queries = {
       owner = function(state) return state.owner.name end,
@@ -49,7 +49,7 @@ local function start(nodes, prices)
     flags = { "--heartbeat-ms=20", "--election-timeout-ms=400" },
     wrap = function(c, name, program, arguments)
       if not (prices and prices[name]) then return program, arguments end
-      local words = shim.wrong_modulo(c.folder .. "/modulo-" .. name, prices[name])
+      local words = shim.wrong_strtod(c.folder .. "/strtod-" .. name, prices[name])
       table.insert(words, program)
       return "env", table.move(arguments, 1, #arguments, #words + 1, words)
     end,

@@ -1,4 +1,4 @@
--- A C library that computes a different remainder stands for a program that behaves differently.
+-- A C library that reads a number differently stands for a program that behaves differently.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shim = require "support.shim"
@@ -11,7 +11,7 @@ local APP = [[
       count = function(state) state.count = state.count + 1 end,
       insert = function(_, _, ctx) ctx.sql.insert("prices", { n = 2 }) end,
       price = function(state, c, ctx)
-        state.price = c.x % 12345.0
+        state.price = tonumber(c.x .. ".00000")
         if state.price >= 8 then ctx.sql.put("prices", { n = 1 }) end
       end,
     },
@@ -34,7 +34,7 @@ describe("a node whose replay differs from its last state", function()
             app = false,
             wrap = function(c, _, program, arguments)
               if not changed then return program, arguments end
-              local words = shim.wrong_modulo(c.folder .. "/modulo", "8.5")
+              local words = shim.wrong_strtod(c.folder .. "/strtod", "8.5")
               table.insert(words, program)
               return "env", table.move(arguments, 1, #arguments, #words + 1, words)
             end,
@@ -173,7 +173,7 @@ describe("the restore of an archive by a program whose replay differs", function
     cluster.signal(archiver, "sigterm")
     assert.equal(0, (cluster.wait(archiver)))
 
-    local changed = shim.wrong_modulo(c.folder .. "/modulo", "8.5")
+    local changed = shim.wrong_strtod(c.folder .. "/strtod", "8.5")
     local function restore(environment, ...)
       local words = { cluster.program, "restore", place, "--output", output, "--to", ... }
       os.remove(output)
