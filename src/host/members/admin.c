@@ -208,7 +208,9 @@ static enum error_code edit_demote(struct task *task)
 
 static enum error_code edit_unpin(struct task *task)
 {
-    return set_pin(task, task->id, PIN_NONE);
+    if (!orders_has_kept_pin(task->wanted, task->id)) return set_pin(task, task->id, PIN_NONE);
+    orders_keep_pin(task->wanted, task->id, NULL);
+    return ERROR_OK;
 }
 
 static enum error_code mark_drain(struct task *task, bool drains)

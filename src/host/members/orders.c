@@ -7,7 +7,8 @@
  * and outlasts the replacement of all nodes of the zone.
  *
  * When the policy removes a pinned member so that its empty successor can join, the pin is kept in
- * the same way, until a node with that id is added.
+ * the same way, until a node with that id is added or an operator unpins the id. A kept pin takes
+ * the place of a member's pin, so their number never exceeds that of the pins that operators set.
  */
 #include "host/members/internal.h"
 
@@ -68,6 +69,23 @@ static void label_all(struct raft_configuration *wanted, struct label_name name,
 void orders_keep_pin(struct raft_configuration *wanted, const char *id, const char *pin)
 {
     label_all(wanted, label_of(PIN_PREFIX, id), pin);
+}
+
+bool orders_has_kept_pin(const struct raft_configuration *configuration, const char *id)
+{
+    return server_label(&configuration->servers[0], label_of(PIN_PREFIX, id).text) != NULL;
+}
+
+void orders_write_kept_pins(const struct raft_configuration *configuration, struct buffer *out)
+{
+    struct mp_map map = mp_map_begin(out);
+    if (configuration == NULL || configuration->server_count == 0) return;
+    const struct raft_server *any = &configuration->servers[0];
+    for (size_t i = 0; i < any->label_count; i++) {
+        const struct raft_label *label = &any->labels[i];
+        if (has_prefix(label, PIN_PREFIX))
+            mp_put_text(&map, label->name + strlen(PIN_PREFIX), label->value);
+    }
 }
 
 void orders_inherit(struct raft_configuration *wanted, const char *id,

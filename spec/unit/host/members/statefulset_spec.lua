@@ -163,6 +163,25 @@ describe("nodes with --auto-join", function()
     assert.is_nil(pin_after_wipe())
   end)
 
+  it("leave a pin that is listed and can be released, if they never join again", function()
+    local w <close> = replicas(4, 0)
+    local function order(action)
+      return (members.done(w, leader(w), leader(w):admin(action, { id = pod(3) })))
+    end
+    local function kept_pins() return leader(w).host:status().kept_pins end
+    assert.equal("ok", order "demote")
+    wipe(w, 3)
+    start(w, 3)
+    local is_gone = false
+    run(w, 10, function()
+      if is_gone or #leader(w).host:members() == 4 then return end
+      is_gone = true
+      wipe(w, 3)
+    end)
+    assert.same({ [pod(3)] = "learner" }, kept_pins())
+    assert.same({ "ok", {}, "not_found" }, { order "unpin", kept_pins(), order "unpin" })
+  end)
+
   it("are not replaced by the default policy", function()
     local w <close> = replicas(3, 0, policyvm.new())
     wipe(w, 2)

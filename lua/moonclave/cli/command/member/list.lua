@@ -1,4 +1,7 @@
+local printer = require "moonclave.cli.printer"
 local view = require "moonclave.cli.shell.view"
+
+local KEPT_PIN = "\n%s will be pinned as a %s if it joins again (`%s member unpin %s`)"
 
 return {
   summary = "list the members",
@@ -14,7 +17,8 @@ leader last heard from it. These columns appear only if a member has a value for
   wanted   The role that the member should get, if it has another one now.
   labels   The member's other labels.
 
-The membership policy's reasons for the roles follow below the table, and so does a pause.
+The membership policy's reasons for the roles follow below the table. So do a pause, and the pins of
+replaced nodes that have not yet joined again.
 
   moonclave member list
 ]],
@@ -22,7 +26,11 @@ The membership policy's reasons for the roles follow below the table, and so doe
   run = function(_, cluster)
     local members = cluster:members()
     local text = view.members(members)
-    if cluster:ask_leader("status", true).policy.paused then
+    local status = cluster:ask_leader("status", true)
+    for _, id in ipairs(printer.sorted_keys(status.kept_pins or {})) do
+      text = text .. KEPT_PIN:format(id, status.kept_pins[id], arg[0], id)
+    end
+    if status.policy.paused then
       text = ("%s\nthe membership policy is paused (`%s member resume`)"):format(text, arg[0])
     end
     return members, text

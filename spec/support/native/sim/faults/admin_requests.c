@@ -236,7 +236,9 @@ static bool done(const struct sim *sim, const struct sim_admin_request *admin,
     case ACTION_DEMOTE:
         return server && server->role == RAFT_LEARNER && server_pin(server) == PIN_LEARNER;
     case ACTION_SET: return voters == admin->set && leaving == 0;
-    case ACTION_UNPIN: return server && server_pin(server) == PIN_NONE;
+    case ACTION_UNPIN:
+        return server ? server_pin(server) == PIN_NONE
+                      : id && !orders_has_kept_pin(configuration, id->text);
     case ACTION_DRAIN: return server && server_is_drained(server);
     case ACTION_UNDRAIN: return server && !server_is_drained(server);
     default: return false;
