@@ -870,7 +870,9 @@ return function(app)
     end
     options = options or {}
     if type(module) == "function" then module = module(name, options) end
-    if type(module) ~= "table" then
+    if module == true then -- the result of `require` for a file without a result
+      error("fsm.use: the module's file returns nothing: end it with `return` and its table", 2)
+    elseif type(module) ~= "table" then
       error("fsm.use: a module is a table, or a function that returns one", 2)
     end
     check_module(name, module)

@@ -258,6 +258,7 @@ describe("a module", function()
     [A .. A] = "fsm.lua:2: fsm.use: the name a is in use",
     ['fsm.use("A.b", tally)'] = "a name has lower%-case letters",
     ['fsm.use("a", "tally")'] = "a module is a table",
+    ['fsm.use("a", true)'] = "the module's file returns nothing: end it with `return`",
     ['fsm.use("a", { comands = {} })'] = "the module a has a field `comands`, which nothing reads",
     ['fsm.use("a", { version = "1" })'] = "`version` must be of the type integer",
     ['fsm.use("a", { commands = { x = log }, queries = { x = log } })'] = "both a command and a query `x`",
