@@ -778,6 +778,11 @@ describe("a workflow is suspended, and keeps its earlier command,", function()
       "at most 40 years",
     },
     { "by a missing colon", 'flow.call "x"', "write flow:call(...), with a colon" },
+    {
+      "by a missing colon before add_compensation",
+      'flow.add_compensation "x"',
+      "write flow:add_compensation(...), with a colon",
+    },
   } do
     it(row[1], function()
       local app = main(

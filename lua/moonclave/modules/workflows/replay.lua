@@ -23,6 +23,7 @@ local Flow = {}
 local WHILE_DRAINING = { compensation = true, now = true, random = true, query = true }
 local LABELLED =
   { call = true, compensation = true, child = true, map = true, all = true, first = true }
+local METHODS = { compensation = "add_compensation" } -- where they differ from the step's kind
 local SIGNATURES = {
   all = "all { f, g }",
   call = "call(action, input, options)",
@@ -194,7 +195,7 @@ end
 -- follows the last parameter of the step's method.
 local function next_step(flow, kind, name, input, surplus)
   local pass = type(flow) == "table" and flow._pass
-    or error(("write flow:%s(...), with a colon"):format(kind), 0)
+    or error(("write flow:%s(...), with a colon"):format(METHODS[kind] or kind), 0)
   if pass.stopped then stop(pass) end -- a to-be-closed variable is being closed
   if surplus ~= nil then bug(pass, "too many arguments: write flow:%s", SIGNATURES[kind]) end
   pass.position = pass.position + 1
@@ -237,7 +238,7 @@ end
 local function named_step(flow, kind, name, input, surplus)
   local pass, step, is_new = next_step(flow, kind, name, input, surplus)
   if is_new and (type(name) ~= "string" or #name == 0 or #name > 255) then
-    bug(pass, "flow:%s takes a name of 1 to 255 bytes first", kind)
+    bug(pass, "flow:%s takes a name of 1 to 255 bytes first", METHODS[kind] or kind)
   end
   return pass, step, is_new
 end
