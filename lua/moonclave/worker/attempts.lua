@@ -29,6 +29,10 @@ M.now_ms = now_ms
 ---Takes a log level and the values of a line. The app may have replaced the global `log`.
 M.log = native.log
 
+---Takes a message and a title, and lists them in `moonclave errors` under the version of the app
+---that this process runs.
+M.report_error = native.report_error
+
 ---Takes a time of M.now_ms, until which the calling attempt's requests with temporary errors are
 ---repeated.
 M.begin_action = native.begin_action

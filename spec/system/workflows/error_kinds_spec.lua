@@ -184,7 +184,7 @@ end
 
 -- Each kind of work has the place in which its error arises, and its outcomes. Work that is not a
 -- workflow of `flows` has the command that begins it, its kind in `failures`, and its call in
--- `errors`.
+-- `errors`. If the bug of an `action` suspends a workflow, `errors` lists only that action.
 local WORK = {
   timer = {
     "command",
@@ -226,14 +226,18 @@ local WORK = {
     call = "workflow child",
   },
   compensation = { "command", always_kept "compensating" },
-  compensating_action = { "action", always_kept(SUSPENDED) },
+  compensating_action = { "action", always_kept "suspended listed", action = "action" },
   flow_on_end = { "command", always_kept "running", kind = "hooked" },
 }
 for _, name in ipairs { "action", "relay", "lua", "python", "javascript" } do
   local place = name == "relay" and "command" or name
-  WORK[name] = { place, CALL, uses_attempts = true }
-  WORK["caught_" .. name] =
-    { place, outcomes("done", "done", "done", "done", SUSPENDED), uses_attempts = true }
+  WORK[name] = { place, CALL, uses_attempts = true, action = name }
+  WORK["caught_" .. name] = {
+    place,
+    outcomes("done", "done", "done", "done", SUSPENDED),
+    uses_attempts = true,
+    action = name,
+  }
 end
 
 local function write(path, text, source)
@@ -272,7 +276,11 @@ local function outcome_of(c, name, work)
   end
   words[#words + 1] = is_done(c, "refund " .. name) and "refunded" or nil
   words[#words + 1] = is_listed(c, name, work) and "listed" or nil
-  words[#words + 1] = is_reported(c, work.call or "workflow " .. name) and "reported" or nil
+  local is_in_errors = is_reported(c, work.call or "workflow " .. name)
+    or work.action
+      and words[1] == "suspended"
+      and is_reported(c, "action flows." .. work.action)
+  words[#words + 1] = is_in_errors and "reported" or nil
   return table.concat(words, " ")
 end
 

@@ -46,6 +46,9 @@ void api_report_running(lua_State *L, struct slice text)
 int api_report_caught(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TSTRING);
-    api_report_running(L, value_text(L, 1));
+    if (lua_isnoneornil(L, 2))
+        api_report_running(L, value_text(L, 1));
+    else
+        api_report_error(L, luaL_checkstring(L, 2), "", value_text(L, 1));
     return 0;
 }

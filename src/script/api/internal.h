@@ -220,7 +220,7 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
  * traceback may follow as in luaL_traceback. */
 void api_report_error(lua_State *L, const char *name, const char *log_id, struct slice text);
 void api_report_running(lua_State *L, struct slice text); /* the same, for the running script */
-int api_report_caught(lua_State *L); /* the same as a Lua function: report_error(text) */
+int api_report_caught(lua_State *L); /* both as a Lua function: report_error(text, name?) */
 
 /* ---- retries.c ---- */
 extern const luaL_Reg retries_functions[];

@@ -456,8 +456,8 @@ function M.postponed_pause_ms(errors)
   return math.min(POSTPONED_PAUSE_MS << math.min(errors - 1, 15), PAUSE_MS_MAX)
 end
 
--- Ends an attempt that was at fault. `answer` may have the fields `retry_after_ms`, `final` and
--- `status` of a worker's answer.
+-- Ends an attempt that was at fault. `answer` may have the fields `retry_after_ms`, `final`,
+-- `status` and `reported` of a worker's answer.
 local function fail(world, call_key, call, failure, answer)
   answer = answer or {}
   local failed = call.failures + 1
@@ -465,11 +465,11 @@ local function fail(world, call_key, call, failure, answer)
     or answer.status and not failures.means_try_again(answer.status, true)
   unlease(world, call_key, call)
   call.failures, call.postponed, failure = failed, nil, values.cut(failure)
-  if is_bug then
+  if is_bug and not answer.reported then
     moonclave._report_bug("action", world.ctx.name .. "." .. M.action_of(call), failure)
-    if call.dropped and world.on_dropped_bug then
-      world.on_dropped_bug(world.state, call, failure)
-    end
+  end
+  if is_bug and call.dropped and world.on_dropped_bug then
+    world.on_dropped_bug(world.state, call, failure)
   end
   if
     answer.final

@@ -19,6 +19,7 @@ local ANSWER = {
   final = "boolean?",
   waits = "boolean?",
   status = "integer?",
+  reported = "boolean?", -- the worker has listed this failure in `moonclave errors` itself
   renew = "boolean?",
   waiting_for = { type = "string?", one_of = { "process", "space" } },
   release = "boolean?",

@@ -162,7 +162,8 @@ end
 ---Suspends a workflow. `bug` has a `message`. It may have a `traceback`, the `step` that has
 ---failed, and a `detail` for the log, which may differ between nodes. With `awaits_worker`, the
 ---answer of a call wakes the workflow. With `is_exhausted`, an action has no attempts left, and no
----deploy wakes the workflow. Returns the new record.
+---deploy wakes the workflow. With `is_from_action`, the last attempt of an action has failed, maybe
+---in an earlier version, so `moonclave errors` does not blame the workflow. Returns the new record.
 function M.suspend(world, run, bug)
   run = move(world.state, run, "suspended")
   postponed.forget(world.state, run)
@@ -171,7 +172,9 @@ function M.suspend(world, run, bug)
   run.awaits_worker, run.is_exhausted = bug.awaits_worker, bug.is_exhausted
   narrow_accepted(world, run)
   run.traceback = failures.positions(bug.traceback, true)
-  moonclave._report_bug("workflow", run.name, run.problem, run.traceback)
+  if not bug.is_from_action then
+    moonclave._report_bug("workflow", run.name, run.problem, run.traceback)
+  end
   log(
     ("warning: the workflow %s (%s) is suspended: %s"):format(
       run.id,
@@ -539,9 +542,14 @@ local function run_compensations(world, run, steps)
     if step.kind == "compensation" and (runs_all or step.urgent) and not step.dropped then
       local err = compensations.run(world, run, step)
       if err then
-        local message = compensations.failure_message(step, err)
         local is_action = step.options and true
-        return false, { message = message, traceback = err.traceback, is_exhausted = is_action }
+        local bug = {
+          message = compensations.failure_message(step, err),
+          traceback = err.traceback,
+          is_exhausted = is_action,
+          is_from_action = is_action and err.code == "call_failed",
+        }
+        return false, bug
       end
       if compensations.is_unserved(world.state, step) then
         world.ctx.after(M.UNSERVED_MS, "suspend_unserved", { run.id, step.place })
@@ -688,7 +696,7 @@ end
 local function take_back_call(world, run, bug)
   local event = world.state.events[bug.event]
   local call_key, is_retried = calls.hold(world, run, event), event.is_retried
-  bug.is_exhausted = calls.is_exhausted(world, event) or nil
+  bug.is_exhausted, bug.is_from_action = calls.is_exhausted(world, event) or nil, event.unknown
   world.state.events[bug.event] = nil
   if not is_retried then return M.suspend(world, run, bug) end
   if run.status ~= "suspended" then calls.end_pause(world, call_key) end

@@ -48,7 +48,8 @@ end
 
 -- Returns the kind and name of the script that a worker calls `title`.
 local function worker_call(title)
-  if title:find "^task " then return "task", title:sub(#"task " + 1) end
+  local kind, name = title:match "^(%l+) (.*)"
+  if kind == "task" or kind == "action" then return kind, name end
   if title == "function api.authenticate" then return "authenticate", "api.authenticate" end
   return title:find "^%S+ /" and "route" or "callback", title
 end

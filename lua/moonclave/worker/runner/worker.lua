@@ -78,6 +78,11 @@ function Worker:post(running, answer, bytes)
       answer.failure
     )
   end
+  -- The state machine would blame the newest version of the app, which this one may not be.
+  if answer.final or answer.status == 500 then
+    attempts.report_error(answer.failure, ("action %s.%s"):format(self.name, call.action))
+    answer.reported = true
+  end
   table.insert(self.outcomes, { answer = answer, bytes = bytes, running = running })
   self:notify()
 end

@@ -205,3 +205,48 @@ describe("the app's recent errors", function()
     assert.are.equal(1, code)
   end)
 end)
+
+describe("the bug of an action that ends after a deploy", function()
+  local WORKFLOW = [[
+local fsm = require "moonclave.fsm" {}
+local flows = fsm.use("flows", require "moonclave.workflows")
+function flows.define.order(flow) flow:call("charge", {}, { attempts = 1 }) end
+function fsm.init() return {} end
+function fsm.commands.reach(state, stage) state.stage = stage end
+function fsm.queries.stage(state) return state.stage end
+return fsm]]
+  local ACTION = [[
+local cluster = require "moonclave.cluster"
+return { actions = { charge = function()
+  cluster.command("reach", "begun")
+  while cluster.query "stage" ~= "deployed" do sleep(20) end
+  error "old bug"
+end } }]]
+
+  cluster.it("counts once, for the version that has run the action", function()
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/fsm.lua", WORKFLOW)
+    shell.write(folder.path .. "/api.lua", ACTION)
+    local c <close> = cluster.new { nodes = 1, app = folder.path }
+    c:start()
+    local function ask(path, body)
+      local response = c:http("n1", "POST", "/v1/" .. path, body)
+      assert.are.equal(200, response.status, response.body)
+      return json.decode(response.body)
+    end
+    ask("command/flows.start", '{"id":"a","name":"order"}')
+    cluster.eventually("the action runs", function() return ask("query/stage") == "begun" end)
+    local old = json.decode(c:http("n1", "GET", "/v1/status").body).app.hash
+    shell.write(folder.path .. "/api.lua", "return { actions = { charge = function() end } }")
+    local code, text =
+      cluster.moonclave("deploy", folder.path, "--yes", "--addr=" .. c:address "n1")
+    assert.are.equal(0, code, text)
+    ask("command/reach", '"deployed"')
+    cluster.eventually(
+      "the workflow is suspended",
+      function() return ask("query/flows.get", '{"id":"a"}').status == "suspended" end
+    )
+    expect_group(c, "flows.charge", { kind = "action", count = 1, app_hash = old })
+    assert.are.equal(1, #report_of(c, "n1").errors)
+  end)
+end)

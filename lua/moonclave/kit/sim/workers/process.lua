@@ -122,6 +122,7 @@ function M.new(now_ms, files, loaded)
     cancel = function(thread) self:cancel(thread) end,
     now_ms = function() return self.now_ms end,
     begin_action = function() end,
+    report_error = function() end,
     log = function(level, text) assert(level ~= "error", text) end,
   }
   local function same(value) return value end
