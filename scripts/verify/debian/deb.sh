@@ -3,7 +3,6 @@
 set -eu
 
 if [ "${1-}" = install ]; then
-    export DEBIAN_FRONTEND=noninteractive
     apt-get update >/dev/null
     apt-get install -y --no-install-recommends systemd systemd-sysv dbus curl openssl /packages/*.deb >/dev/null
     cat >/etc/systemd/system/verify.service <<UNIT
