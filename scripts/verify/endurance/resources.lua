@@ -50,6 +50,21 @@ local function measure(node)
   return found
 end
 
+-- Returns the sizes of the files in a node's data folder. Numbered files are added up.
+local function describe_files(node)
+  local bytes, scan = {}, assert(uv.fs_scandir(node.data))
+  for name in uv.fs_scandir_next, scan do
+    local kind, stat = name:gsub("%d+", "N"), uv.fs_stat(node.data .. "/" .. name)
+    bytes[kind] = (bytes[kind] or 0) + (stat and stat.size or 0)
+  end
+  local parts = {}
+  for kind, size in pairs(bytes) do
+    table.insert(parts, ("%s %.1f"):format(kind, size / (1 << 20)))
+  end
+  table.sort(parts)
+  return table.concat(parts, ", ")
+end
+
 -- Returns a list with the measures of each running node. It also checks that no node has diverged,
 -- and restarts a node that has crashed.
 local function take_sample(t)
@@ -68,6 +83,7 @@ local function take_sample(t)
     end
   end
   t:say("sample  %s", table.concat(columns, "  "))
+  t:say("files of %s: %s", t.survivor, describe_files(t.c.nodes[t.survivor]))
   return sample
 end
 
