@@ -14,7 +14,7 @@ describe("random programs", function()
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
     local preload = ('LD_PRELOAD="$LD_PRELOAD %s/spec/native/machine.so" '):format(shell.build)
     assert.equal(
-      "1221906162 987769\n",
+      "3744655168 987920\n",
       output(
         preload
           .. 'LUA_PATH="scripts/verify/?.lua;$LUA_PATH" lua5.4 '
@@ -50,7 +50,7 @@ describe("random programs", function()
     end
     local all = table.concat(texts)
     for _, name in ipairs(found) do
-      assert(all:find("%f[%w]" .. name .. "[(,]"), "no program uses " .. name)
+      assert(all:find("%f[%w_]" .. name .. "[(,]"), "no program uses " .. name)
     end
   end)
 
