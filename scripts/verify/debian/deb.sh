@@ -21,7 +21,7 @@ fi
 
 trap '[ $? = 0 ] || journalctl -n 40 -u "moonclave@*"' EXIT
 echo "$(systemctl --version | head -n 1), moonclave $(dpkg-query -Wf '${Version}' moonclave)"
-cd /root
+cd "$(mktemp -d)"
 install -d -m 700 /etc/moonclave/secrets
 moonclave secret >cluster.secret
 install -m 600 cluster.secret /etc/moonclave/secrets

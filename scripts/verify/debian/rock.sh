@@ -1,6 +1,6 @@
 # Installs the binary rock as a user without root, and tests a new app with it.
 set -eu
-/root/scripts/deps
+/source/scripts/deps
 apt-get install -y --no-install-recommends luarocks >/dev/null
 useradd --create-home ann
 exec su - ann -c 'set -eu
