@@ -7,6 +7,7 @@ local M = {}
 M.__index = M
 
 local LIMIT_MS = 120000
+local STARTS_MAX = 3
 local KEYS = { Tab = { 9, "" }, Enter = { 13, "\r" }, Escape = { 27, "" }, [" "] = { 32, " " } }
 
 local function quoted(text)
@@ -36,11 +37,8 @@ local function hear(self, message)
   end
 end
 
--- Starts Chromium and opens `url`. Use the result as a `<close>` variable. Chromium writes only to
--- `folder`, and resolves only *.test. The field `requests` lists the URLs that the page has
--- requested, and `errors` lists its exceptions and security policy violations. `detours` maps ports
--- of *.test to the ports that Chromium connects to instead.
-function M.open(folder, url, detours)
+-- Starts the process, without a page.
+local function launch(folder, detours)
   local rules = "MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
   for port, other in pairs(detours or {}) do
     rules = ("MAP *.test:%d 127.0.0.1:%d, %s"):format(port, other, rules)
@@ -83,7 +81,10 @@ function M.open(folder, url, detours)
     cwd = folder,
     detached = true,
     stdio = { log, log, log, self.input, self.output },
-  }, function() self.exited = true end))
+  }, function()
+    self.exited = true
+    if self.timer:is_active() then self.timer:start(0, 0, self.resume) end -- A call is waiting.
+  end))
   uv.fs_close(log)
   self.output:read_start(function(_, bytes)
     rest = rest .. (bytes or "")
@@ -92,6 +93,10 @@ function M.open(folder, url, detours)
     end
     rest = rest:gsub("^.*\0", "")
   end)
+  return self
+end
+
+local function open_page(self, url)
   local target = self:call("Target.createTarget", '"url":"about:blank"'):match '"targetId":".-"'
   self.session = self
     :call("Target.attachToTarget", target .. ',"flatten":true')
@@ -101,7 +106,22 @@ function M.open(folder, url, detours)
   end
   self:call("Emulation.setFocusEmulationEnabled", '"enabled":true')
   self:go(url)
-  return self
+end
+
+-- Starts Chromium and opens `url`. Use the result as a `<close>` variable. Chromium writes only to
+-- `folder`, and resolves only *.test. The field `requests` lists the URLs that the page has
+-- requested, and `errors` lists its exceptions and security policy violations. `detours` maps ports
+-- of *.test to the ports that Chromium connects to instead.
+function M.open(folder, url, detours)
+  -- Chromium 156 has been seen to crash while it started on a busy machine.
+  for attempt = 1, STARTS_MAX do
+    local self = launch(folder, detours)
+    local ok, problem = pcall(open_page, self, url)
+    if ok then return self end
+    self:__close()
+    if attempt == STARTS_MAX then error(problem, 0) end
+    shell.must("rm -rf '%s/profile'", folder)
+  end
 end
 
 function M:__close()
@@ -128,7 +148,7 @@ function M:call(method, parameters)
     self.resume = resume
     self.timer:start(self.exited and 0 or LIMIT_MS, 0, resume)
   end) or error(
-    ("Chromium does not answer %s:\n%s"):format(method, cluster.read_file(self.log))
+    ("%s\nChromium does not answer %s"):format(cluster.read_file(self.log), method)
   )
 end
 
