@@ -1,8 +1,15 @@
 -- The same seed plays the same run to the byte: in this process, in another one, and in another
 -- build.
 local depth = require "support.depth"
+local kit = require "moonclave.sim"
 local search = require "search.sim.search"
+local shell = require "support.shell"
 local sim = require "support.sim"
+
+local ALLOCATING = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+function fsm.commands.run() for _ = 1, 20 do local _ = %s end end
+return fsm]]
 
 -- What another Lua process, with modules of another build, says of some seeds.
 local function elsewhere(cpath, seeds)
@@ -43,6 +50,17 @@ describe("a seed", function()
   it("gives the same run in another process #extra", function()
     local seeds = depth(2, 5)
     assert.are.same(here(seeds), elsewhere(package.cpath, seeds))
+  end)
+
+  -- Lua seeds its string hashes differently in each process, so the same script resizes its tables
+  -- and collects its garbage at different moments.
+  it("gives a run that does not depend on how often the VM allocates memory #extra", function()
+    local function steps(value)
+      local folder <close> = shell.folder()
+      shell.write(folder.path .. "/fsm.lua", ALLOCATING:format(value))
+      return kit.check(folder.path, { seeds = 12, faults = "no_memory", jobs = 1 }).steps
+    end
+    assert.equal(steps "10", steps "{}")
   end)
 
   it(

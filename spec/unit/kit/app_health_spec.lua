@@ -143,15 +143,10 @@ describe("an app's own problems", function()
   end)
 
   it("do not fail a seed if the simulator denies memory to a health function #extra", function()
-    -- Most allocations are those of this function, so most injected failures happen in it.
-    local app = write "function fsm.health() for _ = 1, 2000 do local _ = {} end end"
-    local exhausted = 0
-    for seed = 1, 40 do
-      local result = sim.run { app = app, seed = seed, duration = 5 }
-      assert.is_nil(result.violation)
-      exhausted = exhausted + result.coverage.fsm_exhausted
-    end
-    assert.is_true(exhausted > 0)
+    -- The function runs after every command, so many injected failures happen in it.
+    local app = write "function fsm.health() return {} end"
+    shell.write(app .. "/sim.lua", "return { settings = { state_every = 1 } }")
+    assert.equal(20, sim.check(app, { faults = "no_memory", jobs = 1 }).seeds)
   end)
 
   it("are passed to the invariants of sim.lua", function()

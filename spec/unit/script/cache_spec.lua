@@ -65,37 +65,6 @@ describe("the cache of the tools", function()
     end
   end)
 
-  -- Otherwise the simulator's fault no_memory would depend on the seeds that ran before.
-  it("lets a command make the same allocations after a miss as after a hit", function()
-    -- Compiling these names in the VM would enlarge its string table before the command does.
-    local names = {}
-    for i = 1, 5000 do
-      names[i] = ("do local name%d <const> = 1 end"):format(i)
-    end
-    -- Each attempt has its own text, so the first search only misses, and the second one hits.
-    local function allocations()
-      local low, high = 1, 4096
-      while low < high do
-        local middle, machine = (low + high) // 2, fsm.new()
-        local files = app(
-          "local t = {} for i = 1, 1000 do t[i] = tostring(i) end",
-          ("%s --[[%4d]]"):format(table.concat(names, " "), middle)
-        )
-        assert.equal("ok", machine:load(fsm.bundle(files)))
-        machine:fail_allocation(middle)
-        if machine:apply({ index = 2 }, "run") == "ok" then
-          high = middle
-        else
-          low = middle + 1
-        end
-      end
-      return low
-    end
-    local after_miss = allocations()
-    assert.is_true(after_miss > 1000 and after_miss < 4096)
-    assert.equal(after_miss, allocations())
-  end)
-
   it("works on after it has been full", function()
     local files =
       app("return sum", "local sum = 0 for i = 1, 200 do sum = sum + require('m' .. i) end")

@@ -164,6 +164,9 @@ void fsm_observe_functions(struct lua_State *L);
 /* For tests: makes the VM's allocations fail from the nth on, as if the system had no memory. 1 is
  * the next allocation, and 0 means never. */
 void fsm_fail_allocation(struct fsm *fsm, uint64_t nth);
+/* For the simulator: the same, from the start of the nth call into the VM. Unlike the number of
+ * allocations, which depends on the seed of Lua's string hashes, that is equal in all processes. */
+void fsm_fail_call(struct fsm *fsm, uint64_t nth);
 /* Returns true if the system has failed to allocate memory for the VM. From then on, every call
  * returns INTERNAL. */
 bool fsm_exhausted(const struct fsm *fsm);

@@ -60,6 +60,7 @@ static struct fsm *new_vm(const struct fsm *fsm, uint64_t level)
     settings.level = level;
     struct fsm *vm = fsm_new(&settings, fsm->log, fsm->log_context);
     vm->budget.fail_in = fsm->budget.fail_in;
+    vm->budget.fail_call_in = fsm->budget.fail_call_in;
     vm->budget.interrupt = fsm->budget.interrupt;
     return vm;
 }

@@ -92,6 +92,7 @@ void fsm_reset(struct fsm *fsm)
     fsm_set_limits(fsm, &fsm->settings);
     fsm->budget.exhausted = before.exhausted;
     fsm->budget.fail_in = before.fail_in;
+    fsm->budget.fail_call_in = before.fail_call_in;
     fsm->budget.work_max = before.work_max;
     fsm->budget.work_us_max = before.work_us_max;
     fsm->loaded = false;
@@ -100,6 +101,11 @@ void fsm_reset(struct fsm *fsm)
 void fsm_fail_allocation(struct fsm *fsm, uint64_t nth)
 {
     fsm->budget.fail_in = nth;
+}
+
+void fsm_fail_call(struct fsm *fsm, uint64_t nth)
+{
+    fsm->budget.fail_call_in = nth;
 }
 
 bool fsm_exhausted(const struct fsm *fsm)

@@ -278,6 +278,7 @@ void budget_collect(struct budget *budget)
 void budget_begin(struct budget *budget)
 {
     budget_collect(budget);
+    if (budget->fail_call_in > 0 && --budget->fail_call_in == 0) budget->exhausted = true;
     budget->running = true;
     budget->commands++;
     budget->steps_left = (int64_t)budget->steps_max;

@@ -105,10 +105,11 @@ struct budget {
     bool had_large_block;   /* Lua's stack may have become large since the last full collection. */
     uint64_t collect_at;    /* From this memory_used on, a command begins with a full collection. */
     enum budget_stop stop;
-    char violation[256]; /* the message, while `stop` is BUDGET_VIOLATION */
-    bool block_rejected; /* The allocator has rejected a string above block_max. */
-    bool exhausted;      /* The system has run out of memory. This is never reset. */
-    uint64_t fail_in;    /* For tests: this allocation fails, counted from now; 0: none does. */
+    char violation[256];   /* the message, while `stop` is BUDGET_VIOLATION */
+    bool block_rejected;   /* The allocator has rejected a string above block_max. */
+    bool exhausted;        /* The system has run out of memory. This is never reset. */
+    uint64_t fail_in;      /* For tests: this allocation fails, counted from now; 0: none does. */
+    uint64_t fail_call_in; /* For the simulator: the same, counted in calls of budget_begin. */
     /* The hashes of the warnings that the running call has reported (warnings.h). */
     uint64_t warnings[WARNINGS_MAX];
     unsigned warning_count;

@@ -30,7 +30,7 @@ void faults_heal_node(struct sim_node *node)
 {
     disk_heal(node);
     node_clock_rate(node, 0);
-    if (node->machine.fsm) fsm_fail_allocation(node->machine.fsm, 0);
+    if (node->machine.fsm) fsm_fail_call(node->machine.fsm, 0);
     node->crash_after = 0;
     node->held = false;
     if (!node->host) node_start_after(node, draw_between(node->sim, STREAM_FAULTS, 100, 5000));
@@ -150,18 +150,17 @@ void strike_clock_rate(struct sim *sim)
 }
 
 /*
- * The state machine's VM gets no more memory from some allocation on. The node must then stop, and
+ * The state machine's VM gets no more memory from some call on. The node must then stop, and
  * must not have diverged. The rest of the program aborts if it gets no memory (base/memory.c). From
  * outside that is a crash between two port calls, which strike_crash_midway covers.
  */
 void strike_no_memory(struct sim *sim)
 {
     struct sim_node *node = faults_leader_or_any(sim);
-    uint64_t allocations = 1 + draw(sim, STREAM_FAULTS, 300);
+    uint64_t calls = 1 + draw(sim, STREAM_FAULTS, 20);
     if (!node->host || !node->machine.fsm) return;
-    buffer_append_format(&sim->struck, "%s, %" PRIu64 " allocations from now", node->id.text,
-                         allocations);
-    fsm_fail_allocation(node->machine.fsm, allocations);
+    buffer_append_format(&sim->struck, "%s, %" PRIu64 " calls from now", node->id.text, calls);
+    fsm_fail_call(node->machine.fsm, calls);
 }
 
 /* ---- network ---- */
