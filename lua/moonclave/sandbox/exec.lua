@@ -18,8 +18,8 @@ local SYSTEM_PARTS = {
 }
 -- This has no newline, so that the lines of the code keep their numbers. The to-be-closed variable
 -- prevents tail calls, after which an error could not name the line.
-local LOCALS =
-  "local state, ctx, command, query, cursor, print, range = ...; local _exec <close>; "
+local LOCALS = "local state, ctx, command, query, cursor, print, range, pairs, next = ...; "
+  .. "local _exec <close>; "
 
 local FIELDS = {
   batch = "integer",
@@ -104,7 +104,22 @@ end
 -- is a copy of its options, with that `first` key.
 local loops = {}
 
--- The `range` of a batch. Unlike the loops of the app's commands, its loops may have a cursor.
+-- `sources` maps each key that range, pairs or next has returned to its table. If several tables
+-- have the key, the one that was iterated first counts, so an outer loop wins over an inner one.
+local sources, ranks, ranked = {}, {}, 0
+
+local function note_key(values, key, ...)
+  if key == nil then return nil end
+  if not ranks[values] then
+    ranked = ranked + 1
+    ranks[values] = ranked
+  end
+  if not sources[key] or ranks[values] < ranks[sources[key]] then sources[key] = values end
+  return key, ...
+end
+
+-- A batch has its own range, pairs and next, because its loops may have a cursor, unlike the loops
+-- of the app's commands.
 local function noting_range(values, options)
   local is_valid, step = pcall(range, values, options)
   if not is_valid then error(step, 2) end
@@ -114,9 +129,26 @@ local function noting_range(values, options)
       loop.first, loops[values] = first, loops[values] or {}
       table.insert(loops[values], loop)
     end
-    return first, ...
+    return note_key(values, first, ...)
   end
   return function() return note(step()) end
+end
+
+-- Raises an error at the line of the code. Under pcall, a function does not know its own name.
+local function raise_from(name, err)
+  error(type(err) == "string" and err:gsub("to '%?'", "to '" .. name .. "'", 1) or err, 3)
+end
+
+local function noting_pairs(values)
+  local is_valid, step, subject, start = pcall(pairs, values)
+  if not is_valid then raise_from("pairs", step) end
+  return function(...) return note_key(values, step(...)) end, subject, start
+end
+
+local function noting_next(values, last)
+  local is_valid, key, value = pcall(next, values, last)
+  if not is_valid then raise_from("next", key) end
+  return note_key(values, key, value)
 end
 
 -- ---- differences ----
@@ -315,22 +347,35 @@ local function restore_within(outer, path, old)
 end
 
 local AHEAD = "the batch iterates over %s and inserts a %s ahead of its loop, where a later batch "
-  .. "would meet it: nothing was changed. Give the loop a `to` or a `from` that leaves out the new "
-  .. "keys, or insert them into another table"
+  .. "would meet it: nothing was changed. Iterate in the other direction, with the option "
+  .. "`reverse` of a range, or insert into another table"
 
 local function precedes(a, b)
   if type(a) ~= type(b) then return type(b) == "string" end
   return a < b
 end
 
--- Returns true if a loop would reach the key if it continued without a limit.
+-- Returns true if a loop would reach the key if it had no end. Its `to` and `from` do not count,
+-- because a later batch may move them.
 local function is_ahead(loop, key)
-  local low, high = loop.first, loop.to
-  if loop.reverse then
-    low, high = loop.from, loop.first
-  end
-  if low and precedes(key, low) or high and precedes(high, key) then return false end
+  if key == loop.first or precedes(key, loop.first) == not loop.reverse then return false end
   return not loop.prefix or type(key) == "string" and key:sub(1, #loop.prefix) == loop.prefix
+end
+
+-- Most loops with pairs or next only read a record or a list, which may then get any key. So such a
+-- loop counts only if the next cursor is one of its keys, or contains one. This maps its table to
+-- the highest of those keys.
+local positions = {}
+
+local function note_positions(cursor)
+  if type(cursor) == "table" then
+    for _, inner in pairs(cursor) do
+      note_positions(inner)
+    end
+  elseif sources[cursor] and not loops[sources[cursor]] and type(cursor) ~= "boolean" then
+    local values = sources[cursor]
+    if precedes(positions[values] or -math.huge, cursor) then positions[values] = cursor end
+  end
 end
 
 local function check_new_key(path)
@@ -338,11 +383,14 @@ local function check_new_key(path)
   for i = 1, #path - 1 do
     parent = parent[path[i]]
   end
+  local key = path[#path]
+  local is_met = positions[parent] and not precedes(key, positions[parent])
   for _, loop in ipairs(loops[parent] or {}) do
-    if path[#path] ~= loop.first and is_ahead(loop, path[#path]) then
-      local name = table.concat({ "state", table.unpack(path, 1, #path - 1) }, ".")
-      reject("index_changed", AHEAD, name, "key")
-    end
+    is_met = is_met or is_ahead(loop, key)
+  end
+  if is_met then
+    local name = table.concat({ "state", table.unpack(path, 1, #path - 1) }, ".")
+    reject("index_changed", AHEAD, name, "key")
   end
 end
 
@@ -385,7 +433,7 @@ end
 -- leaves the prefix of the loop. A delete and an insert in one table count as a move.
 local REINSERTED = "the batch iterates over %s, deletes rows from it and inserts others, so a "
   .. "later batch could change the new rows again: nothing was changed. Insert the rows in one run "
-  .. "whose loop ends before the new keys, and delete the old rows in another"
+  .. "whose loop moves away from the new keys, and delete the old rows in another"
 local MOVED = "the batch iterates over the index %s.%s and changes a row's values in it, so a "
   .. "later batch could change that row again: nothing was changed. Iterate over the primary key "
   .. 'instead, with ctx.sql.range("%s", "all", { after = cursor, limit = 1000 })'
@@ -517,7 +565,9 @@ local result = result_of(
   calls_of "query",
   request.cursor,
   host.print,
-  request.batch and noting_range or range
+  request.batch and noting_range or range,
+  request.batch and noting_pairs or pairs,
+  request.batch and noting_next or next
 )
 local report = { applied = not is_dry_run, run = run_id }
 report.result, report.output = host.begin_report(result)
@@ -529,6 +579,7 @@ if outline_of_modules() ~= modules then
   )
 end
 local next_cursor = request.batch and report.result ~= null and report.result or nil
+note_positions(next_cursor)
 report.total_rows = add_rows(report, next_cursor ~= nil)
 report.total_keys = add_keys(report, next_cursor ~= nil)
 check_total("rows", report.total_rows, request.max_rows)

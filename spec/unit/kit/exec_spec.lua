@@ -306,15 +306,17 @@ describe("a one-off transaction", function()
         assert.equal("ok", outcome('"tasks", { list = 1 }', MOVE:format "id"))
       end)
 
-      it("can insert a row behind its loop or beyond its bounds, but not ahead", function()
+      it("can insert a row behind its loop, but not ahead, even beyond its bounds", function()
         local PAGE = '"tasks", { list = 1 }, { limit = 1, %s }'
         for _, case in ipairs {
           { "index_changed", PAGE:format "", 9 },
           { "index_changed", PAGE:format "to = 9", 9 },
           { "index_changed", PAGE:format "reverse = true", 0 },
           { "index_changed", OPEN, 9 },
+          { "index_changed", PAGE:format "to = 8", 9 },
+          { "index_changed", PAGE:format "reverse = true, from = 1", 0 },
           { "ok", PAGE:format "", 0 },
-          { "ok", PAGE:format "to = 8", 9 },
+          { "ok", PAGE:format "reverse = true, to = 8", 9 },
           { "ok", PAGE:format "reverse = true", 9 },
         } do
           local body = ('row.id = %d ctx.sql.put("tasks", row)'):format(case[3])
@@ -327,18 +329,20 @@ describe("a one-off transaction", function()
       end)
     end)
 
-    it("can add a key behind its loop or beyond its bounds, but not ahead", function()
+    it("can add a key behind its loop or outside its prefix, but not ahead", function()
       local LOOP = "for name in range(state.users, { limit = 1, %s }) do %s = 1 end return 1"
       for _, case in ipairs {
         { "index_changed", "", "state.users.bob" },
         { "index_changed", "to = 'bob'", "state.users.bob" },
         { "index_changed", "prefix = 'a'", "state.users.anna" },
         { "index_changed", "reverse = true", "state.users[7]" },
+        { "index_changed", "to = 'b'", "state.users.bob" },
+        { "index_changed", "reverse = true, from = 'a'", "state.users[7]" },
         { "ok", "", "state.users.al" },
         { "ok", "", "state.users.ann" },
         { "ok", "", "state.users.ann.bob" },
         { "ok", "", "state.bob" },
-        { "ok", "to = 'b'", "state.users.bob" },
+        { "ok", "reverse = true, to = 'b'", "state.users.bob" },
         { "ok", "prefix = 'a'", "state.users.bob" },
         { "ok", "reverse = true", "state.users.bob" },
       } do
@@ -349,6 +353,48 @@ describe("a one-off transaction", function()
       assert(c:exec(LOOP:format("", "state.users.bob")))
       local _, err = c:exec("\nrange(state.users, { limt = 1 })", { batch = 1 })
       assert.matches("^exec:2: .*limt", err.message)
+    end)
+
+    it("cannot add a key ahead of a cursor that comes from pairs or next", function()
+      assert(c:exec "state.t, state.other = { [2] = { 1, 2, 3, 4 }, [4] = {}, [6] = {} }, {}")
+      local function outcome(code, cursor)
+        local _, err = c:exec(code, { batch = 1, dry_run = true, cursor = cursor })
+        return err and err.code or "ok"
+      end
+      local WALKS = {
+        "local k, v = next(state.t, cursor) %s return k",
+        "for k, v in next, state.t, cursor do %s return { last = k, none = null } end",
+        "for k, v in pairs(state.t) do if k > (cursor or 0) then %s return k end end",
+        [[local keys = {}
+        for k in pairs(state.t) do keys[#keys + 1] = k > (cursor or 0) and k or nil end
+        local k, v = keys[1], state.t[ keys[1] ] %s return k]],
+      }
+      for body, wanted in pairs {
+        ["state.t[k + 1] = 1"] = "index_changed",
+        ["state.t[k * 10] = copy(v) state.t[k] = nil"] = "index_changed",
+        ["state.t[k + 1] = 1 k = next(state.t, k)"] = "index_changed",
+        ["state.t[k - 1] = 1"] = "ok",
+        ["state.t[k] = 1"] = "ok",
+        ["state.t[k] = nil"] = "ok",
+        ["for _ in pairs(v) do end v[#v + 1] = 1"] = "ok",
+        ["state.other[k] = 1 for _ in pairs(state.other) do end"] = "ok",
+      } do
+        for _, walk in ipairs(WALKS) do
+          local code = walk:format(body)
+          assert.same({ wanted, wanted }, { outcome(code), outcome(code, 2) }, code)
+        end
+      end
+      for _, code in ipairs {
+        "for k, v in range(state.t) do for _ in pairs(v) do end v[5] = 1 return k end",
+        "next(state.t) for k in range(state.t, { to = 2, reverse = true }) do state.t[9] = 1 "
+          .. "return k end",
+      } do
+        assert.equal("ok", outcome(code), code)
+      end
+      for _, name in ipairs { "pairs", "next" } do
+        local _, err = c:exec(("\n%s(state.none)"):format(name), { batch = 1 })
+        assert.matches("^exec:2: bad argument #1 to '" .. name, err.message)
+      end
     end)
 
     it("replaces only the run that it names, and only if it is applied", function()

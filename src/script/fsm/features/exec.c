@@ -245,7 +245,7 @@ static bool arrives_in_scan(struct exec *exec, const struct sql_table *table,
     return rows_is_in_scan(exec->call.fsm, table, index, now, (struct slice){0}, &exec->low);
 }
 
-/* Returns true if a loop of the code would reach the row if it continued without a limit. */
+/* Returns true if a loop of the code would reach the row if it had no end but its prefix. */
 static bool is_ahead_of_scan(struct exec *exec, const struct sql_table *table, struct slice row)
 {
     const struct fsm *fsm = exec->call.fsm;

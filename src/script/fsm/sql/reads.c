@@ -567,7 +567,8 @@ static bool read_keys_ahead(struct state_value noted, struct key_range *ahead)
     return mp_read_string(&bounds, &ahead->low) && mp_read_string(&bounds, &ahead->high);
 }
 
-/* Adds the keys that follow the iterator's first row to the range of its prefix in fsm->scanned. */
+/* Adds the keys that follow the iterator's first row to the range of its prefix in fsm->scanned.
+ * They do not end at the loop's `to` or `from`, which a later batch may move. */
 static void note_keys_ahead(lua_State *L, struct iterator *scan)
 {
     struct state_table *scanned = fsm_of(L)->scanned;
@@ -575,6 +576,11 @@ static void note_keys_ahead(lua_State *L, struct iterator *scan)
                               value_text(L, lua_upvalueindex(HIGH))};
     struct key_range earlier;
     const struct state_key prefix = state_key_string(slice_of(ahead.low.data, scan->noted_size));
+    static const uint8_t above_all = KEY_ABOVE;
+    if (scan->reverse)
+        ahead.low = prefix.string;
+    else
+        ahead.high = slice_of(&above_all, 1);
     if (read_keys_ahead(state_get(scanned, prefix), &earlier)) {
         if (slice_compare(earlier.low, ahead.low) < 0) ahead.low = earlier.low;
         if (slice_compare(earlier.high, ahead.high) > 0) ahead.high = earlier.high;
