@@ -11,7 +11,8 @@ function card(error, isOpen) {
     h("code.bad", {}, message),
     h("dl", {}, facts({
       Count: number(error.count), First: moment(error.first_ms), Last: moment(error.last_ms),
-      App: [error.app_version != null && `version ${error.app_version}, `, error.app_hash?.slice(0, 8)],
+      App: [error.app_version != null && `version ${error.app_version}, `,
+        error.app_hash?.slice(0, 8) ?? "version unknown"],
       Nodes: error.nodes.join(", "), ...request_id && { "Request id": h("code", {}, request_id) },
     })),
     traceback && h("details", { open: isOpen }, h("summary.soft", {}, "Traceback"), h("pre", {}, traceback)));

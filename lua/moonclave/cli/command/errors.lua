@@ -14,7 +14,8 @@ local function group_text(group)
   add("count", ("%d on %s"):format(group.count, table.concat(group.nodes, ", ")))
   add("first", date(group.first_ms))
   add("last", date(group.last_ms))
-  add("app", ("version %d (%s)"):format(group.app_version, group.app_hash))
+  local app = group.app_hash and ("version %d (%s)"):format(group.app_version, group.app_hash)
+  add("app", app or "version unknown")
   if group.request_id then add("request", group.request_id) end
   if group.index then add("log entry", group.index) end
   local label = "traceback"

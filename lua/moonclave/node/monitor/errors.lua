@@ -3,6 +3,9 @@
 --
 -- A group is a line of one version of the app, or a call if the error has no line. Messages are
 -- not part of the key, so a client that varies its requests cannot displace other groups.
+--
+-- An action's error that the state machine reports has no version, because the state machine does
+-- not know whose code has caused it: an external worker's, or that of an earlier api.lua.
 local M = {}
 
 local GROUPS_MAX, CALLS_MAX, HELD_MAX = 100, 20, 256
@@ -107,7 +110,9 @@ local function to_group(err)
   local frames = frames_of(err.traceback or "")
   err.name, err.message = printable(err.name or ""), printable(err.message or "")
   err.kind = printable(err.kind)
-  if err.kind == "worker" then
+  if err.kind == "action" then
+    err.app_version, err.app_hash = nil, nil
+  elseif err.kind == "worker" then
     err.kind, err.name = worker_call(err.name)
   end
   err.file, err.line = position_of(err.message, frames)
@@ -135,7 +140,7 @@ end
 ---Takes { app_version, app_hash, index }: the app that runs the log entries after that index.
 function M.note_version(app)
   for _, err in ipairs(held) do
-    if err.index and err.index > app.index then
+    if err.app_hash and err.index and err.index > app.index then
       err.app_version, err.app_hash = app.app_version, app.app_hash
     end
   end

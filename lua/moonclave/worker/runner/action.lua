@@ -6,6 +6,8 @@ local values = require "moonclave.modules.runner.values"
 -- The errors of the cluster that blame the app's code. Its other errors are outages.
 local MISTAKES =
   { bad_request = true, command_failed = true, no_such_command = true, too_large = true }
+-- The mistakes that may be those of fsm.lua, whose version may be newer than that of the action.
+local OF_FSM = { command_failed = true, too_large = true }
 
 local function origin_of(err)
   local metatable = getmetatable(err)
@@ -51,8 +53,8 @@ end
 
 local function text_of(err) return values.has_code(err) and values.text_of(err) or tostring(err) end
 
--- `call` is a call that the command `work` has returned. Returns the answer for that command, and
--- its approximate size in bytes.
+-- `call` is a call that the command `work` has returned. Returns the answer for that command, its
+-- approximate size in bytes, and true if the attempt has failed in a call of fsm.lua.
 return function(action, call)
   local answer = { key = call.key, token = call.token }
   local fine, result, err = pcall(action, call.input, call)
@@ -68,7 +70,8 @@ return function(action, call)
       answer.failure, answer.status = values.cut(text_of(err)), kind == "bug" and 500 or nil
       answer.retry_after_ms = values.retry_after_of(err)
       if call.action:find "^select:" then mark_select(answer, err, kind) end
-      return answer, #answer.failure
+      local is_of_fsm = origin_of(err).__name == "moonclave.error" and OF_FSM[err.code]
+      return answer, #answer.failure, is_of_fsm
     end
     field, result = "error", rejection_of(err)
   end

@@ -54,7 +54,7 @@ local function name_of(attempt) return attempt.key .. " " .. attempt.token end
 
 -- ---- attempts ----
 
--- Returns the answer for an outcome of moonclave.worker.attempts, and its size in bytes.
+-- Takes an outcome of moonclave.worker.attempts, and returns the same values as action.lua.
 local function answer_of(outcome, value, is_disturbed)
   if outcome == "failed" then return { failure = values.cut(value) }, #value end
   if
@@ -62,10 +62,10 @@ local function answer_of(outcome, value, is_disturbed)
   then
     return { release = true }, 0
   end
-  return value.answer, value.bytes
+  return value.answer, value.bytes, value.is_of_fsm
 end
 
-function Worker:post(running, answer, bytes)
+function Worker:post(running, answer, bytes, is_of_fsm)
   local call = running.call
   answer.key, answer.token = call.key, call.token
   if answer.failure then
@@ -78,8 +78,8 @@ function Worker:post(running, answer, bytes)
       answer.failure
     )
   end
-  -- The state machine would blame the newest version of the app, which this one may not be.
-  if answer.final or answer.status == 500 then
+  -- A bug in this api.lua counts for its version. The state machine lists other bugs of actions.
+  if (answer.final or answer.status == 500) and not is_of_fsm then
     attempts.report_error(answer.failure, ("action %s.%s"):format(self.name, call.action))
     answer.reported = true
   end
@@ -382,8 +382,8 @@ function M.task(name, actions)
       if not action:find "^select:" then
         attempts.begin_action(attempts.now_ms() + call.timeout_ms)
       end
-      local answer, bytes = run_action(body, call)
-      return { answer = answer, bytes = bytes }
+      local answer, bytes, is_of_fsm = run_action(body, call)
+      return { answer = answer, bytes = bytes, is_of_fsm = is_of_fsm }
     end)
   end
   table.sort(worker.names)

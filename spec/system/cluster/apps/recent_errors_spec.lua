@@ -210,43 +210,116 @@ describe("the bug of an action that ends after a deploy", function()
   local WORKFLOW = [[
 local fsm = require "moonclave.fsm" {}
 local flows = fsm.use("flows", require "moonclave.workflows")
-function flows.define.order(flow) flow:call("charge", {}, { attempts = 1 }) end
-function fsm.init() return {} end
-function fsm.commands.reach(state, stage) state.stage = stage end
-function fsm.queries.stage(state) return state.stage end
+fsm.use("jobs", require "moonclave.queue", { action = "job" })
+function flows.define.order(flow, action) flow:call(action, {}, { attempts = 1 }) end
+function fsm.init() return { begun = 0 } end
+function fsm.commands.begin(state) state.begun = state.begun + 1 end
+function fsm.commands.release(state) state.is_released = true end
+function fsm.queries.begun(state) return state.begun end
+function fsm.queries.is_released(state) return state.is_released end
+fsm.sql = {
+  tables = { items = { columns = { id = "integer" }, key = { "id" } } },
+  queries = { total = "SELECT abs(-9223372036854775807 - %d) AS n" },
+}
 return fsm]]
-  local ACTION = [[
+  local OLD_ACTIONS = [[
 local cluster = require "moonclave.cluster"
-return { actions = { charge = function()
-  cluster.command("reach", "begun")
-  while cluster.query "stage" ~= "deployed" do sleep(20) end
-  error "old bug"
-end } }]]
+local function wait()
+  cluster.command "begin"
+  while not cluster.query "is_released" do sleep(20) end
+end
+return { actions = {
+  charge = function() wait() error "old bug" end,
+  sum = function() wait() return cluster.query "total" end,
+  job = function() wait() cluster.command("jobs.retry", { id = 99 }) end,
+} }]]
+  local NEW_ACTIONS = [[
+local function succeed() end
+return { actions = { charge = succeed, sum = succeed, job = succeed } }]]
+
+  local folder, c, old, new
+  local function ask(path, body)
+    local response = c:http("n1", "POST", "/v1/" .. path, json.encode(body or {}))
+    assert.are.equal(200, response.status, response.body)
+    return json.decode(response.body)
+  end
+  local function moonclave(command, ...)
+    local code, text = cluster.moonclave(command, "--addr=" .. c:address "n1", ...)
+    assert.are.equal(0, code, text)
+    return text
+  end
+  local function app_hash() return json.decode(c:http("n1", "GET", "/v1/status").body).app.hash end
+
+  -- The deploy corrects the actions of api.lua while they run, and breaks the SELECT.
+  local function deploy_during_actions()
+    for _, action in ipairs { "charge", "sum", "external" } do
+      ask("command/flows.start", { id = action, name = "order", input = action })
+    end
+    ask "command/jobs.push"
+    cluster.eventually("the actions run", function() return ask "query/begun" == 3 end)
+    local call = ask("command/flows.work", { actions = { "external" } }).calls[1]
+    old = app_hash()
+    shell.write(folder .. "/fsm.lua", WORKFLOW:format(1))
+    shell.write(folder .. "/api.lua", NEW_ACTIONS)
+    moonclave("deploy", folder, "--yes")
+    new = app_hash()
+    ask "command/release"
+    local answer = { key = call.key, token = call.token, failure = "its own bug", status = 500 }
+    ask("command/flows.work", { answers = { answer } })
+    for _, id in ipairs { "charge", "sum", "external" } do
+      cluster.eventually(
+        "the workflow is suspended",
+        function() return ask("query/flows.get", { id = id }).status == "suspended" end
+      )
+    end
+    cluster.eventually("the job fails", function() return groups_of(c, "n1", "jobs.job")[1] end)
+  end
+
+  lazy_setup(function()
+    folder = cluster.folder()
+    shell.write(folder .. "/fsm.lua", WORKFLOW:format(0))
+    shell.write(folder .. "/api.lua", OLD_ACTIONS)
+    cluster.run(function()
+      c = cluster.new { nodes = 1, app = folder }
+      c:start()
+      deploy_during_actions()
+    end)
+  end)
+
+  lazy_teardown(function()
+    cluster.run(function() c:close() end)
+    cluster.remove(folder)
+  end)
 
   cluster.it("counts once, for the version that has run the action", function()
-    local folder <close> = shell.folder()
-    shell.write(folder.path .. "/fsm.lua", WORKFLOW)
-    shell.write(folder.path .. "/api.lua", ACTION)
-    local c <close> = cluster.new { nodes = 1, app = folder.path }
-    c:start()
-    local function ask(path, body)
-      local response = c:http("n1", "POST", "/v1/" .. path, body)
-      assert.are.equal(200, response.status, response.body)
-      return json.decode(response.body)
-    end
-    ask("command/flows.start", '{"id":"a","name":"order"}')
-    cluster.eventually("the action runs", function() return ask("query/stage") == "begun" end)
-    local old = json.decode(c:http("n1", "GET", "/v1/status").body).app.hash
-    shell.write(folder.path .. "/api.lua", "return { actions = { charge = function() end } }")
-    local code, text =
-      cluster.moonclave("deploy", folder.path, "--yes", "--addr=" .. c:address "n1")
-    assert.are.equal(0, code, text)
-    ask("command/reach", '"deployed"')
-    cluster.eventually(
-      "the workflow is suspended",
-      function() return ask("query/flows.get", '{"id":"a"}').status == "suspended" end
-    )
     expect_group(c, "flows.charge", { kind = "action", count = 1, app_hash = old })
-    assert.are.equal(1, #report_of(c, "n1").errors)
+    assert.are.same({}, groups_of(c, "n1", "order"))
   end)
+
+  cluster.it("counts for no version if an external worker has reported it", function()
+    assert.is_nil(expect_group(c, "flows.external", { kind = "action", count = 1 }).app_hash)
+    assert.matches(
+      "its own bug\n[^\n]*\n[^\n]*\n[^\n]*\n  app +version unknown\n",
+      moonclave "errors"
+    )
+  end)
+
+  cluster.it(
+    "counts for no version if it is a job's unexpected rejection",
+    function()
+      assert.is_nil(expect_group(c, "jobs.job", { kind = "action", count = 1 }).app_hash)
+    end
+  )
+
+  cluster.it("counts only for the new version if that version's SELECT has failed", function()
+    expect_group(c, "total", { kind = "select", count = 1, app_hash = new })
+    assert.is_nil(expect_group(c, "flows.sum", { kind = "action", count = 1 }).app_hash)
+  end)
+
+  cluster.it(
+    "is in the warning of a rollback only if the old version is at fault",
+    function()
+      assert.matches("had 1 error,", (moonclave("rollback", "--dry-run"):gsub("%s+", " ")))
+    end
+  )
 end)
