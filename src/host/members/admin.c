@@ -257,7 +257,7 @@ static enum error_code edit_labels(struct task *task)
 }
 
 /* Makes exactly these nodes voters, by joint consensus, and pins them. The others become learners,
- * and keep only a pin as a learner. */
+ * and keep only a pin as a learner. So does a replaced node that has not yet joined again. */
 static enum error_code edit_set(struct task *task)
 {
     struct slice list = {0};
@@ -270,6 +270,7 @@ static enum error_code edit_set(struct task *task)
         const struct raft_server *server = &task->wanted->servers[i];
         if (server_pin(server) == PIN_VOTER) set_pin(task, server->id.text, PIN_NONE);
     }
+    orders_release_kept_voters(task->wanted, &task->host->status.configuration->servers[0]);
     for (uint32_t i = 0; i < count; i++) {
         char text[ID_MAX + 1];
         struct slice id;

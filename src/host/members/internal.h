@@ -150,6 +150,8 @@ enum error_code drains_check_zone(const struct raft_server *server, const char *
 /* Keeps a pin, given as its pin_name, for the next server that is added with this id. A null
  * `pin` releases the kept one. */
 void orders_keep_pin(struct raft_configuration *wanted, const char *id, const char *pin);
+/* Releases every kept pin as a voter. `from` is any member of the present configuration. */
+void orders_release_kept_voters(struct raft_configuration *wanted, const struct raft_server *from);
 bool orders_has_kept_pin(const struct raft_configuration *configuration, const char *id);
 /* Writes the kept pins as a map from ids to pin names. `configuration` may be null. */
 void orders_write_kept_pins(const struct raft_configuration *configuration, struct buffer *out);

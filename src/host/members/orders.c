@@ -7,8 +7,8 @@
  * and outlasts the replacement of all nodes of the zone.
  *
  * When the policy removes a pinned member so that its empty successor can join, the pin is kept in
- * the same way, until a node with that id is added or an operator unpins the id. A kept pin takes
- * the place of a member's pin, so their number never exceeds that of the pins that operators set.
+ * the same way, until a node with that id is added or an operator releases the pin. A kept pin
+ * replaces a member's pin, so their number never exceeds that of the pins that operators set.
  */
 #include "host/members/internal.h"
 
@@ -69,6 +69,15 @@ static void label_all(struct raft_configuration *wanted, struct label_name name,
 void orders_keep_pin(struct raft_configuration *wanted, const char *id, const char *pin)
 {
     label_all(wanted, label_of(PIN_PREFIX, id), pin);
+}
+
+void orders_release_kept_voters(struct raft_configuration *wanted, const struct raft_server *from)
+{
+    for (size_t i = 0; i < from->label_count; i++) {
+        const struct raft_label *label = &from->labels[i];
+        if (has_prefix(label, PIN_PREFIX) && strcmp(label->value, pin_names[PIN_VOTER]) == 0)
+            orders_keep_pin(wanted, label->name + strlen(PIN_PREFIX), NULL);
+    }
 }
 
 bool orders_has_kept_pin(const struct raft_configuration *configuration, const char *id)

@@ -122,6 +122,20 @@ local function has_majority(w)
   end
 end
 
+-- Wipes a node, lets the policy remove it, and stops the empty node before it can join.
+local function abandon(w, i)
+  local count, is_gone = #leader(w).host:members(), false
+  wipe(w, i)
+  start(w, i)
+  run(w, 10, function()
+    if is_gone or #leader(w).host:members() == count then return end
+    is_gone = true
+    wipe(w, i)
+  end)
+end
+
+local function kept_pins(w) return leader(w).host:status().kept_pins end
+
 describe("nodes with --auto-join", function()
   it("form one cluster from --peers, which the other nodes join", function()
     local w <close> = replicas(5, 0)
@@ -168,18 +182,24 @@ describe("nodes with --auto-join", function()
     local function order(action)
       return (members.done(w, leader(w), leader(w):admin(action, { id = pod(3) })))
     end
-    local function kept_pins() return leader(w).host:status().kept_pins end
     assert.equal("ok", order "demote")
-    wipe(w, 3)
-    start(w, 3)
-    local is_gone = false
-    run(w, 10, function()
-      if is_gone or #leader(w).host:members() == 4 then return end
-      is_gone = true
-      wipe(w, 3)
-    end)
-    assert.same({ [pod(3)] = "learner" }, kept_pins())
-    assert.same({ "ok", {}, "not_found" }, { order "unpin", kept_pins(), order "unpin" })
+    abandon(w, 3)
+    assert.same({ [pod(3)] = "learner" }, kept_pins(w))
+    assert.same({ "ok", {}, "not_found" }, { order "unpin", kept_pins(w), order "unpin" })
+  end)
+
+  it("lose a kept pin as a voter, but not as a learner, when the voters are set", function()
+    local w <close> = replicas(5, 0)
+    local function order(action, arguments)
+      assert.equal("ok", (members.done(w, leader(w), leader(w):admin(action, arguments))))
+    end
+    order("promote", { id = pod(3) })
+    order("demote", { id = pod(4) })
+    abandon(w, 3)
+    abandon(w, 4)
+    assert.same({ [pod(3)] = "voter", [pod(4)] = "learner" }, kept_pins(w))
+    order("set", { voters = { pod(0), pod(1), pod(2) } })
+    assert.same({ [pod(4)] = "learner" }, kept_pins(w))
   end)
 
   it("are not replaced by the default policy", function()
