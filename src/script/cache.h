@@ -5,8 +5,8 @@
  * Each thread has its own cache, which is closed unless a binding opens it. A node never does: it
  * starts after the Lua state of the command line is closed.
  *
- * A VM must make the same allocations whether or not a value was found. Otherwise a simulated lack
- * of memory would depend on the seeds that ran before. So values are computed in a separate state.
+ * Values are computed in a separate Lua state, so that a VM does the same work whether or not a
+ * value was found. Otherwise a simulated run could depend on the seeds that ran before.
  */
 #ifndef MOONCLAVE_SCRIPT_CACHE_H
 #define MOONCLAVE_SCRIPT_CACHE_H
