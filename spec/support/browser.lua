@@ -118,8 +118,9 @@ function M.open(folder, url, detours)
     local self = launch(folder, detours)
     local ok, problem = pcall(open_page, self, url)
     if ok then return self end
+    local has_crashed = self.exited
     self:__close()
-    if attempt == STARTS_MAX then error(problem, 0) end
+    if not has_crashed or attempt == STARTS_MAX then error(problem, 0) end
     shell.must("rm -rf '%s/profile'", folder)
   end
 end
