@@ -49,12 +49,13 @@ local function leader(t)
   end)
 end
 
--- At the usual load, a kill would rarely interrupt a request.
+-- Raises the load first, because a kill would otherwise rarely interrupt a request.
 local function kill(t, names)
   t.is_hurried = true
   testbed.sleep(1)
   t.is_hurried = false
   for _, name in ipairs(names) do
+    t:report_crash(name) -- The kill would hide a crash since the last sample.
     t.down[name] = true
   end
   t.c:kill(table.unpack(names))

@@ -11,7 +11,8 @@ local uv = require "luv"
 local KEYS = { "a", "b" }
 local KINDS = { "read", "read", "read", "write", "append" }
 local CLIENTS = 3
-local BURSTS, PAUSE_S = 20, 1 -- of a window; in a burst, each client sends one request
+local BURSTS = 20 -- per window. In a burst, each client sends one request.
+local PAUSE_S = 1 -- between bursts
 
 local M = {}
 
@@ -53,13 +54,7 @@ end
 
 -- `values` has the value of each register before the window, and afterwards.
 local function run_window(t, clients, values)
-  local history, bodies = {}, {}
-  for key, value in pairs(values) do
-    table.insert(
-      history,
-      { kind = "write", key = key, value = value, invoked = 0, returned = 1 }
-    )
-  end
+  local history, bodies, initial = {}, {}, {}
   for i, client in ipairs(clients) do
     bodies[i] = function()
       t:try(perform, t, history, client, KINDS[math.random(#KINDS)], KEYS[math.random(#KEYS)])
@@ -70,9 +65,9 @@ local function run_window(t, clients, values)
     if not t.is_hurried then testbed.sleep(PAUSE_S) end
   end
   for _, key in ipairs(KEYS) do
-    values[key] = perform(t, history, clients[1], "read", key)
+    initial[key], values[key] = values[key], perform(t, history, clients[1], "read", key)
   end
-  local passed, explanation = linearizable.check(history)
+  local passed, explanation = linearizable.check(history, { initial = initial })
   if not passed then t:fail("a window of the history is not linearizable: %s", explanation) end
   t:count "history: windows checked"
   t:count("history: operations checked", #history)

@@ -71,8 +71,7 @@ local function take_sample(t)
   local sample, columns = {}, {}
   for _, name in ipairs(t.members) do
     local node, status = t.c.nodes[name], t:get(name, "/v1/status")
-    if node.process.exited and not t.down[name] then
-      t:fail("%s has ended by itself with code %d", name, node.process.code)
+    if t:report_crash(name) then
       t.c:launch(name)
     elseif status then
       if status.divergence.found > 0 then t:fail("the state of %s has diverged", name) end

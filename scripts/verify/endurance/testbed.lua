@@ -1,5 +1,5 @@
 -- What the activities of the endurance test share: the nodes, requests to them, the clock, and the
--- list of failures. Use it within cluster.run.
+-- count of failures. Use it within cluster.run.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local uv = require "luv"
@@ -65,6 +65,14 @@ function testbed:count(what, more) self.counts[what] = (self.counts[what] or 0) 
 function testbed:try(body, ...)
   local ok, problem = xpcall(body, debug.traceback, ...)
   if not ok then self:fail("%s", problem) end
+end
+
+---Records a failure, and returns true, if a node has ended although the test has not killed it.
+function testbed:report_crash(name)
+  local process = self.c.nodes[name].process
+  if not process.exited or self.down[name] then return false end
+  self:fail("%s has ended by itself with code %d", name, process.code)
+  return true
 end
 
 -- ---- time ----

@@ -12,6 +12,7 @@ local ALARM_MS = 15000
 fsm.sql.tables.registers = { key = { "name" }, columns = { name = "string", value = "string" } }
 fsm.sql.tables.counts =
   { key = { "client" }, columns = { client = "string", count = "integer" } }
+-- Nothing reads this table. It makes the nodes insert rows, and delete the expired ones.
 fsm.sql.tables.changes =
   { key = { "id" }, columns = { id = "integer", value = "string" }, keep_ms = release.keep_ms }
 
