@@ -69,7 +69,7 @@ local function now_s() return uv.hrtime() / 1e9 end
 -- ---- the payment service ----
 
 -- `calls[id][path]` lists an order's calls, each as { key, by }, where `by` is "old" or "new".
--- `passed` is the set of the moments that have passed.
+-- `passed.backup` is true after the final backup, and `passed.stop` after the old nodes' stop.
 local service = { calls = {}, passed = {} }
 
 -- Records a request. Returns the status line, any further headers, and the body of the response.
@@ -287,6 +287,7 @@ end
 
 -- ---- the checks ----
 
+-- Waits until every order has ended as expected, and compares the totals with the model.
 local function check_writes(c, model)
   local client, sold, cents = c:client(c:leader()), 0, 0
   for id, price in pairs(model.cents) do
@@ -309,9 +310,10 @@ local function check_writes(c, model)
   assert(totals.left.tea == model.stocked - sold, "the stock is wrong")
 end
 
--- Returns the number of calls that both clusters have made.
+-- Checks that each charge and refund has one key of its own, in all its attempts. Returns the
+-- number of those that both clusters have sent.
 local function check_keys(model)
-  local owners, repeated = {}, {}
+  local owners, repeated, count = {}, {}, 0
   for id in pairs(model.cents) do
     assert(service.count(id, "/charges") > 0, id .. " was not charged")
     local is_refunded, order = service.count(id, "/refunds") > 0, OPEN[id] or {}
@@ -324,14 +326,14 @@ local function check_keys(model)
         owners[one.key] = name
       end
       if calls[1] and calls[1].by ~= calls[#calls].by then
-        repeated[name], repeated[#repeated + 1] = true, name
+        repeated[name], count = true, count + 1
       end
     end
     for _, path in ipairs(order.repeats or {}) do
       assert(repeated[path .. " of " .. id], path .. " of " .. id .. " was not repeated")
     end
   end
-  return #repeated
+  return count
 end
 
 cluster.run(function()
