@@ -96,7 +96,7 @@ local function launch(folder, detours)
   return self
 end
 
-local function open_page(self, url)
+local function open_blank_page(self)
   local target = self:call("Target.createTarget", '"url":"about:blank"'):match '"targetId":".-"'
   self.session = self
     :call("Target.attachToTarget", target .. ',"flatten":true')
@@ -105,7 +105,6 @@ local function open_page(self, url)
     self:call(domain .. ".enable", "")
   end
   self:call("Emulation.setFocusEmulationEnabled", '"enabled":true')
-  self:go(url)
 end
 
 -- Starts Chromium and opens `url`. Use the result as a `<close>` variable. Chromium writes only to
@@ -116,9 +115,14 @@ function M.open(folder, url, detours)
   -- Chromium 156 has been seen to crash while it started on a busy machine.
   for attempt = 1, STARTS_MAX do
     local self = launch(folder, detours)
-    local ok, problem = pcall(open_page, self, url)
-    if ok then return self end
-    local has_crashed = self.exited
+    local is_open, problem = pcall(open_blank_page, self)
+    local is_loaded = false
+    if is_open then
+      is_loaded, problem = pcall(self.go, self, url)
+    end
+    if is_loaded then return self end
+    -- If only the URL does not load, the server may be at fault.
+    local has_crashed = self.exited or not is_open
     self:__close()
     if not has_crashed or attempt == STARTS_MAX then error(problem, 0) end
     shell.must("rm -rf '%s/profile'", folder)
