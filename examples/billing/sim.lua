@@ -1,29 +1,35 @@
 -- For `moonclave sim examples/billing`: each event counts once, and no event exceeds the quota.
--- The model of a tenant has the units of its events by id. A run stays within one month.
+-- The model of a tenant has the month and the units of each event, by id.
 local QUOTA = 30
 
-local function total(events)
+-- The simulator's clocks may jump by years. A query reports the month that it has seen.
+local function month_of(operation)
+  if operation.name == "usage" then return operation.result and operation.result.month end
+  return operation.time and os.date("!%Y-%m", operation.time // 1000 + 9 * 3600) -- in Tokyo
+end
+
+local function total(events, month)
   local sum = 0
-  for _, units in pairs(events) do
-    sum = sum + units
+  for _, event in pairs(events) do
+    if event.month == month then sum = sum + event.units end
   end
   return sum
 end
 
 -- Returns the right result or error code, and the tenant's events afterwards.
-local function execute(events, name, event)
+local function execute(events, name, event, month)
   if name == "subscribe" then return events and "conflict", events or {} end
   if not events then return "not_found" end
   if name == "erase" then return nil end
-  if name == "usage" then return total(events), events end
+  if name == "usage" then return total(events, month), events end
   local old = events[event.id]
   if name == "correct" and not old then return "not_found", events end
   if name == "record" and old then return "duplicate", events end
-  if name == "record" and total(events) + event.units > QUOTA then
+  if name == "record" and total(events, month) + event.units > QUOTA then
     return "over_quota", events
   end
-  events[event.id] = event.units
-  return old or "recorded", events
+  events[event.id] = { month = old and old.month or month, units = event.units }
+  return old and old.units or "recorded", events
 end
 
 local function tenant(random) return { tenant = random:key() } end
@@ -52,7 +58,8 @@ return {
       return operation.arguments and operation.arguments.tenant or false
     end,
     step = function(events, operation)
-      local expected, after = execute(events, operation.name, operation.arguments)
+      local expected, after =
+        execute(events, operation.name, operation.arguments, month_of(operation))
       local answer = operation.error and operation.error.code or operation.result
       if type(answer) == "table" then answer = answer.units end
       return operation.unknown or answer == expected, after

@@ -101,3 +101,20 @@ describe("examples/billing", function()
     assert.is_nil(has_name(c:state "n1"))
   end)
 end)
+
+describe("the model in examples/billing/sim.lua", function()
+  it("begins a new quota when a jump of the clocks has ended the month", function()
+    local step, events = dofile("examples/billing/sim.lua").model.step, {}
+    local function accepts(name, time, arguments, result)
+      return (
+        step(events, { name = name, time = time, arguments = arguments, result = result })
+      )
+    end
+    local december_ms = 1701356400000 -- 2023-12-01 00:00 in Tokyo
+    assert.is_true(accepts("record", december_ms - 1, { id = "a", units = 30 }, "recorded"))
+    assert.is_true(accepts("record", december_ms, { id = "b", units = 4 }, "recorded"))
+    assert.is_true(accepts("correct", december_ms, { id = "a", units = 1 }, 30))
+    assert.is_true(accepts("usage", december_ms, {}, { month = "2023-12", units = 4 }))
+    assert.is_false(accepts("usage", december_ms, {}, { month = "2023-12", units = 5 }))
+  end)
+end)
