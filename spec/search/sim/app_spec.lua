@@ -78,13 +78,13 @@ local function is_found(folder, invariant, lines_max, environment)
   return text
 end
 
-describe("moonclave sim", function()
-  teardown(function()
-    for _, folder in ipairs(folders) do
-      os.execute("rm -r " .. folder)
-    end
-  end)
+teardown(function()
+  for _, folder in ipairs(folders) do
+    os.execute("rm -r " .. folder)
+  end
+end)
 
+describe("moonclave sim", function()
   it("finds an app that computes a different value on each node", function()
     local folder = app {
       ["sim.lua"] = example_sim,
@@ -339,4 +339,16 @@ return {
       assert.same(list, hashes())
     end
   )
+
+  it("shows a jump of the replicated time in the schedule of a failure #extra", function()
+    local folder = app {
+      ["fsm.lua"] = 'local fsm = require "moonclave.fsm" { version = 1 }\n'
+        .. "function fsm.commands.touch(state, _, ctx) state.time = ctx.time end return fsm",
+      ["sim.lua"] = "return { model = { step = function(_, operation)\n"
+        .. "  return operation.unknown or operation.time < 2e12 end } }",
+    }
+    local code, text = run(folder .. " --shrink-seconds 0")
+    assert.equal(1, code, text)
+    assert.matches("clocks are set wrong, and ctx.time jumps to 2043%-11", text)
+  end)
 end)

@@ -48,6 +48,7 @@ local function asks_of(workload)
       invoked_us = op.invoked_us,
       returned_us = op.returned_us,
       index = op.index,
+      time = op.time,
     }
   end
   return list

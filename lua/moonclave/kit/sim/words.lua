@@ -7,6 +7,7 @@ local values = require "moonclave.kit.linearizable.values"
 local M = {}
 
 local SHORT = 12 -- at most this many lines of requests between two faults, or else a summary
+local JUMP_MS = 600000 -- A smaller jump of the replicated time is not worth a line.
 
 ---Returns the number of different clients that have sent the requests.
 function M.client_count(asks)
@@ -116,6 +117,27 @@ local function culprit(result)
   return ""
 end
 
+-- Adds an event before each command that has seen a jump of the replicated time. A seed may set
+-- the clocks wrong apart from its numbered faults.
+local function add_time_jumps(asks, events)
+  local commands = {}
+  for _, ask in ipairs(asks) do
+    if ask.kind == "command" and ask.outcome == "ok" and ask.time then
+      commands[#commands + 1] = ask
+    end
+  end
+  table.sort(commands, function(a, b) return a.index < b.index end)
+  for i = 2, #commands do
+    local before, ask = commands[i - 1], commands[i]
+    local jump_ms = ask.time - before.time - (ask.returned_us - before.invoked_us) // 1000
+    if jump_ms > JUMP_MS then
+      local date = os.date("!%Y-%m-%d %H:%M UTC", ask.time // 1000)
+      local text = "clocks are set wrong, and ctx.time jumps to " .. date
+      events[#events + 1] = { ask.invoked_us, 0, text = text }
+    end
+  end
+end
+
 ---Returns the steps that led to the violation.
 ---@param result moonclave.sim.result  with strikes and asks
 ---@return { time_us: integer?, text: string }[]
@@ -140,6 +162,7 @@ function M.steps(result)
   for i, ask in ipairs(result.asks or {}) do
     events[#events + 1] = { ask.invoked_us or 0, i, ask = ask }
   end
+  add_time_jumps(result.asks or {}, events)
   for i, one in ipairs(result.story or result.deployed or {}) do
     events[#events + 1] = { one.time_us, i, text = one.text }
   end
