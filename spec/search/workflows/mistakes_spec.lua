@@ -149,3 +149,28 @@ describe("with workers that are slow, hang and die,", function()
     end)
   end
 end)
+
+describe("a compensation that no simulated worker takes for a minute #extra", function()
+  local function violation(action)
+    local folder <close> = shell.folder()
+    shell.write(
+      folder.path .. "/fsm.lua",
+      [[local fsm = require "moonclave.fsm" { version = 1 }
+      local flows = fsm.use("flows", require "moonclave.workflows")
+      function flows.define.main(flow) flow:add_compensation("tidy", {}) error { code = "no" } end
+      function fsm.commands.begin() flows.start { id = "w", name = "main" } end
+      return fsm]]
+    )
+    shell.write(
+      folder.path .. "/sim.lua",
+      ([[return { weights = { ["flows.work"] = 0 }, settings = { clients = 1 },
+        modules = { flows = { actions = { %s = function() end } } } }]]):format(action)
+    )
+    return sim.run({ app = folder.path, seed = 1, nodes = 1, duration = 70 }).violation
+  end
+
+  it("fails the run only if the app has no such action", function()
+    assert.matches('compensation "tidy" is not a command', violation("other").detail)
+    assert.is_nil(violation "tidy")
+  end)
+end)

@@ -127,10 +127,25 @@ end
 
 -- ---- invariants ----
 
-local function none_suspended(state)
-  local id, run = next(state.runs.suspended)
-  return not id,
-    id and ("the workflow %s (%s) is suspended: %s"):format(id, run.name, run.problem)
+-- An outage or a jump of the clocks can delay the first call of a compensation for so long that its
+-- workflow is suspended until a worker answers. That is only a mistake if the action does not exist.
+local function none_suspended(actions)
+  return function(state)
+    for _, id in ipairs(names.of(state.runs.suspended)) do
+      local run = state.runs.suspended[id]
+      local is_mistake = not run.awaits_worker
+      for _, step in ipairs(history.decode(run.steps)) do
+        if step.kind == "compensation" and step.calling and not actions[step.name] then
+          is_mistake = true
+        end
+      end
+      if is_mistake then
+        return false,
+          ("the workflow %s (%s) is suspended: %s"):format(id, run.name, run.problem)
+      end
+    end
+    return true
+  end
 end
 
 -- Each open workflow waits for something that can happen.
@@ -291,7 +306,7 @@ return function(name, options, settings, files, config, tally)
       end
     end,
     invariants = {
-      none_suspended = none_suspended,
+      none_suspended = none_suspended(actions),
       none_forgotten = none_forgotten,
       all_compensated = all_compensated,
       all_listed = all_listed,
