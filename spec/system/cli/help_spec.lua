@@ -202,7 +202,6 @@ describe("the commands", function()
                 1,
                 true
               )
-              break
             end
           end
         end
@@ -213,7 +212,6 @@ describe("the commands", function()
           if row.value then
             local text = expect.exit(2, run(("%s --%s"):format(name, flag)))
             assert.matches(("--%s needs a value: --%s "):format(flag, flag), text, 1, true)
-            break
           end
         end
       end)

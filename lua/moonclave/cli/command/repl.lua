@@ -37,7 +37,6 @@ an empty value to keep no history. Set NO_COLOR to turn colours off.
       short = "e",
       list = true,
       value = "EXPR",
-      missing = "-e needs an expression: -e 'members()'",
     },
     { "json", "print each result as a line of JSON, errors too (on standard error)" },
     { "yes", "do not ask for confirmation; same as -y" },

@@ -14,7 +14,6 @@
 --   default    the value if the flag is not given
 --   short      a letter: with "e", -e is the same flag
 --   list       true if the flag may be repeated; its value is then a list
---   missing    the error message for a flag without its value
 --   unstable   true if any release may change or remove the flag, which its help then says
 --   hidden     true if the flag is private, so that the help does not show it
 local collections = require "moonclave.cli.base.collections"
@@ -122,7 +121,6 @@ function M.set(name, command, options, flag, text)
   local row, setting = find(command, flag), nil
   if not row then setting = is_setting(command, flag) end
   if not row and not setting then unknown(name, command, flag) end
-  if text == nil and row and row.missing then usage("%s", row.missing) end
   if text == nil and (setting or row.value) then
     usage("--%s needs a value: --%s %s", flag, flag, setting and "VALUE" or row.value)
   end
