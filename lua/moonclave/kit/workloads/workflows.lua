@@ -128,7 +128,7 @@ end
 -- ---- invariants ----
 
 -- An outage or a jump of the clocks can delay the first call of a compensation for so long that its
--- workflow is suspended until a worker answers. That is only a mistake if the action does not exist.
+-- workflow is suspended until a worker answers. That is a mistake only if there is no such action.
 local function none_suspended(actions)
   return function(state)
     for _, id in ipairs(names.of(state.runs.suspended)) do
