@@ -18,8 +18,8 @@ local SYSTEM_PARTS = {
 }
 -- This has no newline, so that the lines of the code keep their numbers. The to-be-closed variable
 -- prevents tail calls, after which an error could not name the line.
-local LOCALS = "local state, ctx, command, query, cursor, print, range, pairs, next = ...; "
-  .. "local _exec <close>; "
+local LOCALS = "local state, ctx, command, query, cursor, print%s = ...; local _exec <close>; "
+local BATCH_LOCALS = ", range, pairs, next"
 
 local FIELDS = {
   batch = "integer",
@@ -554,7 +554,8 @@ local runs = (request.batch or is_dry_run) and host.runs() or {}
 local current = current_run(runs)
 if request.batch then check_batch(run_id, current) end
 local modules = outline_of_modules()
-local code, problem = load(LOCALS .. request.code, "@exec")
+local locals = LOCALS:format(request.batch and BATCH_LOCALS or "")
+local code, problem = load(locals .. request.code, "@exec")
 if not code then reject("bad_request", "%s", problem) end
 host.begin_code()
 local result = result_of(
@@ -565,9 +566,9 @@ local result = result_of(
   calls_of "query",
   request.cursor,
   host.print,
-  request.batch and noting_range or range,
-  request.batch and noting_pairs or pairs,
-  request.batch and noting_next or next
+  noting_range,
+  noting_pairs,
+  noting_next
 )
 local report = { applied = not is_dry_run, run = run_id }
 report.result, report.output = host.begin_report(result)
