@@ -249,6 +249,9 @@ describe("the client memory limit", function()
     local batch = call(1, "text", { size = 10000 }):rep(100)
     cluster.eventually("the log says why", function()
       reader.stream:write(batch)
+      -- Waits for the node. Otherwise a slow one would accept so many batches at once that their
+      -- answers fill all of its memory, and it might close this connection.
+      self:read(1, "other")
       return self.c
         :log("n1")
         :find "the client 127.0.0.1:%d+ does not read its answers.*config set client_memory_max"
