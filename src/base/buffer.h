@@ -58,14 +58,15 @@ static inline bool slice_take_prefix(struct slice *text, const char *prefix)
 /* Returns true if `text` equals `word`, ignoring case. */
 static inline bool slice_is_word(struct slice text, const char *word)
 {
-    return text.size == strlen(word) && strncasecmp((const char *)text.data, word, text.size) == 0;
+    return text.size == strlen(word) &&
+           (text.size == 0 || strncasecmp((const char *)text.data, word, text.size) == 0);
 }
 /* Copies the bytes to `out` as a C string. Returns false and leaves `out` alone if they do not fit
  * or contain a zero. */
 static inline bool slice_to_text(struct slice text, char *out, size_t size)
 {
-    if (text.size >= size || memchr(text.data, 0, text.size) != NULL) return false;
-    memcpy(out, text.data, text.size);
+    if (text.size >= size || (text.size > 0 && memchr(text.data, 0, text.size))) return false;
+    if (text.size > 0) memcpy(out, text.data, text.size);
     out[text.size] = 0;
     return true;
 }

@@ -98,8 +98,9 @@ static enum error_code write_call(const struct call *call, struct slice argument
     /* The role that an action needs was looked up by its name as it stands in the path. */
     if (kind == REQUEST_ADMIN && !slice_equal(call->rest, buffer_slice(&decoded)))
         code = ERROR_BAD_REQUEST;
+    const struct slice function = *name == 0 ? buffer_slice(&decoded) : slice_text(name);
     mp_write_array(out, 2);
-    mp_write_string(out, *name == 0 ? buffer_slice(&decoded) : slice_text(name));
+    mp_write_string(out, function);
     if (code != ERROR_OK) {
         error_set(error, code, "the name of the %s is not valid",
                   kind == REQUEST_ADMIN   ? "action"
@@ -111,7 +112,7 @@ static enum error_code write_call(const struct call *call, struct slice argument
     } else if (body.size > 0) {
         code = read_json(call, true, out, error);
     } else if (arguments.size > 0) {
-        write_parameters(call, buffer_slice(&decoded), arguments, out);
+        write_parameters(call, function, arguments, out);
     } else {
         mp_write_array(out, 0); /* an empty table */
     }
