@@ -63,7 +63,9 @@ end
 -- `write` sends commands to which the patched program gives another outcome.
 local function it_cannot_change_the_past(write)
   cluster.it("is stopped by upgrade check, by a restore and by a node's replay", function()
-    local service <close> = services.new(OLD, { nodes = 1 })
+    -- By default, four seconds of applying lead to a snapshot, which would leave nothing to replay.
+    local flags = { "--snapshot-log-bytes=4GiB" }
+    local service <close> = services.new(OLD, { nodes = 1, flags = flags })
     local c = service.cluster:start()
     local archive = archived(service, function()
       write(service)
