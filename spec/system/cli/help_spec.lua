@@ -207,6 +207,15 @@ describe("the commands", function()
         end
       )
 
+      it("rejects an empty name of a file or a folder, as from an unset variable", function()
+        for flag, row in pairs(help.flags) do
+          if row.value == "FILE" or row.value == "DIR" then
+            local text = expect.exit(2, run(("%s --%s '' --zzzz"):format(name, flag)))
+            assert.matches(("--%s is empty"):format(flag), text, 1, true)
+          end
+        end
+      end)
+
       it("reports a flag whose value is missing", function()
         for flag, row in pairs(help.flags) do
           if row.value then

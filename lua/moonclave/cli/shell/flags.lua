@@ -24,6 +24,8 @@ local M = {}
 
 local NAME_MAX = 64
 local UNIT_S = { s = 1, min = 60, h = 3600, d = 86400 }
+-- The values that name a file or a folder. An empty name usually comes from an unset variable.
+local PATHS = { APP = true, DIR = true, FILE = true, ["FILE|DIR"] = true }
 
 -- Every command that talks to nodes has these two flags (client/credentials.lua).
 M.SECRET = { "secret-file", "the cluster's secret (MOONCLAVE_SECRET_FILE)", value = "FILE" }
@@ -92,6 +94,7 @@ local function value_of(row, text)
     if text == "false" then return false end
     usage("--%s=%s: must be true or false, or have no value", row[1], text)
   end
+  if text == "" and PATHS[row.value] then usage("--%s is empty: give a path", row[1]) end
   if collections.contains(row.one_of, text) then return text end
   if row.one_of then
     usage("--%s %s: must be %s", row[1], text:sub(1, 32), table.concat(row.one_of, " or "))
