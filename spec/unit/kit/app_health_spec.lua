@@ -1,6 +1,9 @@
 -- The problems that an app reports about itself, in the test kit and in seeded runs.
+local apps = require "moonclave.kit.sim.app"
+local seeds = require "moonclave.kit.sim.seed"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
+local trims = require "moonclave.kit.sim.trim"
 
 local HEAD = [[
 local fsm = require "moonclave.fsm" { version = 1 }
@@ -146,7 +149,13 @@ describe("an app's own problems", function()
     -- The function runs after every command, so many injected failures happen in it.
     local app = write "function fsm.health() return {} end"
     shell.write(app .. "/sim.lua", "return { settings = { state_every = 1 } }")
-    assert.equal(20, sim.check(app, { faults = "no_memory", jobs = 1 }).seeds)
+    local trim, exhausted = { kinds = trims.kinds_left_out "no_memory" }, 0
+    for seed = 1, 20 do
+      local result = seeds.run(assert(apps.load(app)), { seed = seed, trim = trim })
+      assert.is_nil(result.violation)
+      exhausted = exhausted + result.coverage.fsm_exhausted
+    end
+    assert.is_true(exhausted > 0)
   end)
 
   it("are passed to the invariants of sim.lua", function()
