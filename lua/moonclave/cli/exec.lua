@@ -184,6 +184,10 @@ local function lines_of_progress(preview, options)
     if progress.epoch ~= preview.epoch then
       add(lines, "warning", "a restore or an import has come after its last batch")
     end
+    if progress.version and progress.version ~= preview.version then
+      local text = "its last batch ran in version %d of the app, which now has version %d"
+      add(lines, "warning", text:format(progress.version, preview.version))
+    end
   elseif options.restart then
     if is_unfinished then add(lines, "replaces", describe(progress)) end
     add(lines, "warning", "nothing is undone, so what earlier batches changed may change again")
@@ -269,7 +273,7 @@ function M.run(cluster, code, options)
   table.insert(shown, preview_text(preview))
   if options.dry_run then return preview, table.concat(shown, "\n") end
   cluster:print(table.concat(shown, "\n"))
-  request.run = preview.run
+  request.run, request.version = preview.run, preview.version
   if not options.skip_compare then request.fingerprint = preview.fingerprint end
   request.dry_run, request.reason, request.epoch = nil, options.reason, preview.epoch
   request.max_rows = options.max_rows or preview.total_rows

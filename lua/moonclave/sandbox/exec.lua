@@ -3,7 +3,7 @@
 -- src/script/fsm/features/exec.c provides `host`, and guide/reference/http.md describes the request
 -- and the result.
 -- luacheck: read globals copy moonclave null range
-local request, state, ctx, host, is_dry_run = ...
+local request, state, ctx, host, is_dry_run, app_version = ...
 
 local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
 local SHOWN_BYTES_MAX, SHOWN_KEYS_MAX = 200, 20 -- of one value in a difference
@@ -33,6 +33,7 @@ local FIELDS = {
   reason = "string",
   replaces = "integer",
   run = "integer",
+  version = "integer",
 }
 
 local function reject(code, format, ...) error { code = code, message = format:format(...) } end
@@ -487,9 +488,9 @@ end
 
 -- ---- runs of batches ----
 
--- host.runs() returns a list of { id, batches, cursor, code_hash, epoch, time_ms }. A run without a
--- cursor has finished. health.c reads this list too. Only one run can be unfinished, so the list
--- has only the latest run, unless it comes from a backup of 0.6.0.
+-- host.runs() returns a list of { id, batches, cursor, code_hash, epoch, version, time_ms }. A run
+-- without a cursor has finished. health.c reads this list too. Only one run can be unfinished, so
+-- the list has only the latest run. A backup of 0.6.0 may have several, which lack `version`.
 
 -- Returns the unfinished run, or else the latest one, or nil.
 local function current_run(runs)
@@ -524,6 +525,7 @@ local function keep_batch(id, runs, cursor)
     cursor = cursor,
     code_hash = host.hash(request.code),
     epoch = ctx.epoch,
+    version = app_version,
     time_ms = ctx.time,
   }
   host.keep_runs(kept)
@@ -535,6 +537,7 @@ local function progress_of(run)
     batches = run.batches,
     cursor = run.cursor,
     epoch = run.epoch,
+    version = run.version,
     time = run.time_ms,
     same_code = run.code_hash == host.hash(request.code),
   }
@@ -548,6 +551,11 @@ if request.epoch and request.epoch ~= ctx.epoch then
     "data_replaced",
     "a restore or an import has come after the preview: nothing was changed"
   )
+end
+if request.version and request.version ~= app_version then
+  local text = "the app's version has gone from %d to %d since the preview: nothing was changed. "
+    .. "Check that the code suits the migrated data"
+  reject("version_changed", text, request.version, app_version)
 end
 local run_id = request.run or request.batch and ctx.index
 local runs = (request.batch or is_dry_run) and host.runs() or {}
@@ -590,7 +598,7 @@ if request.fingerprint and request.fingerprint ~= fingerprint then
   reject("data_changed", "the data has changed since the preview: nothing was changed")
 end
 if is_dry_run then
-  report.fingerprint = fingerprint
+  report.fingerprint, report.version = fingerprint, app_version
   report.progress = current and progress_of(current)
 elseif request.batch then
   keep_batch(run_id, runs, next_cursor)

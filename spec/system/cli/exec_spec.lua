@@ -212,20 +212,36 @@ describe("moonclave exec", function()
     has(expect.exit(1, exec "print(6 * 7) error 'no'"), "output    42\n", "exec:1: no")
   end)
 
-  cluster.it("stops its batches at a restore", function()
-    start(1)
-    must("backup", path "backup", address())
-    local code = "state.n = 1 return (cursor or 0) + 1"
-    local words = { "exec", address(), "-e", code, "--batches", "--yes" }
+  local ENDLESS = "state.n = 1 return (cursor or 0) + 1"
+
+  -- Runs a command of the program during endless batches, and waits until those have stopped.
+  local function interrupt_batches(...)
+    local words = { "exec", address(), "-e", ENDLESS, "--batches", "--yes" }
     local batches = cluster.process(cluster.program, words, { log = path "log" })
     local _ <close> = setmetatable(
       {},
       { __close = function() cluster.signal(batches, "sigkill") end }
     )
     cluster.eventually("a batch is applied", function() return all() == "1AAA" end)
-    must("restore", path "backup", address(), "--yes")
+    must(...)
     cluster.wait(batches)
+  end
+
+  cluster.it("stops its batches at a restore", function()
+    start(1)
+    must("backup", path "backup", address())
+    interrupt_batches("restore", path "backup", address(), "--yes")
     assert.equal("0AAA", all())
+  end)
+
+  cluster.it("stops its batches at a migration, and warns of it when they resume", function()
+    start(1)
+    local migration = "fsm.version = 2 function fsm.migrate() return { n = 100 } end return fsm"
+    shell.write(path "app/fsm.lua", (FSM:gsub("return fsm$", migration)))
+    interrupt_batches("deploy", path "app", address(), "--yes")
+    assert.equal("100AAA", all())
+    has(shell.read(path "log"), "from 0 to 2", "The earlier batches stay applied")
+    has(expect.exit(0, exec("return", "--resume", "--yes")), "ran in version 0 of the app")
   end)
 end)
 

@@ -163,6 +163,16 @@ describe("a one-off transaction", function()
     assert(c:exec("", { epoch = epoch }))
   end)
 
+  it("is rejected if the app has another version than in its preview", function()
+    local version = preview("").version
+    assert(c:deploy { ["fsm.lua"] = APP .. "-- changed" })
+    assert(c:exec("", { version = version }))
+    local migrating =
+      APP:gsub("version = 1 }", "version = 2 } function fsm.migrate(state) return state end")
+    assert(c:deploy { ["fsm.lua"] = migrating })
+    assert.equal("version_changed", select(2, c:exec("", { version = version })).code)
+  end)
+
   describe("with the fingerprint of its preview #extra", function()
     local function apply_after(code, meanwhile)
       local fingerprint = preview(code).fingerprint

@@ -458,8 +458,9 @@ static int run(lua_State *L)
     lua_pushvalue(L, 1);
     luaL_setfuncs(L, functions, 1);
     lua_pushboolean(L, exec->call.is_dry_run);
+    lua_pushinteger(L, fsm->app->version);
     state_before_writes(fsm->state, save_old_value, exec);
-    lua_call(L, 5, 1);
+    lua_call(L, 6, 1);
     state_before_writes(fsm->state, NULL, NULL);
     fsm_set_limits(fsm, &fsm->settings);
     fsm_encode_plain(L, lua_gettop(L), exec->call.reply);
