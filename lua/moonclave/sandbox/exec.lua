@@ -379,6 +379,10 @@ local function note_positions(cursor)
   end
 end
 
+local AHEAD_OF_PAIRS = "the batch reads %s with pairs or next, returns one of its keys and inserts "
+  .. "a higher key, which a later batch could meet: nothing was changed. Use a range with the "
+  .. "option `reverse`. If the cursor does not come from this table, loop over copy(%s)"
+
 local function check_new_key(path)
   local parent = state
   for i = 1, #path - 1 do
@@ -391,6 +395,7 @@ local function check_new_key(path)
   end
   if is_met then
     local name = table.concat({ "state", table.unpack(path, 1, #path - 1) }, ".")
+    if positions[parent] then reject("index_changed", AHEAD_OF_PAIRS, name, name) end
     reject("index_changed", AHEAD, name, "key")
   end
 end

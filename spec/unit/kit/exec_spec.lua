@@ -401,10 +401,30 @@ describe("a one-off transaction", function()
       } do
         assert.equal("ok", outcome(code), code)
       end
+      local APPENDS = "for _ in %s do end table.insert(state.list, 'c') return { id = 2 }"
+      local _, rejection = c:exec(APPENDS:format "pairs(state.list)", { batch = 1 })
+      assert.matches("loop over copy(state.list)", rejection.message, 1, true)
+      assert.equal("ok", outcome(APPENDS:format "pairs(copy(state.list))"))
       for _, name in ipairs { "pairs", "next" } do
         local _, err = c:exec(("\n%s(state.none)"):format(name), { batch = 1 })
         assert.matches("^exec:2: bad argument #1 to '" .. name, err.message)
       end
+    end)
+
+    it("changes nothing if it returns the cursor that it was given", function()
+      for _, result in ipairs { "7", "{ id = 7, list = 'a' }", "{ [7] = true }" } do
+        local code = "state.n = state.n + 1 return " .. result
+        local first = assert(c:exec(code, { batch = 1 }))
+        local before = c:query "all"
+        local second = { run = first.run, batch = 2 }
+        second.cursor = json.decode(json.encode(first.result))
+        assert.equal("bad_request", error_of(code, second))
+        assert.same(before, c:query "all")
+        assert(c:exec("", second))
+      end
+      local first = { batch = 1, cursor = { id = 7 } }
+      assert.equal("bad_request", error_of("return cursor", first))
+      assert(c:exec("cursor.id = 8 return cursor", first))
     end)
 
     it("replaces only the run that it names, and only if it is applied", function()
