@@ -213,7 +213,6 @@ local function run_batches(cluster, request, seconds)
   -- The progress is shown with --json too, because an interrupted run needs it.
   io.stderr:write "if this is interrupted, continue with --resume\n"
   repeat
-    local cursor = request.cursor ~= nil and printer.json(request.cursor) or nil
     local report, err = send(cluster, request, seconds)
     if err then advise_on_batches(err, request) end
     must(report, err)
@@ -228,14 +227,6 @@ local function run_batches(cluster, request, seconds)
     request.batch, request.fingerprint, request.replaces = number + 1, nil, nil
     add(lines, "batch " .. number, totals_text(report))
     io.stderr:write(table.concat(lines, "\n"), "\n")
-    if reached and reached == cursor then
-      fail(
-        "bad_request",
-        "batch %d has returned its own cursor, so it would repeat for ever: "
-          .. "return the last key, or nil at the end",
-        number
-      )
-    end
   until not reached
   return sum, "applied: " .. totals_text(sum)
 end

@@ -519,6 +519,16 @@ local function check_batch(id, current)
   end
 end
 
+-- Returns the hash of the cursor that a batch gets, if it gets one. The stored cursor is preferred,
+-- because JSON may have changed the keys of the one in the request.
+local function hash_of_cursor(current)
+  if not request.batch or request.cursor == nil then return nil end
+  return host.hash(request.batch > 1 and current.cursor or request.cursor)
+end
+
+local OWN_CURSOR = "batch %d has returned its own cursor, so it would repeat for ever: nothing was "
+  .. "changed. Begin the loop after `cursor`, and return the last key, or nil at the end"
+
 local function keep_batch(id, runs, cursor)
   local kept = {}
   for _, run in ipairs(runs) do
@@ -566,7 +576,7 @@ local run_id = request.run or request.batch and ctx.index
 local runs = (request.batch or is_dry_run) and host.runs() or {}
 local current = current_run(runs)
 if request.batch then check_batch(run_id, current) end
-local modules = outline_of_modules()
+local modules, cursor_hash = outline_of_modules(), hash_of_cursor(current)
 local locals = LOCALS:format(request.batch and BATCH_LOCALS or "")
 local code, problem = load(locals .. request.code, "@exec")
 if not code then reject("bad_request", "%s", problem) end
@@ -593,6 +603,9 @@ if outline_of_modules() ~= modules then
   )
 end
 local next_cursor = request.batch and report.result ~= null and report.result or nil
+if cursor_hash and next_cursor and host.hash(next_cursor) == cursor_hash then
+  reject("bad_request", OWN_CURSOR, request.batch)
+end
 note_positions(next_cursor)
 report.total_rows = add_rows(report, next_cursor ~= nil)
 report.total_keys = add_keys(report, next_cursor ~= nil)

@@ -1,4 +1,5 @@
 -- One-off transactions in the test kit: their effects, their reports, and their errors.
+local json = require "moonclave.json"
 local monitor = require "moonclave.node.monitor.app"
 local native = require "native.machine"
 local shell = require "support.shell"
