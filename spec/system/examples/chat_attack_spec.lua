@@ -157,6 +157,29 @@ local function use_chat(ann)
   return seconds
 end
 
+-- The lines that the attack causes for as long as it lasts. The node logs each of them at most once
+-- a second, after a line that says how many it has left out.
+local REPEATED = { "a request got the status", "exceed user_rate_max", "the route .* is slow" }
+
+local function check_log(log, seconds)
+  local lines = shell.lines(log)
+  local others = #lines
+  for _, pattern in ipairs(REPEATED) do
+    local count = 0
+    for i, line in ipairs(lines) do
+      if line:find(pattern) then
+        count = count + 1
+        others = others - (lines[i - 1]:find "were left out" and 2 or 1)
+      end
+    end
+    assert.is_true(
+      count < 2 + seconds,
+      ("%d lines with `%s` in:\n%s"):format(count, pattern, log)
+    )
+  end
+  assert.is_true(others < 150 + 2 * seconds, log)
+end
+
 describe("the chat example under attack", function()
   cluster.it("serves an honest user, and its logs and memory stay bounded #extra", function()
     local c <close> = cluster.new { nodes = 1, app = "examples/chat" }
@@ -171,7 +194,7 @@ describe("the chat example under attack", function()
       follow_many(accounts[i], crowd)
     end
 
-    local attacks, seen, figures = list_attacks(c, accounts), {}, nil
+    local attacks, seen, figures, log = list_attacks(c, accounts), {}, nil, nil
     cluster.with_clients(#attacks, function(number, going)
       local status, client, path, body, header = table.unpack(attacks[number])
       while going() do
@@ -192,7 +215,8 @@ describe("the chat example under attack", function()
       figures.live_runs = metric(c, "live_query_runs_total")
       figures.raft_bytes = metric(c, "disk_written_bytes_total")
       figures.resident_bytes = metric(c, "process_resident_memory_bytes")
-      figures.log_lines = select(2, c:log("n1"):gsub("\n", ""))
+      log = c:log "n1"
+      figures.log_lines = #shell.lines(log)
       figures.seconds = now() - began
       c:kill "n1" -- so that the attackers do not wait for their password hashes
     end)
@@ -201,7 +225,7 @@ describe("the chat example under attack", function()
     end
     -- The limits are rates, so these bounds grow with the time that the test has taken.
     assert.is_true(figures.raft_bytes < MIB + figures.seconds * MIB / 4, figures.raft_bytes)
-    assert.is_true(figures.log_lines < 150 + 2 * figures.seconds, c:log "n1")
+    check_log(log, figures.seconds)
     if (os.getenv "SANITIZE" or "") == "" then
       assert.is_true(figures.resident_bytes < 512 * MIB, figures.resident_bytes)
     end
