@@ -184,6 +184,7 @@ describe("`member drain`", function()
     )
     c:join("n4", "n1")
     c:wait_for_members("n1", "n1 voter, n2 voter, n3 voter, n4 learner")
+    c:catch_up "n4" -- A drain waits only for a spare that responds.
     must(c, "transfer", "n1")
     local text = expect.exit(1, run(c, "drain", "n2", "--timeout=2"))
     says(text, "n2 is marked as drained, but the drain has not finished in time")
