@@ -2,9 +2,11 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "dkjson"
+local moonclave = require "moonclave"
 local shell = require "support.shell"
 
 local THREE_VOTERS = 'return require "moonclave.policy" { voters = 3 }'
+local FIXED_VOTERS = 'return { plan = function() return { voters = { "n1", "n2", "n3" } } end }'
 
 local function run(c, ...)
   local arguments = { "member", ... }
@@ -23,6 +25,18 @@ local function marks(c, field)
     found[member.id] = member[field] or nil
   end
   return found
+end
+
+-- Returns how long a member has been silent in the policy's view. The list of members cannot say
+-- that, because it has no `contact_ms` for a member that has never responded to the present leader.
+local function silent_ms(c, id)
+  local address = c:address(c:leader())
+  local client <close> = assert(moonclave.connect { addresses = { address } })
+  local view = assert(client:rpc("policy/view", nil, { address = address })).view
+  for _, member in ipairs(view and view.members or {}) do
+    if member.id == id then return member.silent_ms end
+  end
+  return 0
 end
 
 -- Starts n1 to n3 with this policy.lua, and then n4 as a spare if `has_spare` is true.
@@ -154,27 +168,26 @@ describe("`member drain`", function()
   end)
 
   cluster.it("leaves no mark if the policy would ignore it", function()
-    local c <close> =
-      started('return { plan = function() return { voters = { "n1", "n2", "n3" } } end }', true)
+    local c <close> = started(FIXED_VOTERS, true)
     says(must(c, "drain", "n2"), "n2 keeps its vote by the policy's plan")
     local text = expect.exit(1, run(c, "drain", "n3"))
     says(text, "the policy would keep the vote of n2, n3, and give none to n4")
     assert.same({ n2 = true }, marks(c, "drained"))
   end)
 
-  cluster.it("does not count a voter that is down among those that remain", function()
-    local c <close> =
-      started('return { plan = function() return { voters = { "n1", "n2", "n3" } } end }', true)
-    must(c, "transfer", "n1")
-    c:kill "n3"
-    cluster.eventually(
-      "n3 is silent",
-      function() return (marks(c, "contact_ms").n3 or 0) >= 3000 end
-    )
-    local text = expect.exit(1, run(c, "drain", "n2", "--timeout=5"))
-    says(text, "nothing was changed: only 1 of 3 voters would remain")
-    assert.same({}, marks(c, "drained"))
-  end)
+  for order, first_leader in pairs { before = "n2", after = "n1" } do
+    cluster.it("does not count a voter that died " .. order .. " the last election", function()
+      local c <close> = started(FIXED_VOTERS, true)
+      must(c, "transfer", first_leader)
+      c:catch_up "n3"
+      c:kill "n3"
+      must(c, "transfer", "n1")
+      cluster.eventually("n3 is silent", function() return silent_ms(c, "n3") >= 3000 end)
+      local text = expect.exit(1, run(c, "drain", "n2", "--timeout=5"))
+      says(text, "nothing was changed: only 1 of 3 voters would remain")
+      assert.same({}, marks(c, "drained"))
+    end)
+  end
 
   cluster.it("says in which state it leaves the member after a timeout", function()
     local c <close> = started(THREE_VOTERS)
