@@ -352,8 +352,9 @@ void bootstrap_poll(struct host *host)
     bool due = bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->target) &&
                host->now_us >= bootstrap->ask_us;
     if (!due || host->stop.stage != STOP_NONE) return;
-    if (bootstrap->request_id != 0 && !bootstrap->ask_again) try_another(bootstrap);
-    bootstrap->asked_again = bootstrap->ask_again;
+    bool unanswered = bootstrap->request_id != 0;
+    if (unanswered && !bootstrap->ask_again) try_another(bootstrap);
+    bootstrap->asked_again = unanswered && bootstrap->ask_again;
     bootstrap->ask_again = false;
     mp_write_array(scratch_clear(host), 2);
     mp_write_text(&host->scratch, "join");

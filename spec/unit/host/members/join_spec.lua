@@ -290,6 +290,22 @@ describe("a node that joins", function()
     assert.equal("n3", (asks_after(w, 1)))
   end)
 
+  for code, next_asked in pairs { not_leader = "n1", unavailable = "n3", overloaded = "n2" } do
+    it("may repeat its next request too, after a hello and the reply " .. code, function()
+      local w <close> = joiner()
+      assert(says_hello(w, "n2"))
+      assert(says_hello(w, "n3"))
+      local _, request_id = asks(w)
+      assert(says_hello(w, "n2"))
+      local body = code == "not_leader" and { leader_address = w.peers[1] }
+      answers(w, "n2", request_id, code, body)
+      assert(says_hello(w, "n1"))
+      assert.equal(next_asked, (asks_after(w, HEARTBEAT_MS)))
+      assert(says_hello(w, next_asked))
+      assert.equal(next_asked, (asks_after(w, HEARTBEAT_MS)), "the request is not repeated")
+    end)
+  end
+
   it("asks other members if one keeps saying hello but never answers", function()
     local w <close> = joiner()
     assert(says_hello(w, "n2"))
