@@ -610,10 +610,20 @@ function cluster:members(name, field)
   return table.concat(list, ", ")
 end
 
+local function number_in(status, field)
+  return tonumber((status or ""):match('"' .. field .. '":(%d+)'))
+end
+
+-- Waits until `members` returns `wanted`, and that configuration is committed. A node lists a
+-- change as soon as it is in its log, but the leader rejects other changes until it is committed.
 function cluster:wait_for_members(name, wanted, field)
   M.eventually(name .. " sees " .. wanted, function()
     local now = self:members(name, field)
-    return now == wanted, now
+    local status = now == wanted and self:status(name)
+    if not status then return false, now end
+    local is_committed = status:find('"joint":false', 1, true)
+      and number_in(status, "commit_index") >= number_in(status, "configuration_index")
+    return is_committed, "the change is not committed"
   end)
 end
 
@@ -633,13 +643,10 @@ end
 -- Waits until a node has applied all that the leader has committed. A follower may answer a command
 -- before it has applied it, so its status, snapshots and stale reads can still lack that command.
 function cluster:catch_up(name)
-  local function index_of(node, field)
-    return tonumber((self:status(node) or ""):match('"' .. field .. '":(%d+)'))
-  end
   local committed
   M.eventually(name .. " has caught up", function()
-    committed = committed or index_of(self:leader(), "commit_index")
-    return committed and (index_of(name, "applied_index") or -1) >= committed
+    committed = committed or number_in(self:status(self:leader()), "commit_index")
+    return committed and (number_in(self:status(name), "applied_index") or -1) >= committed
   end)
 end
 

@@ -5,6 +5,7 @@ local json = require "dkjson"
 local moonclave = require "moonclave"
 local shell = require "support.shell"
 
+local STABLE_MS = 300 -- policy_stable_ms, as support/cluster.lua sets it
 local THREE_VOTERS = 'return require "moonclave.policy" { voters = 3 }'
 local FIXED_VOTERS = 'return { plan = function() return { voters = { "n1", "n2", "n3" } } end }'
 
@@ -27,16 +28,17 @@ local function marks(c, field)
   return found
 end
 
--- Returns how long a member has been silent in the policy's view. The list of members cannot say
--- that, because it has no `contact_ms` for a member that has never responded to the present leader.
-local function silent_ms(c, id)
-  local address = c:address(c:leader())
-  local client <close> = assert(moonclave.connect { addresses = { address } })
-  local view = assert(client:rpc("policy/view", nil, { address = address })).view
-  for _, member in ipairs(view and view.members or {}) do
-    if member.id == id then return member.silent_ms end
-  end
-  return 0
+-- Waits until a member's duration, such as "silent_ms", has reached `ms` in the policy's view. The
+-- list of members has no `contact_ms` for a member that has never responded to the present leader.
+local function wait_in_view(c, id, duration, ms)
+  local client <close> = assert(moonclave.connect { addresses = { c:address "n1" } })
+  cluster.eventually(("%s of %s is %d"):format(duration, id, ms), function()
+    local view =
+      assert(client:rpc("policy/view", nil, { address = c:address(c:leader()) })).view
+    for _, member in ipairs(view and view.members or {}) do
+      if member.id == id then return member[duration] >= ms, member[duration] end
+    end
+  end)
 end
 
 -- Starts n1 to n3 with this policy.lua, and then n4 as a spare if `has_spare` is true.
@@ -53,10 +55,7 @@ local function started(policy, has_spare)
   if not has_spare then return c end
   c:join("n4", "n1")
   c:wait_for_members("n1", "n1 voter, n2 voter, n3 voter, n4 learner")
-  cluster.eventually("n4 is ready to vote", function()
-    local reason = marks(c, "reason").n4
-    return not (reason or ""):find "not yet been healthy" and marks(c, "wanted").n4, reason
-  end)
+  wait_in_view(c, "n4", "stable_ms", STABLE_MS)
   return c
 end
 
@@ -66,13 +65,14 @@ describe("a pin", function()
     function()
       local c <close> = started(THREE_VOTERS, true)
       must(c, "transfer", "n1")
+      must(c, "promote", "n2") -- Without a pin, n2 would yield instead if it lagged.
       says(
         must(c, "promote", "n4"),
         "n4 is a voter, and is pinned\nthe policy then makes n3 a learner"
       )
       c:wait_for_members("n1", "n1 voter, n2 voter, n3 learner, n4 voter")
       assert.equal("n4 is not pinned\n", must(c, "unpin", "n4"))
-      assert.same({}, marks(c, "pin"))
+      assert.same({ n2 = "voter" }, marks(c, "pin"))
     end
   )
 
@@ -182,7 +182,7 @@ describe("`member drain`", function()
       c:catch_up "n3"
       c:kill "n3"
       must(c, "transfer", "n1")
-      cluster.eventually("n3 is silent", function() return silent_ms(c, "n3") >= 3000 end)
+      wait_in_view(c, "n3", "silent_ms", 3000)
       local text = expect.exit(1, run(c, "drain", "n2", "--timeout=5"))
       says(text, "nothing was changed: only 1 of 3 voters would remain")
       assert.same({}, marks(c, "drained"))
