@@ -5,7 +5,8 @@ local json = require "dkjson"
 local moonclave = require "moonclave"
 local shell = require "support.shell"
 
-local STABLE_MS = 300 -- policy_stable_ms, as support/cluster.lua sets it
+-- With a policy_stable_ms below the election timeout, the spare replaces a voter that lags briefly.
+local STABLE_MS = 2000
 local THREE_VOTERS = 'return require "moonclave.policy" { voters = 3 }'
 local FIXED_VOTERS = 'return { plan = function() return { voters = { "n1", "n2", "n3" } } end }'
 
@@ -43,7 +44,8 @@ end
 
 -- Starts n1 to n3 with this policy.lua, and then n4 as a spare if `has_spare` is true.
 local function started(policy, has_spare)
-  local c = cluster.new { flags = { "--policy-interval-ms=50" } }
+  local c =
+    cluster.new { flags = { "--policy-interval-ms=50", "--policy-stable-ms=" .. STABLE_MS } }
   c.app = c.folder .. "/app"
   shell.must("cp -r examples/kv '%s'", c.app)
   if policy then cluster.write_file(c.app .. "/policy.lua", policy) end
