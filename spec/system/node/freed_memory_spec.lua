@@ -74,7 +74,11 @@ describe("a node", function()
       local c <close> = cluster.new {
         nodes = 5,
         patient = true,
-        flags = { "--entry-bytes-max=9000000", "--log-cache-bytes-max=0" },
+        flags = {
+          "--entry-bytes-max=9000000",
+          "--log-cache-bytes-max=0",
+          "--election-timeout-ms=8000", -- The limit below does not allow for a change of leader.
+        },
       }
       c.app = c.folder .. "/fsm.lua"
       cluster.write_file(c.app, APP)
