@@ -1,7 +1,7 @@
 -- The RPC client: `require "moonclave"`. It connects to a cluster, sends commands and queries, and
--- follows the leader. cli/client/README.md has a first script, and documents every call.
+-- follows the leader. client/README.md has a first script, and documents every call.
 local channel = require "moonclave.channel"
-local client = require "moonclave.cli.client.client"
+local client = require "moonclave.client.client"
 
 ---@class moonclave
 local M = {}

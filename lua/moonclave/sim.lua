@@ -17,7 +17,7 @@
 -- Elsewhere call sim.busted().
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsmcore"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 
 -- The files of some modules, such as moonclave.timezones, are not where Lua's own searchers look.
 if package.searchers[#package.searchers] ~= fsm.library_search then

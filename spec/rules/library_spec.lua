@@ -4,6 +4,7 @@ local fsm = require "moonclave.fsmcore"
 local shell = require "support.shell"
 
 local PUBLIC = fsm.public_names()
+local TOOLS = { base = true, client = true, kit = true, cli = true }
 local IN_BUNDLE = "lua_modules/share/lua/5.4/moonclave/"
 
 local function find(arguments) return shell.lines(shell.must("find %s | sort", arguments)) end
@@ -86,9 +87,14 @@ describe("the Lua library", function()
   end)
 
   it("lets no file that runs on a node load the test kit or the commands", function()
-    local function allowed(folder) return folder ~= "kit" and folder ~= "cli" end
+    local function allowed(folder) return not TOOLS[folder] end
     for _, folder in ipairs { "modules", "node", "worker" } do
       assert.same({}, wrong_loads("lua/moonclave/" .. folder, allowed))
     end
+  end)
+
+  it("lets only the commands load the commands", function()
+    local function allowed(folder) return folder ~= "cli" end
+    assert.same({}, wrong_loads("lua ! -path 'lua/moonclave/cli/*'", allowed))
   end)
 end)

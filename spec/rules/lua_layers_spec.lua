@@ -1,16 +1,20 @@
 -- Checks the order of the Lua tools, which the table in lua/moonclave/cli/README.md gives. A part
--- is a folder or a file directly in cli/ or kit/, and may require only the parts listed before it.
+-- is base/, client/, or a folder or a file directly in cli/ or kit/. It may require only the parts
+-- that are listed before it.
 local shell = require "support.shell"
 
 -- The public names that lead into the tools.
-local ENTRY_POINTS = { moonclave = "cli/client", ["moonclave.sim"] = "kit/sim" }
+local ENTRY_POINTS = { moonclave = "client", ["moonclave.sim"] = "kit/sim" }
+
+-- The parts that are folders directly in lua/moonclave.
+local FOUNDATIONS = { base = true, client = true }
 
 -- Returns the position of each part in the README's tables.
 local function read_ranks(readme)
   local ranks = {}
   for position, name in readme:gmatch "\n| ()[`[]([%w_/]+)" do
     name = name:gsub("/$", "")
-    ranks[name:find "^kit/" and name or "cli/" .. name] = position
+    ranks[(FOUNDATIONS[name] or name:find "^kit/") and name or "cli/" .. name] = position
   end
   return ranks
 end
@@ -18,6 +22,7 @@ end
 -- Returns the part to which a path or a module's name belongs, or nil if it is outside the tools.
 local function part_of(name)
   local top, part = name:match "moonclave[./](%a+)[./]([%w_]*)"
+  if FOUNDATIONS[top] then return top end
   return (top == "cli" or top == "kit") and top .. "/" .. part or ENTRY_POINTS[name]
 end
 
@@ -38,7 +43,9 @@ end
 
 describe("the order of the Lua tools", function()
   local ranks = read_ranks(shell.read "lua/moonclave/cli/README.md")
-  local paths = shell.lines(shell.must "find lua/moonclave/cli lua/moonclave/kit -name '*.lua'")
+  local paths = shell.lines(
+    shell.must "for top in base client kit cli; do find lua/moonclave/$top -name '*.lua'; done"
+  )
 
   it("is followed by every require", function()
     local found = {}
@@ -63,11 +70,11 @@ describe("the order of the Lua tools", function()
       ['require("moonclave.cli.command." .. name)'] = "cli/command",
       ['require("moonclave.cli." .. name)'] = "cli/",
       ["pcall(require, [[moonclave.cli.repl.main]])"] = "cli/repl",
-      ['require "moonclave".connect {}'] = "cli/client",
+      ['require "moonclave".connect {}'] = "client",
     } do
       assert.same(
-        { "cli/base may not require " .. part },
-        violations(ranks, "lua/moonclave/cli/base/example.lua", source)
+        { "base may not require " .. part },
+        violations(ranks, "lua/moonclave/base/example.lua", source)
       )
     end
   end)

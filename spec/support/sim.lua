@@ -1,6 +1,6 @@
 -- moonclave.sim with the options that only Moonclave's own specs have. A run may also have no app:
 -- its state machine and its clients are then those of spec/support/native/sim.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsmcore"
 local sim = require "moonclave.sim"

@@ -1,6 +1,6 @@
 /*
  * moonclave.channel: a msgpack-RPC connection that never waits, for the client library
- * (lua/moonclave/cli/client). It writes requests and reads answers. Lua decides who waits for which
+ * (lua/moonclave/client). It writes requests and reads answers. Lua decides who waits for which
  * answer, and what is sent again.
  *
  *   open(address, token) -> channel    Begins to connect to "127.0.0.1:5001", "[::1]:5001",

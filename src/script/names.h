@@ -2,8 +2,8 @@
  * The names that `require` accepts under "moonclave": which are public, where their files are, and
  * which are deployed with apps. names.c has the table.
  *
- * A name without a row is private, and is the path of its file: "moonclave.cli.printer" is
- * lua/moonclave/cli/printer.lua. A row's place also applies to the private names below it, so
+ * A name without a row is private, and is the path of its file: "moonclave.base.printer" is
+ * lua/moonclave/base/printer.lua. A row's place also applies to the private names below it, so
  * "moonclave.queue.health" is lua/moonclave/modules/queue/health.lua.
  */
 #ifndef MOONCLAVE_SCRIPT_NAMES_H

@@ -12,13 +12,13 @@
 --   print(text)       prints a message
 --   wait_text(text)   shows what the operation waits for; nil removes the text
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local errors = require "moonclave.cli.base.errors"
-local credentials = require "moonclave.cli.client.credentials"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local errors = require "moonclave.base.errors"
+local credentials = require "moonclave.client.credentials"
+local fail = require "moonclave.base.errors".fail
 local forecast = require "moonclave.cli.forecast"
 local moonclave = require "moonclave"
-local prompt = require "moonclave.cli.base.prompt"
+local prompt = require "moonclave.base.prompt"
 local voters = require "moonclave.cli.voters"
 
 local cluster = {}

@@ -1,6 +1,6 @@
 -- Formats the differences between two states or two tables, for the reports of deploys and of
 -- one-off transactions. stored/changes.lua describes a difference.
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 
 local M = {}
 

@@ -1,8 +1,8 @@
 -- Drains a member or a zone, and waits until it may be stopped. The leader judges that (the admin
 -- action `drained`). The forecast only says whether a vote is still going to move.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local forecasts = require "moonclave.cli.forecast"
 
 local M = {}

@@ -1,11 +1,11 @@
 -- Runs one-off transactions for `moonclave exec` and the REPL: shows their effect, asks for
 -- confirmation, and applies them.
 local differences = require "moonclave.cli.differences"
-local errors = require "moonclave.cli.base.errors"
-local fail = require "moonclave.cli.base.errors".fail
-local format = require "moonclave.cli.base.format"
+local errors = require "moonclave.base.errors"
+local fail = require "moonclave.base.errors".fail
+local format = require "moonclave.base.format"
 local json = require "moonclave.json"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 
 local M = {}
 

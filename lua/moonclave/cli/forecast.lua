@@ -2,8 +2,8 @@
 -- own policy runs here on the leader's view, as if the members that respond now had been stable for
 -- long enough. The leader's present plan would hide every change that waits for policy_stable_ms.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local plural = require "moonclave.cli.base.format".plural
+local collections = require "moonclave.base.collections"
+local plural = require "moonclave.base.format".plural
 local scripts = require "moonclave.scripts"
 
 local M = {}

@@ -4,7 +4,7 @@
 --
 -- A history has `bytes`, `index` (of the base; 0: the empty state), `last`, the node's
 -- `state_hash` at `last`, the set `records`, and `later` for rows/replayer.lua.
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local folders = require "moonclave.folders"
 local lookups = require "moonclave.cli.rows.lookups"
 local record_sets = require "moonclave.cli.rows.records"

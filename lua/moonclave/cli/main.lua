@@ -3,7 +3,7 @@
 local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.command"
 local flags = require "moonclave.cli.shell.flags"
-local credentials = require "moonclave.cli.client.credentials"
+local credentials = require "moonclave.client.credentials"
 
 local M = {}
 
@@ -104,7 +104,7 @@ local function run(name, command, words)
   local response, text, status, next = answer_of(command, options)
   if next and next.repl then return require "moonclave.cli.repl.main".main(next.repl) end
   if options.json and response ~= nil then
-    write(require "moonclave.cli.printer".json(response))
+    write(require "moonclave.base.printer".json(response))
   elseif text and text ~= "" then
     write(text)
   end

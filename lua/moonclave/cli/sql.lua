@@ -2,11 +2,11 @@
 -- functions raise the same errors.
 local contents_of = require "moonclave.sandbox.indexes".contents_of
 local describe_search = require "moonclave.sandbox.indexes".describe_search
-local errors = require "moonclave.cli.base.errors"
+local errors = require "moonclave.base.errors"
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsmcore".object
-local plural = require "moonclave.cli.base.format".plural
-local printer = require "moonclave.cli.printer"
+local plural = require "moonclave.base.format".plural
+local printer = require "moonclave.base.printer"
 
 local M = {}
 

@@ -7,8 +7,8 @@
 -- the previous version. A snapshot is therefore uploaded under a temporary name and then renamed.
 -- That would double the cost of the log files, which follow.lua repairs instead.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local program = require "moonclave.program"
 local process = require "moonclave.process"
 

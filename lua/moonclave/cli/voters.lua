@@ -1,6 +1,6 @@
 -- Describes the consequence of a change of voters in one sentence, for the user to confirm.
-local fail = require "moonclave.cli.base.errors".fail
-local plural = require "moonclave.cli.base.format".plural
+local fail = require "moonclave.base.errors".fail
+local plural = require "moonclave.base.format".plural
 
 local M = {}
 

@@ -3,7 +3,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local files = require "moonclave.cli.archive.files"
-local iso8601 = require "moonclave.cli.base.iso8601"
+local iso8601 = require "moonclave.base.iso8601"
 local shell = require "support.shell"
 local shim = require "support.shim"
 local uv = require "luv"

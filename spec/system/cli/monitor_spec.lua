@@ -1,7 +1,7 @@
 -- `moonclave monitor`: promtool checks the alert rules and the expressions of the Grafana board.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local json = require "moonclave.cli.printer".json
+local json = require "moonclave.base.printer".json
 local reader = require "support.reader"
 local shell = require "support.shell"
 

@@ -1,5 +1,5 @@
 -- The formats that all tools share.
-local format = require "moonclave.cli.base.format"
+local format = require "moonclave.base.format"
 
 describe("the tools' formats #extra", function()
   it("show a duration in the longest unit that it reaches", function()

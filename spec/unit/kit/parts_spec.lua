@@ -1,6 +1,6 @@
 -- The small Lua modules under `moonclave sim`: trims, made-up arguments and random numbers.
 local fields = require "moonclave.kit.sim.fields"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local randoms = require "moonclave.kit.sim.random"
 local trims = require "moonclave.kit.sim.trim"
 

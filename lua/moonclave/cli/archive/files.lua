@@ -17,8 +17,8 @@
 -- rewinds also have time_ms.
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
-local iso8601 = require "moonclave.cli.base.iso8601"
-local fail = require "moonclave.cli.base.errors".fail
+local iso8601 = require "moonclave.base.iso8601"
+local fail = require "moonclave.base.errors".fail
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
 local storages = require "moonclave.cli.storage"

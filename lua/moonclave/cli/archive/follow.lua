@@ -5,13 +5,13 @@
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
-local format = require "moonclave.cli.base.format"
+local format = require "moonclave.base.format"
 local program = require "moonclave.program"
-local retry = require "moonclave.cli.client.retry"
+local retry = require "moonclave.client.retry"
 local terminal = require "moonclave.cli.shell.terminal"
 local process = require "moonclave.process"
 

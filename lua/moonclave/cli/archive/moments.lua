@@ -2,11 +2,11 @@
 -- the log up to there.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
-local iso8601 = require "moonclave.cli.base.iso8601"
+local iso8601 = require "moonclave.base.iso8601"
 local folders = require "moonclave.folders"
-local plural = require "moonclave.cli.base.format".plural
+local plural = require "moonclave.base.format".plural
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
 local replicas = require "moonclave.replica"

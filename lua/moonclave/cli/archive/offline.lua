@@ -2,11 +2,11 @@
 -- involved, and none of the app's commands runs after that moment. So its time stands still: no
 -- timer fires, nothing expires, and no task or action reaches the outside world.
 local backups = require "moonclave.cli.backups"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsmcore"
-local iso8601 = require "moonclave.cli.base.iso8601"
+local iso8601 = require "moonclave.base.iso8601"
 local moments = require "moonclave.cli.archive.moments"
 local program = require "moonclave.program"
 local storages = require "moonclave.cli.storage"

@@ -3,12 +3,12 @@
 -- happens at once. Work that was open in the backup is done again.
 local access = require "moonclave.cli.check.access"
 local fsm = require "moonclave.fsmcore"
-local iso8601 = require "moonclave.cli.base.iso8601"
+local iso8601 = require "moonclave.base.iso8601"
 local modules = require "moonclave.cli.stored.modules"
 local narrowing = require "moonclave.cli.deploy.narrowing"
 local offline = require "moonclave.cli.archive.offline"
-local plural = require "moonclave.cli.base.format".plural
-local printer = require "moonclave.cli.printer"
+local plural = require "moonclave.base.format".plural
+local printer = require "moonclave.base.printer"
 local resolve_rules = require "moonclave.worker.access".resolve
 local system_root = require "moonclave.cli.stored.system_root"
 local tree = require "moonclave.cli.stored.tree"

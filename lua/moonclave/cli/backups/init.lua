@@ -2,8 +2,8 @@
 -- verified while it is read (backups/reader.lua).
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.base.errors".fail
-local format = require "moonclave.cli.base.format"
+local fail = require "moonclave.base.errors".fail
+local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"

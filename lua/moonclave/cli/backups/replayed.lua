@@ -3,7 +3,7 @@
 -- program applies them instead.
 local channel = require "moonclave.channel"
 local clusters = require "moonclave.cli.cluster"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local history = require "moonclave.cli.history"
 local lookups = require "moonclave.cli.rows.lookups"
 local replicas = require "moonclave.replica"

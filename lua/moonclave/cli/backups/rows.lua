@@ -3,8 +3,8 @@
 -- `restore --verify` also checks the file in such a folder.
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local lines = require "moonclave.lines"
 local program = require "moonclave.program"
 local schema = require "moonclave.sandbox.schema"

@@ -1,7 +1,7 @@
 -- Writes the state of a replica (src/bindings/replica.c) as a backup. reader.lua reads it, and
 -- src/store/snapshot/backup.h describes the format.
 local archive = require "moonclave.archive"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.cli.backups.reader".FORMAT
 local storages = require "moonclave.cli.storage"
 

@@ -1,7 +1,7 @@
 -- Shows who may call what, for `check`, `deploy` and `restore`. `rules` are an app's effective
 -- access rules, from ../../worker/access.lua: { commands, queries, routes }, each a rule by name.
 local Rule = require "moonclave.worker.rule"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 
 local M = {}
 

@@ -2,7 +2,7 @@
 -- reads the flags and calls main.
 local access = require "moonclave.cli.check.access"
 local apps = require "moonclave.kit.sim.app"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local core = require "moonclave.simcore"
 local fields = require "moonclave.kit.sim.fields"
 local fsm = require "moonclave.fsmcore"
@@ -10,8 +10,8 @@ local health = require "moonclave.cli.check.health"
 local json = require "moonclave.json"
 local json_types = require "moonclave.cli.check.json_types"
 local misspellings = require "moonclave.cli.check.misspellings"
-local names = require "moonclave.cli.base.names"
-local plural = require "moonclave.cli.base.format".plural
+local names = require "moonclave.base.names"
+local plural = require "moonclave.base.format".plural
 local policy = require "moonclave.cli.check.policy"
 local replay = require "moonclave.cli.check.replay"
 local selects = require "moonclave.cli.check.selects"

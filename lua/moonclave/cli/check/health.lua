@@ -2,7 +2,7 @@
 -- node's own code, so the two cannot disagree.
 local app = require "moonclave.node.monitor.app"
 local finding_of = require "moonclave.cli.check.source".finding_of
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 
 local M = {}
 

@@ -1,6 +1,6 @@
 -- Finds results whose JSON type depends on the data. In Lua an empty list and an empty map look the
 -- same, and a map with integer keys may happen to have the keys 1..n.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 
 local M = {}
 

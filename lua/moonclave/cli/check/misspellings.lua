@@ -1,8 +1,8 @@
 -- Finds literal names that can only be mistakes: a field that the declared arguments or a route's
 -- declarations lack, a command or query that the app lacks, a function that a shipped module lacks,
 -- and a signal that nothing waits for. Also finds a PATCH route whose body is not a patch.
-local collections = require "moonclave.cli.base.collections"
-local names = require "moonclave.cli.base.names"
+local collections = require "moonclave.base.collections"
+local names = require "moonclave.base.names"
 local reader = require "moonclave.cli.check.reader"
 local source = require "moonclave.cli.check.source"
 

@@ -2,7 +2,7 @@
 -- `moonclave deploy`. In a healthy cluster, only some lines of a policy run. So the policy also
 -- gets views in which one member joins, waits for its vote, stops, is drained or dies.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local scripts = require "moonclave.scripts"
 
 local M = {}

@@ -13,7 +13,7 @@
 -- A variable is { name, line, scope, value }, where `value` is its initial value. A scope describes
 -- a function as { parent, line, parameters, name }, with the name as it is written. `parent` is nil
 -- for the file itself.
-local keywords = require "moonclave.cli.printer".keywords
+local keywords = require "moonclave.base.printer".keywords
 
 local M = {}
 

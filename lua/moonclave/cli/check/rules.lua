@@ -5,7 +5,7 @@
 -- fsm.lua and the files that it requires run in the sandbox. The checker asks the sandbox itself
 -- which globals exist and what to use instead, so that the two cannot disagree.
 local calls = require "moonclave.cli.check.calls"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local reader = require "moonclave.cli.check.reader"
 
 local M = {}

@@ -1,8 +1,8 @@
 -- Says what to do about a SELECT that reads a whole table. SQLite's plan does not give the reason,
 -- so this looks at how the statement's text uses the table's columns.
 local by_name = require "moonclave.sandbox.declaration".by_name
-local collections = require "moonclave.cli.base.collections"
-local names = require "moonclave.cli.base.names"
+local collections = require "moonclave.base.collections"
+local names = require "moonclave.base.names"
 
 local M = {}
 

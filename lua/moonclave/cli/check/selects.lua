@@ -1,7 +1,7 @@
 -- Prepares the queries of fsm.sql with this program's SQLite. The state machine cannot do that,
 -- because nodes with different releases of SQLite could disagree about whether the app loads.
 local dependencies = require "moonclave.node.dependencies"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local scans = require "moonclave.cli.check.scans"
 local schema = require "moonclave.sandbox.schema"
 

@@ -1,9 +1,9 @@
 -- Explains that an app is too large to be deployed. Rocks that seem unused are never left out
 -- instead, because `require` can compute a name.
-local bytes = require "moonclave.cli.base.format".bytes
+local bytes = require "moonclave.base.format".bytes
 local config = require "moonclave.cli.shell.config"
 local fsm = require "moonclave.fsmcore"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local program = require "moonclave.program"
 
 local M = {}

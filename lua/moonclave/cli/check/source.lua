@@ -2,9 +2,9 @@
 -- policy.lua. For `moonclave check` and `moonclave deploy`.
 local access = require "moonclave.worker.access"
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local scripts = require "moonclave.scripts"
 local retries_in = require "moonclave.cli.check.retries"
 local rules = require "moonclave.cli.check.rules"

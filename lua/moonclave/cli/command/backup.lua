@@ -1,9 +1,9 @@
 local backups = require "moonclave.cli.backups"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local follow = require "moonclave.cli.archive.follow"
-local format = require "moonclave.cli.base.format"
+local format = require "moonclave.base.format"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"

@@ -1,11 +1,11 @@
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local engine = require "moonclave.load"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local moonclave = require "moonclave"
-local printer = require "moonclave.cli.printer"
-local credentials = require "moonclave.cli.client.credentials"
+local printer = require "moonclave.base.printer"
+local credentials = require "moonclave.client.credentials"
 local tty = require "moonclave.tty"
 
 local CONNECT_S = 5

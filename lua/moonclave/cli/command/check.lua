@@ -1,5 +1,5 @@
 local config = require "moonclave.cli.shell.config"
-local rocks = require "moonclave.cli.base.rocks"
+local rocks = require "moonclave.base.rocks"
 local start = require "moonclave.cli.command.start"
 
 return {

@@ -1,6 +1,6 @@
 local channel = require "moonclave.channel"
 local flags = require "moonclave.cli.shell.flags"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
 
 local COLUMNS = { "name", "value", "default", "limits", "from", "" }

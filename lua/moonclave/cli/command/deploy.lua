@@ -12,9 +12,9 @@
 -- `previous` is the bundle of the previous app, if there is one.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsmcore"
 local level = require "moonclave.cli.deploy.level"
@@ -23,7 +23,7 @@ local objections = require "moonclave.cli.deploy.objections"
 local policy = require "moonclave.cli.check.policy"
 local previous = require "moonclave.cli.deploy.previous"
 local reports = require "moonclave.cli.deploy.report"
-local rocks = require "moonclave.cli.base.rocks"
+local rocks = require "moonclave.base.rocks"
 local rollback_advice = require "moonclave.cli.deploy.rollback_advice"
 local schema = require "moonclave.sandbox.schema"
 local scripts = require "moonclave.cli.deploy.scripts"
@@ -257,7 +257,7 @@ local function review(options, found)
   report[options.force and "forced" or "objections"] = list[1] and list
   if not options.json then print(reports.text(found)) end
   if not report.rejected and not why then return end
-  if options.json then print(require "moonclave.cli.printer".json(report)) end
+  if options.json then print(require "moonclave.base.printer".json(report)) end
   io.stdout:flush()
   if why then
     local code = found.shortage and "disk_full" or "script_error"

@@ -1,4 +1,4 @@
-local format = require "moonclave.cli.base.format"
+local format = require "moonclave.base.format"
 local program = require "moonclave.program"
 
 -- Returns a shell command that prepends entries to a search path of Lua 5.4. An empty entry stands

@@ -1,4 +1,4 @@
-local plural = require "moonclave.cli.base.format".plural
+local plural = require "moonclave.base.format".plural
 
 local function date(ms) return os.date("!%FT%TZ", ms // 1000) end
 

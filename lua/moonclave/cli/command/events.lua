@@ -1,6 +1,6 @@
 local flags = require "moonclave.cli.shell.flags"
-local iso8601 = require "moonclave.cli.base.iso8601"
-local printer = require "moonclave.cli.printer"
+local iso8601 = require "moonclave.base.iso8601"
+local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
 
 local WAIT_S, AGAIN_S = 20, 1

@@ -1,14 +1,14 @@
 local backups = require "moonclave.cli.backups"
 local dormant = require "moonclave.cli.deploy.dormant"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
-local format = require "moonclave.cli.base.format"
+local format = require "moonclave.base.format"
 local module_versions = require "moonclave.cli.stored.modules".versions
 local offline = require "moonclave.cli.archive.offline"
 local order = require "moonclave.cli.export.order"
 local parse_path = require "moonclave.cli.export.path"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
 local rows = require "moonclave.cli.backups.rows"
 local terminal = require "moonclave.cli.shell.terminal"

@@ -1,8 +1,8 @@
-local collections = require "moonclave.cli.base.collections"
-local errors = require "moonclave.cli.base.errors"
+local collections = require "moonclave.base.collections"
+local errors = require "moonclave.base.errors"
 local flags = require "moonclave.cli.shell.flags"
-local plural = require "moonclave.cli.base.format".plural
-local printer = require "moonclave.cli.printer"
+local plural = require "moonclave.base.format".plural
+local printer = require "moonclave.base.printer"
 
 local BATCH = 200 -- how many items one command retries or dismisses
 local REJECTED_SHOWN, WORKFLOWS_SHOWN = 10, 10

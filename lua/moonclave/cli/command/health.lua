@@ -1,5 +1,5 @@
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local health = require "moonclave.node.monitor.health"
 local remedies = require "moonclave.node.monitor.remedies"
 local view = require "moonclave.cli.shell.view"

@@ -3,14 +3,14 @@
 -- batches, one after the other. Each batch is a command with an idempotency key.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local level = require "moonclave.cli.deploy.level"
-local meaning_of = require "moonclave.cli.client.errors".meaning
+local meaning_of = require "moonclave.client.errors".meaning
 local parse_path = require "moonclave.cli.export.path"
 local parser = require "moonclave.cli.import.parser"
 local plans = require "moonclave.cli.import.plan"
-local plural = require "moonclave.cli.base.format".plural
+local plural = require "moonclave.base.format".plural
 local rules = require "moonclave.cli.import.rules"
 local sleep = require "moonclave.cli.cluster".sleep
 local summary = require "moonclave.cli.import.summary"

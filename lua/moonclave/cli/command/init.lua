@@ -28,7 +28,7 @@
 --
 -- A group is a table with `summary`, `help` and `subcommands`, the list of their names. If a group
 -- is `unstable`, so are its subcommands.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
 

@@ -1,8 +1,8 @@
 -- The alert rules are made from the table of alerts in guide/appendix/monitoring-tools.md, and
 -- the Grafana board from the metrics in monitor/metrics.lua.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local flags = require "moonclave.cli.shell.flags"
-local json = require "moonclave.cli.printer".json
+local json = require "moonclave.base.printer".json
 local metric_groups = require "moonclave.node.monitor.metrics"
 local prometheus = require "moonclave.node.monitor.prometheus"
 

@@ -1,9 +1,9 @@
 -- The nodes do the work by themselves (src/host/entries/purge.c). This command starts it, and
 -- follows their status.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local progress = require "moonclave.node.monitor.purge"
 
 local RESPONSE_S, POLL_S = 2.0, 0.1

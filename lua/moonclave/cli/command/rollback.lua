@@ -1,5 +1,5 @@
 local deploy = require "moonclave.cli.command.deploy"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 
 local NO_PREVIOUS = "the cluster has no previous app. A deploy keeps the app that it replaces, "
   .. "and a rollback forgets it. To go back further, use `moonclave deploy APP --keep-data`"

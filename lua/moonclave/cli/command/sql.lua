@@ -1,9 +1,9 @@
 local archive = require "moonclave.archive"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local offline = require "moonclave.cli.archive.offline"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local sql = require "moonclave.cli.sql"
 local terminal = require "moonclave.cli.shell.terminal"
 

@@ -1,5 +1,5 @@
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local config = require "moonclave.cli.shell.config"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"

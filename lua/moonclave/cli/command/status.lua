@@ -1,5 +1,5 @@
-local collections = require "moonclave.cli.base.collections"
-local format = require "moonclave.cli.base.format"
+local collections = require "moonclave.base.collections"
+local format = require "moonclave.base.format"
 local servers_of = require "moonclave.node.monitor.servers"
 local view = require "moonclave.cli.shell.view"
 

@@ -1,5 +1,5 @@
 local flags = require "moonclave.cli.shell.flags"
-local credentials = require "moonclave.cli.client.credentials"
+local credentials = require "moonclave.client.credentials"
 
 return {
   summary = "make an access token for a client",

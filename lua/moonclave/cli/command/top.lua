@@ -1,9 +1,9 @@
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local nodes = require "moonclave.cli.top.nodes"
-local plural = require "moonclave.cli.base.format".plural
+local plural = require "moonclave.base.format".plural
 local screens = require "moonclave.cli.top.screen"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"

@@ -1,9 +1,9 @@
 -- What a deploy means for backfills: tries the first rows of each declared fill.
 local by_name = require "moonclave.sandbox.declaration".by_name
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
-local fail = require "moonclave.cli.base.errors".fail
-local printer = require "moonclave.cli.printer"
+local fail = require "moonclave.base.errors".fail
+local printer = require "moonclave.base.printer"
 local row_formats = require "moonclave.rows"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"

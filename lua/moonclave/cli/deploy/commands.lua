@@ -2,7 +2,7 @@
 -- may load without errors, and then fail in every write. Both machines get the same inputs in the
 -- same order. A call that neither version accepts changes nothing, so it is tried again with other
 -- arguments (variants.lua), until it reaches the code behind the command's checks.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local samples = require "moonclave.cli.deploy.sample"
 local variants = require "moonclave.cli.deploy.variants"
 

@@ -1,8 +1,8 @@
 -- Describes dormant data (src/script/fsm/features/dormant.c), for the commands that mention it.
 local by_name = require "moonclave.sandbox.declaration".by_name
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
-local printer = require "moonclave.cli.printer"
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
+local printer = require "moonclave.base.printer"
 local schema = require "moonclave.sandbox.schema"
 
 local sorted_keys = printer.sorted_keys

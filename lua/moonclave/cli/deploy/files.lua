@@ -5,7 +5,7 @@
 -- `distance` steps, each adding or removing a line, and the difference between added and removed
 -- lines is known. For very different texts the search stops early: then all lines between the first
 -- and the last difference count as replaced.
-local sorted_keys = require "moonclave.cli.printer".sorted_keys
+local sorted_keys = require "moonclave.base.printer".sorted_keys
 
 local M = {}
 

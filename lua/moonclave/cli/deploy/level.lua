@@ -1,7 +1,7 @@
 -- Finds out whether an app needs a higher compatibility level than the cluster runs. A leader with
 -- an older release cannot tell that from a mistake in the app.
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 
 local M = {}

@@ -1,6 +1,6 @@
 -- A bundle gets its shipped modules from the program that makes it, so a deploy can change them
 -- although the app's author has not asked for that. This file finds such changes.
-local sorted_keys = require "moonclave.cli.printer".sorted_keys
+local sorted_keys = require "moonclave.base.printer".sorted_keys
 
 local M = {}
 

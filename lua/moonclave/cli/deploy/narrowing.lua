@@ -1,7 +1,7 @@
 -- Finds the declarations that a deploy narrows: input that the running app accepts and the new one
 -- rejects, and results that promise less. Old clients and open workflows still rely on them.
 -- Types are in the normal form of ../../sandbox/types.lua.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local types = require "moonclave.sandbox.types"
 
 local M = {}

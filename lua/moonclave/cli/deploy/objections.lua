@@ -1,10 +1,10 @@
 -- The findings that stop a deploy unless it has --force. report.lua describes `found`.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local commands = require "moonclave.cli.deploy.commands"
 local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.deploy.modules"
-local plural = require "moonclave.cli.base.format".plural
+local plural = require "moonclave.base.format".plural
 
 local M = {}
 

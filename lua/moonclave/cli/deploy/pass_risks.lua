@@ -5,11 +5,11 @@
 -- the two versions differ for a sampled row.
 local by_name = require "moonclave.sandbox.declaration".by_name
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
-local fail = require "moonclave.cli.base.errors".fail
-local plural = require "moonclave.cli.base.format".plural
-local printer = require "moonclave.cli.printer"
+local fail = require "moonclave.base.errors".fail
+local plural = require "moonclave.base.format".plural
+local printer = require "moonclave.base.printer"
 local readers = require "moonclave.cli.deploy.readers"
 local row_formats = require "moonclave.rows"
 local rows = require "moonclave.cli.deploy.rows"

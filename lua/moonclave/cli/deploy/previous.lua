@@ -1,10 +1,10 @@
 -- Warns about going back to an earlier app: the errors that it had, and the data that it needs and
 -- that `moonclave dormant --drop` deletes, or has deleted.
 local by_name = require "moonclave.sandbox.declaration".by_name
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
-local plural = require "moonclave.cli.base.format".plural
-local printer = require "moonclave.cli.printer"
+local plural = require "moonclave.base.format".plural
+local printer = require "moonclave.base.printer"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"
 

@@ -1,7 +1,7 @@
 -- Finds the code that reads a column, by its name: SELECTs, and fields in the state machine's Lua.
 -- Lua's source does not say which values are rows, so a field of another value can be mistaken for
 -- the column, and a computed field name is missed.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local reader = require "moonclave.cli.check.reader"
 local tokens_of = require "moonclave.sandbox.sql_tokens"
 

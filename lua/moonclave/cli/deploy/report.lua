@@ -6,15 +6,15 @@
 -- space.check. `is_from_cluster` says that the cluster has kept the bundle, and `is_rollback` that
 -- it is the previous one.
 local access = require "moonclave.cli.check.access"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local differences = require "moonclave.cli.differences"
 local dormant = require "moonclave.cli.deploy.dormant"
 local files = require "moonclave.cli.deploy.files"
-local format = require "moonclave.cli.base.format"
+local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.deploy.modules"
 local narrowing = require "moonclave.cli.deploy.narrowing"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 
 local cut = differences.cut
 

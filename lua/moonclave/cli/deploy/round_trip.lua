@@ -12,8 +12,8 @@
 -- and has been converted anyway.
 local changes = require "moonclave.cli.stored.changes"
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local modules = require "moonclave.cli.stored.modules"
 local rows = require "moonclave.cli.deploy.rows"
 local system_root = require "moonclave.cli.stored.system_root"

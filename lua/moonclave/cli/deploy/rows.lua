@@ -3,8 +3,8 @@
 --
 -- `written` has those keys: for each name of a table, a map from the low bound of a range to its
 -- high bound. The bounds lack the table's name, which a deploy may change.
-local collections = require "moonclave.cli.base.collections"
-local printer = require "moonclave.cli.printer"
+local collections = require "moonclave.base.collections"
+local printer = require "moonclave.base.printer"
 local row_formats = require "moonclave.rows"
 local schema = require "moonclave.sandbox.schema"
 

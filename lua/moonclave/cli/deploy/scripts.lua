@@ -2,10 +2,10 @@
 -- needs.
 local access = require "moonclave.cli.check.access"
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local narrowing = require "moonclave.cli.deploy.narrowing"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local scripts = require "moonclave.scripts"
 local source = require "moonclave.cli.check.source"
 

@@ -1,8 +1,8 @@
 -- Estimates the disk space and the time that a change of the SQL tables needs. A node cannot reject
 -- a committed deploy, and writes no rows until it has made the change.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local format = require "moonclave.cli.base.format"
+local collections = require "moonclave.base.collections"
+local format = require "moonclave.base.format"
 local index_changes = require "moonclave.sandbox.index_changes"
 local schema = require "moonclave.sandbox.schema"
 local sql = require "moonclave.cli.sql"

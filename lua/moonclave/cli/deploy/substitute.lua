@@ -7,13 +7,13 @@
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local is_retired = require "moonclave.sandbox.index_changes".is_retired
 local lookups = require "moonclave.cli.rows.lookups"
 local modules = require "moonclave.cli.stored.modules"
-local plural = require "moonclave.cli.base.format".plural
+local plural = require "moonclave.base.format".plural
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
 local replicas = require "moonclave.replica"

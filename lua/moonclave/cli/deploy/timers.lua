@@ -1,8 +1,8 @@
 -- Tries some of the pending timers with the new version of an app. The state machine itself checks
 -- that each timer still has a command that takes its arguments. Only running a timer shows whether
 -- that command also copes with them, and with the migrated state.
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local modules = require "moonclave.cli.stored.modules"
 local samples = require "moonclave.cli.deploy.sample"
 local system_root = require "moonclave.cli.stored.system_root"

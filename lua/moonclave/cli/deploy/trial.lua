@@ -4,10 +4,10 @@
 local backfills = require "moonclave.cli.deploy.backfills"
 local changes = require "moonclave.cli.stored.changes"
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local commands = require "moonclave.cli.deploy.commands"
 local dormant = require "moonclave.cli.deploy.dormant"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local failures = require "moonclave.modules.failures"
 local fsm = require "moonclave.fsmcore"
 local pass_risks = require "moonclave.cli.deploy.pass_risks"

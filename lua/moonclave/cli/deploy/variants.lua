@@ -5,8 +5,8 @@
 --
 -- Nothing says which arguments are identifiers, so each string and integer is tried in turn. A
 -- variant is a map from values in the arguments to their replacements.
-local collections = require "moonclave.cli.base.collections"
-local sorted_keys = require "moonclave.cli.printer".sorted_keys
+local collections = require "moonclave.base.collections"
+local sorted_keys = require "moonclave.base.printer".sorted_keys
 
 local M = {}
 M.__index = M

@@ -3,9 +3,9 @@
 -- warning, because the action may have moved to a worker outside the cluster.
 local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.stored.modules"
-local plural = require "moonclave.cli.base.format".plural
-local quote = require "moonclave.cli.printer".quote
-local sorted_keys = require "moonclave.cli.printer".sorted_keys
+local plural = require "moonclave.base.format".plural
+local quote = require "moonclave.base.printer".quote
+local sorted_keys = require "moonclave.base.printer".sorted_keys
 local source = require "moonclave.cli.check.source"
 local tree = require "moonclave.cli.stored.tree"
 

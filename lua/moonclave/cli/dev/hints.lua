@@ -1,10 +1,10 @@
 -- Builds the example commands that `moonclave dev` prints when the cluster is ready.
 local channel = require "moonclave.channel"
-local credentials = require "moonclave.cli.client.credentials"
+local credentials = require "moonclave.client.credentials"
 local find_calls = require "moonclave.cli.dev.calls"
 local fsm = require "moonclave.fsmcore"
 local moonclave = require "moonclave"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local sleep = require "moonclave.cli.cluster".sleep
 
 local ROUTES_SHOWN = 4

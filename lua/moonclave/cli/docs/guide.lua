@@ -1,7 +1,7 @@
 -- The topics of the guide, their sections, and the search in them. A topic is the file
 -- src/guide/PART/TOPIC.md, and its name is unique among all parts. The guide's README.md
 -- lists the topics in the order of reading.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local markdown = require "moonclave.cli.docs.markdown"
 
 local M = {}

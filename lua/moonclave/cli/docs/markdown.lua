@@ -1,7 +1,7 @@
 -- Reads the part of GitHub's Markdown that the guide uses: headings, paragraphs, fenced and
 -- indented code, lists, quotes and tables; code spans, links, images, *emphasis* and **strong
 -- emphasis**. HTML is text.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 
 local M = {}
 

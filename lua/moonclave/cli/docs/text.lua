@@ -1,5 +1,5 @@
 -- Blocks of the guide as text for a terminal. Code is never wrapped, so that it can be copied.
-local format = require "moonclave.cli.base.format"
+local format = require "moonclave.base.format"
 local guide = require "moonclave.cli.docs.guide"
 local markdown = require "moonclave.cli.docs.markdown"
 

@@ -1,5 +1,5 @@
 -- Completion with Tab. It reads tables directly and never calls a function, not even a metamethod.
-local keywords = require "moonclave.cli.printer".keywords
+local keywords = require "moonclave.base.printer".keywords
 
 local M = {}
 

@@ -2,7 +2,7 @@
 -- (src/host/snapshot/restore.c), of which the last is the state. Only a window of it is in memory.
 local system_root = require "moonclave.cli.stored.system_root"
 local to_json = require "moonclave.archive".to_json
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local pack = require "moonclave.channel".pack
 
 local byte, concat, find, sub, unpack =

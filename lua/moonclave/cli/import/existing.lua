@@ -2,9 +2,9 @@
 -- meanwhile, so a response may be out of date when the import writes. The writes of `--mode
 -- missing` therefore check again when they are applied (src/script/fsm/features/import.c).
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local plural = require "moonclave.cli.base.format".plural
-local printer = require "moonclave.cli.printer"
+local collections = require "moonclave.base.collections"
+local plural = require "moonclave.base.format".plural
+local printer = require "moonclave.base.printer"
 local sql = require "moonclave.cli.sql"
 
 local PAGE_KEYS = 500

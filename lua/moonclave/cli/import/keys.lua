@@ -3,7 +3,7 @@
 -- neither check: its keys are unique, and its first line says how far its ids go.
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 
 local PASSED_MAX = 1 << 51 -- passing a higher key would leave too few ids
 local ID_LIMIT = 1 << 53 -- no id ever reaches this value

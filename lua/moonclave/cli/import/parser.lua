@@ -9,7 +9,7 @@
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local line_formats = require "moonclave.lines"
 local process = require "moonclave.process"
 

@@ -18,12 +18,12 @@
 local channel = require "moonclave.channel"
 local dormant = require "moonclave.cli.deploy.dormant"
 local existing = require "moonclave.cli.import.existing"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local key_checks = require "moonclave.cli.import.keys"
 local level = require "moonclave.cli.deploy.level"
 local line_formats = require "moonclave.lines"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local reader = require "moonclave.cli.import.reader"
 local rules = require "moonclave.cli.import.rules"
 local shapes = require "moonclave.cli.import.shape"

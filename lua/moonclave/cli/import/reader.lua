@@ -1,7 +1,7 @@
 -- Checks the lines of an export, and turns them into the writes of
 -- src/script/fsm/features/import.c.
 local channel = require "moonclave.channel"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 
 local M = {}
 

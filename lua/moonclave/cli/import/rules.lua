@@ -6,10 +6,10 @@
 -- Parents are also looked up in the cluster, but its rows are not searched for duplicates or
 -- children. Filled and computed columns get their values from the app's own functions first.
 local archive = require "moonclave.archive"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local formats = require "moonclave.rows"
 local line_formats = require "moonclave.lines"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 
 local LOOKUP_ROWS = 400 -- one SELECT looks up this many parents
 local WITHOUT_RULE = ". To import the rows as they are, run `moonclave import --abandon` "

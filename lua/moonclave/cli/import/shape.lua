@@ -4,7 +4,7 @@
 -- The shape of a value is false if it is not a table, and true if it is a table without nested
 -- tables. Otherwise it is a map from keys to shapes. The shapes of the cluster's own tables are
 -- filled on demand.
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 
 local M = {}
 M.__index = M

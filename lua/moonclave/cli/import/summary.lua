@@ -1,6 +1,6 @@
 -- Describes what the plan of an import (plan.lua) does to the cluster's data.
-local plural = require "moonclave.cli.base.format".plural
-local printer = require "moonclave.cli.printer"
+local plural = require "moonclave.base.format".plural
+local printer = require "moonclave.base.printer"
 
 local M = {}
 

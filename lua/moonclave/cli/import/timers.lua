@@ -1,8 +1,8 @@
 -- An export has no timers. These checks keep an import from writing data that would wait for them.
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.stored.modules"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 
 local M = {}
 

@@ -2,8 +2,8 @@
 -- REPL when all are ready, and stops them. Each node stops when its standard input ends. That input
 -- is a pipe from this process, so no node outlives this process, even if this process is killed.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local credentials = require "moonclave.cli.client.credentials"
+local collections = require "moonclave.base.collections"
+local credentials = require "moonclave.client.credentials"
 local faults = require "moonclave.cli.nodes.faults"
 local mailboxes = require "moonclave.cli.nodes.mailbox"
 local probe = require "moonclave.cli.cluster".probe

@@ -1,7 +1,7 @@
 -- The faults that the REPL can inject into a local cluster (children.lua). Each action receives the
 -- cluster and the named nodes. It returns a message for the user, or nil and the reason for
 -- failure.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local relay = require "moonclave.cli.nodes.relay"
 
 local M = {}

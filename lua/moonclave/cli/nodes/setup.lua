@@ -5,7 +5,7 @@ local program = require "moonclave.program"
 local relay = require "moonclave.cli.nodes.relay"
 local sockets = require "moonclave.sockets"
 
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local size = require "moonclave.cli.check.size"
 
 local M = {}

@@ -3,9 +3,9 @@
 -- only in the app's files, and in the code of a one-off transaction.
 local completer = require "moonclave.cli.editor.completer"
 local editors = require "moonclave.cli.editor"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local look = require "moonclave.cli.observe.look"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local tty = require "moonclave.tty"
 
 local M = {}

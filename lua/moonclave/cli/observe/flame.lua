@@ -1,7 +1,7 @@
 -- Flame graphs. Both functions take the steps of each stack, whose names have `;` between them
 -- (profile.lua).
-local escape = require "moonclave.cli.base.format".html
-local printer = require "moonclave.cli.printer"
+local escape = require "moonclave.base.format".html
+local printer = require "moonclave.base.printer"
 
 local M = {}
 

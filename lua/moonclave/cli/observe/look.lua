@@ -7,7 +7,7 @@
 -- table with __tostring.
 local channel = require "moonclave.channel"
 local core = require "moonclave.simcore"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local replayers = require "moonclave.cli.rows.replayer"
 local tty = require "moonclave.tty"

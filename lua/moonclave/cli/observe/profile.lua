@@ -1,7 +1,7 @@
 -- A listener (calls.lua) that counts steps by command, function and line, and by the stack that
 -- leads to each line. It follows calls while its field `index` holds the index of a log entry. The
 -- loading of an app is not profiled.
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 
 local M = {}
 M.__index = M

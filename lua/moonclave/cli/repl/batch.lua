@@ -1,7 +1,7 @@
 -- The REPL without a terminal: runs expressions from the command line or from a pipe. Results go to
 -- standard output, errors to standard error. It stops at the first error.
 local commands = require "moonclave.cli.repl.commands"
-local errors = require "moonclave.cli.base.errors"
+local errors = require "moonclave.base.errors"
 local hints = require "moonclave.cli.repl.hints"
 local reader = require "moonclave.cli.repl.reader"
 
@@ -13,7 +13,7 @@ local function write(text) io.stdout:write(text, "\n") end
 function M.report_error(session, problem)
   io.stdout:flush()
   if session.style.format == "json" then
-    local json = require "moonclave.cli.printer".json
+    local json = require "moonclave.base.printer".json
     io.stderr:write(json({ error = session:error_fields(problem) }), "\n")
     return
   end
@@ -68,7 +68,7 @@ function M.run(console, text)
     return true
   end
   if session.every and not reader.transaction(text) then
-    text = "all(" .. require "moonclave.cli.printer".quote(text) .. ")"
+    text = "all(" .. require "moonclave.base.printer".quote(text) .. ")"
   end
   local ok, results = session:evaluate(text)
   local problem = results

@@ -1,9 +1,9 @@
 -- The commands that begin with a backslash. Each gets the console (of terminal.lua or batch.lua)
 -- and the rest of its line, and raises { code = "usage", message } if that is wrong.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local describe = require "moonclave.cli.repl.sql".describe
 local help = require "moonclave.cli.repl.help"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local reader = require "moonclave.cli.repl.reader"
 local sql = require "moonclave.cli.sql"
 local usage = require "moonclave.cli.shell.flags".usage

@@ -3,8 +3,8 @@
 -- nodes fail. Follows other nodes' hints to the leader. If the node does not respond, tries all
 -- known nodes in turn.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local credentials = require "moonclave.cli.client.credentials"
+local collections = require "moonclave.base.collections"
+local credentials = require "moonclave.client.credentials"
 
 local EVERY_S = 0.25 -- the pause between two polls
 local ANSWER_S = 1.0 -- how long to wait for a response before asking another node

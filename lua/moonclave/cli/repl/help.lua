@@ -1,8 +1,8 @@
 -- The help texts: a row for each function and command of the REPL. Help for the app's commands and
 -- queries comes from the node.
-local collections = require "moonclave.cli.base.collections"
-local format = require "moonclave.cli.base.format"
-local printer = require "moonclave.cli.printer"
+local collections = require "moonclave.base.collections"
+local format = require "moonclave.base.format"
+local printer = require "moonclave.base.printer"
 local types = require "moonclave.sandbox.types"
 
 local M = {}

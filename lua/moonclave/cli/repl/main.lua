@@ -2,7 +2,7 @@
 -- or a pipe.
 local batch = require "moonclave.cli.repl.batch"
 local cluster = require "moonclave.cli.cluster"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local follower = require "moonclave.cli.repl.follower"
 local moonclave = require "moonclave"
 local sessions = require "moonclave.cli.repl.session"
@@ -83,7 +83,7 @@ local function connection_of(session, made)
 end
 
 local function report(err, json)
-  local printer = require "moonclave.cli.printer"
+  local printer = require "moonclave.base.printer"
   if json then
     io.stderr:write(printer.json { error = { code = err.code, message = err.message } }, "\n")
   else

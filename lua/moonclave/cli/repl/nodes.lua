@@ -2,8 +2,8 @@
 -- process that runs the nodes does the work (../nodes/faults.lua).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local help = require "moonclave.cli.repl.help"
 local mailboxes = require "moonclave.cli.nodes.mailbox"
 

@@ -4,11 +4,11 @@
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.command"
-local credentials = require "moonclave.cli.client.credentials"
-local fail = require "moonclave.cli.base.errors".fail
+local credentials = require "moonclave.client.credentials"
+local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
-local format = require "moonclave.cli.base.format"
-local printer = require "moonclave.cli.printer"
+local format = require "moonclave.base.format"
+local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
 
 local M = {}

@@ -1,9 +1,9 @@
 -- SQL that is typed at the prompt: tells it from Lua, finds its end, completes its names, and
 -- describes tables. A `schema` is a map of tables by name (src/rows/schema.h).
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local contents_of = require "moonclave.sandbox.indexes".contents_of
 local describe_search = require "moonclave.sandbox.indexes".describe_search
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 
 local M = {}
 

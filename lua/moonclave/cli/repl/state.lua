@@ -3,11 +3,11 @@
 -- (src/server/browse.c).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local core = require "moonclave.simcore"
-local fail = require "moonclave.cli.base.errors".fail
-local plural = require "moonclave.cli.base.format".plural
-local printer = require "moonclave.cli.printer"
+local fail = require "moonclave.base.errors".fail
+local plural = require "moonclave.base.format".plural
+local printer = require "moonclave.base.printer"
 local ranges = require("moonclave.fsmcore").ranges
 
 local M = {}

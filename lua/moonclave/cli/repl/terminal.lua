@@ -1,18 +1,18 @@
 -- The REPL at a terminal: reads inputs, runs them and shows the results. The prompt follows the
 -- leader meanwhile.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local commands = require "moonclave.cli.repl.commands"
 local completer = require "moonclave.cli.editor.completer"
-local confirm = require "moonclave.cli.base.prompt".confirm
+local confirm = require "moonclave.base.prompt".confirm
 local editors = require "moonclave.cli.editor"
-local errors = require "moonclave.cli.base.errors"
-local format = require "moonclave.cli.base.format"
+local errors = require "moonclave.base.errors"
+local format = require "moonclave.base.format"
 local help = require "moonclave.cli.repl.help"
 local history = require "moonclave.cli.repl.history"
 local hints = require "moonclave.cli.repl.hints"
 local pager = require "moonclave.cli.shell.pager"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
 local reader = require "moonclave.cli.repl.reader"
 local sql = require "moonclave.cli.repl.sql"

@@ -1,8 +1,8 @@
 -- Displays workflows in the REPL. The functions are those of the app's module, and return its
 -- answers unchanged; this file only formats the answers. `app` is the answer of the RPC method
 -- `app`.
-local collections = require "moonclave.cli.base.collections"
-local printer = require "moonclave.cli.printer"
+local collections = require "moonclave.base.collections"
+local printer = require "moonclave.base.printer"
 
 local M = {}
 

@@ -18,8 +18,8 @@
 local archive = require "moonclave.archive"
 local btrees = require "moonclave.cli.rows.btrees"
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local record_sets = require "moonclave.cli.rows.records"
 local row_formats = require "moonclave.rows"
 

@@ -3,7 +3,7 @@
 -- A `select` is a function(statement, arguments) that returns a list of rows, each as a list of its
 -- values. It raises { code, message }.
 local archive = require "moonclave.archive"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local row_formats = require "moonclave.rows"
 local sql = require "moonclave.cli.sql"
 local storages = require "moonclave.cli.storage"

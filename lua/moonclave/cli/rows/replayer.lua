@@ -10,7 +10,7 @@
 -- replay uses a copy of that file.
 local channel = require "moonclave.channel"
 local databases = require "moonclave.cli.rows.database"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local lookups = require "moonclave.cli.rows.lookups"
 local program = require "moonclave.program"
 local replicas = require "moonclave.replica"

@@ -22,10 +22,10 @@
 -- A row that is found nowhere gets a placeholder with a negative `_number`, which later entries
 -- replace or delete like any row. The placeholders that remain are exactly the lost rows.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local databases = require "moonclave.cli.rows.database"
 local lookups = require "moonclave.cli.rows.lookups"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local ranges = require "moonclave.cli.salvage.ranges"
 local row_formats = require "moonclave.rows"
 local schemas = require "moonclave.sandbox.schema"

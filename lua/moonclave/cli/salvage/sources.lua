@@ -9,7 +9,7 @@
 --   foreign   a list of the SQL tables of other clusters' backups, each { name, path, cluster }
 --   skips     the SKIP entries of all logs, by index
 local backups = require "moonclave.cli.backups"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local folders = require "moonclave.folders"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"

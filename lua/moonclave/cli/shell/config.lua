@@ -1,8 +1,8 @@
 -- Reads a node's config file: a Lua file that returns a table. The file is meant as data: it runs
 -- once, with string, table, math and os.getenv, and its steps are limited.
-local collections = require "moonclave.cli.base.collections"
-local credentials = require "moonclave.cli.client.credentials"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local credentials = require "moonclave.client.credentials"
+local fail = require "moonclave.base.errors".fail
 
 local M = {}
 

@@ -16,8 +16,8 @@
 --   list       true if the flag may be repeated; its value is then a list
 --   unstable   true if any release may change or remove the flag, which its help then says
 --   hidden     true if the flag is private, so that the help does not show it
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local program = require "moonclave.program"
 
 local M = {}

@@ -1,5 +1,5 @@
 -- Parses labels: NAME=TEXT.
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local moonclave = require "moonclave"
 
 local M = {}

@@ -1,12 +1,12 @@
 -- The cluster (../cluster.lua) of a command in a shell. It connects to one of the addresses in
 -- --addr, and asks the user for confirmation if there is a terminal.
 local cluster = require "moonclave.cli.cluster"
-local collections = require "moonclave.cli.base.collections"
-local errors = require "moonclave.cli.base.errors"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local errors = require "moonclave.base.errors"
+local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local moonclave = require "moonclave"
-local prompt = require "moonclave.cli.base.prompt"
+local prompt = require "moonclave.base.prompt"
 local tty = require "moonclave.tty"
 
 local terminal = setmetatable({}, { __index = cluster })

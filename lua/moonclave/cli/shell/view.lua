@@ -1,8 +1,8 @@
 -- Texts that several commands show: the table of members, how long commits take, and the
 -- idempotency keys.
-local collections = require "moonclave.cli.base.collections"
-local format = require "moonclave.cli.base.format"
-local printer = require "moonclave.cli.printer"
+local collections = require "moonclave.base.collections"
+local format = require "moonclave.base.format"
+local printer = require "moonclave.base.printer"
 
 local M = {}
 

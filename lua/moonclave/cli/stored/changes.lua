@@ -6,7 +6,7 @@
 -- a table of at most RECORD_MAX plain values, two or more levels below the root. So `items.k1` is
 -- one item with all its fields, and so is each key of a flat `settings`.
 local null = require "moonclave.channel".null
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local system_root = require "moonclave.cli.stored.system_root"
 
 local M = {}

@@ -1,7 +1,7 @@
 -- The screen of `moonclave top`: draws the cluster, and reads keys. Each frame is written in one
 -- piece, to avoid flicker.
-local collections = require "moonclave.cli.base.collections"
-local format = require "moonclave.cli.base.format"
+local collections = require "moonclave.base.collections"
+local format = require "moonclave.base.format"
 local tty = require "moonclave.tty"
 local view = require "moonclave.cli.shell.view"
 

@@ -1,9 +1,9 @@
 -- Lists what clients can call in an app, with the declared arguments and results.
 local channel = require "moonclave.channel"
-local errors = require "moonclave.cli.base.errors"
+local errors = require "moonclave.base.errors"
 local fsm = require "moonclave.fsmcore"
-local names = require "moonclave.cli.base.names"
-local rocks = require "moonclave.cli.base.rocks"
+local names = require "moonclave.base.names"
+local rocks = require "moonclave.base.rocks"
 local source = require "moonclave.cli.check.source"
 local types = require "moonclave.sandbox.types"
 

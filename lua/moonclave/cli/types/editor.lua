@@ -1,9 +1,9 @@
 -- Makes an app's folder .types, from which lua-language-server learns Moonclave's functions and the
 -- app's declarations. That folder is hidden, so it is not a part of the deployed app.
 local calls = require "moonclave.cli.types.calls"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local lua = require "moonclave.cli.types.lua"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local program = require "moonclave.program"
 
 local M = {}

@@ -1,6 +1,6 @@
 -- Writes the annotations of an app's arguments, modules and rows for lua-language-server. They
 -- extend the classes in kit/meta, so the app's own code needs no annotations.
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local types = require "moonclave.sandbox.types"
 
 local M = {}

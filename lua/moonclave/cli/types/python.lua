@@ -1,6 +1,6 @@
 -- Writes an app's types as a module for Python 3.9 and later.
 local json = require "moonclave.json"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local types = require "moonclave.sandbox.types"
 
 local M = {}

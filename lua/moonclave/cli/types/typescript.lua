@@ -1,7 +1,7 @@
 -- Writes an app's types for TypeScript. The file imports nothing, so it serves both the package and
 -- a node's /v1/client.js.
 local json = require "moonclave.json"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local types = require "moonclave.sandbox.types"
 
 local M = {}

@@ -3,7 +3,7 @@ local add = require "moonclave.cli.upgrade.report".add
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local check_app = require "moonclave.cli.upgrade.app"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local replay = require "moonclave.cli.upgrade.replay"
 

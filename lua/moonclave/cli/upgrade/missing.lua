@@ -7,7 +7,7 @@
 -- count. Rocks often have code for other versions of Lua, so only their calls of Moonclave count.
 local fsm = require "moonclave.fsmcore"
 local reader = require "moonclave.cli.check.reader"
-local sorted_keys = require "moonclave.cli.printer".sorted_keys
+local sorted_keys = require "moonclave.base.printer".sorted_keys
 local source = require "moonclave.cli.check.source"
 
 local M = {}

@@ -5,7 +5,7 @@
 --   replay                         if it has matched: { node, first, last, commands, timers }
 --   app                            if it was tried: { hash, levels = those at which it loads }
 --   problems, warnings, not_covered   lists of { kind, text }
-local plural = require "moonclave.cli.base.format".plural
+local plural = require "moonclave.base.format".plural
 
 local M = {}
 

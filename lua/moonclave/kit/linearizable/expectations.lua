@@ -1,6 +1,6 @@
 -- Tracks the expectations of the remaining operations: the values that they must find, must not
 -- find, and can still produce. The search in linearizable.lua uses this to skip hopeless orders.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 
 local M = {}
 

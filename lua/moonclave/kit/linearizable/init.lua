@@ -11,7 +11,7 @@
 --
 -- For histories of other services, with a model: linearizable/model.lua.
 local expectations = require "moonclave.kit.linearizable.expectations"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local searches = require "moonclave.kit.linearizable.search"
 
 local M = {}

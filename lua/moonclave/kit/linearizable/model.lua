@@ -10,8 +10,8 @@
 --   * queries and rejected commands change nothing, so they are taken as soon as they fit;
 --   * an operation with an unknown outcome is taken last, and only if it changes the state;
 --   * among equal operations with unknown outcomes, only the oldest is tried.
-local collections = require "moonclave.cli.base.collections"
-local names = require "moonclave.cli.base.names"
+local collections = require "moonclave.base.collections"
+local names = require "moonclave.base.names"
 local searches = require "moonclave.kit.linearizable.search"
 local values = require "moonclave.kit.linearizable.values"
 

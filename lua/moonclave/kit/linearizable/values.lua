@@ -1,6 +1,6 @@
 -- Helpers for plain Lua values in the model checker: copying, a canonical string for
 -- use as a table key, and a readable string.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 
 local M = {}
 

@@ -5,7 +5,7 @@
 -- to add up. The key "PATH:DEFINED:LINE" counts a line of the function that begins at line DEFINED,
 -- and "PATH:DEFINED" counts the calls of that function.
 local calls = require "moonclave.kit.observe.calls"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
 local sources = require "moonclave.kit.observe.sources"
 

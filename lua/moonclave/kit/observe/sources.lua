@@ -3,7 +3,7 @@
 -- A file has `path` and `lines`, the list of its lines. A file that is not a part of the app, such
 -- as the text of a `load`, has no lines. A function has `file`, `defined` (its first line; 0: the
 -- main chunk), `name` and `place`.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 
 local M = {}

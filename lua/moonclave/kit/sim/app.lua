@@ -4,12 +4,12 @@
 --
 -- sim.lua is loaded again for each run, so that its variables start fresh. It is ordinary Lua with
 -- all libraries, and `require` finds files in its folder, and the rocks in lua_modules.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local fields = require "moonclave.kit.sim.fields"
 local fsm = require "moonclave.fsmcore"
 local model_checker = require "moonclave.kit.linearizable.model"
 local modules = require "moonclave.kit.sim.modules"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local policies = require "moonclave.kit.sim.policy"
 
 local M = {}

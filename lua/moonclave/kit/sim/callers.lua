@@ -1,6 +1,6 @@
 -- Who sends a request in the test kit, the simulator and `moonclave check`. A sender is a table
 -- with the optional fields `user` and `caller`, which the app sees in ctx.
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 
 local M = {}
 

@@ -1,6 +1,6 @@
 -- sim.check: runs seeds of an app, in a spec.
 local apps = require "moonclave.kit.sim.app"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local pool = require "moonclave.kit.sim.pool"
 local shrink = require "moonclave.kit.sim.shrink"
 local story = require "moonclave.kit.sim.story"

@@ -1,12 +1,12 @@
 -- `moonclave sim`: runs seeds of an app on every core, and shrinks the first failure.
 -- command/sim.lua reads the flags and calls main.
 local apps = require "moonclave.kit.sim.app"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local core = require "moonclave.simcore"
 local coverages = require "moonclave.kit.observe.coverage"
-local format = require "moonclave.cli.base.format"
+local format = require "moonclave.base.format"
 local json = require "moonclave.json"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local page = require "moonclave.kit.sim.page"
 local pool = require "moonclave.kit.sim.pool"
 local seeds = require "moonclave.kit.sim.seed"

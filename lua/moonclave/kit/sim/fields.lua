@@ -1,7 +1,7 @@
 -- Generates arguments for an app without a sim.lua. The fields that a command or query reads are
 -- found by searching its source for `PARAMETER.NAME`. Wrong guesses are harmless, because the app
 -- rejects them.
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local types = require "moonclave.sandbox.types"
 
 local M = {}

@@ -3,9 +3,9 @@
 -- the secrets and the responses to moonclave.http that api.lua requests from its node. cluster.lua
 -- documents the interface for specs.
 local core = require "moonclave.simcore"
-local errors = require "moonclave.cli.base.errors"
+local errors = require "moonclave.base.errors"
 local json = require "moonclave.json"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local scripts = require "moonclave.scripts"
 local secret = require "moonclave.secret"
 

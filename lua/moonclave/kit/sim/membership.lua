@@ -7,10 +7,10 @@
 -- A policy cannot see the state machine, so the nodes run an empty one, whose idle time is skipped.
 -- No event takes away the majority, because a policy runs only on a leader.
 local clusters = require "moonclave.kit.sim.cluster"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local complete_view = require "moonclave.node.policy.view"
 local fsm = require "moonclave.fsmcore"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local policies = require "moonclave.kit.sim.policy"
 local randoms = require "moonclave.kit.sim.random"
 local records = require "moonclave.kit.sim.record"

@@ -1,6 +1,6 @@
 -- Adds the invariants and requests of an app's modules to the scenario that its sim.lua returned.
 -- `modules` is always a list of { name, options, access, sim } from modules/fsm.lua.
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 
 local M = {}
 

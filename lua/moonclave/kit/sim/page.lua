@@ -6,7 +6,7 @@
 --
 -- Keys, errors and log lines of the run are untrusted text. They are escaped, as HTML or within
 -- JSON, and the page's script inserts them only as text.
-local format = require "moonclave.cli.base.format"
+local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
 local records = require "moonclave.kit.sim.record"
 

@@ -5,7 +5,7 @@
 -- short enough that the policy runs in between.
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsmcore"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 
 local M = {}
 

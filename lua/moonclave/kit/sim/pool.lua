@@ -1,7 +1,7 @@
 -- Runs many seeds in child processes, one for each core. If an assert aborts a process, only that
 -- seed fails, with the violation "process_ended".
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local core = require "moonclave.simcore"
 local luacov = require "moonclave.kit.observe.luacov"
 local seeds = require "moonclave.kit.sim.seed"

@@ -1,5 +1,5 @@
 -- The random generator for an app's sim.lua. The same seed gives the same numbers on every machine.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 
 local M = {}
 

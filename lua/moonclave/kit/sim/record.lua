@@ -13,8 +13,8 @@
 -- preceded by rows that give the state at that time.
 local bodies = require "moonclave.kit.sim.body"
 local core = require "moonclave.simcore"
-local format = require "moonclave.cli.base.format"
-local printer = require "moonclave.cli.printer"
+local format = require "moonclave.base.format"
+local printer = require "moonclave.base.printer"
 
 local M = {}
 

@@ -5,7 +5,7 @@
 -- from one of the two runs selects that run.
 local core = require "moonclave.simcore"
 local callers = require "moonclave.kit.sim.callers"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local membership = require "moonclave.kit.sim.membership"
 local records = require "moonclave.kit.sim.record"
 local trims = require "moonclave.kit.sim.trim"

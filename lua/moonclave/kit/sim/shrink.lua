@@ -3,7 +3,7 @@
 -- removes single faults and requests (Zeller and Hildebrandt's ddmin). Attempts run in child
 -- processes, several at a time, since each may be aborted.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local membership = require "moonclave.kit.sim.membership"
 local pool = require "moonclave.kit.sim.pool"
 local trims = require "moonclave.kit.sim.trim"

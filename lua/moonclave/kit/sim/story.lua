@@ -1,7 +1,7 @@
 -- The report of a failing seed: the invariant, the schedule, and the command that repeats exactly
 -- this run.
-local collections = require "moonclave.cli.base.collections"
-local format = require "moonclave.cli.base.format"
+local collections = require "moonclave.base.collections"
+local format = require "moonclave.base.format"
 local trims = require "moonclave.kit.sim.trim"
 local words = require "moonclave.kit.sim.words"
 

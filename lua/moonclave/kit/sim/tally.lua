@@ -1,6 +1,6 @@
 -- Finds commands, queries and actions that always failed, with their first error. A run in which
 -- all writes fail cannot find bugs, and proves nothing.
-local meaning_of = require "moonclave.cli.client.errors".meaning
+local meaning_of = require "moonclave.client.errors".meaning
 
 local M = {}
 

@@ -12,9 +12,9 @@
 --   events         runs only the test of the membership policy, and keeps only these of its events
 --
 -- `all` and `none` may replace a list.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local core = require "moonclave.simcore"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 
 local M = {}
 

@@ -1,7 +1,7 @@
 -- Describes a run in words: faults and requests in the order of virtual time, similar requests in
 -- one line.
-local collections = require "moonclave.cli.base.collections"
-local plural = require "moonclave.cli.base.format".plural
+local collections = require "moonclave.base.collections"
+local plural = require "moonclave.base.format".plural
 local values = require "moonclave.kit.linearizable.values"
 
 local M = {}

@@ -3,7 +3,7 @@
 local app_health = require "moonclave.node.monitor.app"
 local callers = require "moonclave.kit.sim.callers"
 local model_checker = require "moonclave.kit.linearizable.model"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local randoms = require "moonclave.kit.sim.random"
 local tallies = require "moonclave.kit.sim.tally"
 

@@ -1,5 +1,5 @@
 -- Leases in the simulator: no value outlives its lease, and the totals of each caller are right.
-local check_fields = require "moonclave.cli.base.names".check
+local check_fields = require "moonclave.base.names".check
 
 local DEFAULT_NAMES = { "sim/a", "sim/b", "sim/c" }
 

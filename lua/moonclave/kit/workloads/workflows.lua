@@ -1,12 +1,12 @@
 -- Workflows in the simulator. The simulated clients start, signal and cancel workflows, and send
 -- the requests of unreliable workers (../sim/workers). guide/reference/testing.md describes the
 -- settings.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local crypto = require "moonclave.kit.sim.crypto"
 local fronts = require "moonclave.kit.sim.front"
 local history = require "moonclave.workflows.history"
 local json = require "moonclave.json"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local processes = require "moonclave.kit.sim.workers.process"
 local ranges = require "moonclave.fsmcore".ranges
 local sha256 = require "moonclave.sha256"

@@ -154,7 +154,7 @@ describe("the JSON codec", function()
   it("converts NaN and the infinities in both directions", function()
     local text = '[{"$float":"nan"},{"$float":"inf"},{"$float":"-inf"}]'
     assert.equal(text, json_of { 0 / 0, 1 / 0, -1 / 0 })
-    assert.equal(text, require("moonclave.cli.printer").json { 0 / 0, 1 / 0, -1 / 0 })
+    assert.equal(text, require("moonclave.base.printer").json { 0 / 0, 1 / 0, -1 / 0 })
     local read = value_of(text)
     assert.same({ true, math.huge, -math.huge }, { read[1] ~= read[1], read[2], read[3] })
     assert.matches("must be inf, %-inf or nan", rejected '{"$float":"1.5"}')
@@ -198,7 +198,7 @@ describe("the JSON codec", function()
       c = { ["$float"] = "no number" },
     }
     assert.same(value, value_of(json_of(value)))
-    assert.same(value, value_of(require "moonclave.cli.printer".json(value)))
+    assert.same(value, value_of(require "moonclave.base.printer".json(value)))
     assert.same(
       { z = { ["$bytes"] = "aGk=" }, m = {}, a = "hi" },
       value_of '{ "z": { "\\u0024bytes": "aGk=" }, "m": { }, "a": { "$bytes": "aGk=" } }'

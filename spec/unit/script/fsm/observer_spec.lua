@@ -4,7 +4,7 @@ local calls = require "moonclave.kit.observe.calls"
 local coverages = require "moonclave.kit.observe.coverage"
 local flame = require "moonclave.cli.observe.flame"
 local fsm = require "moonclave.fsmcore"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local profiles = require "moonclave.cli.observe.profile"
 
 local function machine_of(source, settings)

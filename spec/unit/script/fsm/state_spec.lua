@@ -1,5 +1,5 @@
 -- The state as a script sees it: reading, iterating, assigning, copying, null, and results.
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local support = require "support.fsm"
 local value, failure = support.value, support.failure
 

@@ -1,6 +1,6 @@
 -- Makes the help texts from the commands' tables: the overview, the help of a command or group, and
 -- the settings.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local commands = require "moonclave.cli.command"
 local flags = require "moonclave.cli.shell.flags"
 local guide = require "moonclave.cli.docs.guide"

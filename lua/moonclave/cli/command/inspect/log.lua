@@ -1,11 +1,11 @@
 local channel = require "moonclave.channel"
 local core = require "moonclave.simcore"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsmcore"
-local plural = require "moonclave.cli.base.format".plural
-local printer = require "moonclave.cli.printer"
+local plural = require "moonclave.base.format".plural
+local printer = require "moonclave.base.printer"
 local tty = require "moonclave.tty"
 
 local TYPES = "noop, configuration, init, deploy, command, session, settings, skip, restore, "

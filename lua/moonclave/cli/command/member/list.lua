@@ -1,4 +1,4 @@
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local view = require "moonclave.cli.shell.view"
 
 local KEPT_PIN = "\n%s will be pinned as a %s if it joins again (`%s member unpin %s`)"

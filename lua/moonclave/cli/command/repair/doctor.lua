@@ -3,8 +3,8 @@
 -- folder, and the other nodes send it all data. If they may not have all data, the advice is to
 -- salvage it first. No step deletes a file.
 local cluster = require "moonclave.cli.cluster"
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
 local moonclave = require "moonclave"

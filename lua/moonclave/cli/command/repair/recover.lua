@@ -1,8 +1,8 @@
 -- `moonclave repair recover` recovers only one survivor. The logs of several survivors may differ,
 -- and whichever became the leader would decide what is kept. The other survivors rejoin with empty
 -- folders.
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
 local folders = require "moonclave.folders"
 local probe = require "moonclave.cli.cluster".probe
 local view = require "moonclave.cli.shell.folder"

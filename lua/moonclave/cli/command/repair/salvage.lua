@@ -3,11 +3,11 @@
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local databases = require "moonclave.cli.rows.database"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
-local printer = require "moonclave.cli.printer"
+local printer = require "moonclave.base.printer"
 local probe = require "moonclave.cli.cluster".probe
 local program = require "moonclave.program"
 local rows = require "moonclave.cli.salvage.rows"

@@ -1,4 +1,4 @@
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 
 local RESPONSE_S = 5.0

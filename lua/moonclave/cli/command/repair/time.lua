@@ -1,7 +1,7 @@
 local backups = require "moonclave.cli.backups"
-local collections = require "moonclave.cli.base.collections"
-local fail = require "moonclave.cli.base.errors".fail
-local format = require "moonclave.cli.base.format"
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
+local format = require "moonclave.base.format"
 local previews = require "moonclave.cli.archive.preview"
 local sql = require "moonclave.cli.sql"
 

@@ -1,5 +1,5 @@
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 
 local NOT_UPGRADED = "%s runs a release that supports no level above %d, so the level is "
   .. "unchanged: restart each node with the new release first"

@@ -17,7 +17,7 @@
 -- The checks see only commands, replies and calls of actions, and not the runner's variables. A
 -- `runner` is a table of runners.lua. Times are virtual milliseconds, except for `lease_ends`,
 -- which is a ctx.time, because the cluster's clock may jump.
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 
 local M = {}
 

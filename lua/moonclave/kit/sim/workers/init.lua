@@ -2,7 +2,7 @@
 local callers = require "moonclave.kit.sim.callers"
 local checks = require "moonclave.kit.sim.workers.checks"
 local json = require "moonclave.json"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local run_action = require "moonclave.worker.runner.action"
 local runners = require "moonclave.kit.sim.workers.runners"
 

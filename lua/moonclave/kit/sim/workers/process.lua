@@ -1,7 +1,7 @@
 -- A simulated process of api.lua, for the workers of seeded runs (runners.lua). It has coroutines
 -- that sleep on virtual time, and loads the same files as a node does: worker/attempts.lua and
 -- worker/runner. Each process has its own copies of them.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local json = require "moonclave.json"
 
 local M = {}

@@ -2,7 +2,7 @@
 -- clients send its requests. Its attempts are also slow, hang and fail, and its limits are so small
 -- that a short run reaches them.
 local json = require "moonclave.json"
-local names = require "moonclave.cli.base.names"
+local names = require "moonclave.base.names"
 local processes = require "moonclave.kit.sim.workers.process"
 local not_executed = require "moonclave.worker.not_executed"
 local with_selects = require "moonclave.worker.runner.selects"

@@ -2,7 +2,7 @@
 -- sent. The session is opened for the first command. Each command takes the next sequence number
 -- and keeps it in all attempts.
 local channel = require "moonclave.channel"
-local errors = require "moonclave.cli.base.errors"
+local errors = require "moonclave.base.errors"
 
 local RENEW_SHARE = 3 -- a session is renewed when it has not been used for a third of its timeout
 

@@ -1,7 +1,7 @@
 -- Validates the arguments of the client's methods before anything is sent. Misuse raises an error
 -- at the script's line. The error for an unknown option lists the valid options.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 
 local M = {}
 

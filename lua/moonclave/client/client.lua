@@ -1,17 +1,17 @@
 -- The client's public functions. They check their arguments (misuse raises at the script's line)
 -- and send requests through retry.lua.
-local collections = require "moonclave.cli.base.collections"
-local retry = require "moonclave.cli.client.retry"
-local address_book = require "moonclave.cli.client.addresses"
+local collections = require "moonclave.base.collections"
+local retry = require "moonclave.client.retry"
+local address_book = require "moonclave.client.addresses"
 local channel = require "moonclave.channel"
-local check = require "moonclave.cli.client.arguments"
-local errors = require "moonclave.cli.base.errors"
-local events = require "moonclave.cli.client.events"
-local connections = require "moonclave.cli.client.connection"
+local check = require "moonclave.client.arguments"
+local errors = require "moonclave.base.errors"
+local events = require "moonclave.client.events"
+local connections = require "moonclave.client.connection"
 local live = require "moonclave.worker.live_iterator"
-local credentials = require "moonclave.cli.client.credentials"
-local sessions = require "moonclave.cli.client.session"
-local waiters = require "moonclave.cli.client.waiters"
+local credentials = require "moonclave.client.credentials"
+local sessions = require "moonclave.client.session"
+local waiters = require "moonclave.client.waiters"
 
 -- How often the client refreshes the member list, along with other requests.
 local REFRESH_S = 5.0

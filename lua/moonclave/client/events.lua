@@ -1,10 +1,10 @@
 -- Reads the cluster's events from one node by long polls, and from another node when that one
 -- fails. Each node numbers its own events and starts again after a restart, so the stream keeps a
 -- cursor for each node.
-local meaning_of = require "moonclave.cli.client.errors".meaning
-local retry = require "moonclave.cli.client.retry"
+local meaning_of = require "moonclave.client.errors".meaning
+local retry = require "moonclave.client.retry"
 local channel = require "moonclave.channel"
-local errors = require "moonclave.cli.base.errors"
+local errors = require "moonclave.base.errors"
 
 local M = {}
 

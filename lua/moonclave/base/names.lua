@@ -1,5 +1,5 @@
 -- Lists of names, and suggestions for mistyped ones.
-local collections = require "moonclave.cli.base.collections"
+local collections = require "moonclave.base.collections"
 local program = require "moonclave.program"
 
 local M = {}

@@ -5,9 +5,9 @@
 -- executed is retried only if it is `safe` to repeat: a query, or a command with a session or an
 -- idempotency key. The deadline applies to the whole call.
 local channel = require "moonclave.channel"
-local collections = require "moonclave.cli.base.collections"
-local errors = require "moonclave.cli.base.errors"
-local meaning_of = require "moonclave.cli.client.errors".meaning
+local collections = require "moonclave.base.collections"
+local errors = require "moonclave.base.errors"
+local meaning_of = require "moonclave.client.errors".meaning
 
 local M = {}
 

@@ -1,7 +1,7 @@
 -- Formats values: as pretty Lua or as tables with aligned columns for people, as JSON for programs.
 -- Keys are sorted (integers, then strings), so that the same value always gives the same text.
 local channel = require "moonclave.channel"
-local fail = require "moonclave.cli.base.errors".fail
+local fail = require "moonclave.base.errors".fail
 
 local null = channel.null
 
