@@ -29,8 +29,11 @@ files["scripts/bench/apps/pages.lua"] = { std = "fsm" }
 files["scripts/bench/apps/realistic/fsm.lua"] = { std = "fsm" }
 files["scripts/bench/apps/tpcb"] = { std = "fsm" }
 files["scripts/bench/workflows/fsm.lua"] = { std = "fsm" }
-files["lua/moonclave/modules/workflows"] = { std = "fsm", read_globals = { "debug" } }
-files["lua/moonclave/worker/runner/worker.lua"] = { std = "lua54", read_globals = { "moonclave", "sleep" } }
+files["lua/moonclave/modules/workflows"] = { read_globals = { "debug" } }
+files["lua/moonclave/modules/runner/worker.lua"] = { std = "lua54", read_globals = { "moonclave", "sleep" } }
+files["lua/moonclave/modules/runner/sim"] = { std = "lua54" }
+files["lua/moonclave/modules/*/sim.lua"] = { std = "lua54" }
+files["lua/moonclave/modules/*/meta.lua"] = { std = "lua54" }
 files["scripts/verify/endurance/app/fsm.lua"] = { std = "fsm" }
 files["scripts/verify/leases/public/api.lua"] = { read_globals = { "sleep" } }
 files["examples/orders/sim.lua"] = { read_globals = { "count" } }

@@ -282,7 +282,7 @@ soak: all
 	@ulimit -n 4096; $(RUN_LUA) scripts/bench/soak.lua $(MINUTES)
 
 reference: all natives
-	lua5.4 -e 'dofile("lua/moonclave/cli/docs/reference.lua").write("lua/moonclave/kit/meta", "src/guide")'
+	lua5.4 -e 'dofile("lua/moonclave/cli/docs/reference.lua").write("lua/moonclave", "src/guide")'
 	lua5.4 scripts/list-metrics.lua
 	@$(RUN_LUA) -e 'require("support.public_names").update()'
 

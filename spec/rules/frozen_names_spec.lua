@@ -24,15 +24,19 @@ table.unpack tonumber tostring type unkey utf8.len utf8.offset
 ]]
 -- These fields of ctx are nil in an ordinary command, so they are looked up in the annotations.
 local OPTIONAL_FIELDS = { "due", "timer", "user" }
-local LIBRARIES =
-  { ["moonclave.dates"] = true, ["moonclave.json"] = true, ["moonclave.sha256"] = true }
-local WORKER_HALVES = { ["moonclave.queue.api"] = true, ["moonclave.workflows.api"] = true }
+local LIBRARIES = [[
+moonclave.cluster moonclave.dates moonclave.json moonclave.sha256 moonclave.worker.attempts
+moonclave.worker.classify_error
+]]
+-- The private functions that the worker halves call, and the results of classify_error.
+local OF_ATTEMPTS = "begin_action define hold log now_ms report_error spawn start"
+local OF_ATTEMPT = "cannot_start stop"
+local ERROR_CLASSES = "bad_call failed_call not_executed other outage rejection"
 
 local REMOVED = "the program no longer has %s, which the modules in deployed apps use. Those apps "
   .. "would fail after an upgrade: keep the old name working, even if you add a new one"
 local UNPINNED = "the shipped modules use %s, which every later program would have to keep: avoid "
-  .. "that, or add it to spec/rules/frozen_names_spec.lua. Code for workers belongs in "
-  .. "lua/moonclave/worker"
+  .. "that, or add it to spec/rules/frozen_names_spec.lua"
 
 local function set_of(text, pattern, set, prefix)
   set = set or {}
@@ -103,11 +107,23 @@ describe("the names that deployed modules use", function()
     end
   end)
 
-  it("lead to the program's worker halves", function()
-    local known =
-      set_of(shell.read "lua/moonclave/worker/modules.lua", '%["(.-)"%] = {%s+source')
-    assert_subset(WORKER_HALVES, known, REMOVED)
-    assert_subset(set_of(code, '"(moonclave%.[%w_]+%.api)"'), WORKER_HALVES, UNPINNED)
+  it("of the worker's attempts exist, and are all pinned", function()
+    local source = shell.read "lua/moonclave/worker/attempts.lua"
+    local defined = set_of(source, "\nM%.([%w_]+) =", set_of(source, "\nfunction M%.([%w_]+)"))
+    assert_subset(set_of(OF_ATTEMPTS, "%S+"), defined, REMOVED)
+    assert_subset(set_of(OF_ATTEMPT, "%S+"), set_of(source, "Attempt:([%w_]+)%("), REMOVED)
+    assert_subset(set_of(code, "%sattempts%.([%w_]+)"), set_of(OF_ATTEMPTS, "%S+"), UNPINNED)
+    assert_subset(set_of(code, "attempt:([%w_]+)"), set_of(OF_ATTEMPT, "%S+"), UNPINNED)
+  end)
+
+  it("for the classes of errors are those that classify_error returns", function()
+    local classify_error, classes = require "moonclave.worker.classify_error", {}
+    for _, error_code in ipairs { "timeout", "not_leader", "bad_request", "command_failed" } do
+      for _, name in ipairs { "moonclave.error", "moonclave.rejection", "own" } do
+        classes[classify_error(setmetatable({ code = error_code }, { __name = name }))] = true
+      end
+    end
+    assert.same(set_of(ERROR_CLASSES, "%S+"), classes)
   end)
 
   -- Any word that also is a name in the sandbox counts as a use of it.
@@ -118,11 +134,11 @@ describe("the names that deployed modules use", function()
     assert_subset(existing(words), pinned, UNPINNED)
   end)
 
-  it("include no private Lua module of the program", function()
+  it("include only the pinned Lua modules of the program", function()
     local required = set_of(code, 'require[ (]"([%w_.]+)"')
     for name in pairs(own) do
       required[name] = nil
     end
-    assert_subset(required, LIBRARIES, UNPINNED)
+    assert_subset(required, set_of(LIBRARIES, "%S+"), UNPINNED)
   end)
 end)

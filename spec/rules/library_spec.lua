@@ -5,6 +5,7 @@ local shell = require "support.shell"
 
 local PUBLIC = fsm.public_names()
 local TOOLS = { base = true, client = true, kit = true, cli = true }
+local DEPLOYED = "lua/moonclave/modules ! -path '*/sim[./]*' ! -name meta.lua"
 local IN_BUNDLE = "lua_modules/share/lua/5.4/moonclave/"
 
 local function find(arguments) return shell.lines(shell.must("find %s | sort", arguments)) end
@@ -54,12 +55,12 @@ describe("the Lua library", function()
     function() assert.same({}, find "lua -type f ! -name '*.lua' ! -name README.md") end
   )
 
-  it("deploys exactly the files of modules/", function()
+  it("deploys the files of modules/, except simulator plugins and annotations", function()
     local source, expected = "", { ["fsm.lua"] = true }
     for name in pairs(PUBLIC) do
       source = source .. ("require %q\n"):format(name)
     end
-    for _, path in ipairs(find "lua/moonclave/modules -name '*.lua' -printf '%P\\n'") do
+    for _, path in ipairs(find(DEPLOYED .. " -name '*.lua' -printf '%P\\n'")) do
       expected[IN_BUNDLE .. path] = true
     end
     local deployed = {}
@@ -88,8 +89,8 @@ describe("the Lua library", function()
 
   it("lets no file that runs on a node load the test kit or the commands", function()
     local function allowed(folder) return not TOOLS[folder] end
-    for _, folder in ipairs { "modules", "node", "worker" } do
-      assert.same({}, wrong_loads("lua/moonclave/" .. folder, allowed))
+    for _, folder in ipairs { DEPLOYED, "lua/moonclave/node", "lua/moonclave/worker" } do
+      assert.same({}, wrong_loads(folder, allowed))
     end
   end)
 

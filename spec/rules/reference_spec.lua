@@ -20,7 +20,9 @@ end
 -- to the name under which its fields are added as well.
 local function documented(file, objects, set)
   set = set or {}
-  for _, entry in ipairs(reference.entries(shell.read(("%s/%s.lua"):format(META, file)))) do
+  local path = file == "timezones" and "lua/moonclave/modules/timezones/meta.lua"
+    or ("%s/%s.lua"):format(META, file)
+  for _, entry in ipairs(reference.entries(shell.read(path))) do
     local is_alias = entry.signature and not entry.signature:find(entry.name .. "(", 1, true)
     if not entry.class and not is_alias then
       assert(entry.text ~= "", entry.name .. " is not explained")
@@ -62,7 +64,10 @@ local STOCK = shell.must(
 describe("the guide's reference", function()
   it("is up to date with the annotations", function()
     local path = "src/guide/reference/lua-api.md"
-    assert(reference.page(META) == shell.read(path), path .. " is old: run `make reference`")
+    assert(
+      reference.page "lua/moonclave" == shell.read(path),
+      path .. " is old: run `make reference`"
+    )
   end)
 
   -- The sandbox cannot be listed. So a script tries each name of Lua, and each word in quotes in
@@ -158,7 +163,7 @@ describe("the guide's reference", function()
           "([%w_]+) ="
         ),
         set_of(
-          reference.page(META):match "### moonclave.sim.scenario\n(.-)###",
+          reference.page("lua/moonclave"):match "### moonclave.sim.scenario\n(.-)###",
           "\n%- %[?`([%w_]+)"
         )
       )

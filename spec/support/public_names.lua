@@ -67,8 +67,9 @@ local function add_lua(add)
     add("require", promise == "unstable", name)
   end
   -- Several environments have a `log`, so a name follows that of its file.
-  for file in shell.must("ls %s", META):gmatch "(%w+)%.lua" do
-    for _, one in ipairs(file == "editor" and {} or M.annotated(META .. file .. ".lua")) do
+  for path in shell.must("ls %s*.lua lua/moonclave/modules/*/meta.lua", META):gmatch "%S+" do
+    local file = path:match "(%w+)/meta%.lua$" or path:match "(%w+)%.lua$"
+    for _, one in ipairs(file == "editor" and {} or M.annotated(path)) do
       add("lua", one.is_unstable, file .. " " .. one.name)
     end
   end

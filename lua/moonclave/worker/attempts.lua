@@ -5,6 +5,9 @@
 -- loaded the same api.lua, and so has defined the same functions. In the test kit, an attempt
 -- runs in a coroutine of this Lua state.
 --
+-- Deployed apps have their own copies of the runner, so the functions of this module must stay
+-- compatible (spec/rules/frozen_names_spec.lua).
+--
 -- `native` has the functions of src/script/api/tasks.c. This chunk returns the module, and the
 -- function that handles the messages of api_receive.
 local native = ...

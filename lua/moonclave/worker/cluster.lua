@@ -14,14 +14,14 @@ end
 local ERROR = define("moonclave.error", error_type {})
 local REJECTION = define("moonclave.rejection", error_type {})
 
-local NOT_EXECUTED = require "moonclave.worker.not_executed"
+local classify_error = require "moonclave.worker.classify_error"
 local failures = require "moonclave.modules.failures"
 local modules = require "moonclave.worker.modules"
 local PAUSE_MS, PAUSE_MS_MAX = 100, 10000
 local LAST_TRY_MS = 200 -- before the action's timeout, so that its failure can name the error
 
 local function may_repeat(err)
-  if getmetatable(err) == ERROR then return NOT_EXECUTED[err.code] end
+  if getmetatable(err) == ERROR then return classify_error(err) == "not_executed" end
   return failures.kind_of(err) == "temporary"
 end
 

@@ -292,7 +292,8 @@ return function(config, names)
       fail("api.%s must be a table, not a %s", name, kind)
     end
   end
-  local read, owners = add_modules(api, names and names.modules and names.modules.list or {})
+  local modules = names and names.modules and names.modules.list or {}
+  local read, owners = add_modules(api, modules, has_file)
   for name, value in pairs(api) do
     if type(name) == "string" and not read[name] then check_field(name, value, names ~= nil) end
   end

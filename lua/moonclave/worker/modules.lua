@@ -1,16 +1,6 @@
 -- Adds the tasks and routes of the state machine's modules to the table that api.lua has returned.
 local PARTS = { tasks = true, routes = true, reads = true }
 
--- The worker halves of the shipped modules, by the `api` that the deployed half names, with the
--- module versions that each supports. Deployed apps contain these keys, so they must not change.
-local SHIPPED = {
-  ["moonclave.queue.api"] = { source = "moonclave.worker.runner.queue", versions = { 1 } },
-  ["moonclave.workflows.api"] = {
-    source = "moonclave.worker.runner.workflows",
-    versions = { 2 },
-  },
-}
-
 local M = {}
 
 local is_mounted = {} -- by the names of the app's modules
@@ -30,25 +20,18 @@ local function add(api, field, name, value, module)
   api[field][name] = value
 end
 
--- Returns the name under which `require` finds the worker half of a module.
-local function source_of(module)
-  if not module.api:find "^moonclave%." then return module.api end
-  local half = SHIPPED[module.api]
-  for _, version in ipairs(half and half.versions or {}) do
-    if version == module.version then return half.source end
+-- The worker half must be the one that was deployed with the state machine, so the program's own
+-- file of that name does not count.
+local function part_of(api, module, has_file)
+  if not has_file(module.api) then
+    fail(
+      "the app lacks %s, the worker half of its module %s: add that file. If the app is from "
+        .. "release 1.0.0-rc1, deploy its source with this program, or restore with --app",
+      module.api,
+      module.name
+    )
   end
-  fail(
-    "the module %s is version %d of %s, but this program supports %s: deploy the app with "
-      .. "this node's release, or run the release that deployed it",
-    module.name,
-    module.version,
-    module.api:gsub("%.api$", ""),
-    half and "only version " .. table.concat(half.versions, " and ") or "no version of it"
-  )
-end
-
-local function part_of(api, module)
-  local make = require(source_of(module))
+  local make = require(module.api)
   local part = type(make) == "function" and make(module.name, module.options, api)
   if type(part) ~= "table" then
     fail("%s must return a function that returns a table", module.api)
@@ -71,13 +54,14 @@ function M.owner_of(name)
   return is_mounted[prefix] and prefix or nil
 end
 
----`modules` is a list of { name, version, options, api } from modules/fsm.lua. Returns the set of
----the fields of api.lua that the modules read, and the name of the module for each added route.
-function M.add(api, modules)
+---`modules` is a list of { name, options, api } from modules/fsm.lua, and `has_file(name)`
+---tells whether a Lua module is among the app's files. Returns the set of the fields of api.lua
+---that the modules read, and the name of the module for each added route.
+function M.add(api, modules, has_file)
   local read, owners = {}, {}
   for _, module in ipairs(modules) do
     is_mounted[module.name] = true
-    local part, prefix = module.api and part_of(api, module) or {}, module.name .. "."
+    local part, prefix = module.api and part_of(api, module, has_file) or {}, module.name .. "."
     for name, task in pairs(part.tasks or {}) do
       add(api, "tasks", prefix .. name, task, module.name)
     end

@@ -1,4 +1,4 @@
--- The simulator's workers (lua/moonclave/kit/sim/workers) accept the runner, and find each of the
+-- The simulator's workers (lua/moonclave/modules/runner/sim) accept the runner, and find each of the
 -- mistakes that are put into a copy of it.
 local depth = require "support.depth"
 local shell = require "support.shell"
@@ -96,19 +96,16 @@ local function run(app, seed, nodes, replay)
   return sim.run { app = app, seed = seed, nodes = nodes, duration = 20, replay = replay }
 end
 
--- Returns a temporary copy of an app, with a changed file of the runner.
+-- Returns a temporary copy of an app, with its own modules, in which a file of the runner is
+-- changed.
 local function with_mistake(app, file, right, wrong)
   local copy = shell.folder()
   local folder = shell.quote(copy.path)
-  local in_worker = file == "worker" or file == "action"
-  local inner = in_worker and "moonclave/worker/runner" or "moonclave/runner"
-  shell.must("cp -r %s/. %s && mkdir -p %s/%s", app, folder, folder, inner)
-  local name = ("/%s/%s.lua"):format(inner, file)
-  local text, found = shell
-    .read(("lua/moonclave/%s/runner/%s.lua"):format(in_worker and "worker" or "modules", file))
-    :gsub(right:gsub("%p", "%%%0"), wrong)
+  shell.must("cp -r %s/. %s && cp -r lua/moonclave/modules %s/moonclave", app, folder, folder)
+  local name = ("/moonclave/runner/%s.lua"):format(file)
+  local text, found = shell.read(copy.path .. name):gsub(right:gsub("%p", "%%%0"), wrong)
   assert.equal(1, found)
-  shell.write(copy.path .. name, text) -- The app's own files come before the program's.
+  shell.write(copy.path .. name, text)
   return copy
 end
 

@@ -62,12 +62,11 @@ describe("the annotations for editors #extra", function()
 
   local function write_types() return (shell.moonclave { "types", app, "--language", "lua" }) end
 
-  it("include every file of kit/meta", function()
-    for name in shell.must "ls lua/moonclave/kit/meta":gmatch "%w+%.lua" do
-      assert.equal(
-        shell.read("lua/moonclave/kit/meta/" .. name),
-        shell.read(app .. "/.types/meta_" .. name)
-      )
+  it("include every file of annotations", function()
+    local paths = shell.must "ls lua/moonclave/kit/meta/*.lua lua/moonclave/modules/*/meta.lua"
+    for path in paths:gmatch "%S+" do
+      local name = path:match "(%w+)/meta%.lua$" or path:match "(%w+)%.lua$"
+      assert.equal(shell.read(path), shell.read(("%s/.types/meta_%s.lua"):format(app, name)))
     end
   end)
 

@@ -124,7 +124,7 @@ describe("make install", function()
         script[#script + 1] = ("assert(loadfile(tree .. '/share/lua/5.4/moonclave/%s'))\n"):format(
           path
         )
-      elseif name and not name:match "^kit/meta/" then
+      elseif name and not name:match "/meta%f[/\0]" then
         script[#script + 1] = ("require 'moonclave.%s'\n"):format(
           (name:gsub("/init$", ""):gsub("/", "."))
         )

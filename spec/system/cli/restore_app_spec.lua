@@ -8,7 +8,7 @@ local fsm = require "moonclave.fsm" { version = 2 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 fsm.use("own", { version = 1 })
 -- The tools take this module for a shipped one.
-local shipped = { version = 1, sim = "moonclave.kit.workloads.locks", queries = {} }
+local shipped = { version = 1, sim = "moonclave.modules.locks.sim", queries = {} }
 function shipped.queries.form(state) return state.form or "old" end
 fsm.use("shipped", shipped)
 fsm.sql = {

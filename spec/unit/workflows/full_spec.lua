@@ -1,8 +1,10 @@
 -- Background work whose outcome the cluster cannot store. The runner's worker runs on virtual time,
 -- and sends its commands straight to a state machine.
+require "moonclave.sim" -- lets `require` find the deployed modules
+
 local apps = require "support.workflows"
 local json = require "moonclave.json"
-local processes = require "moonclave.kit.sim.workers.process"
+local processes = require "moonclave.modules.runner.sim.process"
 
 local SOURCE = [[
 fsm.use("jobs", require "moonclave.queue", { attempts = 1 })
@@ -58,8 +60,8 @@ local function start_worker(module, finish, ms)
     return finish()
   end
   process:spawn(
-    module == "flows" and process:require "moonclave.worker.runner.worker".task(module, actions)
-      or process:require "moonclave.worker.runner.queue"(
+    module == "flows" and process:require "moonclave.runner.worker".task(module, actions)
+      or process:require "moonclave.queue.api"(
         module,
         { action = "job" },
         { actions = actions }

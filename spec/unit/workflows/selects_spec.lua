@@ -53,8 +53,7 @@ describe("flow:select", function()
 
   it("gives the SELECT the timeout of its attempt, not that of an ordinary request", function()
     local function query(_, _, options) return options end
-    local action =
-      require "moonclave.worker.runner.selects"({}, { "sales" }, query)["select:sales"]
+    local action = require "moonclave.runner.selects"({}, { "sales" }, query)["select:sales"]
     assert.same({ timeout_ms = 600000 }, action({}, { timeout_ms = 600000 }))
   end)
 

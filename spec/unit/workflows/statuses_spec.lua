@@ -1,7 +1,7 @@
 -- The HTTP status of an action's error decides whether the runner repeats the call.
 require "moonclave.sim" -- lets `require` find the deployed modules
 
-local run_action = require "moonclave.worker.runner.action"
+local run_action = require "moonclave.runner.action"
 
 -- Returns the answers for an action that returns the error, and for one that raises it.
 local function answers(err)

@@ -1,31 +1,31 @@
--- Makes the guide's page on the Lua API from the LuaLS annotations in moonclave/kit/meta. The long
--- comment at the top of a file opens its chapter. Each function, value, class and alias gets an
--- entry. The unstable modules are left out.
+-- Makes the guide's page on the Lua API from the LuaLS annotations. The long comment at the top of
+-- a file opens its chapter. Each function, value, class and alias gets an entry. The unstable
+-- modules are left out.
 local M = {}
 
 local FILES = {
-  "fsm",
-  "app",
-  "types",
-  "leases",
-  "pure",
-  "timezones",
-  "api",
-  "cluster",
-  "http",
-  "crypto",
-  "jwt",
-  "workflows",
-  "policy",
-  "sim",
+  "kit/meta/fsm",
+  "kit/meta/app",
+  "kit/meta/types",
+  "modules/leases/meta",
+  "kit/meta/pure",
+  "modules/timezones/meta",
+  "kit/meta/api",
+  "kit/meta/cluster",
+  "kit/meta/http",
+  "kit/meta/crypto",
+  "kit/meta/jwt",
+  "modules/workflows/meta",
+  "kit/meta/policy",
+  "kit/meta/sim",
 }
 
 -- The types of sim.lua are declared beside their code: a file, and patterns for the names of its
 -- entries.
 local SIM = {
-  { "sim/app", "^moonclave%.sim%.scenario" },
-  { "linearizable/model", "^moonclave%.model$", "^moonclave%.model%.operation$" },
-  { "sim/random", "^random:" },
+  { "kit/sim/app", "^moonclave%.sim%.scenario" },
+  { "kit/linearizable/model", "^moonclave%.model$", "^moonclave%.model%.operation$" },
+  { "kit/sim/random", "^random:" },
 }
 
 local HEAD = [[
@@ -36,8 +36,7 @@ This page lists the functions, tables and fields that apps can use.
 To look up a single entry, run `moonclave help expire` in a shell, or `help "expire"` in the REPL.
 A `?` after a name or type means that the value is optional or can be nil. Any release may change a
 name whose description begins with "Unstable."; all others are [stable](stability.md#lua). The page
-is generated from the annotations in `lua/moonclave/kit/meta`, which editors also use for
-completion.]]
+is generated from the annotations that editors also use for completion.]]
 
 local function escape(text)
   return (
@@ -119,7 +118,7 @@ end
 
 local function add_declared(entries, folder, sources)
   for _, wanted in ipairs(sources) do
-    for _, entry in ipairs(M.entries(read(folder .. "/..", wanted[1]))) do
+    for _, entry in ipairs(M.entries(read(folder, wanted[1]))) do
       for i = 2, #wanted do
         entries[#entries + 1] = entry.name:find(wanted[i]) and entry or nil
       end
@@ -147,7 +146,7 @@ local function add_chapter(out, head, entries)
   end
 end
 
--- Returns the text of the page. `folder` has the annotations.
+-- Returns the text of the page. `folder` is lua/moonclave.
 function M.page(folder)
   local out = { HEAD }
   for _, name in ipairs(FILES) do
@@ -155,7 +154,7 @@ function M.page(folder)
     add_chapter(
       out,
       source:match "%-%-%[%[\n(.-)\n%]%]",
-      add_declared(M.entries(source), folder, name == "sim" and SIM or {})
+      add_declared(M.entries(source), folder, name == "kit/meta/sim" and SIM or {})
     )
   end
   return table.concat(out, "\n\n") .. "\n"

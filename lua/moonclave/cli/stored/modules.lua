@@ -1,7 +1,7 @@
 -- Recognises an app's modules by their declarations (lua/moonclave/modules/fsm.lua).
 local M = {}
 
-local WORKLOADS = "moonclave.kit.workloads."
+local WORKLOADS = "moonclave.modules."
 
 local function declared(machine) return ipairs((machine:names().modules or {}).list or {}) end
 
@@ -29,7 +29,7 @@ end
 function M.named(machine, kind)
   local names = {}
   for _, module in declared(machine) do
-    if module.sim == WORKLOADS .. kind then names[#names + 1] = module.name end
+    if module.sim == WORKLOADS .. kind .. ".sim" then names[#names + 1] = module.name end
   end
   return names
 end

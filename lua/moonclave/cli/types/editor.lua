@@ -21,13 +21,13 @@ local ANNOTATED = {
   "kit.meta.fsm",
   "kit.meta.http",
   "kit.meta.jwt",
-  "kit.meta.leases",
   "kit.meta.policy",
   "kit.meta.pure",
   "kit.meta.sim",
-  "kit.meta.timezones",
   "kit.meta.types",
-  "kit.meta.workflows",
+  "modules.leases.meta",
+  "modules.timezones.meta",
+  "modules.workflows.meta",
   "sim",
   "kit.sim.app",
   "kit.sim.cluster",
@@ -35,8 +35,8 @@ local ANNOTATED = {
   "kit.linearizable.model",
 }
 
--- The language server needs a file for each name that `require` gets. These modules have none in
--- kit/meta, which refers to each of them by a class of the same name.
+-- The language server needs a file for each name that `require` gets. The annotations of these
+-- modules only declare a class of the same name.
 local CLASSES = { "base64", "json", "leases", "sha256", "timezones", "types", "workflows" }
 local CLASS = "---@meta moonclave.$\n\n---@class moonclave.$\nlocal M = {}\n\nreturn M\n"
 
@@ -63,7 +63,8 @@ function M.files(app)
   local files = { [".types/meta_declared.lua"] = lua.source((calls.load(app))) }
   for _, module in ipairs(ANNOTATED) do
     local text = read_embedded(("moonclave/%s.lua"):format(module:gsub("%.", "/")))
-    local name = module:gsub("^kit%.", ""):gsub("%.", "_")
+    local name =
+      module:gsub("^modules%.(%a+)%.meta$", "meta.%1"):gsub("^kit%.", ""):gsub("%.", "_")
     files[".types/" .. name .. ".lua"] = declarations(module, text)
   end
   for _, name in ipairs(CLASSES) do

@@ -292,6 +292,6 @@ return function(name, options)
     declare = DECLARE,
     options = { "on_end", "may_put", "caller_leases_max", "caller_bytes_max" },
     callbacks = { options.on_end },
-    sim = "moonclave.kit.workloads.leases",
+    sim = "moonclave.modules.leases.sim",
   }
 end

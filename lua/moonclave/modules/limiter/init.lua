@@ -64,6 +64,6 @@ return function(name, options)
     queries = queries,
     options = { "limit", "window_ms", "refund" },
     declare = { take = { arguments = take }, used = { arguments = { name = NAME } } },
-    sim = "moonclave.kit.workloads.limiter",
+    sim = "moonclave.modules.limiter.sim",
   }
 end

@@ -7,7 +7,7 @@ local M = {
   commands = {},
   queries = {},
   options = {},
-  sim = "moonclave.kit.workloads.locks",
+  sim = "moonclave.modules.locks.sim",
 }
 
 function M.init() return { leases = {} } end

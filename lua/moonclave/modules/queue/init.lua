@@ -141,7 +141,7 @@ return function(name, given)
     commands = {},
     queries = {},
     api = limits.action and "moonclave.queue.api",
-    sim = "moonclave.kit.workloads.queue",
+    sim = "moonclave.modules.queue.sim",
   }
   runner.mount(M, worker_world, on_end)
   -- A worker that asked for any other action would wait for ever.

@@ -432,6 +432,6 @@ return function(name, options)
     queries = queries,
     declare = DECLARE,
     options = { "commands", "timezones" },
-    sim = "moonclave.kit.workloads.scheduler",
+    sim = "moonclave.modules.scheduler.sim",
   }
 end

@@ -125,7 +125,7 @@ return function(name, given)
     callbacks = { checked.on_end },
     exports = { define = define, versions = versions },
     api = "moonclave.workflows.api",
-    sim = "moonclave.kit.workloads.workflows",
+    sim = "moonclave.modules.workflows.sim",
   }
   module.checks = {
     start = function(command)

@@ -514,7 +514,7 @@ function Flow:call(name, input, given, surplus)
   return outcome(pass, step)
 end
 
--- A SELECT may give other rows on each node, so it is a call (moonclave.worker.runner.selects).
+-- A SELECT may give other rows on each node, so it is a call (moonclave.runner.selects).
 function Flow:select(name, arguments, surplus)
   if type(self) ~= "table" then error("write flow:select(...), with a colon", 0) end
   if type(name) ~= "string" or surplus ~= nil then

@@ -213,7 +213,7 @@ describe("moonclave.http", function()
 
   cluster.it("gives an action a bug for a malformed URL or a large response #extra", function()
     answer = response(200, "12345")
-    local code = [[local answer = require "moonclave.worker.runner.action"(
+    local code = [[local answer = require "moonclave.runner.action"(
         http.request, { input = { %s }, action = "fetch" })
       return answer.failure:match "^[%%w_]+" .. (answer.status == 500 and " bug" or "")]]
     for options, expected in pairs {

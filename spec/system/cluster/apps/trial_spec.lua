@@ -115,45 +115,40 @@ describe("the trial of an app on the members", function()
     )
   end)
 
-  -- Returns an app whose workflow module has a version from a much later release.
-  local function later_workflows()
+  -- Returns an app whose module names a worker half that only the program has.
+  local function without_worker_half()
     local path = app ""
     cluster.write_file(
       path .. "/fsm.lua",
       [[
       local fsm = require "moonclave.fsm" { version = 1 }
-      local module = require "moonclave.workflows" "flows"
-      module.version = 99
-      fsm.use("flows", module)
+      fsm.use("flows", { api = "moonclave" .. ".workflows.api" })
       return fsm]]
     )
     return path
   end
 
-  cluster.it("rejects a version of a shipped module that the workers do not support", function()
+  cluster.it("rejects an app that lacks the worker half of a module", function()
     local before = served "n1"
     assert.matches(
       REJECTED
-        .. "n%d cannot load it: .*the module flows is version 99 of moonclave.workflows, "
-        .. "but this program supports only version 2: deploy the app with",
-      post("n1", later_workflows()).body
+        .. "n%d cannot load it: .*the app lacks moonclave.workflows.api, the worker half of its "
+        .. "module flows",
+      post("n1", without_worker_half()).body
     )
     assert.equal(before, served "n1")
   end)
 
-  cluster.it(
-    "leaves an unsupported module version of a starting node to health #extra",
-    function()
-      local single <close> = cluster.new { nodes = 1, app = later_workflows() }
-      single:launch "n1"
-      cluster.eventually("health names the module", function()
-        local health = single:http("n1", "GET", "/v1/health")
-        return health
-          and health.body:find "cannot load api.lua: the module flows is version 99 of"
-      end)
-      assert.is_false(single:ready "n1")
-    end
-  )
+  cluster.it("leaves the missing worker half of a starting node to health #extra", function()
+    local single <close> = cluster.new { nodes = 1, app = without_worker_half() }
+    single:launch "n1"
+    cluster.eventually("health names the module", function()
+      local health = single:http("n1", "GET", "/v1/health")
+      return health
+        and health.body:find "cannot load api.lua: the app lacks moonclave.workflows.api"
+    end)
+    assert.is_false(single:ready "n1")
+  end)
 
   cluster.it("gives each of several deploys over HTTP its own verdict", function()
     local before, bodies = served "n1", {}

@@ -1,5 +1,5 @@
 -- The task that runs the jobs of a queue with the function that its option `action` names.
-local worker = require "moonclave.worker.runner.worker"
+local worker = require "moonclave.runner.worker"
 
 return function(name, options, app)
   local action = worker.actions_of(app)[options.action]

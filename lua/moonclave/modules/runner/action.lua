@@ -1,30 +1,18 @@
 -- Runs the function of an action, and turns its outcome into an answer for the command `work`.
-local NOT_EXECUTED = require "moonclave.worker.not_executed"
-local failures = require "moonclave.modules.failures"
-local values = require "moonclave.modules.runner.values"
+local classify_error = require "moonclave.worker.classify_error"
+local failures = require "moonclave.failures"
+local values = require "moonclave.runner.values"
 
--- The errors of the cluster that blame the app's code. Its other errors are outages.
-local MISTAKES =
-  { bad_request = true, command_failed = true, no_such_command = true, too_large = true }
--- The mistakes that may be those of fsm.lua, whose version may be newer than that of the action.
-local OF_FSM = { command_failed = true, too_large = true }
+-- The errors of the cluster and of moonclave.http are not the app's answers, so their class says
+-- whether the code is at fault.
+local KINDS =
+  { bad_call = "bug", failed_call = "bug", not_executed = "temporary", outage = "temporary" }
 
-local function origin_of(err)
-  local metatable = getmetatable(err)
-  return type(metatable) == "table" and metatable or {}
-end
-
--- Returns the kind of an action's error. The errors of the cluster and of moonclave.http are not
--- the app's answers, so they say by their type whether the code is at fault.
-local function kind_of(err)
+-- Returns the kind of an action's error, which has this class.
+local function kind_of(err, class)
   if type(err) ~= "table" then return "bug" end
-  local origin = origin_of(err)
-  if origin.__name == "moonclave.error" then
-    return MISTAKES[err.code] and "bug" or "temporary"
-  end
   if err.code == "http_not_public" then return "rejection" end -- The URL is at fault.
-  if origin.is_http_error then return origin.is_http_mistake and "bug" or "temporary" end
-  if origin.__name == "moonclave.rejection" then return failures.kind_of(err) end
+  if class ~= "other" then return KINDS[class] or failures.kind_of(err) end
   local status = tonumber(err.status)
   if status and failures.means_try_again(status, true) then return "temporary" end
   return failures.kind_of(err, nil, true)
@@ -43,10 +31,10 @@ end
 
 -- A SELECT has no effects to repeat, so a temporary error does not count as one of its attempts,
 -- and it can wait for an import of any length. A bug would only return in the next attempt.
-local function mark_select(answer, err, kind)
+local function mark_select(answer, kind, class)
   if kind == "bug" then
     answer.final = true
-  elseif origin_of(err).__name == "moonclave.rejection" or NOT_EXECUTED[err.code] then
+  elseif class == "rejection" or class == "not_executed" then
     answer.waits = true
   end
 end
@@ -65,13 +53,13 @@ return function(action, call)
   end
   local field = "result"
   if not result and err ~= nil then
-    local kind = kind_of(err)
+    local class = classify_error(err)
+    local kind = kind_of(err, class)
     if kind ~= "rejection" then
       answer.failure, answer.status = values.cut(text_of(err)), kind == "bug" and 500 or nil
       answer.retry_after_ms = values.retry_after_of(err)
-      if call.action:find "^select:" then mark_select(answer, err, kind) end
-      local is_of_fsm = origin_of(err).__name == "moonclave.error" and OF_FSM[err.code]
-      return answer, #answer.failure, is_of_fsm
+      if call.action:find "^select:" then mark_select(answer, kind, class) end
+      return answer, #answer.failure, class == "failed_call"
     end
     field, result = "error", rejection_of(err)
   end

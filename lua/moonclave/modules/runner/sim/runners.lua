@@ -1,11 +1,11 @@
--- A runner in the simulator: the real runner/worker.lua in a simulated process. The simulated
+-- A runner in the simulator: the real ../worker.lua in a simulated process. The simulated
 -- clients send its requests. Its attempts are also slow, hang and fail, and its limits are so small
 -- that a short run reaches them.
+local classify_error = require "moonclave.worker.classify_error"
 local json = require "moonclave.json"
 local names = require "moonclave.base.names"
-local processes = require "moonclave.kit.sim.workers.process"
-local not_executed = require "moonclave.worker.not_executed"
-local with_selects = require "moonclave.worker.runner.selects"
+local processes = require "moonclave.modules.runner.sim.process"
+local with_selects = require "moonclave.runner.selects"
 
 local M = {}
 
@@ -16,6 +16,7 @@ local REQUEST_TIMEOUT_MS = 5000
 -- The probability of each fault of an attempt, and that all attempts of one action hang.
 local SLOW, HANGS, FAILS, ACTION_HANGS = 0.2, 0.03, 0.05, 0.25
 local CUT_OFF = 0.25 -- the probability that a runner ends by losing its connection
+local CLUSTER_ERROR = { __name = "moonclave.error" }
 
 local function copy_of(value) return (json.decode(json.encode(value))) end
 
@@ -58,7 +59,9 @@ local function query(runner, name, arguments)
     local operation = ask(runner, runner.queues.ready, arguments or {}, name).operation or {}
     if operation.result then return copy_of(operation.result) end
     local err = operation.error
-    if err and not not_executed[err.code] then error(copy_of(err)) end
+    if err and classify_error(setmetatable(copy_of(err), CLUSTER_ERROR)) ~= "not_executed" then
+      error(copy_of(err))
+    end
   end
 end
 
@@ -145,7 +148,7 @@ function M.start(shared, now_ms)
   for _, name in ipairs(list) do
     actions[name] = with_faults(runner, shared.checks, actions[name], name == hanging)
   end
-  local worker = process:require "moonclave.worker.runner.worker"
+  local worker = process:require "moonclave.runner.worker"
   worker.held_max = HELD_MAX
   runner.task = process:spawn(worker.task(shared.name, actions))
   return runner

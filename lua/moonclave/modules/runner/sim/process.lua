@@ -1,6 +1,6 @@
 -- A simulated process of api.lua, for the workers of seeded runs (runners.lua). It has coroutines
--- that sleep on virtual time, and loads the same files as a node does: worker/attempts.lua and
--- worker/runner. Each process has its own copies of them.
+-- that sleep on virtual time, and loads the same files as a node does: worker/attempts.lua and the
+-- app's copy of the runner. Each process has its own copies of them.
 local collections = require "moonclave.base.collections"
 local json = require "moonclave.json"
 
@@ -101,6 +101,7 @@ end
 function Process:require(name)
   if self.loaded[name] then return self.loaded[name] end
   local path = name:gsub("%.", "/") .. ".lua"
+  if not self.files[path] then path = "lua_modules/share/lua/5.4/" .. path end
   local text = self.files[path]
   local chunk = text and assert(load(text, "@" .. path, "t")) or chunk_of(name)
   debug.setupvalue(chunk, 1, self.globals)

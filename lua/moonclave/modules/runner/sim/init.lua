@@ -1,10 +1,10 @@
 -- The workers of a module that uses the runner, in seeded runs. README.md describes them.
 local callers = require "moonclave.kit.sim.callers"
-local checks = require "moonclave.kit.sim.workers.checks"
+local checks = require "moonclave.modules.runner.sim.checks"
 local json = require "moonclave.json"
 local names = require "moonclave.base.names"
-local run_action = require "moonclave.worker.runner.action"
-local runners = require "moonclave.kit.sim.workers.runners"
+local run_action = require "moonclave.runner.action"
+local runners = require "moonclave.modules.runner.sim.runners"
 
 local M = {}
 

@@ -13,9 +13,10 @@
 -- rejected, its answers are sent apart (Worker:record). An outcome for which there is no space is
 -- *deferred*: the worker keeps renewing its lease, and tries again later.
 local attempts = require "moonclave.worker.attempts"
+local classify_error = require "moonclave.worker.classify_error"
 local cluster = require "moonclave.cluster"
-local run_action = require "moonclave.worker.runner.action"
-local values = require "moonclave.modules.runner.values"
+local run_action = require "moonclave.runner.action"
+local values = require "moonclave.runner.values"
 local sleep = sleep -- the app may have a global of that name
 
 -- The calls of a node that has died are repeated after LEASE_MS. A lease is renewed after each
@@ -400,9 +401,7 @@ function M.task(name, actions)
     while true do
       -- The query is rejected during an import, and has a new result afterwards.
       local is_answered, ticket = pcall(next_ticket)
-      if not is_answered and (getmetatable(ticket) or {}).__name ~= "moonclave.rejection" then
-        error(ticket, 0)
-      end
+      if not is_answered and classify_error(ticket) ~= "rejection" then error(ticket, 0) end
       if ticket then worker:notify() end
     end
   end

@@ -1,8 +1,8 @@
 -- The queue in the simulator: no job is lost, none is ready while a worker has it, and none is
 -- repeated after its `ack`, however late. The clients are outside workers that are slow and forget
--- jobs. With the option `action`, they also send the requests of the runner (../sim/workers).
+-- jobs. With the option `action`, they also send the requests of the runner (../runner/sim).
 local callers = require "moonclave.kit.sim.callers"
-local workers = require "moonclave.kit.sim.workers"
+local workers = require "moonclave.modules.runner.sim"
 
 local function accounted(state)
   local jobs = 0

@@ -1,5 +1,5 @@
 -- Workflows in the simulator. The simulated clients start, signal and cancel workflows, and send
--- the requests of unreliable workers (../sim/workers). guide/reference/testing.md describes the
+-- the requests of unreliable workers (../runner/sim). guide/reference/testing.md describes the
 -- settings.
 local collections = require "moonclave.base.collections"
 local crypto = require "moonclave.kit.sim.crypto"
@@ -7,12 +7,12 @@ local fronts = require "moonclave.kit.sim.front"
 local history = require "moonclave.workflows.history"
 local json = require "moonclave.json"
 local names = require "moonclave.base.names"
-local processes = require "moonclave.kit.sim.workers.process"
+local processes = require "moonclave.modules.runner.sim.process"
 local ranges = require "moonclave.fsmcore".ranges
 local sha256 = require "moonclave.sha256"
 local tallies = require "moonclave.kit.sim.tally"
 local values = require "moonclave.runner.values"
-local workers = require "moonclave.kit.sim.workers"
+local workers = require "moonclave.modules.runner.sim"
 
 local SETTINGS = { "actions", "ended", "http", "signals", "start" }
 -- The probability that an HTTP request is lost, and separately that its response is lost.
