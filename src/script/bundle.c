@@ -22,6 +22,9 @@
 
 #define FOLDERS_DEEP_MAX 12
 #define MAIN_FILE        "fsm.lua"
+#define PINNED_FOLDER    "moonclave" /* The app's own copy of the shipped modules. */
+#define LIBRARY_MODULES  "moonclave/modules/"
+#define TIMEZONES        LIBRARY_MODULES "timezones/"
 #define KEPT_SECRETS \
     "would go into the log and into every backup: name secrets in api.secrets, or rename the " \
     "file if it has none"
@@ -33,6 +36,7 @@ struct files {
     size_t bytes;
     size_t root_size;        /* The length of the path of the app's folder, with its slash. */
     struct buffer *left_out; /* See bundle_read. */
+    const char *pinned;      /* The path of PINNED_FOLDER, or null if the app has none. */
 };
 
 /* ---- the folder ---- */
@@ -51,11 +55,11 @@ static bool is_ignored(const char *name, int depth)
            (depth == 0 && (strcmp(name, "spec") == 0 || strcmp(name, "sim.lua") == 0));
 }
 
-/* Of the files that package managers install, the app needs only the rocks for Lua 5.4. Nodes
- * already have Moonclave's own modules. */
+/* Of the files that package managers install, the app needs only the rocks for Lua 5.4. The
+ * files of Moonclave's own modules are added later, as far as the app names them. */
 static bool is_tooling(const char *relative)
 {
-    static const char *const folders[] = {"node_modules", "lua_modules/lib/luarocks",
+    static const char *const folders[] = {PINNED_FOLDER, "node_modules", "lua_modules/lib/luarocks",
                                           "lua_modules/share/lua/5.[!4]", ROCKS_FOLDER "moonclave"};
     for (size_t i = 0; i < sizeof folders / sizeof *folders; i++) {
         if (fnmatch(folders[i], relative, 0) == 0) return true;
@@ -139,10 +143,23 @@ static void files_deinit(struct files *files)
  * text raises an error which says so. */
 static bool read_shipped(const char *file, struct buffer *out)
 {
-    if (strcmp(file, "moonclave/modules/timezones/data.lua") != 0) return library_read(file, out);
+    if (strcmp(file, TIMEZONES "data.lua") != 0) return library_read(file, out);
     const struct library_command compile = {
         .module = "moonclave.node.tzdata", .options = slice_text("\x80"), .text = out};
     return library_run(&compile, &(int){0}, &(struct error){0}) == ERROR_OK;
+}
+
+/* Like read_shipped, but prefers the app's own copy of the modules. The time zones always come from
+ * the program, which compiles their rules. */
+static bool read_module(const struct files *files, const char *file, struct buffer *out)
+{
+    if (!files->pinned || strncmp(file, TIMEZONES, strlen(TIMEZONES)) == 0)
+        return read_shipped(file, out);
+    char path[2 * PATH_MAX];
+    snprintf(path, sizeof path, "%s/%s", files->pinned, file + strlen(LIBRARY_MODULES));
+    if (library_read_path(path, BUNDLE_BYTES_MAX, out)) return true;
+    buffer_deinit(out);
+    return false;
 }
 
 static bool has_file(const struct files *files, const char *path)
@@ -169,8 +186,8 @@ static void add_shipped(struct files *files, struct slice quoted)
         struct buffer contents = {0};
         snprintf(path, sizeof path, ROCKS_FOLDER "%s%s", name, forms[form]);
         snprintf(file, sizeof file, "%s%s", stem, forms[form]);
-        if (!has_file(files, path) && read_shipped(file, &contents))
-            add_file(files, path, buffer_slice(&contents));
+        if (has_file(files, path)) return;
+        if (read_module(files, file, &contents)) add_file(files, path, buffer_slice(&contents));
     }
 }
 
@@ -186,6 +203,34 @@ static void add_named(struct files *files, struct slice text)
             size++;
         add_shipped(files, slice_of(name, size));
     }
+}
+
+/* Adds the shipped modules that the files name, directly or through other modules. */
+static void add_modules(struct files *files)
+{
+    for (size_t i = 0; i < files->count; i++) {
+        if (is_lua(files->list[i].path)) add_named(files, files->list[i].contents);
+    }
+}
+
+/* Adds the modules from the app's own copy, if it has one. That copy must be whole, because the
+ * program's files may not fit the others. */
+static enum error_code add_pinned(const char *app, struct files *files, struct error *error)
+{
+    struct stat info;
+    char folder[PATH_MAX + sizeof PINNED_FOLDER];
+    snprintf(folder, sizeof folder, "%s/" PINNED_FOLDER, app);
+    if (stat(folder, &info) != 0 || !S_ISDIR(info.st_mode)) return ERROR_OK;
+    files->pinned = folder;
+    add_modules(files);
+    files->pinned = NULL;
+    const size_t count = files->count;
+    add_modules(files);
+    if (files->count == count) return ERROR_OK;
+    return error_set(error, ERROR_SCRIPT,
+                     "%s pins the built-in modules, but has no readable %s: copy all modules of "
+                     "one release there, or remove the folder",
+                     folder, files->list[count].path + strlen(ROCKS_FOLDER "moonclave/"));
 }
 
 /* ---- an app's bytes ---- */
@@ -210,6 +255,7 @@ enum error_code bundle_read(const char *path, struct buffer *out, struct buffer 
     if (!code && !has_file(&files, MAIN_FILE))
         code = error_set(error, ERROR_SCRIPT,
                          "%s has no " MAIN_FILE ": an app is a folder with one", path);
+    if (!code) code = add_pinned(path, &files, error);
     if (!code) bundle_make(files.list, files.count, out);
     files_deinit(&files);
     return code;
@@ -228,9 +274,7 @@ void bundle_make(const struct bundle_source *sources, size_t count, struct buffe
         buffer_append_slice(&contents, sources[i].contents);
         add_file(&all, sources[i].path, buffer_slice(&contents));
     }
-    for (size_t i = 0; i < all.count; i++) {
-        if (is_lua(all.list[i].path)) add_named(&all, all.list[i].contents);
-    }
+    add_modules(&all);
     if (count > 0) qsort(all.list, all.count, sizeof *all.list, compare_paths);
     struct mp_map map = mp_map_begin(out);
     struct mp_map contents = mp_put_map(&map, "files");

@@ -19,9 +19,11 @@
 
 /* Reads a folder (all its .lua files at any depth, and all of public/, except hidden files, tests
  * and tools) or a single file; `path` may omit the file's .lua. A path that does not exist may name
- * an app that is compiled in (library_app). Fails with NOT_FOUND, SCRIPT (no fsm.lua, or a
- * secrets.lua), TOO_LARGE or IO; the text has the path and what to do. `left_out`, which may be
- * null, gets a line for each file that is not Lua and not in public/. */
+ * an app that is compiled in (library_app). If the folder has a subfolder
+ * "moonclave", the shipped modules are taken from there. Fails with NOT_FOUND, SCRIPT (no fsm.lua,
+ * a secrets.lua, or a missing file in that subfolder), TOO_LARGE or IO; the text has the path and
+ * what to do. `left_out`, which may be null, gets a line for each file that is not Lua and not in
+ * public/. */
 enum error_code bundle_read(const char *path, struct buffer *out, struct buffer *left_out,
                             struct error *error);
 

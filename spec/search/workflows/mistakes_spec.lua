@@ -1,5 +1,5 @@
--- The simulator's workers (lua/moonclave/modules/runner/sim) accept the runner, and find each of the
--- mistakes that are put into a copy of it.
+-- The simulator's workers (lua/moonclave/modules/runner/sim) accept the runner, and find each of
+-- the mistakes that are put into a copy of it.
 local depth = require "support.depth"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"

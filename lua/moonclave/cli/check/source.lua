@@ -258,6 +258,18 @@ function M.check(files, findings)
   return compiles
 end
 
+local COPIED_MODULES = "lua_modules/share/lua/5.4/moonclave: this copy of the built-in modules is "
+  .. "ignored. To pin them, move it to moonclave/, beside fsm.lua"
+
+-- Moonclave's own rock has that folder too, but keeps the modules in a subfolder.
+local function has_copied_modules(path)
+  for _, file in ipairs { "fsm.lua", "runner/init.lua" } do
+    local copy <close> = io.open(path .. "/lua_modules/share/lua/5.4/moonclave/" .. file)
+    if copy then return true end
+  end
+  return false
+end
+
 ---Returns a message that lists the files of the app's folder that are not deployed, or nil.
 ---Markdown, tests, tools and hidden files are not listed.
 ---@param path string  of the app
@@ -289,6 +301,7 @@ function M.left_out(path)
     and table.concat(in_c, ", "):gsub("/", ".")
       .. ": modules in C are not deployed. "
       .. "fsm.lua cannot use them. For api.lua, install them on every node"
+  texts[#texts + 1] = has_copied_modules(path) and COPIED_MODULES or nil
   return texts[1] and table.concat(texts, "; ")
 end
 

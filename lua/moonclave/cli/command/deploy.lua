@@ -22,6 +22,7 @@ local lookups = require "moonclave.cli.rows.lookups"
 local objections = require "moonclave.cli.deploy.objections"
 local policy = require "moonclave.cli.check.policy"
 local previous = require "moonclave.cli.deploy.previous"
+local program = require "moonclave.program"
 local reports = require "moonclave.cli.deploy.report"
 local rocks = require "moonclave.base.rocks"
 local rollback_advice = require "moonclave.cli.deploy.rollback_advice"
@@ -75,6 +76,7 @@ local function begin_report(options, cluster)
   local status, node = cluster:current_status()
   local found = {
     is_from_cluster = options.replaces ~= nil,
+    is_pinned = not options.replaces and program.folder(options[1] .. "/moonclave"),
     is_rollback = options.rollback,
     report = report,
     bundle = options.bundle,

@@ -54,7 +54,7 @@ end
 function M.list(found)
   local report, list = found.report, {}
   local running = found.app and fsm.files(found.app.bundle)
-  if not found.is_from_cluster then
+  if not found.is_from_cluster and not found.is_pinned then
     list[1] = modules.objection(running, found.contents, channel.version, found.status.version)
   end
   -- An older app has run before, and the cluster still rejects it if it cannot run now.

@@ -4,7 +4,8 @@
 -- (its files). After a trial it also has `app` (reader:system() of the backup), `about` (the
 -- description of the backup) and `trial` (the result of trial.lua). `shortage` is the result of
 -- space.check. `is_from_cluster` says that the cluster has kept the bundle, and `is_rollback` that
--- it is the previous one.
+-- it is the previous one. `is_pinned` says that the app has its own copy of the shipped modules.
+-- `changed_kinds` is as in ../stored/modules.lua.
 local access = require "moonclave.cli.check.access"
 local collections = require "moonclave.base.collections"
 local differences = require "moonclave.cli.differences"
@@ -492,8 +493,10 @@ function M.text(found)
   end
   if report.files then add_files(lines, report) end
   if report.modules then
-    local source = found.is_from_cluster and "the previous app" or "this program"
-    add(lines, "modules   replaced with %s's: %s", source, table.concat(report.modules, ", "))
+    local source = found.is_from_cluster and "the previous app's"
+      or found.is_pinned and "those in moonclave/"
+      or "this program's"
+    add(lines, "modules   replaced with %s: %s", source, table.concat(report.modules, ", "))
   end
   if report.tzdata then
     add(lines, "tzdata    %s -> %s", report.tzdata.from, report.tzdata.to)
