@@ -5,6 +5,16 @@ local shell = require "support.shell"
 
 local PUBLIC = fsm.public_names()
 local TOOLS = { base = true, client = true, kit = true, cli = true }
+local STATEFUL = require "moonclave.base.collections".set {
+  "leases",
+  "leasing",
+  "limiter",
+  "locks",
+  "queue",
+  "runner",
+  "scheduler",
+  "workflows",
+}
 local DEPLOYED = "lua/moonclave/modules ! -path '*/sim[./]*' ! -name meta.lua"
 local IN_BUNDLE = "lua_modules/share/lua/5.4/moonclave/"
 
@@ -92,6 +102,21 @@ describe("the Lua library", function()
     for _, folder in ipairs { DEPLOYED, "lua/moonclave/node", "lua/moonclave/worker" } do
       assert.same({}, wrong_loads(folder, allowed))
     end
+  end)
+
+  -- spec/system/workflows/review_spec.lua shows that the tools read no module's state either.
+  it("lets no other code require or recognise the files of a shipped module", function()
+    local wrong = {}
+    for _, path in ipairs(find "lua/moonclave src -name '*.lua' -o -name '*.c' -o -name '*.js'") do
+      local is_exempt = path:find "^lua/moonclave/modules/" or path == "src/script/names.c"
+      local code = is_exempt and ""
+        or shell.read(path):gsub("/%*.-%*/", ""):gsub("%-%-[^\n]*", "")
+      for name in code:gmatch "[\"'/]moonclave[./]([%w_./]+)" do
+        local module = name:gsub("^modules[./]", ""):match "^%w*"
+        if STATEFUL[module] and not name:find "%.lua$" then wrong[path] = name end
+      end
+    end
+    assert.same({}, wrong)
   end)
 
   it("lets only the commands load the commands", function()

@@ -2,6 +2,7 @@
 -- workers, and sets the clock.
 local assert = require "luassert"
 local fsm = require "native.machine"
+local reviews = require "moonclave.cli.deploy.reviews"
 
 local M = {}
 M.__index = M
@@ -96,6 +97,15 @@ function M:signal(id, name, value)
 end
 
 function M:get(id) return must(self:query("flows.get", { id = id })) end
+
+---Returns the problems of the module's review by their codes.
+function M:review(occasion)
+  local by_code = {}
+  for _, problem in ipairs(reviews.run(self.machine, occasion)) do
+    by_code[problem.code] = problem
+  end
+  return by_code
+end
 
 function M:notes() return table.concat(must(self:query "notes"), " ") end
 

@@ -166,6 +166,8 @@ bool sim_status(struct sim *sim, unsigned number, bool with_app, struct buffer *
     const struct sim_node *node = node_at(sim, number);
     if (!node_up(node)) return false;
     struct mp_map map = host_status(node->host, out);
+    if (with_app && node->machine.loaded && fsm_dormant(node->machine.fsm).size > 0)
+        mp_write_raw(mp_put(&map, "dormant"), fsm_dormant(node->machine.fsm));
     const uint64_t time_ms = host_readable_time_ms(node->host);
     if (with_app && time_ms != 0)
         fsm_health(node->machine.fsm, time_ms, mp_put(&map, "app_health"));

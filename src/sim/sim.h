@@ -307,9 +307,9 @@ int sim_leader(struct sim *sim); /* the running leader of the highest term; -1: 
 /* Returns whether there is a leader, every running member has applied its log, and every request is
  * answered. */
 bool sim_settled(struct sim *sim);
-/* Appends the map of host_status. If the node can run the app's health functions, the map also has
- * the result of fsm_health as `app_health`, provided that `with_app` is set. Returns false if the
- * node is down. */
+/* Appends the map of host_status. With `with_app`, the map also has the result of fsm_dormant as
+ * `dormant`, and that of fsm_health as `app_health` if the node can run the app's health functions.
+ * Returns false if the node is down. */
 bool sim_status(struct sim *sim, unsigned node, bool with_app, struct buffer *out);
 /* Appends the app's state in its canonical encoding. Returns false if the node has none. */
 bool sim_state(struct sim *sim, unsigned node, struct buffer *out);

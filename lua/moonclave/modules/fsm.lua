@@ -9,6 +9,7 @@ local failures = require "moonclave.failures"
 local next = next -- fsm.lua may replace this global before the app is assembled.
 
 local VERSIONS = "_modules" -- the key of the state under which each module's version is kept
+local REVIEW = "_review" -- the internal query through which the tools call a module's `review`
 
 local FIELDS = {
   api = "string",
@@ -20,11 +21,13 @@ local FIELDS = {
   failures = "table",
   health = "function",
   init = "function",
+  kind = "string",
   level = "integer",
   migrate = "function",
   on_deploy = "function",
   options = "table",
   queries = "table",
+  review = "function",
   rollback = "table",
   sim = "string",
   sql = "table",
@@ -548,6 +551,10 @@ local function add_module(app, mount, wrapped, owners)
       wrapped[wrapper], owners[name .. "." .. own] = body, name
     end
   end
+  if module.review then
+    local function review(state, occasion) return module.review(state[name], occasion, ctx) end
+    claim(app, "queries", name .. "." .. REVIEW, review)
+  end
   for own, entry in pairs(module.declare or {}) do
     local types = copy(entry)
     types.access = nil -- A module's access only restricts, so it is a part of `describe`.
@@ -606,11 +613,13 @@ end
 local function describe(mounts)
   local about = { list = {} }
   for i, mount in ipairs(mounts) do
-    local module = mount.module
+    local module, access = mount.module, access_of(mount.module)
+    access[REVIEW] = module.review and "internal"
     about.list[i] = {
       name = mount.name,
+      kind = module.kind,
       version = module.version or 0,
-      access = access_of(module),
+      access = access,
       callbacks = module.callbacks,
       api = module.api,
       sim = module.sim,

@@ -103,18 +103,17 @@ local function waiting_lines()
 end
 
 -- Adds these fields to `result`, from the declarations of the app's modules:
---   modules    the version of each module, by name
---   workflows  the names under which the app uses moonclave.workflows, and the lines at which
---              workflows can wait; nil if the app has no workflows
+--   modules        the version of each module, by name
+--   kinds          the kind of each module that declares one, by name
+--   waiting_lines  the lines at which workflows can wait; nil if the app has no workflows
 local function add_modules(result, list)
-  local workflows = {}
-  result.modules = {}
+  result.modules, result.kinds = {}, object()
   for _, module in ipairs(list) do
-    result.modules[module.name] = module.version
-    if module.api == "moonclave.workflows.api" then table.insert(workflows, module.name) end
+    result.modules[module.name], result.kinds[module.name] = module.version, module.kind
+    if module.kind == "workflows" then
+      result.waiting_lines = result.waiting_lines or waiting_lines()
+    end
   end
-  table.sort(workflows)
-  result.workflows = workflows[1] and { modules = workflows, lines = waiting_lines() }
 end
 
 -- Returns the help for all commands and queries. The help for a SELECT is its statement.

@@ -80,7 +80,7 @@ describe("the source lines that /v1/app shows for workflows", function()
     )
     assert.same(
       { ["parts/trip.lua:1"] = 'flow:wait "go"' },
-      about({ commands = {}, queries = {}, modules = modules }, {}).workflows.lines
+      about({ commands = {}, queries = {}, modules = modules }, {}).waiting_lines
     )
   end)
 end)

@@ -233,11 +233,11 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
         "overdue:  3 timers of forget will run at once",
         "overdue:  3 keys in state.orders will expire at once",
         "overdue:  keep_ms will delete all rows of receipts at once",
-        "repeats:  flows: 1 call of workflows will be made",
-        "repeats:  flows: 1 workflow will continue",
-        "warning:  flows: the code changes, so calls of open or repeated workflows may get new",
-        "repeats:  jobs: 1 job will run",
-        "repeats:  cron: 1 schedule will continue",
+        "warning:  flows: 1 call will be made",
+        "warning:  flows: 1 workflow will continue",
+        "note:     flows: a repeated call keeps its idempotency key only if the code makes",
+        "warning:  jobs: 1 job will run",
+        "warning:  cron: 1 schedule will continue",
       } do
         assert_has(text, wanted)
       end
@@ -255,7 +255,7 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
       local text = must("restore", path "archive", "--to", "latest", "--dry-run")
       assert.not_matches("code:", text)
       assert.not_matches("overdue:", text)
-      assert.not_matches("flows:", text)
+      assert.not_matches("warning:  flows:", text)
     end
   )
 
@@ -586,6 +586,6 @@ describe("a call that has no attempts left", function()
       function() return ask("GET", "query/flows.counts").suspended == 1 end
     )
     must("backup", path "backup")
-    assert_has(must("restore", path "backup", "--dry-run"), "flows: 1 call of workflows will")
+    assert_has(must("restore", path "backup", "--dry-run"), "flows: 1 call will")
   end)
 end)

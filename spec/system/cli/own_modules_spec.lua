@@ -47,13 +47,14 @@ describe("for an app whose own module has the keys of a shipped one, #extra", fu
     function() assert.matches("repeats: [^\n]*tasks", preview()) end
   )
 
-  cluster.it(
-    "an import may write single keys of that module",
-    function()
-      assert.matches(
-        "imported 1 line",
-        must("import", folder .. "/lines", "--mode=replace", "--yes")
+  cluster.it("an import writes no single keys of that module", function()
+    local address = "--addr=" .. c:address "n1"
+    assert.matches(
+      "state.bowling belongs to a module, whose data can only be replaced as a whole",
+      expect.exit(
+        1,
+        cluster.moonclave("import", folder .. "/lines", "--mode=replace", "-y", address)
       )
-    end
-  )
+    )
+  end)
 end)

@@ -7,10 +7,9 @@ local APP = [[
 local fsm = require "moonclave.fsm" { version = 2 }
 local flows = fsm.use("flows", require "moonclave.workflows")
 fsm.use("own", { version = 1 })
--- The tools take this module for a shipped one.
-local shipped = { version = 1, sim = "moonclave.modules.locks.sim", queries = {} }
-function shipped.queries.form(state) return state.form or "old" end
-fsm.use("shipped", shipped)
+local newer = { version = 1, queries = {} }
+function newer.queries.form(state) return state.form or "old" end
+fsm.use("newer", newer)
 fsm.sql = {
   tables = { notes = { columns = { id = "integer", text = "string" }, key = { "id" } } },
   queries = { notes = "SELECT id, text FROM notes ORDER BY id" },
@@ -112,11 +111,11 @@ describe("restore --app", function()
   )
 
   cluster.it(
-    "converts shipped modules, runs on_deploy, and forgets the previous app",
+    "converts the data of newer modules, runs on_deploy, and forgets the previous app",
     function()
       local app = variant(
-        "local shipped = { version = 1,",
-        'local shipped = { version = 2, migrate = function() return { form = "new" } end,',
+        "local newer = { version = 1,",
+        'local newer = { version = 2, migrate = function() return { form = "new" } end,',
         "return fsm",
         [[function fsm.on_deploy(_, ctx)
         ctx.sql.put("notes", { id = 2, text = ctx.sql.get("notes", { id = 1 }).text .. " too" })
@@ -128,7 +127,7 @@ describe("restore --app", function()
       c:stop "n1"
       c:start "n1"
       local client <close> = connect(c)
-      assert.equal("new", client:query "shipped.form")
+      assert.equal("new", client:query "newer.form")
       assert.same(
         { { id = 1, text = "kept" }, { id = 2, text = "kept too" } },
         client:query "notes"
@@ -205,12 +204,7 @@ describe("restore --app", function()
     },
     { "it lacks the module own", 'fsm.use("own", { version = 1 })', "" },
     { "it adds the module more", "fsm.sql = {", 'fsm.use("more", {}) fsm.sql = {' },
-    {
-      "its module own has version 2 instead of 1",
-      '"own", { version = 1',
-      '"own", { version = 2',
-    },
-    { "its module shipped has version 0 instead of 1", "{ version = 1, sim", "{ sim" },
+    { "its module own has version 0 instead of 1", '"own", { version = 1', '"own", {' },
     {
       "it adds the column notes.size",
       'text = "string"',
@@ -260,7 +254,7 @@ describe("restore --app", function()
       "ring(_, args) return args.number .. {} end",
     },
     {
-      "1 open workflow would be suspended, such as first",
+      "flows: 1 open workflow would be suspended",
       'flow:command("ring", { number = 1 })',
       "flow:sleep(1)",
     },

@@ -3,7 +3,6 @@ local apps = require "support.workflows"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local moonclave = require "moonclave"
-local shell = require "support.shell"
 
 local function has(text, ...)
   for _, part in ipairs { ... } do
@@ -124,97 +123,5 @@ describe("a node with suspended workflows", function()
     for _, name in ipairs { "flows.wake", "quota.take" } do
       assert.equal("forbidden", select(2, client:command(name, { name = "a" })).code)
     end
-  end)
-end)
-
-describe("moonclave deploy", function()
-  cluster.it(
-    "names the workflows that it would suspend, and needs --force unless it is a rollback",
-    function()
-      local folder <close> = shell.folder()
-      local function write(version, who)
-        shell.write(
-          folder.path .. "/fsm.lua",
-          apps.source(
-            ([[
-          function flows.define.main(flow) flow:call("pay", %q) end
-          fsm.version, fsm.rollback = %d, { [2] = function(state) return state end }]]):format(
-              who,
-              version
-            )
-          )
-        )
-      end
-      write(2, "ann")
-      local c <close> = cluster.started { nodes = 1, app = folder.path }
-      local function deploy(...)
-        return cluster.moonclave("deploy", folder.path, "--addr", c:address "n1", "--yes", ...)
-      end
-      local function reaches(status)
-        cluster.eventually(
-          "the workflow is " .. status,
-          function()
-            return c:http("n1", "GET", "/v1/query/flows.get?id=w").body
-              :find('"status":"' .. status)
-          end
-        )
-      end
-      c:http("n1", "POST", "/v1/command/flows.start", '{"id":"w","name":"main"}')
-      reaches "running"
-      write(2, "abe")
-      has(
-        expect.exit(1, deploy()),
-        '! "w"  fsm.lua:1: step 1, call "pay", had the input "ann", and now has "abe"',
-        " commands of the module flows\n",
-        "nothing was sent: 1 open workflow would be suspended",
-        "`moonclave help change-a-workflow`"
-      )
-      expect.exit(0, deploy "--force")
-      reaches "suspended"
-      write(2, "ann")
-      expect.exit(0, deploy())
-      reaches "running"
-      write(1, "abe")
-      has(expect.exit(0, deploy()), "suspends  1 open workflow")
-      reaches "suspended"
-      write(1, "amy")
-      has(
-        expect.exit(0, deploy()),
-        "leaves    1 suspended workflow",
-        '! "w"  fsm.lua:1: step 1'
-      )
-    end
-  )
-end)
-
-describe("the dry run of a deploy", function()
-  cluster.it("warns of a bug in a command that only a workflow runs", function()
-    local folder <close> = shell.folder()
-    local source = apps.source [[
-fsm.sql = { tables = { notes = { columns = { id = "string", text = "string?" }, key = { "id" } } } }
-function flows.define.main(flow, input) flow:command("save", input) end
-function flows.define.broken(_, input) return input.missing.field end
-function fsm.commands.save(_, given, ctx) ctx.sql.put("notes", { id = given.id, %s = "" }) end]]
-    local function write(column) shell.write(folder.path .. "/fsm.lua", source:format(column)) end
-    write "text"
-    local c <close> = cluster.started { nodes = 1, app = folder.path }
-    local function start(body) c:http("n1", "POST", "/v1/command/flows.start", body) end
-    local function dry_run(column)
-      write(column)
-      local address = c:address "n1"
-      return expect.exit(
-        0,
-        cluster.moonclave("deploy", folder.path, "--addr", address, "--dry-run")
-      )
-    end
-    start '{"id":"b","name":"broken","input":{}}'
-    start '{"id":"w","name":"main","input":{"id":"n"}}'
-    local text = dry_run "txet"
-    assert.matches(
-      'warning   a workflow "main" [^\n]* only with the new version: [^\n]*txet',
-      text
-    )
-    assert.not_matches('"broken"', text)
-    assert.not_matches("only with the new version", dry_run '["text"]')
   end)
 end)

@@ -96,14 +96,14 @@ describe("the reader of the system root #extra", function()
 end)
 
 describe("a shipped module #extra", function()
-  it("is recognised under any name", function()
+  it("declares its kind under any name", function()
     for _, kind in ipairs { "leases", "limiter", "locks", "queue", "scheduler", "workflows" } do
       local machine = support.machine(([[
         local fsm = require "moonclave.fsm" { commands = { run = function() end } }
         fsm.use("own", {})
         fsm.use("shipped", require "moonclave.%s", { %s })
         return fsm]]):format(kind, kind == "scheduler" and 'commands = { "run" }' or ""))
-      assert.same({ "shipped" }, modules.named(machine, kind))
+      assert.same({ shipped = kind }, modules.kinds(machine))
     end
   end)
 end)

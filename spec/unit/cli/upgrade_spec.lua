@@ -116,7 +116,7 @@ describe("the check of the deployed app", function()
     end
   )
 
-  it("reports a module whose version this program's workers do not support", function()
+  it("reports a module whose worker half the app lacks", function()
     local files = fsm.files(fsm.bundle {
       ["fsm.lua"] = [[
       local app = require "moonclave.fsm" { version = 1 }
@@ -124,8 +124,8 @@ describe("the check of the deployed app", function()
       return app]],
     })
     local path = ROCKS .. "moonclave/queue/init.lua"
-    files[path] = files[path]:gsub("version = %d+", "version = 999")
-    assert.matches("^api: .* is version 999 of moonclave.queue", problems(files))
+    files[path] = files[path]:gsub('"moonclave.queue.api"', '"moonclave.queue.gone"')
+    assert.matches("^api: .* the app lacks moonclave.queue.gone", problems(files))
   end)
 end)
 

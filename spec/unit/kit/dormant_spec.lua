@@ -293,7 +293,7 @@ describe("a deploy with keep_data", function()
     )
   end
 
-  it("reports the waiting work of dormant modules, which continues when they return", function()
+  it("reports dormant modules, whose work continues when they return", function()
     local WORKING = [[fsm.use("jobs", require "moonclave.queue")
       fsm.use("idle", require "moonclave.queue")
       fsm.use("leases", require "moonclave.leases")
@@ -308,14 +308,14 @@ describe("a deploy with keep_data", function()
     c:run(10)
     local reported = {}
     for i, problem in ipairs(c:health()) do
-      reported[i] = problem.severity .. " " .. problem.text:match "^the module (.-):"
+      reported[i] = problem.severity .. " " .. problem.text:match "^the module (%a+) is dormant"
     end
     table.sort(reported)
     assert.same({
-      "note idle is dormant, so it does no work",
-      "warning flows is dormant, so its jobs or workflows (1) wait",
-      "warning jobs is dormant, so its jobs or workflows (2) wait",
-      "warning leases is dormant, so its timers (1) wait",
+      "warning flows",
+      "warning idle",
+      "warning jobs",
+      "warning leases",
     }, reported)
     assert(c:deploy(app(WORKING)))
     c:run(1)

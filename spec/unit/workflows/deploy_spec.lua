@@ -11,23 +11,6 @@ local OLD = main(
 describe("a deploy with open workflows", function()
   local function changed(from, to) return (OLD:gsub(from:gsub("%p", "%%%0"), to)) end
 
-  it("warns if api.lua drops an action that has open calls", function()
-    local machine = require "support.fsm".machine [[
-local fsm = require "moonclave.fsm" {}
-fsm.use("flows", require "moonclave.workflows").define.main = function(flow) flow:call "ship" end
-return fsm]]
-    machine:apply({ index = 2 }, "flows.start", { id = "w", name = "main" })
-    local function warnings_without(action)
-      local api = "function api.actions.ship() end function api.actions.idle() end"
-      local before, after = { ["api.lua"] = api }, { ["api.lua"] = api:gsub(action, "other") }
-      local warnings = {}
-      require "moonclave.cli.deploy.workflows".check_actions(machine, before, after, warnings)
-      return table.concat(warnings)
-    end
-    assert.matches("^workflows wait for the action ship, which", warnings_without "ship")
-    assert.equal("", warnings_without "idle")
-  end)
-
   for _, row in ipairs {
     {
       "a new step",

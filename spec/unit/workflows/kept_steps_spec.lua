@@ -184,7 +184,7 @@ describe("a suspended workflow", function()
     assert.equal("ok", app.machine:upgrade(old, app:entry()))
     assert.matches(
       '"pay", and is no longer reached',
-      require "moonclave.cli.deploy.workflows".unfit(app.machine, true).first[1].problem
+      app:review "deploy".still_suspended.detail
     )
     app:pass()
     assert.same({ "suspended", "paid" }, { app:get "w".status, app:notes() })

@@ -111,10 +111,9 @@ describe("an action that has no attempts left", function()
     local call = app:take("mail")[1]
     app:pass(10)
     app:answer(call, bug_answer())
-    assert.matches(
-      '^1 call of the action mail failed while the workflow was already suspended, first in "w"',
-      require("moonclave.cli.deploy.workflows").exhausted(app.machine)[1]
-    )
+    local problem = app:review "deploy".call_failed
+    assert.matches("^1 call of the action mail failed while the workflow was", problem.message)
+    assert.equal("w", problem.detail)
     assert(app:deploy(source:format ""))
     app:pass(61000)
     assert.same({ {}, "suspended" }, { app:take "mail", app:get("w").status })

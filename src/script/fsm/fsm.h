@@ -87,8 +87,8 @@ void fsm_each_stats(const struct fsm *fsm, stats_visit *visit, void *context);
 /* Appends the names, the types, and what the source in `bundle` says about them, as {"about":
  * {"command": {NAME: its comment}, "query": ...}, "arguments": {"command": {NAME: [the fields it
  * reads]}, "query": ...}, "commands": [...], "queries": [...], "sql"?: as fsm_sql, "declare": as
- * fsm_declarations, "modules"?: {NAME: its version}, "version": as fsm_version, "workflows"?:
- * {"modules": [NAME], "lines": {"FILE:LINE": text}}}. Leaves out the names that are internal by
+ * fsm_declarations, "modules"?: {NAME: its version}, "kinds"?: {NAME: its kind}, "version": as
+ * fsm_version, "waiting_lines"?: {"FILE:LINE": text}}. Leaves out the names that are internal by
  * `api`, which is from outline_report. Runs no code of the app. */
 void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct buffer *out);
 
@@ -131,16 +131,15 @@ enum error_code fsm_complete_line(struct fsm *fsm, const struct machine_entry *e
 
 /* Returns what was dormant after the last deploy or restore, or no bytes if nothing was:
  *
- *   {"columns": {TABLE: [COLUMN ...]}, "modules": {NAME: true}, "tables": {TABLE: true},
- *    "timers": {COMMAND: count}}
+ *   {"columns": {TABLE: [COLUMN ...]}, "kinds": {NAME of a module: its kind},
+ *    "modules": {NAME: true}, "tables": {TABLE: true}, "timers": {COMMAND: count}}
  *
  * It is borrowed until the app is replaced. */
 struct slice fsm_dormant(const struct fsm *fsm);
 
 /* Runs the app's health functions with `time_ms` as ctx.time, and appends the msgpack map
  *
- *   {"builds"?: as from fsm_write_builds,
- *    "dormant_modules"?: {MODULE: {"open", "timers"}}, "kept_codes": {COMMAND: newest error code},
+ *   {"builds"?: as from fsm_write_builds, "kept_codes": {COMMAND: newest error code},
  *    "failed_timers": {COMMAND: {"count", "due_ms", "failed_ms", "pending"}},
  *    "fills"?: as from fsm_write_fills, "imports"?: the records of features/unfinished.c,
  *    "runs"?: {ID of an unfinished run of `exec --batches`: the time of its last batch},

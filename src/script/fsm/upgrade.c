@@ -299,8 +299,9 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
     if (code == ERROR_OK) code = fills_follow_schema(next, error);
     const bool builds = code == ERROR_OK && builds_follow_schema(next);
     if (builds) code = run_step(step, builds_begin_deploy, NULL, error);
+    const struct conversion with_old_names = {.call = {.fsm = next, .arguments = fsm_names(fsm)}};
     if (code == ERROR_OK && (next->entry.keeps_data || system_root_table(next, PART_DORMANT)))
-        code = run_step(step, dormant_begin_deploy, NULL, error);
+        code = run_step(with_old_names, dormant_begin_deploy, NULL, error);
     if (code == ERROR_OK && app_has(next, APP_MIGRATE) &&
         (next->app->has_modules || next->app->version > fsm->app->version))
         code = run_step(step, run_migrate, next->app->has_modules ? NULL : "migrate", error);

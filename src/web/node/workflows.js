@@ -1,4 +1,4 @@
-// The workflows of moonclave.workflows: a page of the list, or one workflow. The parts of the address are the module's
+// The modules of the kind "workflows": a page of the list, or one workflow. The parts of the address are the module's
 // name, a status, "failing" or "all", and an id. The section asks once a second: a live query would replay the listed
 // workflows after each command, and take one of the browser's six connections.
 import { suggest } from "./app.js";
@@ -136,12 +136,12 @@ export async function open([name, wanted, id], signal) {
   if (inside && id !== undefined) $("run").focus();
   const app = await ask("/v1/app").catch(complain);
   if (!app || signal.aborted) return;
-  if (!app.workflows) {
+  const modules = Object.keys(app.kinds ?? {}).filter(name => app.kinds[name] === "workflows").sort();
+  if (modules.length === 0) {
     $("listing").hidden = true;
     return show($("trouble"), "The app uses no ", h("a", { href: "/ui/docs/workflows" }, "workflows"), ".");
   }
-  const { modules } = app.workflows;
-  lines = app.workflows.lines;
+  lines = app.waiting_lines;
   module = modules.includes(name) ? name : modules[0];
   status = Object.hasOwn(TONES, wanted) || wanted === "failing" ? wanted : "all";
   if (listed !== link(module, status)) [listed, trail] = [link(module, status), [undefined]];

@@ -4,12 +4,12 @@
 local access = require "moonclave.cli.check.access"
 local fsm = require "moonclave.fsmcore"
 local iso8601 = require "moonclave.base.iso8601"
-local modules = require "moonclave.cli.stored.modules"
 local narrowing = require "moonclave.cli.deploy.narrowing"
 local offline = require "moonclave.cli.archive.offline"
 local plural = require "moonclave.base.format".plural
 local printer = require "moonclave.base.printer"
 local resolve_rules = require "moonclave.worker.access".resolve
+local reviews = require "moonclave.cli.deploy.reviews"
 local system_root = require "moonclave.cli.stored.system_root"
 local tree = require "moonclave.cli.stored.tree"
 
@@ -27,50 +27,12 @@ local function find_overdue(...)
   return { timers = fsm.object(due.timers), expiries = expiries, rows = fsm.object(due.rows) }
 end
 
--- Counts the calls of workflows, except those that have no attempts left. Such a call is held with
--- no failures, until an operator retries it (modules/workflows/calls.lua).
-local function count_calls(machine, state, name)
-  local total = 0
-  for _, call in tree.entries(machine, state, name, "calls") do
-    local function field(key) return (tree.get(machine, call, key)) end
-    local is_held = field "timer" and field "timer" == field "hold_timer"
-    if not (is_held and field "failures" == 0) then total = total + 1 end
-  end
-  return total
-end
-
--- Returns a list of { module, kind, count } for the open work of the shipped modules that act on
--- the outside world.
-local function find_open_work(machine, state)
-  local list = fsm.array {}
-  local function add(name, kind, count)
-    if count > 0 then list[#list + 1] = { module = name, kind = kind, count = count } end
-  end
-  local function count(...) return tree.count(machine, state, ...) end
-  for _, name in ipairs(modules.named(machine, "scheduler")) do
-    add(name, "schedule", count(name, "schedules"))
-  end
-  for _, name in ipairs(modules.named(machine, "workflows")) do
-    add(name, "call", count_calls(machine, state, name))
-    add(name, "workflow", count(name, "runs", "running") + count(name, "runs", "compensating"))
-  end
-  for _, name in ipairs(modules.named(machine, "queue")) do
-    add(name, "job", count(name, "calls"))
-  end
-  return list
-end
-
--- Returns the names of the backup's modules for workflows whose calls the running app may have made
--- with other code. A new cluster that runs an unrelated app has made none.
-local function changed_workflows(machine, running, is_same_cluster)
-  local names, is_running = fsm.array {}, {}
-  for _, module in ipairs((running.modules or {}).list or {}) do
-    is_running[module.name] = true
-  end
-  for _, name in ipairs(modules.named(machine, "workflows")) do
-    if is_same_cluster or is_running[name] then names[#names + 1] = name end
-  end
-  return names
+-- Returns the problems that the backup's modules report for a restore. This moves the state from
+-- `reader` into the machine. The rows are not at hand, so a review that reads one fails.
+local function review_modules(machine, reader, about)
+  reader:give_state(machine, reader:system().last)
+  machine:follow_rows(function() end, about.index)
+  return fsm.array(reviews.run(machine, "restore"))
 end
 
 -- Returns what a trial would report about an app that has no API, and nil for any other app.
@@ -82,17 +44,16 @@ end
 -- Looks at the backup in `reader` and `about` (../backups/), and at the cluster with this status
 -- and this response to the method `app`. `api` is the report of ../../worker/load.lua from the
 -- leader's trial of the backup's app, if there is one. `running` is nil or the result of
--- scripts.running_declarations (../deploy/). Returns a table with these fields:
+-- scripts.running_declarations (../deploy/). The reader no longer has the state afterwards.
+-- Returns a table with these fields:
 --   access    the backup's access rules, or nil if they are not known. `opens`, `closes` and
 --             `reveals` are the changes, as in ../check/access.lua
 --   narrows   as in ../deploy/narrowing.lua
---   code      { before, after }, each with the app's hash and version, and `workflows`, from
---             changed_workflows; nil if the app is the same. A module without open workflows counts
---             too, because clients may repeat a start that the restore has undone
+--   code      { before, after }, each with the app's hash and version; nil if the app is the same
 --   erased    true if the backup is of this cluster, and older than its last purge
 --   overdue   the result of find_overdue
 --   old       true if the backup is so old that overdue work makes the cluster hold its time
---   repeats   the result of find_open_work
+--   reviews   the result of review_modules
 --   importing true if an import was unfinished when the backup was made
 --   revoked   the names of the tokens that the backup has revoked
 --   tasks     true if the backup's app has tasks, or nil if that is not known
@@ -100,7 +61,7 @@ function M.make(reader, about, status, app, without_rows, api, running)
   local machine, revoked = offline.load_app(reader, about), fsm.array {}
   local sql_tables = not without_rows and (machine:sql() or {}).tables or {}
   local now_ms = math.max(status.wall_ms, status.time_ms, about.time_ms)
-  local state, system, root = reader:roots()
+  local _, system, root = reader:roots()
   for name in tree.entries(machine, system, "revoked") do
     table.insert(revoked, name)
   end
@@ -111,7 +72,7 @@ function M.make(reader, about, status, app, without_rows, api, running)
   end
   running = running or { routes = {} }
   local declared = { declare = machine:names().declare, route_types = api.route_types }
-  return {
+  local preview = {
     access = rules,
     reveals = rules and fsm.array(access.revealed(running, declared, rules)),
     narrows = fsm.array(narrowing.list(running, declared)),
@@ -120,16 +81,16 @@ function M.make(reader, about, status, app, without_rows, api, running)
     code = app and status.app.hash ~= about.app and {
       before = { hash = status.app.hash, version = app.version },
       after = { hash = about.app, version = machine:version() },
-      workflows = changed_workflows(machine, running, status.cluster == about.cluster),
     } or nil,
     erased = status.cluster == about.cluster and status.purge_index > about.index,
     importing = system_root.is_importing(machine, root) or nil,
     old = now_ms > about.time_ms + JUMP_MS_MAX or nil,
     overdue = find_overdue(machine, root, sql_tables, now_ms),
-    repeats = find_open_work(machine, state),
     revoked = revoked,
     tasks = api.has_tasks,
   }
+  preview.reviews = review_modules(machine, reader, about)
+  return preview
 end
 
 -- Returns the result of find_overdue for the state in `reader` and `about`, at the time `now_ms`.
@@ -187,13 +148,6 @@ function M.describe_overdue(overdue, note)
   end
 end
 
-local CONSEQUENCES = {
-  call = "of workflows will be made, even if made since",
-  job = "will run, even if completed since",
-  schedule = "will continue, and each that is overdue runs at once",
-  workflow = "will continue from the backup, and repeat later steps",
-}
-
 -- Returns the lines that describe the result of M.make.
 function M.lines(preview)
   local lines, code, overdue = {}, preview.code, preview.overdue
@@ -209,13 +163,6 @@ function M.lines(preview)
       code.before.version,
       code.before.hash
     )
-    for _, name in ipairs(code.workflows) do
-      note(
-        "warning:  %s: the code changes, so calls of open or repeated workflows may get new "
-          .. "idempotency keys, and another service may execute them twice",
-        name
-      )
-    end
   end
   local function note_names(line) note("%s", (line:gsub("%c", "?"))) end -- from the backup's author
   for _, label in ipairs(preview.access and { "opens", "closes" } or {}) do
@@ -246,19 +193,17 @@ function M.lines(preview)
         .. "overdue work waits for `moonclave repair time --forward`"
     )
   end
-  for _, work in ipairs(preview.repeats) do
-    note(
-      "repeats:  %s: %s %s",
-      work.module,
-      plural(work.count, work.kind),
-      CONSEQUENCES[work.kind]
-    )
+  local has_warnings = false
+  for _, problem in ipairs(preview.reviews) do
+    local is_note = problem.severity == "note"
+    note("%-9s %s", is_note and "note:" or "warning:", reviews.text(problem))
+    has_warnings = has_warnings or not is_note
   end
   if preview.tasks then note "repeats:  the app's tasks will act on the restored state" end
   if not preview.access then
     note "warning:  the leader has not reported the backup's access rules and tasks"
   end
-  if is_overdue or preview.repeats[1] then
+  if is_overdue or has_warnings then
     note "note:     to recover only some records instead, see `moonclave help recover-data`"
   end
   return lines

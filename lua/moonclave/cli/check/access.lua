@@ -13,12 +13,16 @@ local function needs_token(rule) return Rule.level(rule) > Rule.LEVELS.user end
 
 local function sort_key(rule) return Rule.level(rule) .. Rule.text(rule) end
 
--- Returns a list of { kind, name, rule }, in the order of kinds and names.
+-- Returns a list of { kind, name, rule }, in the order of kinds and names. The private internal
+-- queries of modules are left out.
 local function entries_of(rules)
   local entries = {}
   for _, kind in ipairs(KINDS) do
     for _, name in ipairs(names.of(rules[kind])) do
-      entries[#entries + 1] = { kind = kind, name = name, rule = rules[kind][name] }
+      local rule = rules[kind][name]
+      if not (rule == "internal" and name:find "^[%w_]+%._") then
+        entries[#entries + 1] = { kind = kind, name = name, rule = rule }
+      end
     end
   end
   return entries

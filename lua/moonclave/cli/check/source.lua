@@ -108,14 +108,6 @@ local function actions_of(files, of_api)
   return actions
 end
 
----Returns the set of the names that an app's source gives to api.actions.
----@param files table<string, string>  the app's files by path
----@return table<string, true>
-function M.actions(files)
-  files = M.own_files(files)
-  return actions_of(files, reached(files, "api.lua"))
-end
-
 -- Each pattern captures a position, and the name of an action or command that a workflow uses.
 local QUOTED = "[\"']([%w_]+)[\"']"
 local CALLS = { "():call[%s(]*" .. QUOTED }

@@ -19,6 +19,7 @@ local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsmcore"
 local level = require "moonclave.cli.deploy.level"
 local lookups = require "moonclave.cli.rows.lookups"
+local modules = require "moonclave.cli.stored.modules"
 local objections = require "moonclave.cli.deploy.objections"
 local policy = require "moonclave.cli.check.policy"
 local previous = require "moonclave.cli.deploy.previous"
@@ -35,7 +36,6 @@ local space = require "moonclave.cli.deploy.space"
 local stored_schema = require "moonclave.sandbox.dormant".stored_schema
 local temporary_rows = require "moonclave.cli.backups.rows"
 local trials = require "moonclave.cli.deploy.trial"
-local workflows = require "moonclave.cli.deploy.workflows"
 
 local PAUSE_S = 0.2
 local COPY_BYTES_MAX = 256 << 20 -- the largest file of SQL tables that a dry run copies
@@ -114,6 +114,12 @@ local function check_selects(found, machine, old_machine)
     if not one.note then fail("script_error", "nothing was sent: %s", text) end
     if not is_known[one.text] then table.insert(found.report.warnings, text) end
   end
+end
+
+-- `running` has the kinds of the running app's modules by name, or is nil.
+local function check_kinds(found, running, machine)
+  local stored = collections.merge({}, (found.status.dormant or {}).kinds)
+  found.changed_kinds = modules.changed_kinds(collections.merge(stored, running), machine)
 end
 
 local function check_space(options, cluster, found, tables)
@@ -199,7 +205,8 @@ local function dry_run(options, cluster, found)
     scripts.check(found, cluster, found.app.config, found.trial.machine, found.report.problems)
     local running = fsm.files(found.app.bundle)
     if found.contents["policy.lua"] or running["policy.lua"] then try_policy(cluster, found) end
-    workflows.check_actions(found.trial.machine, running, found.contents, found.report.warnings)
+    local old_machine = found.trial.old_machine
+    check_kinds(found, old_machine and modules.kinds(old_machine), found.trial.machine)
     if not options.replaces then found.report.rollback = found.trial.try_rollback() end
   end
   if not options.replaces then check_source(found) end
@@ -220,6 +227,7 @@ local function check_without_state(options, cluster, found)
     )
   end
   check_selects(found, machine)
+  check_kinds(found, running.kinds, machine)
   -- If the tables do not fit, the cluster says why.
   local old = (running.sql or {}).tables or {}
   local fits, tables = pcall(stored_schema, {
@@ -432,7 +440,8 @@ The deploy needs --force in these cases, and then lists them as `forced`:
   - A pending timer fails only with the new version. The ten earliest of each command are tested.
   - The function of a `fill` or a `computed` column fails only with the new version.
   - Code would read such a column before a pass has written its new values in all rows.
-  - Open workflows do not fit the new code and would be suspended.
+  - A module reports a critical problem, such as open workflows that do not fit the new code.
+  - A module would get the data of another kind of module, which had the same name.
   - api.lua does not load here, perhaps because it needs something that only the nodes have.
   - Only the new policy.lua fails for the cluster's members, or would if one joined or died.
   - The dry run rejects the app while clients change rows, and the SQL tables cannot be copied.

@@ -4,7 +4,7 @@ local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local format = require "moonclave.base.format"
-local module_versions = require "moonclave.cli.stored.modules".versions
+local modules = require "moonclave.cli.stored.modules"
 local offline = require "moonclave.cli.archive.offline"
 local order = require "moonclave.cli.export.order"
 local parse_path = require "moonclave.cli.export.path"
@@ -29,9 +29,9 @@ local function select_tables(stored, options)
   return selected
 end
 
--- The next two functions call begin(the cluster's id, index, the app's version, its modules'
--- versions), and then feed(data) for each piece of the state. They return the result of
--- select_tables.
+-- The next two functions call begin(the cluster's id, index, app), where `app` has the app's
+-- `version`, and the versions and `kinds` of its `modules`. They then call feed(data) for each
+-- piece of the state, and return the result of select_tables.
 
 local function read_cluster(cluster, options, tables, begin, feed)
   local node = backups.one_node(cluster)
@@ -44,6 +44,7 @@ local function read_cluster(cluster, options, tables, begin, feed)
       selected = select_tables((app.sql or {}).tables or {}, options),
       version = app.version,
       modules = app.modules,
+      kinds = app.kinds,
     }
   end
   local app = describe_app()
@@ -61,7 +62,7 @@ local function read_cluster(cluster, options, tables, begin, feed)
     stream = feed,
     tables = selected[1] ~= nil,
     rows = function(bytes) tables:feed(bytes) end,
-    begin = function(index) begin(status.cluster, index, app.version, app.modules) end,
+    begin = function(index) begin(status.cluster, index, app) end,
   })
   if printer.json(describe_app()) == printer.json(app) then return selected end
   fail(
@@ -75,13 +76,11 @@ local function read_backup(backup, options, begin, feed)
   local selected = select_tables(backup.sql_tables, options)
   if selected[1] then backup:check_rows() end
   backup.rows:protect()
-  local modules = module_versions(backup.machine)
-  begin(
-    backup.about.cluster,
-    backup.about.index,
-    backup.machine:version(),
-    next(modules) and modules
-  )
+  begin(backup.about.cluster, backup.about.index, {
+    version = backup.machine:version(),
+    modules = modules.versions(backup.machine),
+    kinds = modules.kinds(backup.machine),
+  })
   feed(writer.before_state(backup.reader:system().fence_offset))
   backup.reader:state(feed)
   return selected
@@ -153,12 +152,13 @@ such data back.
     cluster = cluster or terminal.alone(options)
     local backup <close> = options.backup and offline.open(cluster, options, path)
     local file <close> = backups.create(path)
-    local function begin(id, index, version, modules)
+    local function begin(id, index, app)
       first = {
         cluster = id,
         index = index,
-        version = version,
-        modules = modules,
+        version = app.version,
+        modules = next(app.modules or {}) and app.modules,
+        kinds = next(app.kinds or {}) and app.kinds,
         table = options.keys[1] and options.keys,
       }
     end
@@ -185,8 +185,9 @@ such data back.
         printer.path(options.keys)
       )
     end
-    local timers, modules = counts.timers, counts.module_timers
-    local ending = timers > 0 and { timers = timers, modules = next(modules) and modules } or {}
+    local timers, by_module = counts.timers, counts.module_timers
+    local ending = timers > 0 and { timers = timers, modules = next(by_module) and by_module }
+      or {}
     ending.during_import = (counts.imports or 0) > 0 or nil
     write(printer.json { ["end"] = next(ending) and ending or true } .. "\n")
     file:keep()

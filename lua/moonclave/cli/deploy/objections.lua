@@ -4,7 +4,7 @@ local collections = require "moonclave.base.collections"
 local commands = require "moonclave.cli.deploy.commands"
 local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.deploy.modules"
-local plural = require "moonclave.base.format".plural
+local reviews = require "moonclave.cli.deploy.reviews"
 
 local M = {}
 
@@ -38,15 +38,6 @@ local function add_trial(list, trial, is_rollback)
     end
   end
   collections.append(list, trial.pass_risks.objections)
-  -- A rollback is deliberate, and is expected to suspend the newest workflows.
-  if trial.unfit and not is_rollback then
-    add(
-      list,
-      "%s would be suspended: correct the code, or keep the old steps and inputs for the old "
-        .. "flow.version. See `moonclave help change-a-workflow`",
-      plural(trial.unfit.count, "open workflow")
-    )
-  end
 end
 
 -- Returns a list of texts, each of which says what is wrong and what to do. Findings that do not
@@ -85,6 +76,20 @@ function M.list(found)
         .. "version's rollback",
       report.rollback_damages
     )
+  end
+  for _, change in ipairs(found.changed_kinds or {}) do
+    add(
+      doubts,
+      "the module %s changes its kind from %s to %s, and would misread the stored data: give the "
+        .. "new module another name, or first remove the old one and drop its dormant data",
+      change.name,
+      change.from,
+      change.to
+    )
+  end
+  -- A rollback is deliberate, and the report still shows these problems.
+  for _, problem in ipairs(not is_rollback and report.critical or {}) do
+    list[#list + 1] = reviews.summary(problem)
   end
   if found.trial then add_trial(list, found.trial, is_rollback) end
   return list

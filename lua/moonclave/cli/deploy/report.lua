@@ -16,6 +16,7 @@ local fsm = require "moonclave.fsmcore"
 local modules = require "moonclave.cli.deploy.modules"
 local narrowing = require "moonclave.cli.deploy.narrowing"
 local printer = require "moonclave.base.printer"
+local reviews = require "moonclave.cli.deploy.reviews"
 
 local cut = differences.cut
 
@@ -36,7 +37,7 @@ local function missing(of, without)
   local list = {}
   local there = collections.set(without)
   for _, name in ipairs(of) do
-    list[#list + 1] = not there[name] and name or nil
+    list[#list + 1] = not there[name] and not reviews.is_review(name) and name or nil
   end
   return list
 end
@@ -118,6 +119,22 @@ local function add_backfills(report, trial)
         or "the fill of %s would stop at the row %s, until that is corrected: %s"
       table.insert(report.warnings, text:format(fill.column, fill.row, fill.error))
     end
+  end
+end
+
+local function add_reviews(report, trial)
+  for _, problem in ipairs(trial.reviews) do
+    if problem.severity == "critical" then
+      report.critical = report.critical or {}
+      table.insert(report.critical, problem)
+    else
+      table.insert(report.warnings, reviews.text(problem))
+    end
+  end
+  for _, problem in ipairs(trial.worse_health) do
+    local text = "after the timers and commands that were tried, only the new version has this "
+      .. "problem in "
+    table.insert(report.warnings, text .. reviews.text(problem))
   end
 end
 
@@ -211,23 +228,12 @@ function M.complete(found)
   if trial.repeated then add_repeated_migration(report, trial.repeated) end
   if trial.timers.before + trial.timers.after > 0 then report.timers = trial.timers end
   for _, one in ipairs(trial.retryable) do
-    local text = "the deploy does not retry the failed work of %s (%d). "
-    if one.may_restart then
-      text = text
-        .. "Read `moonclave failures %s` before you retry it: if a run's workflow was "
-        .. "compensated, a retry repeats its steps"
-    else
-      text = text
-        .. "If this version can do it, run `moonclave failures %s --retry --all` afterwards"
-    end
+    local text = "the deploy does not retry the failed work of %s (%d). If this version can do it, "
+      .. "run `moonclave failures %s --retry --all` afterwards"
     table.insert(report.warnings, text:format(one.kind, one.count, one.kind))
   end
-  collections.append(report.warnings, trial.workflow_bugs)
-  for _, warning in ipairs(trial.exhausted) do
-    table.insert(report.warnings, warning)
-  end
-  report.takes_ms, report.suspends = trial.took_ms, trial.unfit
-  report.leaves_suspended = trial.still_unfit
+  add_reviews(report, trial)
+  report.takes_ms = trial.took_ms
   report.tried = trial.commands
 end
 
@@ -387,19 +393,6 @@ local function add_timers(lines, timers)
   add_skipped(lines, timers.skipped, "timer")
 end
 
-local function add_suspended(lines, unfit, heading, noun)
-  add(
-    lines,
-    "%-9s %s, until a version that fits is deployed",
-    heading,
-    format.plural(unfit.count, noun)
-  )
-  for _, one in ipairs(unfit.first) do
-    add(lines, "          ! %s  %s", printer.quote(one.id), one.problem)
-  end
-  if unfit.count > #unfit.first then add(lines, "            ... and more") end
-end
-
 local function add_builds(lines, builds)
   local texts = {}
   for i, build in ipairs(builds) do
@@ -522,11 +515,8 @@ function M.text(found)
     if report.takes_ms >= LONG_MS then add(lines, "          %s", NOT_MEASURED) end
     if version then add_commands(lines, report.tried) end
     if report.timers then add_timers(lines, report.timers) end
-    if report.suspends then
-      add_suspended(lines, report.suspends, "suspends", "open workflow")
-    end
-    if report.leaves_suspended then
-      add_suspended(lines, report.leaves_suspended, "leaves", "suspended workflow")
+    for _, problem in ipairs(report.critical or {}) do
+      add(lines, "critical  %s", reviews.text(problem))
     end
   end
   if report.dormant then add_all(lines, "dormant", report.dormant) end

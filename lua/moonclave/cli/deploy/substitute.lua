@@ -1,9 +1,9 @@
 -- Implements `moonclave restore --app`: makes a backup with the data of another backup, and with a
 -- substitute for its app. The cluster then restores an ordinary backup of a level that it runs.
 --
--- The original app never runs, because this release may be unable to run it. So nothing can compare
--- the two apps, and the substitute must fit the data as it is: it has the same version, SQL tables
--- and modules. It is then deployed over itself, in which the shipped modules convert their data.
+-- No command of the original app runs, because this release may be unable to run it. So the
+-- substitute must fit the data as it is: it has the same version, SQL tables
+-- and modules. It is then deployed over itself, in which newer modules convert their data.
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
@@ -17,6 +17,7 @@ local plural = require "moonclave.base.format".plural
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
 local replicas = require "moonclave.replica"
+local reviews = require "moonclave.cli.deploy.reviews"
 local row_caches = require "moonclave.cli.rows.cache"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"
@@ -24,7 +25,6 @@ local storages = require "moonclave.cli.storage"
 local timers = require "moonclave.cli.deploy.timers"
 local tree = require "moonclave.cli.stored.tree"
 local trials = require "moonclave.cli.deploy.trial"
-local workflows = require "moonclave.cli.deploy.workflows"
 local writer = require "moonclave.cli.backups.writer"
 
 local M = {}
@@ -77,8 +77,15 @@ local function check_version(job, version, objections)
   )
 end
 
+-- Returns the kinds of the backup's modules by name. They are unknown if its app no longer loads.
+local function stored_kinds(job)
+  local machine = fsm.new(job.about.settings, math.max(job.level, job.about.level))
+  local loads = machine:restore_begin(job.reader:system().bundle) == "ok"
+  return loads and modules.kinds(machine) or {}
+end
+
 local function check_modules(job, machine)
-  local declared, shipped, differences = modules.versions(machine), modules.shipped(machine), {}
+  local declared, differences = modules.versions(machine), {}
   local stored = {}
   for name, version in tree.entries(machine, (job.reader:roots()), "_modules") do
     stored[name] = version
@@ -88,9 +95,12 @@ local function check_modules(job, machine)
     local from, to = stored[name], declared[name]
     if not from then
       add(differences, "it adds the module %s", name)
-    elseif from ~= to and not (shipped[name] and from < to) then
+    elseif math.type(from) ~= "integer" or to < from then
       add(differences, "its module %s has version %d instead of %s", name, to, from)
     end
+  end
+  for _, one in ipairs(modules.changed_kinds(stored_kinds(job), machine)) do
+    add(differences, "its module %s has the kind %s instead of %s", one.name, one.to, one.from)
   end
   if not differences[1] then return end
   local list = table.concat(differences, ", ")
@@ -207,7 +217,7 @@ local function check_timers(machine, last, cache, objections)
   return tried
 end
 
--- Checks the timers and the workflows on a copy of the new backup's state.
+-- Checks the timers, and asks the modules for their reviews, on a copy of the new backup's state.
 local function check_open_work(terminal, job, path, objections)
   local reader <close>, about = backups.read(terminal, path)
   local app, cache = reader:system(), row_caches.new(lookups.in_folder(job.folder))
@@ -215,11 +225,13 @@ local function check_open_work(terminal, job, path, objections)
   cache.schema = rows.schema(machine)
   create_wal(job.folder)
   machine:follow_rows(cache.read, about.index)
-  local unfit = workflows.unfit(machine, false)
-  if unfit then
-    local text = "%s would be suspended, such as %s: %s"
-    local first = unfit.first[1]
-    add(objections, text, plural(unfit.count, "open workflow"), first.id, first.problem)
+  for _, problem in ipairs(reviews.run(machine, "deploy")) do
+    if problem.severity == "critical" then
+      terminal:print("critical: " .. reviews.text(problem))
+      table.insert(objections, reviews.summary(problem))
+    else
+      terminal:print("warning:  " .. reviews.text(problem))
+    end
   end
   local last = {
     index = about.index + 1,
@@ -262,11 +274,6 @@ function M.make_backup(terminal, backup, bundle, level, folder)
   local text = "app:      %016x, version %d, takes the place of the backup's app %s"
   terminal:print(text:format(select(2, fsm.files(bundle)), machine:version(), job.about.app))
   check_open_work(terminal, job, path, objections)
-  for _, name in ipairs(modules.named(machine, "workflows")) do
-    text = "keys:     %s: a repeated call keeps its idempotency key if the workflow makes the same "
-      .. "calls as in the backup's app"
-    terminal:print(text:format(name))
-  end
   return path, objections
 end
 

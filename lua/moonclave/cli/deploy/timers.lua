@@ -3,7 +3,6 @@
 -- that command also copes with them, and with the migrated state.
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
-local modules = require "moonclave.cli.stored.modules"
 local samples = require "moonclave.cli.deploy.sample"
 local system_root = require "moonclave.cli.stored.system_root"
 
@@ -53,18 +52,14 @@ function M.unfit(machine)
   return list
 end
 
--- Returns a list of { kind, count } for the failed timers, jobs and schedules that could be retried
--- with the machine's app. A deploy does not retry them. `may_restart` is true if a retry may start
--- a compensated workflow again.
+-- Returns a list of { kind, count } for the failed timers that could be retried with the machine's
+-- app. A deploy does not retry them.
 function M.retryable(machine)
   local code, failed = machine:query "$failures"
-  local commands = collections.set(machine:names().commands)
-  local schedulers, list = collections.set(modules.named(machine, "scheduler")), {}
-  local queues = collections.set(modules.named(machine, "queue"))
+  local commands, list = collections.set(machine:names().commands), {}
   for _, one in ipairs(code == "ok" and failed.kinds or {}) do
-    if schedulers[one.kind] or queues[one.kind] or commands[one.kind:match "^timer:(.*)"] then
-      local may_restart = schedulers[one.kind] and modules.named(machine, "workflows")[1] ~= nil
-      list[#list + 1] = { kind = one.kind, count = one.count, may_restart = may_restart }
+    if commands[one.kind:match "^timer:(.*)"] then
+      list[#list + 1] = { kind = one.kind, count = one.count }
     end
   end
   return list

@@ -8,15 +8,15 @@ local collections = require "moonclave.base.collections"
 local commands = require "moonclave.cli.deploy.commands"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.base.errors".fail
-local failures = require "moonclave.modules.failures"
 local fsm = require "moonclave.fsmcore"
+local modules = require "moonclave.cli.stored.modules"
 local pass_risks = require "moonclave.cli.deploy.pass_risks"
+local reviews = require "moonclave.cli.deploy.reviews"
 local round_trip = require "moonclave.cli.deploy.round_trip"
 local row_caches = require "moonclave.cli.rows.cache"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"
 local timers = require "moonclave.cli.deploy.timers"
-local workflows = require "moonclave.cli.deploy.workflows"
 
 local M = {}
 
@@ -31,6 +31,14 @@ local function check_outcome(code)
 end
 
 local function lines_of(text) return collections.matches(text, "[^\n]+") end
+
+-- Returns true if a traceback has a position outside Moonclave's own files.
+local function has_own_line(traceback)
+  for _, frame in ipairs(lines_of(traceback)) do
+    if frame:find "^.-:%d+%f[:\0]" and not frame:find "/moonclave/" then return true end
+  end
+  return false
+end
 
 -- ---- the state ----
 
@@ -155,8 +163,7 @@ local function run(reader, about, bundle, log, options, cache)
   if code ~= "ok" then
     -- A traceback helps only if it has a line of the app, and moonclave.fsm only calls the app.
     local frames = (new:traceback() or ""):gsub("\n[^\n]*/moonclave/fsm%.lua:[^\n]*", "")
-    trial.rejected, trial.traceback =
-      text, failures.positions(frames, true) and lines_of(frames) or nil
+    trial.rejected, trial.traceback = text, has_own_line(frames) and lines_of(frames) or nil
     return trial
   end
   trial.before, trial.after, trial.changes = old:names(), new:names(), changes.between(old, new)
@@ -168,9 +175,11 @@ local function run(reader, about, bundle, log, options, cache)
   trial.rows = rows.between(written, cache, old, new)
   trial.dormant = new:dormant()
   function trial.try_rollback() return trial.had_app and try_rollback(new, app, entry) or nil end
-  trial.machine, trial.unfit = new, workflows.unfit(new, false)
-  trial.old_machine = trial.had_app and old or nil
-  trial.still_unfit = workflows.unfit(new, true)
+  trial.machine, trial.old_machine = new, trial.had_app and old or nil
+  trial.reviews = reviews.run(new, "deploy")
+  if trial.had_app then
+    collections.append(trial.reviews, reviews.run(old, "remove", modules.versions(new)))
+  end
   trial.bytes_after = new:state_bytes()
   local trip = {
     running = app.bundle,
@@ -194,8 +203,7 @@ local function run(reader, about, bundle, log, options, cache)
   trial.fill_warnings = backfills.warnings(old, new, sampled, options.rollback)
   trial.fills = backfills.try_fills(old, new, entry, cache, sampled)
   trial.pass_risks = pass_risks.list(sampled, trial.fills, options.rollback or trial.round_trip)
-  trial.retryable, trial.exhausted = timers.retryable(new), workflows.exhausted(new)
-  local unfit_ids = workflows.unfit_ids(new)
+  trial.retryable = timers.retryable(new)
   local succeeded
   trial.timers, succeeded = timers.try(old, new, entry, cache)
   trial.commands = commands.try(trial.had_app and calls_of(log, entry) or {}, {
@@ -205,7 +213,9 @@ local function run(reader, about, bundle, log, options, cache)
     check_outcome = check_outcome,
     succeeded = succeeded,
   })
-  trial.workflow_bugs = workflows.bugs(old, new, unfit_ids)
+  trial.worse_health = trial.had_app
+      and reviews.worse_health(old, new, entry.time, trial.reviews)
+    or {}
   return trial
 end
 
@@ -221,9 +231,8 @@ end
 --   commands                   the result of commands.try
 --   timers                     the result of timers.try
 --   retryable                  the result of timers.retryable
---   exhausted                  the result of workflows.exhausted
---   unfit, still_unfit         the results of workflows.unfit
---   workflow_bugs              the result of workflows.bugs
+--   reviews                    the results of reviews.run, for the new and the removed modules
+--   worse_health               the result of reviews.worse_health, after the timers and commands
 --   sql                        the result of schema.compare
 --   unchecked                  the result of rows.unchecked
 --   builds                     the indexes and references that would not be ready, by name

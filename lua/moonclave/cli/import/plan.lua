@@ -98,9 +98,9 @@ function M.new(cluster, options, file_name)
     is_ahead = false, -- whether an export may have numbers that the cluster has not passed
     omitted_timers = 0, -- the app's own timers that were pending in the export
     needed_timers = 0, -- those of them that belong to the imported data
-    timed_modules = app.modules and timers.timed_modules(cluster, status.level) or {},
     version = app.version,
     module_versions = app.modules or {},
+    module_kinds = app.kinds or {},
     exported = {}, -- the fields of the export's first line
     sql_tables = dormant.declared((app.sql or {}).tables or {}),
     dormant_references = dormant.references((app.sql or {}).tables or {}),
@@ -427,19 +427,18 @@ local function module_of(self, line)
 end
 
 -- The records, indexes and timers of a module such as a queue only work together. Raises an error
--- unless the line belongs to an export of the module's whole table, which counts its timers.
+-- unless the line belongs to an export of the module's whole table, which counts its timers, and
+-- the import replaces that table.
 local function check_module(self, module)
   self.written_modules[module] = true
-  if self.is_open and self.root_depth == 1 then return end
-  if self.timed_modules[module] then
-    error(
-      (
-        "%s belongs to a module that depends on timers, so only a complete export of it can be "
-        .. "imported. Create the work with the module's commands, or add --without-modules"
-      ):format(name_of { module }),
-      0
-    )
-  end
+  if self.is_open and self.root_depth == 1 and self.mode ~= "missing" then return end
+  error(
+    (
+      "%s belongs to a module, whose data can only be replaced as a whole, from a complete export "
+      .. "of it. Create the data with the module's commands, or add --without-modules"
+    ):format(name_of { module }),
+    0
+  )
 end
 
 local function add_last_line(self, ending)
@@ -487,11 +486,21 @@ local function add_first_line(self, about)
   self.is_whole = self.is_whole or not exported and not self.keys[1]
 end
 
+-- Raises an error if the export has the data of another kind of module under this name.
+local function check_kind(self, module)
+  local exported = type(self.exported.kinds) == "table" and self.exported.kinds[module] or nil
+  if exported == nil or exported == self.module_kinds[module] then return end
+  local text = "the export has the data of a module of the kind %s under the name %s, which is "
+    .. "another kind of module in the cluster: add --without-modules"
+  error(text:format(printer.line(exported), module), 0)
+end
+
 -- Raises an error if the export was made at another version of a module, or of the app if `module`
 -- is nil. No migrate converts imported data, so the running code might misread it.
 local function check_version(self, module)
   local exported, running = self.exported.version, self.version
   if module then
+    check_kind(self, module)
     exported = type(self.exported.modules) == "table" and self.exported.modules[module] or nil
     running = self.module_versions[module]
   end
@@ -580,7 +589,7 @@ function M:add(number, value, bytes, may_have_tags)
   if line.path[1] == MODULES and (self.skips_modules or self.mode == "missing") then return end
   check_version(self, module or nil)
   if module then check_module(self, module) end
-  if module and self.is_open and #line.path == 1 and self.mode ~= "missing" then
+  if module and #line.path == 1 then
     -- The module had no timers in the export, and its present ones refer to the replaced data.
     writes, count = writes .. channel.pack { cancel = module .. "." }, count + 1
   end

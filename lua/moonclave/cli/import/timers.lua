@@ -1,28 +1,8 @@
--- An export has no timers. These checks keep an import from writing data that would wait for them.
+-- An export has no timers. This check keeps an import from writing data that would wait for them.
 local fail = require "moonclave.base.errors".fail
-local fsm = require "moonclave.fsmcore"
-local modules = require "moonclave.cli.stored.modules"
 local printer = require "moonclave.base.printer"
 
 local M = {}
-
-local TIMED_KINDS = { "leases", "locks", "queue", "scheduler", "workflows" }
-
--- Returns a table whose keys are the names under which the app of `node` uses the shipped modules
--- that set timers. `level` is the cluster's. All modules count if the app does not load within
--- the default limits.
-function M.timed_modules(node, level)
-  local machine, timed = fsm.new(nil, level), {}
-  if machine:restore_begin(node:rpc "app/bundles".running) ~= "ok" then
-    return node:rpc "app".modules or {}
-  end
-  for _, kind in ipairs(TIMED_KINDS) do
-    for _, name in ipairs(modules.named(machine, kind)) do
-      timed[name] = true
-    end
-  end
-  return timed
-end
 
 -- Takes the value in the last line of an export, after the plan has seen its other lines. Raises
 -- an error if the plan writes the data of a module that had timers. Otherwise returns the number of

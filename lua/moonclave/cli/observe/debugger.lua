@@ -15,14 +15,13 @@ local PROMPT = "debug> "
 -- `list` shows AROUND lines on each side, and `backtrace` shows up to FRAMES_MAX frames.
 local AROUND, FRAMES_MAX = 5, 40
 
--- The *engine* is the code that calls modules and runs workflows. It catches the app's bugs, and
--- passes each to one of these functions. The value is an expression that yields the error message
--- inside that function.
+-- The *engine* is the code of the shipped modules. It catches the app's bugs, and passes each to
+-- one of these functions. The value is an expression that yields the error message inside that
+-- function.
 local CATCHERS = { failure_of = "message", note_bug = "not pass.bug and message" }
 
 local function is_engine(frame)
-  local name = frame.fn.file.path:match "^lua_modules/.*/moonclave/([%w_]+)"
-  return name == "fsm" or name == "failures" or name == "runner" or name == "workflows"
+  return frame.fn.file.path:find "^lua_modules/.*/moonclave/" ~= nil
 end
 
 local function say(format, ...) io.stdout:write(format:format(...), "\n") end

@@ -4,6 +4,7 @@ local collections = require "moonclave.base.collections"
 local format = require "moonclave.base.format"
 local printer = require "moonclave.base.printer"
 local types = require "moonclave.sandbox.types"
+local workflows = require "moonclave.cli.repl.workflows"
 
 local M = {}
 
@@ -586,10 +587,10 @@ local WORKFLOWS = {
   },
 }
 
--- Returns the help for a name under which the app uses moonclave.workflows, or nil for any other
+-- Returns the help for the name of a module whose kind is "workflows", or nil for any other
 -- name.
 local function workflows_topic(app, name, width)
-  for _, module in ipairs(app and app.workflows and app.workflows.modules or {}) do
+  for _, module in ipairs(workflows.modules(app or {})) do
     if module == name then
       local lines = { name .. "    the app's workflows" }
       for _, row in ipairs(WORKFLOWS) do
@@ -643,7 +644,7 @@ function M.topics(app)
   if not app then return names end
   collections.append(names, app.commands)
   collections.append(names, app.queries)
-  return collections.append(names, app.workflows and app.workflows.modules)
+  return collections.append(names, workflows.modules(app))
 end
 
 return M

@@ -9,13 +9,20 @@ local M = {}
 local IDS_MAX = 100 -- the most ids that Tab offers
 local APP_S = 2.0 -- how long to wait for the app's lines; then the last known ones are shown
 
--- Returns the module and its own name for a command or query of moonclave.workflows, or nil for any
+---Returns the sorted names of the app's modules whose kind is "workflows".
+function M.modules(app)
+  local names = {}
+  for _, name in ipairs(collections.keys(app.kinds or {})) do
+    if app.kinds[name] == "workflows" then names[#names + 1] = name end
+  end
+  return names
+end
+
+-- Returns the module and its own name for a command or query of such a module, or nil for any
 -- other.
 local function split(app, name)
   local module, own = name:match "^(.-)%.(.+)$"
-  if collections.contains(app.workflows and app.workflows.modules, module) then
-    return module, own
-  end
+  if (app.kinds or {})[module] == "workflows" then return module, own end
 end
 
 -- ---- texts ----
@@ -42,9 +49,7 @@ end
 local function position(app, wait)
   if not wait.line then return title(wait) end
   local at = wait.file .. ":" .. wait.line
-  return safe(
-    at .. "  " .. (app.workflows and app.workflows.lines[at] or title(wait)):gsub("\t", " ")
-  )
+  return safe(at .. "  " .. ((app.waiting_lines or {})[at] or title(wait)):gsub("\t", " "))
 end
 
 local function progress(wait)
@@ -188,7 +193,7 @@ end
 
 -- Changes the functions in env.query.
 function M.install(session, env, app)
-  for _, module in ipairs(app.workflows and app.workflows.modules or {}) do
+  for _, module in ipairs(M.modules(app)) do
     show_as(
       session,
       env.query,

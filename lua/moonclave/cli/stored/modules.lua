@@ -1,37 +1,36 @@
--- Recognises an app's modules by their declarations (lua/moonclave/modules/fsm.lua).
+-- Reads the declarations of an app's modules (lua/moonclave/modules/fsm.lua).
 local M = {}
 
-local WORKLOADS = "moonclave.modules."
+---Returns the list of the modules of a machine's app. Each has its `name` in the app, its
+---`version`, the `access` of its commands and queries, and perhaps a `kind`.
+function M.list(machine) return (machine:names().modules or {}).list or {} end
 
-local function declared(machine) return ipairs((machine:names().modules or {}).list or {}) end
-
--- Returns the versions of the modules of a machine's app, by the names that the app gives them.
-function M.versions(machine)
-  local versions = {}
-  for _, module in declared(machine) do
-    versions[module.name] = module.version
+local function by_name(machine, field)
+  local values = {}
+  for _, module in ipairs(M.list(machine)) do
+    values[module.name] = module[field]
   end
-  return versions
+  return values
 end
 
--- Returns the set of the names under which a machine's app uses shipped modules.
-function M.shipped(machine)
-  local names = {}
-  for _, module in declared(machine) do
-    names[module.name] = (module.sim or ""):sub(1, #WORKLOADS) == WORKLOADS or nil
-  end
-  return names
-end
+---Returns the version of each module, by its name.
+function M.versions(machine) return by_name(machine, "version") end
 
--- Returns the list of the names under which a machine's app uses the shipped module `kind`. Each
--- name is also the key of that module's table in the state. In all releases, a shipped module is
--- recognised by the workload that it declares for the simulator.
-function M.named(machine, kind)
-  local names = {}
-  for _, module in declared(machine) do
-    if module.sim == WORKLOADS .. kind .. ".sim" then names[#names + 1] = module.name end
+---Returns the kind of each module that declares one, by its name.
+function M.kinds(machine) return by_name(machine, "kind") end
+
+---Returns a list of { name, from, to } for the modules of a machine's app that would get the data
+---of another kind of module. `stored` has the known kinds of that data by name. `to` is "none" for
+---a module without a kind.
+function M.changed_kinds(stored, machine)
+  local list = {}
+  for _, module in ipairs(M.list(machine)) do
+    local from = stored[module.name]
+    if from and from ~= module.kind then
+      list[#list + 1] = { name = module.name, from = from, to = module.kind or "none" }
+    end
   end
-  return names
+  return list
 end
 
 return M

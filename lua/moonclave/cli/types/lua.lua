@@ -71,7 +71,7 @@ local function type_of(out, class, declared, is_sent)
   return text
 end
 
--- The app defines the functions without a prefix, and calls those of its modules.
+-- The app defines the functions without a prefix, and calls the public ones of its modules.
 local function add_functions(out, machine)
   local declare, modules = machine:names().declare or {}, {}
   for _, kind in ipairs { "commands", "queries" } do
@@ -79,11 +79,11 @@ local function add_functions(out, machine)
     for _, name in ipairs(machine:names()[kind]) do
       local module, call = name:match "^([%w_]+)%.(.+)"
       local declared = types.arguments_of(declare[name]) or { type = "any" }
-      if module then
+      if module and not call:find "^_" then
         local args = type_of(out, class_of("app." .. kind, name), declared, true)
         modules[module] = modules[module] or {}
         table.insert(modules[module], field(call, ("fun(args?: %s): any, any"):format(args)))
-      else
+      elseif not module then
         local args = type_of(out, class_of("app." .. kind, name), declared)
         table.insert(handlers, field(name, HANDLER:format(args)))
       end

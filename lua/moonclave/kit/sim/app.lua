@@ -176,7 +176,7 @@ function M.load(path, config)
     bundle = bundle,
     config = config,
     names = served,
-    users = fields.users(fsm.files(bundle)),
+    users = fields.users(fsm.files(bundle), served),
   }, app)
   self.scenario_path = scenario_path(path)
   if self.scenario_path then

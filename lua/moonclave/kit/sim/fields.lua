@@ -133,24 +133,30 @@ function M.without_arguments(files)
   return set
 end
 
--- Locks, leases and the runner read ctx.user through moonclave.leasing. The runner does not count,
--- because its simulated workers have a fixed caller.
-local function depends_on_user(path, text)
-  if path:find "/moonclave/leasing" or path:find "/moonclave/runner/" then return false end
-  local code = text:gsub("%-%-[^\n]*", "")
-  return code:find "%f[%w_]ctx%.user%f[^%w_]" or code:find '"moonclave%.leasing"'
-end
+-- These kinds of modules give each user a different result.
+local OWNED_BY_USERS = { leases = true, locks = true }
 
----Returns a function that generates users if the app's source reads `ctx.user`, and otherwise nil.
----The users' ids also occur in generated arguments.
----@param files table<string, string>  the app's files
----@return (fun(random: moonclave.sim.random): table)?
-function M.users(files)
+local function depends_on_user(files, served)
+  for _, module in ipairs(served.modules and served.modules.list or {}) do
+    if OWNED_BY_USERS[module.kind] then return true end
+  end
   for path, text in pairs(files) do
-    if path:find "%.lua$" and depends_on_user(path, text) then
-      return function(random) return { id = random:key() } end
+    local is_own = path:find "%.lua$" and not path:find "/moonclave/"
+    if is_own and text:gsub("%-%-[^\n]*", ""):find "%f[%w_]ctx%.user%f[^%w_]" then
+      return true
     end
   end
+  return false
+end
+
+---Returns a function that generates users if the app's source reads `ctx.user`, or if the app has
+---locks or leases. Otherwise returns nil. The users' ids also occur in generated arguments.
+---@param files table<string, string>  the app's files
+---@param served table  the result of machine:names
+---@return (fun(random: moonclave.sim.random): table)?
+function M.users(files, served)
+  if not depends_on_user(files, served) then return nil end
+  return function(random) return { id = random:key() } end
 end
 
 -- Returns a plausible random value, which is sometimes nil.

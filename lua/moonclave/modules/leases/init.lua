@@ -282,6 +282,7 @@ return function(name, options)
     expect(option, math.type(limit) == "integer" and limit >= 1, "an integer from 1")
   end
   return {
+    kind = "leases",
     version = 1,
     init = init,
     health = ended.health,

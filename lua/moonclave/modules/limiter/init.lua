@@ -58,6 +58,7 @@ return function(name, options)
     if value then take[option] = nil end
   end
   return {
+    kind = "limiter",
     version = 1,
     init = init,
     commands = commands,

@@ -3,6 +3,7 @@
 local leasing = require "moonclave.leasing"
 
 local M = {
+  kind = "locks",
   version = 1,
   commands = {},
   queries = {},

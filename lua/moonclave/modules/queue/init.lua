@@ -9,6 +9,7 @@ local claims = require "moonclave.runner.claims"
 local failures = require "moonclave.failures"
 local health = require "moonclave.queue.health"
 local options = require "moonclave.runner.options"
+local review = require "moonclave.queue.review"
 local runner = require "moonclave.runner"
 local values = require "moonclave.runner.values"
 
@@ -134,9 +135,11 @@ return function(name, given)
   end
 
   local M = {
+    kind = "queue",
     version = 1,
     init = init,
     health = health,
+    review = review,
     declare = copy(DECLARE),
     commands = {},
     queries = {},

@@ -22,6 +22,9 @@ function M.duration(ms)
   return ("%d h"):format(ms // 3600000)
 end
 
+---Returns a number with a noun, such as "1 job" or "2 jobs".
+function M.plural(total, noun) return ("%d %s%s"):format(total, noun, total == 1 and "" or "s") end
+
 ---Returns the `detail` of a problem: the first `ids` of `total` offenders, and optionally the
 ---`reason` of the first one.
 function M.detail(ids, total, reason)

@@ -2,6 +2,7 @@
 -- commands that a schedule may run. With the option `timezones`, a schedule may have a time zone.
 local failures = require "moonclave.failures"
 local health = require "moonclave.scheduler.health"
+local review = require "moonclave.scheduler.review"
 local timers = require "moonclave.runner.timers"
 local times = require "moonclave.scheduler.times"
 local workflows = require "moonclave.scheduler.workflows"
@@ -423,9 +424,11 @@ return function(name, options)
     error(("the module %s needs its option in the form %s"):format(name, TIMEZONES_OPTION), 3)
   end
   return {
+    kind = "scheduler",
     version = 1,
     init = init,
     health = health,
+    review = review,
     failures = failed_runs,
     on_deploy = on_deploy,
     commands = commands,

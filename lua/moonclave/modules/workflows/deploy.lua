@@ -3,8 +3,8 @@
 -- does not reject the deploy, because then a faulty version could not be rolled back once a single
 -- workflow had taken one of its new steps.
 --
---   state.unfit[id]  why a workflow does not fit the last deploy. `moonclave deploy` reads this in
---                    its dry run. After the deploy, the timer `suspend_unfit` empties the table.
+--   state.unfit[id]  why a workflow does not fit the last deploy. review.lua reports this in the
+--                    dry run. After the deploy, the timer `suspend_unfit` empties the table.
 local calls = require "moonclave.workflows.calls"
 local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"

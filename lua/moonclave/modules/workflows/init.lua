@@ -8,6 +8,7 @@ local is_select = require("moonclave.workflows.calls").is_select
 local kept = require "moonclave.workflows.kept"
 local options = require "moonclave.workflows.options"
 local queries = require "moonclave.workflows.queries"
+local review = require "moonclave.workflows.review"
 local runner = require "moonclave.runner"
 local runs = require "moonclave.workflows.runs"
 local supervisor = require "moonclave.workflows.supervisor"
@@ -115,10 +116,12 @@ return function(name, given)
   end
 
   local module = {
+    kind = "workflows",
     version = 2,
     init = init,
     migrate = migrate,
     health = health,
+    review = review,
     declare = copy(DECLARE),
     commands = {},
     queries = {},

@@ -96,8 +96,8 @@ local function objection_to(problem)
   end
 end
 
--- Returns why a function's result is not a list of problems, or nil if it is one.
-local function objection_to_list(result)
+---Returns why a function's result is not a list of problems, or nil if it is one.
+function M.objection_to_problems(result)
   if type(result) ~= "table" then
     return ("it must return a list of problems, not a %s"):format(type(result))
   end
@@ -114,7 +114,7 @@ end
 
 local function add_results(problems, zones, owner, outcome)
   local result = outcome.result or {}
-  local failure = outcome.error or objection_to_list(result)
+  local failure = outcome.error or M.objection_to_problems(result)
   if outcome.reason == "interrupted" then
     failure = "it reads or returns too much of the state"
   end
@@ -297,17 +297,12 @@ local function add_waiting_timers(problems, app_health)
   end
 end
 
--- A module without timers may still have work in a form that the node does not know.
-local function add_dormant_modules(problems, app_health)
-  for _, name in ipairs(sorted_keys(app_health.dormant_modules)) do
-    local work, shown = app_health.dormant_modules[name], printable(name)
-    local total = work.open > 0 and work.open or work.timers
-    local unit = work.open > 0 and "jobs or workflows" or "timers"
-    local effect = total > 0 and ("its %s (%d) wait"):format(unit, total) or "it does no work"
-    local text = "the module %s is dormant, so %s: deploy a version that uses it, or delete it "
-      .. "with `moonclave dormant`"
-    local severity = total > 0 and "warning" or "note"
-    add(problems, "module_dormant", severity, math.max(total, 1), text:format(shown, effect))
+-- Only a module's own code could say whether work is waiting, and the app no longer has that code.
+local function add_dormant_modules(problems, status)
+  for _, name in ipairs(sorted_keys(status.dormant and status.dormant.modules)) do
+    local text = "the module %s is dormant, so any work that it had is waiting: deploy a version "
+      .. "that uses it, or delete it with `moonclave dormant`"
+    add(problems, "module_dormant", "warning", 1, text:format(printable(name)))
   end
 end
 
@@ -367,7 +362,7 @@ function M.problems(status)
   add_stopped_runs(problems, app_health)
   add_kept_timers(problems, app_health)
   add_waiting_timers(problems, app_health)
-  add_dormant_modules(problems, app_health)
+  if status.ready then add_dormant_modules(problems, status) end
   add_late_timers(problems, status)
   add_failed_tasks(problems, status)
   add_old_results(problems, status, app_health)

@@ -5,8 +5,8 @@
  * The system root (core/system_root.c) has a map with these keys, each only while it is needed:
  *
  *   schema     the stored schema (rows/schema.h), if it differs from the declared one
- *   modules    name -> {data, downtime_ms, expiries, since_ms, version}. The two times are those of
- *              the deploy, and `expiries` has the bytes of fsm->expiries->carried
+ *   modules    name -> {data, downtime_ms, expiries, kind?, since_ms, version}. The two times are
+ *              those of the deploy, and `expiries` has the bytes of fsm->expiries->carried
  *   timers     command -> id -> the time in the queue, followed by the timer (timers.c). These are
  *              the timers of dormant modules
  *   downtime   name -> the time for which a module has been dormant, which its ctx.downtime adds
@@ -119,17 +119,23 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
 
 /* ---- modules ---- */
 
-static bool uses_module(const struct fsm *fsm, struct slice name)
+/* Finds the description of a module in the fsm_names of an app. */
+static bool find_module(struct slice names, struct slice name, struct slice *module)
 {
-    struct slice modules, module, listed;
+    struct slice modules, listed;
     struct mp_reader list;
-    if (!mp_map_get(fsm_names(fsm), "modules", &modules)) return false;
+    if (!mp_map_get(names, "modules", &modules)) return false;
     for (uint32_t left = mp_get_array(modules, "list", &list); left > 0; left--) {
-        if (mp_skip(&list, &module) && mp_get_string(module, "name", &listed) &&
+        if (mp_skip(&list, module) && mp_get_string(*module, "name", &listed) &&
             slice_equal(listed, name))
             return true;
     }
     return false;
+}
+
+static bool uses_module(const struct fsm *fsm, struct slice name)
+{
+    return find_module(fsm_names(fsm), name, &(struct slice){0});
 }
 
 /* Copies a module's data to a key of another table. */
@@ -149,7 +155,8 @@ static void put_integer(struct fsm *fsm, struct state_table *table, struct state
     state_put(fsm->state, table, key, state_integer((int64_t)number));
 }
 
-static void set_module_aside(lua_State *L, struct state_key name, int64_t version)
+static void set_module_aside(lua_State *L, struct state_key name, int64_t version,
+                             struct slice old_names)
 {
     struct fsm *fsm = fsm_of(L);
     struct state_table *root = state_root(fsm->state);
@@ -165,11 +172,14 @@ static void set_module_aside(lua_State *L, struct state_key name, int64_t versio
     put_integer(fsm, module, state_key_text("since_ms"),
                 system_root_stored_ms(fsm, fsm->entry.time_ms));
     put_integer(fsm, module, state_key_text("version"), (uint64_t)version);
+    struct slice declared, kind;
+    if (find_module(old_names, name.string, &declared) && mp_get_string(declared, "kind", &kind))
+        state_put(fsm->state, module, state_key_text("kind"), state_string(kind));
     expiry_detach(fsm, root, name);
     state_put(fsm->state, root, name, state_nil());
 }
 
-static void set_modules_aside(lua_State *L)
+static void set_modules_aside(lua_State *L, struct slice old_names)
 {
     struct fsm *fsm = fsm_of(L);
     struct state_table *root = state_root(fsm->state);
@@ -180,7 +190,7 @@ static void set_modules_aside(lua_State *L)
         if (state_get(versions, name).type != STATE_INTEGER) continue; /* a plain app's own data */
         value_push_text(L, name.string);
         name.string = value_text(L, -1);
-        set_module_aside(L, name, state_get(versions, name).integer);
+        set_module_aside(L, name, state_get(versions, name).integer, old_names);
         state_put(fsm->state, versions, name, state_nil());
     }
     if (versions && state_count(versions) == 0)
@@ -335,13 +345,14 @@ static void drop_timers(lua_State *L)
 int dormant_begin_deploy(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
+    const struct fsm_call *call = lua_touserdata(L, 1);
     const uint64_t grown = state_grown(fsm->state);
     lua_settop(L, 0);
     if (fsm->entry.drops_dormant) {
         drop_modules(L);
         drop_timers(L);
     }
-    if (fsm->entry.keeps_data) set_modules_aside(L);
+    if (fsm->entry.keeps_data) set_modules_aside(L, call->arguments);
     revive_modules(L);
     release_timers(fsm);
     fsm->moved_bytes = state_grown(fsm->state) - grown;
@@ -402,6 +413,18 @@ static void write_part(const struct fsm *fsm, struct mp_map *summary, const char
     }
 }
 
+static void write_kinds(const struct fsm *fsm, struct mp_map map)
+{
+    const struct state_table *modules = find_part(fsm, "modules");
+    for (uint64_t i = 0; i < count_of(modules); i++) {
+        const struct state_key name = state_key_at(modules, i);
+        const struct state_value kind = get(state_get_table(modules, name), "kind");
+        if (kind.type != STATE_STRING) continue;
+        mp_write_string(mp_put_pair(&map), name.string);
+        mp_write_string(map.out, kind.string);
+    }
+}
+
 void dormant_summarize(struct fsm *fsm)
 {
     bool has_any = count_of(find_part(fsm, "modules")) + count_of(find_part(fsm, "timers")) > 0;
@@ -411,43 +434,10 @@ void dormant_summarize(struct fsm *fsm)
     if (!has_any) return;
     struct mp_map map = mp_map_begin(&fsm->app->dormant);
     write_columns(fsm, mp_put_map(&map, "columns"));
+    write_kinds(fsm, mp_put_map(&map, "kinds"));
     write_part(fsm, &map, "modules");
     write_tables(fsm, mp_put_map(&map, "tables"));
     write_part(fsm, &map, "timers");
-}
-
-static const struct state_table *child(const struct state_table *table, const char *key)
-{
-    return table ? state_get_table(table, state_key_text(key)) : NULL;
-}
-
-/* A dormant module's code cannot be asked, so this knows where the shipped modules keep their open
- * workflows and jobs. Both kinds have the `lanes` of lua/moonclave/modules/runner. */
-static uint64_t count_open_work(const struct state_table *data)
-{
-    const struct state_table *runs = child(data, "runs");
-    if (!child(data, "lanes")) return 0;
-    if (!runs) return count_of(child(data, "calls")) + count_of(child(data, "dead"));
-    return count_of(child(runs, "running")) + count_of(child(runs, "compensating")) +
-           count_of(child(runs, "suspended"));
-}
-
-void dormant_write_work(const struct fsm *fsm, struct mp_map map)
-{
-    const struct state_table *modules = find_part(fsm, "modules"), *all = find_part(fsm, "timers");
-    for (uint64_t i = 0; i < count_of(modules); i++) {
-        const struct state_key name = state_key_at(modules, i);
-        uint64_t timers = 0;
-        for (uint64_t j = 0; j < count_of(all); j++) {
-            const struct state_key command = state_key_at(all, j);
-            if (slice_equal(module_of(command.string), name.string))
-                timers += state_count(state_get_table(all, command));
-        }
-        mp_write_string(mp_put_pair(&map), name.string);
-        struct mp_map work = mp_map_begin(map.out);
-        mp_put_u64(&work, "open", count_open_work(child(state_get_table(modules, name), "data")));
-        mp_put_u64(&work, "timers", timers);
-    }
 }
 
 struct slice fsm_dormant(const struct fsm *fsm)

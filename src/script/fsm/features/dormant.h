@@ -9,15 +9,12 @@
 enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct error *error);
 /* A protected call of a deploy, before its migration. Brings back the modules and timers that the
  * app knows, or drops them. With entry.keeps_data, the modules that it does not use become
- * dormant. */
+ * dormant. The call's arguments are the fsm_names of the running app. */
 int dormant_begin_deploy(lua_State *L);
 void dormant_end_deploy(struct fsm *fsm); /* Stores the schema, in the open transaction. */
 /* Gives a VM that has loaded the running app the stored schema from the state of `owner`. */
 void dormant_adopt(struct fsm *fsm, const struct fsm *owner);
 void dormant_summarize(struct fsm *fsm); /* Updates the result of fsm_dormant. */
-struct mp_map;
-/* Adds {"open", "timers"} for each dormant module: its unfinished jobs or workflows, and timers. */
-void dormant_write_work(const struct fsm *fsm, struct mp_map map);
 /* Returns true if the app lacks this command because its module is dormant. */
 bool dormant_owns_command(const struct fsm *fsm, struct slice command);
 /* Keeps a timer, as the queue has it at the stored time `time_ms`. */

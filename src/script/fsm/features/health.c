@@ -13,7 +13,6 @@
 #include "script/fsm/calls/calls.h"
 #include "script/fsm/core/app.h"
 #include "script/fsm/core/system_root.h"
-#include "script/fsm/features/dormant.h"
 #include "script/fsm/features/failures.h"
 #include "script/fsm/features/import.h"
 #include "script/fsm/handles/handles.h"
@@ -172,7 +171,6 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     const uint64_t applied_ms = fsm->entry.time_ms;
     if (!fsm->loaded || fsm->successor) return;
     if (system_root_table(fsm, PART_BUILDS)) fsm_write_builds(fsm, mp_put(&map, "builds"));
-    if (fsm_dormant(fsm).size > 0) dormant_write_work(fsm, mp_put_map(&map, "dormant_modules"));
     write_failed_timers(fsm, mp_put_map(&map, "failed_timers"));
     if (system_root_table(fsm, PART_FILLS)) fsm_write_fills(fsm, mp_put(&map, "fills"));
     fsm->entry.time_ms = time_ms;

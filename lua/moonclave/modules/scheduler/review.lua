@@ -1,0 +1,39 @@
+-- The scheduler's review function: what a deploy, a removal or a restore means for its schedules.
+local plural = require "moonclave.runner.health".plural
+local workflows = require "moonclave.scheduler.workflows"
+
+local NOT_RETRIED = "the deploy does not retry the failed runs of %s. "
+local RETRY =
+  "If this version can do the work, run `moonclave failures %s --retry --all` afterwards"
+local RETRY_WITH_CARE = "Read `moonclave failures %s` before you retry them: if a run's workflow "
+  .. "was compensated, a retry repeats its steps"
+local OF_SCHEDULES = {
+  remove = "%s will not run while the app lacks this module",
+  restore = "%s will continue, and each that is overdue runs at once",
+}
+
+local function may_restart_workflow(state, ctx)
+  for name, failed in pairs(state.failed_runs) do
+    local task = failed.task or state.schedules[name]
+    if workflows.module_of(task.command, ctx) then return true end
+  end
+  return false
+end
+
+return function(state, occasion, ctx)
+  local failed, total = count(state.failed_runs), count(state.schedules)
+  if occasion == "deploy" then
+    local advice = may_restart_workflow(state, ctx) and RETRY_WITH_CARE or RETRY
+    local message = (NOT_RETRIED .. advice):format(plural(failed, "schedule"), ctx.name)
+    return { { code = "runs_failed", count = failed, message = message } }
+  end
+  local message = OF_SCHEDULES[occasion]
+  return message
+    and {
+      {
+        code = "schedules",
+        count = total,
+        message = message:format(plural(total, "schedule")),
+      },
+    }
+end
