@@ -1,6 +1,6 @@
 -- The errors of background work: their three kinds (guide/concepts/background-work.md), and texts
--- that are the same on every node. Modules, the worker of api.actions, and the host's timers
--- (src/script/fsm/calls/call.c) all ask M.kind_of, so this file requires nothing.
+-- that are the same on every node. Both halves of a module ask M.kind_of, so this file requires
+-- nothing. The program has the same rules in ../sandbox/error_kinds.lua.
 -- luacheck: read globals moonclave
 local M = {}
 
@@ -40,15 +40,6 @@ function M.kind_of(err, expected, of_action)
   if not expected then return "rejection" end
   if expected[M.full_name(err)] then return "rejection", true end
   return (err.from_module or CONSTRAINTS[err.code] and err.table) and "bug" or "rejection"
-end
-
----Like M.kind_of, for the error table of a timer, whose `command` may be a module's own.
-function M.kind_of_timer_error(err, command, state, expected)
-  local module = command:match "^([^.]+)%."
-  if module and state._modules and state._modules[module] then
-    err.from_module = err.from_module or module
-  end
-  return M.kind_of(err, expected)
 end
 
 ---Lists an error that nothing has caught in `moonclave errors`, if it is a bug. `work` and `name`

@@ -15,14 +15,14 @@ local ERROR = define("moonclave.error", error_type {})
 local REJECTION = define("moonclave.rejection", error_type {})
 
 local classify_error = require "moonclave.worker.classify_error"
-local failures = require "moonclave.modules.failures"
+local error_kinds = require "moonclave.sandbox.error_kinds"
 local modules = require "moonclave.worker.modules"
 local PAUSE_MS, PAUSE_MS_MAX = 100, 10000
 local LAST_TRY_MS = 200 -- before the action's timeout, so that its failure can name the error
 
 local function may_repeat(err)
   if getmetatable(err) == ERROR then return classify_error(err) == "not_executed" end
-  return failures.kind_of(err) == "temporary"
+  return error_kinds.kind_of(err) == "temporary"
 end
 
 -- Sends a request of an action, and repeats it while its error is temporary, because another

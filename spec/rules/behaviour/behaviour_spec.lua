@@ -115,6 +115,13 @@ describe("the records of a level", function()
     end
   end)
 
+  it("have no file of the modules, which apps are deployed with", function()
+    for _, path in ipairs(source.lua_files()) do
+      local is_recorded = not source.is_excepted("code", path)
+      assert(not (is_recorded and path:find "/modules/"), "replicated C code runs " .. path)
+    end
+  end)
+
   it("leave out the comments of Lua code, but not the code after a string with --", function()
     local code = [==[f("\"--a", '--', [[--]], t[1] - 2)]==]
     assert.equal(

@@ -59,7 +59,7 @@ static void judge_timer_error(lua_State *L, const struct fsm_call *call)
 {
     struct fsm *fsm = call->fsm;
     const int err = lua_gettop(L);
-    fsm_push_library(L, "moonclave/modules/failures.lua");
+    fsm_push_library(L, "moonclave/sandbox/error_kinds.lua");
     lua_call(L, 0, 1);
     lua_getfield(L, -1, "kind_of_timer_error");
     lua_pushvalue(L, err);

@@ -32,7 +32,7 @@ struct fsm_call {
     struct fsm_function *function; /* the function of that name, once it is found */
 };
 
-/* The verdict of lua/moonclave/modules/failures.lua. An expected error is a rejection too. */
+/* The verdict of lua/moonclave/sandbox/error_kinds.lua. An expected error is a rejection too. */
 enum timer_error { TIMER_UNJUDGED, TIMER_TEMPORARY, TIMER_REJECTED, TIMER_EXPECTED, TIMER_BUG };
 
 struct fsm {
