@@ -109,14 +109,13 @@ function kinds.midway(level, code)
   return (with_locks(level, ""):upgrade(bundle(app_with(code)), entry))
 end
 
--- The timer runs once, and an operator then lists and retries the failed timers.
+-- The timer runs once, and an operator then retries the failed timers.
 function kinds.timer(level, code)
   local machine = fsm.new({ command_steps_max = STEPS_MAX }, level)
   machine:load(bundle((app_with(code):gsub("{ pcall%(probe, %.%.%.%) }", "probe(...)"))))
-  local entry, kind = { index = 2, term = 1, time = 9000 }, { kind = "timer:run" }
+  local entry, kind = { index = 2, term = 1, time = 9000 }, { kind = "timer:run", all = true }
   local fired = machine:advance(entry)[1]
-  local seen = machine:hash() .. select(3, machine:query("$failures", kind))
-  kind.all = true
+  local seen = machine:hash()
   local retried, _, bytes = machine:apply(entry, "$failures.retry", kind)
   return ("%s, then %s, %d steps, %s"):format(
     fired.code,

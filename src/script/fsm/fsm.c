@@ -37,7 +37,8 @@ static enum error_code call_by_name(struct fsm_call *call, struct slice body,
     if (call->has_locks) fsm_lock_out_select(call, body);
     if (fsm_names_repair(call->name)) {
         if (before && exec_is_call(call->fsm, call->name)) return exec_call(call, *before);
-        if (failures_is_call(call->fsm, call->name, before == NULL)) call->run = failures_run;
+        if (failures_is_call(call->fsm, call->name, before == NULL))
+            call->run = before ? failures_change : failures_list;
     }
     return before ? fsm_call_command(call, *before) : fsm_call_query(call);
 }

@@ -78,7 +78,7 @@ describe("the list of failed work", function()
     machine:apply({}, "own.add", { {} })
     assert.matches("^cannot be described", list()[1].error)
     local _, reply = machine:apply({}, "$failures.retry", { kind = "own", id = 1 })
-    assert.not_matches("sandbox", list()[1].error .. reply.message .. reply.traceback)
+    assert.not_matches("failures", list()[1].error .. reply.message .. reply.traceback)
   end)
 
   it("has a short text in UTF-8 as the error of every item", function()

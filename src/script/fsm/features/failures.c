@@ -1,7 +1,8 @@
 /*
  * Background work that has failed: keeps the failed timers, and runs the query and the two commands
  * with which an operator lists, retries and dismisses them and the failed work of the modules.
- * lua/moonclave/sandbox/failures.lua implements those calls, and describes their arguments.
+ * lua/moonclave/sandbox/failures.lua implements the commands. lua/moonclave/node/failures.lua
+ * implements the query, and is not replicated code, so it gets no function that changes anything.
  *
  * The system root (core/system_root.c) maps the name of a command to its failed timers, by id. So
  * the number of each command's failures is known without a walk over them. Each failure is the
@@ -212,6 +213,13 @@ static int timers_describe(lua_State *L)
     return 5 + fsm_push_arguments(L, call.arguments, true);
 }
 
+/* (command, id) -> the code of its error */
+static int timers_code(lua_State *L)
+{
+    value_push_text(L, check_failure(L).code);
+    return 1;
+}
+
 /* (command, id). This also ends a repeating timer whose command is gone. */
 static int timers_dismiss(lua_State *L)
 {
@@ -258,39 +266,77 @@ static int share_of(lua_State *L)
     return 1;
 }
 
-/* The file is loaded again for each call, so that it leaves nothing in the VM. */
-int failures_run(lua_State *L)
+/* Pushes the table of sandbox/failures.lua, and then the arguments with which that file was run.
+ * The file is loaded again for each call, so that it leaves nothing in the VM. */
+static void push_work(lua_State *L, const struct fsm_call *call, const luaL_Reg *timers,
+                      const luaL_Reg *fills)
 {
-    static const luaL_Reg timers[] = {{"counts", timers_counts},
-                                      {"describe", timers_describe},
-                                      {"dismiss", timers_dismiss},
-                                      {"next", timers_next},
-                                      {"retry", timers_retry},
-                                      {"has_command", timers_has_command},
-                                      {NULL, NULL}};
-    struct fsm_call *call = lua_touserdata(L, 1);
     struct fsm *fsm = call->fsm;
-    if (state_reading) state_read_anything(); /* Reads of the system root are not recorded. */
     fsm->caller = call->caller;
     fsm_push_library(L, "moonclave/sandbox/failures.lua");
-    value_push_text(L, call->name);
+    const int file = lua_gettop(L);
     fsm_charge_unpacked(L, call->arguments);
     if (!fsm_push_arguments(L, call->arguments, false)) lua_pushnil(L);
     fsm_push_state(L);
-    app_push(L, APP_CONTEXT);
-    luaL_newlib(L, timers);
-    lua_pushcfunction(L, share_of);
+    lua_newtable(L);
+    luaL_setfuncs(L, timers, 0);
     app_push(L, APP_FAILURES);
     lua_newtable(L);
-    luaL_setfuncs(L, fills_functions, 0);
+    luaL_setfuncs(L, fills, 0);
+    const int last = lua_gettop(L);
+    for (int at = file; at <= last; at++)
+        lua_pushvalue(L, at);
+    lua_call(L, last - file, 1);
+    lua_replace(L, file);
+}
+
+static int reply_with_top(lua_State *L, const struct fsm_call *call)
+{
+    fsm_resolve_links(L);
+    fsm_encode_plain(L, lua_gettop(L), call->reply);
+    return 0;
+}
+
+int failures_change(lua_State *L)
+{
+    static const luaL_Reg timers[] = {{"code", timers_code},
+                                      {"counts", timers_counts},
+                                      {"dismiss", timers_dismiss},
+                                      {"has_command", timers_has_command},
+                                      {"next", timers_next},
+                                      {"retry", timers_retry},
+                                      {NULL, NULL}};
+    const struct fsm_call *call = lua_touserdata(L, 1);
+    const int work = lua_gettop(L) + 1;
+    push_work(L, call, timers, fills_changing_functions);
+    lua_getfield(L, work, "run");
+    value_push_text(L, call->name);
+    app_push(L, APP_CONTEXT);
+    lua_call(L, 2, 1);
+    return reply_with_top(L, call);
+}
+
+int failures_list(lua_State *L)
+{
+    static const luaL_Reg timers[] = {{"counts", timers_counts},
+                                      {"describe", timers_describe},
+                                      {"has_command", timers_has_command},
+                                      {"next", timers_next},
+                                      {NULL, NULL}};
+    const struct fsm_call *call = lua_touserdata(L, 1);
+    struct fsm *fsm = call->fsm;
+    assert(fsm->mode == FSM_QUERY);
+    if (state_reading) state_read_anything(); /* Reads of the system root are not recorded. */
+    fsm_push_library(L, "moonclave/node/failures.lua");
+    const int file = lua_gettop(L);
+    push_work(L, call, timers, fills_listing_functions);
+    lua_pushcfunction(L, share_of);
     buffer_clear(&fsm->scratch);
     fsm_write_builds(fsm, &fsm->scratch);
     fsm_charge_unpacked(L, buffer_slice(&fsm->scratch));
     value_push_bytes(L, buffer_slice(&fsm->scratch));
-    lua_call(L, 9, 1);
-    fsm_resolve_links(L);
-    fsm_encode_plain(L, lua_gettop(L), call->reply);
-    return 0;
+    lua_call(L, lua_gettop(L) - file, 1);
+    return reply_with_top(L, call);
 }
 
 bool failures_is_call(const struct fsm *fsm, struct slice name, bool is_query)

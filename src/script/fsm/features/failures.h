@@ -18,8 +18,10 @@ void failures_end_repetition(lua_State *L, int64_t id);
 void failures_write_counts(const struct fsm *fsm, struct mp_map counts);
 /* Adds the error code of each command's newest failed timer to a map. */
 void failures_write_codes(const struct fsm *fsm, struct mp_map codes);
-/* Returns true if a call by this name is for failures_run, which is an fsm_call's `run`. */
+/* Returns true if a call by this name is the query for failed work, or one of its commands. */
 bool failures_is_call(const struct fsm *fsm, struct slice name, bool is_query);
-int failures_run(lua_State *L);
+/* These are the `run` of an fsm_call: for the query, and for the two commands. */
+int failures_list(lua_State *L);
+int failures_change(lua_State *L);
 
 #endif

@@ -674,5 +674,7 @@ static int resume(lua_State *L)
     return 0;
 }
 
-const luaL_Reg fills_functions[] = {
-    {"describe", describe_failure}, {"list", list_failures}, {"resume", resume}, {NULL, NULL}};
+const luaL_Reg fills_listing_functions[] = {
+    {"describe", describe_failure}, {"list", list_failures}, {NULL, NULL}};
+const luaL_Reg fills_changing_functions[] = {
+    {"list", list_failures}, {"resume", resume}, {NULL, NULL}};

@@ -58,7 +58,8 @@ enum error_code fills_follow_schema(struct fsm *fsm, struct error *error);
 enum error_code fills_step(void *context, const struct machine_entry *entry,
                            const struct machine_verdict *verdict);
 struct machine_fills fills_count(const struct fsm *fsm);
-extern const luaL_Reg fills_functions[]; /* the table `fills` of failures.lua */
+/* The table `fills` of failures.lua, in the query and in the commands. */
+extern const luaL_Reg fills_listing_functions[], fills_changing_functions[];
 
 /* ---- selects.c ---- */
 /* Replaces fsm.sql, on top, by a copy that is plain data: each `check` becomes a boolean, which
