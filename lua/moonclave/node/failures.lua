@@ -46,6 +46,7 @@ local function describe(kind, id)
       count = given.count or 1,
       failed = given.failed,
       due = given.due,
+      warning = given.warning and work.readable(given.warning) or nil,
     }
   end)
   if is_described then return item end
@@ -59,7 +60,8 @@ end
 local function rule_kind(cause, offenders)
   local text = "%s: correct or delete the rows, and the check continues by itself. "
     .. "They begin with %s"
-  local kind = { count = 1, id_of = math.tointeger, broken_rule = text:format(cause, offenders) }
+  local kind =
+    { count = 1, id_of = math.tointeger, broken_rule = text:format(cause, offenders) }
   function kind.next(id) return (id or 0) < 1 and 1 or nil end
   return kind
 end

@@ -136,15 +136,14 @@ end
 
 -- ---- the commands ----
 
--- The workflows that this call's dismissals may compensate, and the set of their ids.
-local compensates, is_named = {}, {}
+-- The distinct warnings that a module has returned during this call, as a list and as a set.
+local warnings, has_warned = {}, {}
 
 local function change_one(kind, action, id)
   local effects = kind[action](id)
-  for _, workflow in ipairs(type(effects) == "table" and effects.compensates or {}) do
-    if not is_named[workflow.id] then table.insert(compensates, workflow) end
-    is_named[workflow.id] = true
-  end
+  local warning = type(effects) == "table" and effects.warning and M.readable(effects.warning)
+  if not warning or has_warned[warning] then return end
+  warnings[#warnings + 1], has_warned[warning] = warning, true
 end
 
 -- An item that a module rejects must not hold up the others, so it is only reported. The size of a
@@ -197,7 +196,7 @@ function M.run(name, ctx)
   local kind = M.find_kind(kind_name)
   ctx.exceed_limit(EXCESS_PERCENT)
   local reply = (arguments.dry_run and dry_run or change)(kind, action)
-  reply.compensates = compensates[1] and compensates
+  reply.warnings = warnings[1] and warnings
   return reply
 end
 

@@ -206,7 +206,9 @@ end
 local function run_failures(run, options)
   local cluster, question = { client = {} }, ""
   function cluster.client.command(_, name, arguments) return command(run, name, arguments) end
-  function cluster.client.query(_, ...) return outcome(run.machine:query(...)) end
+  function cluster.client.query(_, name, arguments)
+    return outcome(run.machine:query(name, arguments))
+  end
   function cluster.confirm_unchanged(_, describe) question = describe() end
   function cluster.rpc() return { commands = { "ring" } } end
   function cluster.left() return 1 end

@@ -272,18 +272,15 @@ describe("failed background work", function()
     end
   )
 
-  it(
-    "is previewed with the workflows that a dismissal can compensate, and stays listed",
-    function()
-      local c <close> = start { code = "broken", status = 500 }
-      assert(c:command("flows.start", { id = "a", name = "once" }))
-      assert(c:command("flows.start", { id = "b", name = "once" }))
-      local b = { id = "b", name = "once", children = 0 }
-      assert.same({ b }, c:preview_dismissal("flows", "b"))
-      assert.equal(2, #c:preview_dismissal "flows")
-      assert.equal("flows 2", kinds(c))
-    end
-  )
+  it("is previewed with the warnings of a dismissal, and stays listed", function()
+    local c <close> = start { code = "broken", status = 500 }
+    assert(c:command("flows.start", { id = "a", name = "once" }))
+    assert(c:command("flows.start", { id = "b", name = "once" }))
+    local warning = "dismissing a suspended workflow cancels it, and runs its compensations"
+    assert.same({ warning }, c:preview_dismissal("flows", "b"))
+    assert.same({ warning }, c:preview_dismissal "flows")
+    assert.equal("flows 2", kinds(c))
+  end)
 
   it("of a queue does not include a job that ends with an expected error", function()
     local c <close> = start()
@@ -348,6 +345,7 @@ describe("failed background work", function()
       assert(c:command("cron.set", schedule))
       c:run(10)
       assert.equal("cron 1", kinds(c))
+      assert.matches("repeats steps that were compensated", c:failures("cron")[1].warning)
       correct(c)
       c:retry "cron"
       c:run(10)

@@ -34,16 +34,14 @@ describe("the dry run of a dismissal", function()
     app:start "w"
     settle(app)
     local id = listed(app)[1].id
-    local expected = {
-      { id = id, name = "invoice", children = 0 },
-      { id = "north", name = "region", children = 5 },
-      { id = "w", name = "main", children = 1 },
-    }
-    assert.same(expected, preview(app, { id = id }).compensates)
-    assert.same(expected, preview(app, { all = true }).compensates)
+    local expected = preview(app, { id = id }).warnings
+    assert.equal(1, #expected)
+    local names = 'of "north" (region) with 5 children, "w" (main) with 1 child, and of any'
+    assert.matches(names, expected[1], 1, true)
+    assert.same(expected, preview(app, { all = true }).warnings)
     settle(app)
     assert.same({ "suspended", "" }, { app:get(id).status, app:notes() })
-    assert.same(expected, operate(app, "dismiss", id).compensates)
+    assert.same(expected, operate(app, "dismiss", id).warnings)
     settle(app)
     assert.same(
       { "failed", "refund refund refund refund" },
@@ -56,7 +54,7 @@ describe("the dry run of a dismissal", function()
     app:must("flows.start", { id = "north", name = "region" })
     settle(app)
     local reply = preview(app, { all = true })
-    assert.same({ 3, 4 }, { reply.count, #reply.compensates })
+    assert.same({ 3, 1 }, { reply.count, #reply.warnings })
   end)
 end)
 

@@ -3,7 +3,7 @@
 import { $, clock, coloured, counted, h, link, number, show } from "./dom.js";
 import { ask, lacks } from "./http.js";
 
-const PAGE = 50, BATCH = 200, SHOWN = 2000, NAMED = 10; // items, items, characters, workflows
+const PAGE = 50, BATCH = 200, SHOWN = 2000, WARNINGS = 10; // items, items, characters, warnings
 const DONE = { retry: "Retried", dismiss: "Dismissed" };
 let kind, items, after, latest;
 
@@ -20,16 +20,27 @@ function itemRow(item, position) {
   const text = item.arguments_omitted ? "(too large or too deep to list)" : JSON.stringify(item.arguments) ?? "";
   return h("tr", {}, h("td", {}, item.id, h("div", {}, h("small", {}, time(item.due ?? item.failed)))),
     h("td.number", {}, number(item.count)),
-    h("td", {}, h("code.bad", {}, item.error),
+    h("td", {}, h("code.bad", {}, item.error), item.warning && h("div", {}, h("small", {}, `Warning: ${item.warning}.`)),
       h("div", {}, h("code", {}, coloured(text.slice(0, SHOWN)), text.length > SHOWN && "…"))),
     h("td", {}, h("div.row", {}, button("retry", "Retry", position), button("dismiss", "Dismiss", position))));
+}
+
+const askItems = (of, limit, from) =>
+  ask(`/v1/failures?${new URLSearchParams({ kind: of, limit, ...from !== undefined && { after: from } })}`);
+
+async function allItems(of) {
+  let all = [], page = {};
+  do {
+    page = await askItems(of, BATCH, page.after);
+    all.push(...page.items);
+  } while (page.after !== undefined);
+  return all;
 }
 
 async function load(from) {
   const mine = latest = {};
   if (lacks("operate")) throw new Error(lacks("operate"));
-  const query = kind ? new URLSearchParams({ kind, limit: PAGE, ...from !== undefined && { after: from } }) : "";
-  const page = await ask(`/v1/failures?${query}`);
+  const page = await (kind ? askItems(kind, PAGE, from) : ask("/v1/failures"));
   if (latest !== mine) return;
   ({ items, after } = page);
   show($("failed-title"), kind ? [h("a", { href: link("failures") }, "All kinds"), ` / ${kind}: ${counted(page.count, "item")}`]
@@ -41,9 +52,6 @@ async function load(from) {
   show($("failed"), kind ? items.map(itemRow) : page.kinds.map(kindRow));
 }
 
-// The scheduler's message is the only sign that a retry starts a workflow again.
-const restartsWorkflow = item => /^the workflow .* has failed: /.test(item.error);
-
 // Retries or dismisses an item, or all items of a kind, and yields each page of the response.
 async function* send(action, of, item, options) {
   let page = {};
@@ -54,33 +62,40 @@ async function* send(action, of, item, options) {
   } while (page.after !== undefined);
 }
 
-// Returns the part of the question that names the workflows which a dismissal can compensate.
-async function compensated(of, item) {
-  const byId = new Map();
-  for await (const page of send("dismiss", of, item, { dry_run: true }))
-    for (const workflow of page.compensates ?? []) byId.set(workflow.id, workflow);
-  if (byId.size === 0) return "";
-  const all = [...byId.values()].sort((a, b) => b.children - a.children), rest = all.slice(NAMED);
-  const family = total => total > 0 ? ` with ${number(total)} ${total === 1 ? "child" : "children"} and any descendants` : "";
-  const names = all.slice(0, NAMED).map(one => `${one.id} (${one.name})${family(one.children)}`);
-  if (rest.length > 0)
-    names.push(counted(rest.length, "more workflow") + family(rest.reduce((sum, one) => sum + one.children, 0)));
-  return " This cancels suspended workflows, whose parents fail too unless they catch that."
-    + ` It can run the compensations of ${names.join(", ")}.`;
+function withWarnings(question, texts) {
+  const distinct = [...new Set(texts)], lines = distinct.slice(0, WARNINGS).map(text => `Warning: ${text}.`);
+  if (distinct.length > WARNINGS) lines.push(`Choose single items to see ${counted(distinct.length - WARNINGS, "more warning")}.`);
+  return [question, ...lines].join("\n\n");
 }
 
-// More workflows may be suspended while the operator reads the question, which is then asked again.
-async function confirmDismissal(question, of, item) {
-  for (let named, current; (current = await compensated(of, item)) !== named; named = current)
-    if (!confirm(question + current)) return false;
+// Each of these returns the question to ask before a change, or nothing if the change needs none.
+const QUESTIONS = {
+  async dismiss(of, item) {
+    let count = 0, warnings = [];
+    for await (const page of send("dismiss", of, item, { dry_run: true })) {
+      count += page.count;
+      warnings.push(...page.warnings ?? []);
+    }
+    return withWarnings(`Give up the work of ${item ? `item ${item.id}` : counted(count, "item")} of ${of}?`, warnings);
+  },
+  async retry(of, item) {
+    if (of.includes(":")) return; // Only the items of a module have warnings.
+    const chosen = item ? [item] : await allItems(of), warnings = chosen.flatMap(one => one.warning ?? []);
+    if (warnings.length > 0)
+      return withWarnings(`Retry ${item ? `item ${item.id}` : "all items"} of ${of}?`, warnings);
+  },
+};
+
+// More work may fail while the operator reads the question, which is then asked again.
+async function isConfirmed(action, of, item) {
+  for (let asked, question; (question = await QUESTIONS[action](of, item)) && question !== asked; asked = question)
+    if (!confirm(question)) return false;
   return true;
 }
 
 async function change(action, item) {
-  const what = item ? `item ${item.id}` : "all items", of = kind;
-  if (action === "dismiss" && !await confirmDismissal(`Give up the work of ${what} of ${of}?`, of, item)) return;
-  if (action === "retry" && (item ? [item] : items).some(restartsWorkflow)
-    && !confirm(`Retry ${what} of ${of}? This restarts failed workflows, and repeats steps that were compensated.`)) return;
+  const of = kind;
+  if (!await isConfirmed(action, of, item)) return;
   let count = 0, rejected = [];
   for await (const page of send(action, of, item)) {
     count += page.count;

@@ -5,7 +5,7 @@ local plural = require "moonclave.base.format".plural
 local printer = require "moonclave.base.printer"
 
 local BATCH = 200 -- how many items one command retries or dismisses
-local REJECTED_SHOWN, WORKFLOWS_SHOWN = 10, 10
+local REJECTED_SHOWN, WARNINGS_SHOWN = 10, 10
 local DONE = { retry = "retried", dismiss = "dismissed" }
 
 local function call(cluster, how, name, arguments)
@@ -17,16 +17,10 @@ end
 
 local function date(ms) return ms and os.date("!%FT%TZ", ms // 1000) end
 
+-- A warning may quote users' data, whose control characters must not reach the terminal.
+local function printable(text) return text:find "%c" and printer.quote(text) or text end
+
 -- ---- listing ----
-
--- The scheduler's message is the only sign of a run whose workflow has ended. An app carries its
--- own copy of that module, so this is decided here (modules/scheduler/workflows.lua).
-local function restarts_workflow(item) return item.error:find "^the workflow .* has failed: " end
-
-local function retry_note(item)
-  if not restarts_workflow(item) then return "" end
-  return "\n  warning    a retry starts the workflow again, and repeats steps that were compensated"
-end
 
 local function list_kinds(cluster)
   local result = call(cluster, "query", "$failures", {})
@@ -44,14 +38,14 @@ local function item_text(item)
     table.concat(head, ", "),
     item.arguments_omitted and "(too large or too deep to list)" or printer.line(item.arguments),
     printer.line(item.error, true)
-  )
+  ) .. (item.warning and "\n  warning    " .. printable(item.warning) or "")
 end
 
 local function list_items(cluster, options)
   local asked = { kind = options[1], after = options.after, limit = options.limit }
   local result, lines = call(cluster, "query", "$failures", asked), {}
   for i, item in ipairs(result.items) do
-    lines[i] = item_text(item) .. retry_note(item)
+    lines[i] = item_text(item)
   end
   lines[#lines + 1] = ("%d of %d shown"):format(#result.items, result.count)
     .. (result.after and (": continue with --after %s"):format(result.after) or "")
@@ -60,13 +54,12 @@ end
 
 -- ---- retrying and dismissing ----
 
+local function distinct(texts) return collections.keys(collections.set(texts)) end
+
 local function add_page(total, page)
   total.count = total.count + page.count
   collections.append(total.rejected, page.rejected)
-  for _, workflow in ipairs(page.compensates or {}) do
-    total.compensates = total.compensates or {}
-    total.compensates[workflow.id] = workflow
-  end
+  collections.append(total.warnings, page.warnings)
 end
 
 local function change_each(cluster, name, options, total, is_dry)
@@ -102,52 +95,32 @@ local function change_all(cluster, name, options, total, is_dry)
   end
 end
 
--- Returns the `count` of the changed items, those that were `rejected`, and if there are any, the
--- workflows that the change `compensates`, by id.
+-- Returns the `count` of the changed items, those that were `rejected`, and the module's
+-- `warnings`.
 local function change_chosen(cluster, action, options, is_dry)
-  local total = { count = 0, rejected = {} }
+  local total = { count = 0, rejected = {}, warnings = {} }
   local apply = options.all and change_all or change_each
   apply(cluster, "$failures." .. action, options, total, is_dry)
+  total.warnings = distinct(total.warnings)
   return total
 end
 
--- Names the workflows with the most children first, because the operator has not chosen those.
-local function describe_compensated(by_id)
-  local ids, names, unnamed_children = collections.keys(by_id), {}, 0
-  table.sort(ids, function(a, b)
-    local more = by_id[a].children - by_id[b].children
-    return more > 0 or more == 0 and a < b
-  end)
-  local function with(children)
-    if children == 0 then return "" end
-    return (" with %d %s and any descendants"):format(
-      children,
-      children == 1 and "child" or "children"
-    )
+-- Returns the text of a question, followed by the first of the warnings.
+local function with_warnings(text, warnings)
+  local parts = { text }
+  for i = 1, math.min(#warnings, WARNINGS_SHOWN) do
+    parts[#parts + 1] = "Warning: " .. printable(warnings[i])
   end
-  for i, id in ipairs(ids) do
-    local one = by_id[id]
-    if i <= WORKFLOWS_SHOWN then
-      names[i] = ("%s (%s)%s"):format(printer.quote(id), one.name, with(one.children))
-    else
-      unnamed_children = unnamed_children + one.children
-    end
+  if #warnings > WARNINGS_SHOWN then
+    local more = plural(#warnings - WARNINGS_SHOWN, "more warning")
+    parts[#parts + 1] = ("Choose fewer items to see %s"):format(more)
   end
-  if #ids > #names then
-    table.insert(names, plural(#ids - #names, "more workflow") .. with(unnamed_children))
-  end
-  return table.concat(names, ", ")
+  return table.concat(parts, ". ")
 end
 
 local function describe_dismissal(cluster, options)
   local tried = change_chosen(cluster, "dismiss", options, true)
   local text = ("this gives up %s of %s"):format(plural(tried.count, "item"), options[1])
-  if tried.compensates then
-    return text
-      .. ". It cancels suspended workflows, whose parents fail too unless they catch that. "
-      .. "It can run the compensations of "
-      .. describe_compensated(tried.compensates)
-  end
   local command = options[1]:match "^timer:(.*)"
   if command and not collections.set(cluster:rpc "app".commands)[command] then
     text = text .. ", and ends those of the timers that repeat"
@@ -159,34 +132,39 @@ local function describe_dismissal(cluster, options)
       module
     )
   end
-  return text
+  return with_warnings(text, tried.warnings)
 end
 
--- Returns how many of the chosen items are schedules whose retry starts a workflow again.
-local function count_restarts(cluster, options)
-  local kind, has = options[1], collections.set(cluster:rpc "app".commands)
-  if not (has[kind .. ".set"] and has[kind .. ".dismiss"]) then return 0 end
-  local chosen, count, page = collections.set { table.unpack(options, 2) }, 0, {}
+-- Returns the warning of each chosen item that has one. Only the items of a module can.
+local function retry_warnings(cluster, options)
+  local kind, chosen, warnings, page = options[1], {}, {}, {}
+  if kind:find ":" then return warnings end
+  for i = 2, #options do
+    chosen[tostring(options[i])] = true
+  end
   repeat
     page =
       call(cluster, "query", "$failures", { kind = kind, after = page.after, limit = BATCH })
     for _, item in ipairs(page.items) do
-      if (options.all or chosen[item.id]) and restarts_workflow(item) then count = count + 1 end
+      if options.all or chosen[tostring(item.id)] then
+        warnings[#warnings + 1] = item.warning
+      end
     end
   until not page.after
-  return count
+  return warnings
 end
 
-local function describe_restarts(cluster, options)
-  local text = "this restarts %s, and repeats steps that were compensated"
-  return text:format(plural(count_restarts(cluster, options), "failed workflow"))
+local function describe_retry(cluster, options)
+  local warnings = retry_warnings(cluster, options)
+  local text = "this retries %s of %s with a warning"
+  return with_warnings(text:format(plural(#warnings, "item"), options[1]), distinct(warnings))
 end
 
 local function change(cluster, action, options)
   if action == "dismiss" and not options.yes then
     cluster:confirm_unchanged(function() return describe_dismissal(cluster, options) end)
-  elseif action == "retry" and count_restarts(cluster, options) > 0 then
-    cluster:confirm_unchanged(function() return describe_restarts(cluster, options) end)
+  elseif not options.yes and retry_warnings(cluster, options)[1] then
+    cluster:confirm_unchanged(function() return describe_retry(cluster, options) end)
   end
   local total = change_chosen(cluster, action, options)
   local lines = { ("%s: %d"):format(DONE[action], total.count) }

@@ -515,25 +515,25 @@ function cluster:retry(kind, id) return change_failures(self, "$failures.retry",
 ---@return moonclave.error? err
 function cluster:dismiss(kind, id) return change_failures(self, "$failures.dismiss", kind, id) end
 
----Unstable. Returns the workflows that `dismiss` with the same arguments can compensate, and
----changes nothing. Each workflow also stands for its children and their descendants.
+---Unstable. Returns the distinct warnings of `dismiss` with the same arguments, such as the
+---workflows that it can compensate, and changes nothing.
 ---@param kind string
 ---@param id? integer|string
----@return { id: string, name: string, children: integer }[]? workflows
+---@return string[]? warnings
 ---@return moonclave.error? err
 function cluster:preview_dismissal(kind, id)
   local asked = { kind = kind, id = id, all = not id or nil, dry_run = true }
-  local workflows, is_named = {}, {}
+  local warnings, is_listed = {}, {}
   repeat
     local page, err = self:command("$failures.dismiss", asked)
     if not page then return nil, err end
-    for _, workflow in ipairs(page.compensates or {}) do
-      if not is_named[workflow.id] then table.insert(workflows, workflow) end
-      is_named[workflow.id] = true
+    for _, warning in ipairs(page.warnings or {}) do
+      if not is_listed[warning] then table.insert(warnings, warning) end
+      is_listed[warning] = true
     end
     asked.after = page.after
   until not page.after
-  return workflows
+  return warnings
 end
 
 ---Iterates over a live query, as the client's `live` does. Each call of the iterator advances time

@@ -328,6 +328,7 @@ function failed_runs.describe(state, name)
     error = failed.failure,
     count = failed.count,
     due = due,
+    warning = workflows.retry_warning(failed.failure),
   }
 end
 

@@ -284,17 +284,27 @@ function listed.retry(world, id)
   runs.wake_later(world, run)
 end
 
--- Returns the workflows that a cancel can compensate, each with its children: this one, and the
--- ancestors that its failure reaches. Only running their code shows whether they catch it.
-local function at_stake(state, run)
-  local list = {}
+-- Returns the warning for the dismissal of a workflow. Its cancel can compensate its children, and
+-- the ancestors that its failure reaches, with their children. Only running their code shows
+-- whether they catch it. The operator has chosen the workflow itself, so the text names only those
+-- that have children. Siblings then have the same warning, which the tools show once.
+local function dismissal_warning(state, run)
+  local families = {}
   while run do
-    list[#list + 1] =
-      { id = run.id, name = run.name, children = children.count_at_stake(state, run) }
+    local total = children.count_at_stake(state, run)
+    if total > 0 then
+      local noun = total == 1 and "child" or "children"
+      table.insert(families, ('"%s" (%s) with %d %s'):format(run.id, run.name, total, noun))
+    end
     local parent = children.parent_to_fail(state, run)
     run = parent and runs.find(state, parent)
   end
-  return list
+  if not families[1] then
+    return "dismissing a suspended workflow cancels it, and runs its compensations"
+  end
+  local text = "dismissing a suspended workflow cancels it, and its parent fails too unless it "
+    .. "catches that. This can run the compensations of %s, and of any descendants"
+  return text:format(table.concat(families, ", "))
 end
 
 -- Cancels a suspended workflow. A compensation is too important to be left out along with other
@@ -327,7 +337,7 @@ function listed.dismiss(world, id)
   run.overtaken = nil
   runs.note_cancel(run, "wait")
   runs.wake_later(world, run)
-  return { compensates = at_stake(world.state, run) }
+  return { warning = dismissal_warning(world.state, run) }
 end
 
 -- ---- for the runner ----

@@ -85,7 +85,7 @@ describe("background work that fails", function()
     has(run(c, "failures", "cron", "report", "--dismiss"), "add --yes to confirm")
     has(run(c, "failures", "cron", "--dismiss"), "give either the ids of the items, or --all")
     has(run(c, "failures", "timer:wrok", "--retry", "--all"), "there is no kind 'timer:wrok'")
-    has(run(c, "failures", "flows", "--dismiss", "--all"), 'can run the compensations of "')
+    has(run(c, "failures", "flows", "--dismiss", "--all"), "and runs its compensations")
     assert.not_matches("workflow", (run(c, "failures", "jobs", "--dismiss", "--all")))
     has(run(c, "failures", "work"), "write timer:work")
     local output, code = run(c, "failures", "cron", "other", "report", "--dismiss", "--yes")
@@ -155,6 +155,35 @@ describe("background work that fails", function()
     has(report, "Read `moonclave failures cron` before you retry")
     assert.not_matches("--retry --all", report, 1, true)
     has(run(c, "failures", "cron", "a", "--retry", "--yes"), "retried: 1")
+  end)
+
+  cluster.it("shows the warnings of an app's own module before it asks", function()
+    local folder <close> = shell.folder()
+    shell.write(
+      folder.path .. "/fsm.lua",
+      [[
+      local fsm = require "moonclave.fsm" { version = 1 }
+      fsm.use("own", {
+        init = function() return { 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12 } end,
+        failures = {
+          items = function(state) return state end,
+          describe = function(_, id)
+            return { error = "the workflow x has failed: y", warning = id == 2 and "it\27 costs" }
+          end,
+          retry = function() end,
+          dismiss = function(_, id) return { warning = "letter " .. id .. " is lost" } end,
+        },
+      })
+      return fsm]]
+    )
+    local c <close> = cluster.started { nodes = 1, app = folder.path }
+    has(run(c, "failures", "own", "1", "--retry"), "retried: 1")
+    for _, which in ipairs { "2", "--all" } do
+      local output = run(c, "failures", "own", which, "--retry")
+      assert.matches('Warning: "it\\%w+ costs".*add %-%-yes', output)
+    end
+    has(run(c, "failures", "own", "3", "--dismiss"), "Warning: letter 3 is lost")
+    has(run(c, "failures", "own", "--all", "--dismiss"), "to see 2 more warnings")
   end)
 
   cluster.it("is retried in smaller batches if one exceeds the limit of steps", function()

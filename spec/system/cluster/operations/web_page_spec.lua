@@ -483,11 +483,15 @@ describe("the dashboard #extra", function()
         request.setRequestHeader("authorization", "Bearer %s");
         request.setRequestHeader("content-type", "application/json");
         request.send('{"id":"b","name":"bill"}');
-        return questions.push(text.split("compensations of ")[1]);
+        return questions.push(text);
       }]]):format(token "operate"))
       page:choose "Dismiss all"
       page:sees("#failures-outcome", "Dismissed 2 items")
-      assert.equal("a (bill). a (bill), b (bill).", page:eval "questions.join(' ')")
+      assert.equal("2", page:eval "questions.length")
+      assert.matches(
+        "1 item .*compensations.*2 items .*compensations",
+        page:eval "questions.join()"
+      )
     end, app)
   end)
 
