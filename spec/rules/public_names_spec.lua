@@ -31,6 +31,9 @@ moonclave.setting.experimental moonclave.setting.help moonclave.setting.scope
 moonclave.setting.started_with moonclave.setting.unit
 ]]
 
+local CLIENT_WORKERS = "lua/moonclave_client/worker.lua src/clients/javascript/client.js "
+  .. "src/clients/python/moonclave/_worker.py"
+
 -- Returns the Lua of the examples, the template and the guide's blocks of code, without comments.
 local function shown_code()
   local texts = {}
@@ -167,20 +170,34 @@ describe("the list of public names", function()
   local list = public_names.collect()
 
   it("is up to date", function()
-    local listed, wrong = {}, {}
+    local listed, current, wrong = {}, {}, {}
     for _, line in ipairs(shell.lines(shell.read(public_names.PATH))) do
       listed[line] = not line:find "^#" or nil
     end
     for _, one in ipairs(list) do
       wrong[#wrong + 1] = not listed[one.line] and "+ " .. one.line or nil
-      listed[one.line] = nil
+      current[one.line] = true
     end
     for line in pairs(listed) do
-      wrong[#wrong + 1] = "- " .. line
+      wrong[#wrong + 1] = not current[line] and "- " .. line or nil
     end
     table.sort(wrong)
     local message = "%s is old: run `make reference`, which changes these lines:\n%s"
     assert(not wrong[1], message:format(public_names.PATH, table.concat(wrong, "\n")))
+    local is_same = shell.read(public_names.PATH) == public_names.text_of(list)
+    assert(is_same, "a name is in the wrong section: run `make reference`")
+  end)
+
+  it("calls an argument of `work` stable if and only if a client library sends it", function()
+    local sent = words_of(shell.must("cat %s", CLIENT_WORKERS))
+    local arguments = public_names.work_arguments()
+    for _, one in ipairs(list) do
+      local name = one.name:match "^%l+%.work (.*)"
+      if name then
+        assert.is_not_nil(arguments[name], "the guide lacks " .. one.name)
+        assert.equal(sent[name] and "stable" or "unstable", one.stability, one.name)
+      end
+    end
   end)
 
   it("has each name of the modules, the policy and the test kit that is not private", function()

@@ -1,6 +1,7 @@
 -- The lists in the guide's page on stability equal the program's own tables, so that nothing
 -- becomes stable, or stops being stable, without a change to that page. public_names_spec.lua
 -- covers the other names.
+local public_names = require "support.public_names"
 local shell = require "support.shell"
 
 local PATH = "src/guide/reference/stability.md"
@@ -60,6 +61,26 @@ describe("the page on stability", function()
       promised[name] = "stable"
     end
     assert_agree(promised, listed "Names in the REPL")
+  end)
+
+  it("lists each module's stable functions, and all its unstable names", function()
+    local real, written = {}, {}
+    for _, one in ipairs(public_names.collect()) do
+      local is_function = one.name:find "^%l+%.[%l_]+$" or one.name:find " timezones%.%l+$"
+      local is_lua = one.owner ~= "host" and (one.kind == "module" or one.kind == "lua")
+      if is_lua and (is_function or one.stability == "unstable") then
+        local name = one.name:match("%f[%l]" .. one.owner .. "%.(.*)")
+        real[one.owner .. " " .. name] = one.stability
+      end
+    end
+    for module, stable, unstable in PAGE:gmatch "\n| %[`moonclave%.(%l+)`%][^|]*|(.-)|(.-)|" do
+      for stability, cell in pairs { stable = stable, unstable = unstable } do
+        for name in cell:gmatch "`(.-)`" do
+          written[module .. " " .. name] = stability
+        end
+      end
+    end
+    assert_agree(real, written)
   end)
 
   it(

@@ -1,5 +1,6 @@
 -- Collects Moonclave's public names for spec/rules/public_names.txt, which `make reference` writes.
--- A line is `KIND STABILITY NAME`. src/guide/reference/stability.md defines the stabilities.
+-- A line is `KIND STABILITY NAME`. src/guide/reference/stability.md defines the stabilities. Each
+-- name has an *owner*, which is "host" or a shipped module, and the file has a section for each.
 --
 -- The Lua names come from their annotations. A name is unstable if its description, or that of its
 -- class, begins with "Unstable.". A name that begins with an underscore is private, and is omitted.
@@ -37,6 +38,9 @@ local SHIPPED = {
   workflows = "{}",
 }
 
+-- Returns the owner for the name of a module or of a file of annotations.
+local function owner_of(name) return (SHIPPED[name] or name == "timezones") and name or "host" end
+
 local function stability(is_unstable) return is_unstable and "unstable" or "stable" end
 
 -- ---- Lua ----
@@ -64,13 +68,14 @@ end
 
 local function add_lua(add)
   for name, promise in pairs(core.public_names()) do
-    add("require", promise == "unstable", name)
+    add("require", promise == "unstable", name, owner_of(name:match "%.(%l+)$"))
   end
   -- Several environments have a `log`, so a name follows that of its file.
   for path in shell.must("ls %s*.lua lua/moonclave/modules/*/meta.lua", META):gmatch "%S+" do
     local file = path:match "(%w+)/meta%.lua$" or path:match "(%w+)%.lua$"
     for _, one in ipairs(file == "editor" and {} or M.annotated(path)) do
-      add("lua", one.is_unstable, file .. " " .. one.name)
+      local owner = owner_of(one.name:match "^moonclave%.(queue)%." or file)
+      add("lua", one.is_unstable, file .. " " .. one.name, owner)
     end
   end
   for library, names in shell.read(META .. "fsm.lua"):gmatch "\n%- (%w+): `(.-)`" do
@@ -106,7 +111,18 @@ for _, functions in ipairs { module.commands, module.queries } do
 end
 return names]]
 
+---Returns the guide's arguments of a worker's command `work`, each with true if it is unstable.
+function M.work_arguments()
+  local arguments = {}
+  local text = shell.read "src/guide/reference/actions.md":match "\n### Taking calls\n(.-)\n#"
+  for name, description in text:gmatch "\n| `([%w_]+)` |([^\n]*)" do
+    arguments[name] = description:find "^ Unstable%." ~= nil
+  end
+  return arguments
+end
+
 local function add_shipped(add)
+  local is_unstable = M.work_arguments()
   for name, options in pairs(SHIPPED) do
     local before = ([[
       local module = require "moonclave.%s"
@@ -115,7 +131,7 @@ local function add_shipped(add)
       options
     )
     for _, own in ipairs(fsm.value(MODULE_NAMES, { before = before })) do
-      add("module", false, name .. own)
+      add("module", is_unstable[own:match "^%.work (.*)"], name .. own, name)
     end
   end
 end
@@ -148,15 +164,32 @@ local function add_command_line(add)
   end
 end
 
+-- Returns the shipped modules that report each code, according to the guide's table.
+local function owners_of_module_codes()
+  local owners, page = {}, shell.read "src/guide/reference/monitoring.md"
+  local text = page:match "\n### Problems of the shipped modules\n(.-)\n#"
+  for modules, code in text:gmatch "\n| ([%a, ]+) | `([%l_]+)` |" do
+    owners[code] = owners[code] or {}
+    for name in modules:lower():gmatch "%l+" do
+      if SHIPPED[name] then table.insert(owners[code], name) end
+    end
+  end
+  return owners
+end
+
 local function add_codes(add)
   local errors = shell.read "src/base/error.h":match "#define ERROR_TABLE(.-)\n\n"
   for code in errors:gmatch 'X%([%u_]+, +[1-9]%d*, "([%l_]+)"' do
     add("error-code", false, code)
   end
+  local owners = owners_of_module_codes()
   for _, remedy in ipairs(remedies.LIST) do
-    for field, prefix in pairs { codes = "", module_codes = "MODULE." } do
-      for code in (remedy[field] or ""):gmatch "%S+" do
-        add("health-code", false, prefix .. code)
+    for code in remedy.codes:gmatch "%S+" do
+      add("health-code", true, code)
+    end
+    for code in (remedy.module_codes or ""):gmatch "%S+" do
+      for _, owner in ipairs(assert(owners[code], "the guide lacks the code " .. code)) do
+        add("health-code", true, "MODULE." .. code, owner)
       end
     end
   end
@@ -176,11 +209,17 @@ end
 
 -- ---- the list ----
 
----Returns all names as { kind, stability, name, line }, sorted by kind and name.
+local function sort_key(one)
+  return ("%s %s %s"):format(one.owner == "host" and "" or one.owner, one.kind, one.name)
+end
+
+---Returns all names as { owner, kind, stability, name, line }. The host's come first, and then each
+---module's. Those of one owner are sorted by kind and name.
 function M.collect()
   local list = {}
-  local function add(kind, is_unstable, name)
+  local function add(kind, is_unstable, name, owner)
     local one = { kind = kind, stability = stability(is_unstable), name = name }
+    one.owner = owner or "host"
     one.line = ("%s %s %s"):format(kind, one.stability, name)
     table.insert(list, one)
   end
@@ -194,39 +233,51 @@ function M.collect()
   } do
     source(add)
   end
-  table.sort(list, function(a, b) return a.kind .. " " .. a.name < b.kind .. " " .. b.name end)
+  table.sort(list, function(a, b) return sort_key(a) < sort_key(b) end)
   return list
 end
 
--- A flag that several commands have counts once, and is stable if it is stable in any of them.
+-- Prints a row for the host, for each kind of its names, for each module, and for all. Each line of
+-- the file counts, so a flag counts once for each command that has it.
 local function print_counts(list)
-  local kinds = {}
-  for _, one in ipairs(list) do
-    if not kinds[one.kind] then
-      kinds[#kinds + 1], kinds[one.kind] = one.kind, {}
+  local titles, rows = {}, {}
+  local function count(title, one)
+    if not rows[title] then
+      titles[#titles + 1], rows[title] = title, { stable = 0, unstable = 0 }
     end
-    local names, name =
-      kinds[one.kind], one.kind == "flag" and one.name:match "%S+$" or one.name
-    names[name] = names[name] == "stable" and "stable" or one.stability
+    rows[title][one.stability] = rows[title][one.stability] + 1
   end
-  print(("%-16s %7s %9s %6s"):format("public names", "stable", "unstable", "all"))
-  for _, kind in ipairs(kinds) do
-    local counts = { stable = 0, unstable = 0 }
-    for _, promise in pairs(kinds[kind]) do
-      counts[promise] = counts[promise] + 1
-    end
-    local stable, unstable = counts.stable, counts.unstable
-    print(("%-16s %7d %9d %6d"):format(kind, stable, unstable, stable + unstable))
+  for _, one in ipairs(list) do
+    count(one.owner, one)
+    if one.owner == "host" then count("  " .. one.kind, one) end
+  end
+  for _, one in ipairs(list) do
+    count("total", one)
+  end
+  print(("%-18s %7s %9s %6s"):format("public names", "stable", "unstable", "all"))
+  for _, title in ipairs(titles) do
+    local stable, unstable = rows[title].stable, rows[title].unstable
+    print(("%-18s %7d %9d %6d"):format(title, stable, unstable, stable + unstable))
   end
 end
 
----Writes the file, and prints the number of names of each kind.
-function M.update()
-  local list, lines = M.collect(), {}
-  for i, one in ipairs(list) do
-    lines[i] = one.line .. "\n"
+---Returns the text of the file for the result of M.collect.
+function M.text_of(list)
+  local lines, owner = { HEAD }, nil
+  for _, one in ipairs(list) do
+    if one.owner ~= owner then
+      owner = one.owner
+      table.insert(lines, ("#\n# ---- %s ----\n"):format(owner))
+    end
+    table.insert(lines, one.line .. "\n")
   end
-  shell.write(M.PATH, HEAD .. table.concat(lines))
+  return table.concat(lines)
+end
+
+---Writes the file, and prints the numbers of names.
+function M.update()
+  local list = M.collect()
+  shell.write(M.PATH, M.text_of(list))
   print_counts(list)
 end
 

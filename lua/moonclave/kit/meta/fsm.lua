@@ -109,9 +109,11 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---@field type string The type of the column, such as "integer" or "string?".
 ---@field default? any The value for a row that omits the column, and for existing rows when a
 ---  deploy adds the column.
----@field fill? fun(row: table): any Gives each row its [first value](sql.md#filling-a-column).
----@field fill_from? string[] The columns that `fill` reads. The default is all of them.
----@field computed? fun(row: table): any The column [follows this function](sql.md#computed-columns).
+---@field fill? fun(row: table): any Unstable. Gives each row its
+---  [first value](sql.md#filling-a-column).
+---@field fill_from? string[] Unstable. The columns that `fill` reads. The default is all of them.
+---@field computed? fun(row: table): any Unstable. The column
+---  [follows this function](sql.md#computed-columns).
 ---@field references? string The table whose key the column holds. The row with that key must exist.
 ---@field on_delete? "reject"|"cascade"|"set_null" Whether deleting the referenced row is rejected,
 ---  which is the default, or also deletes this row, or sets this column to NULL.
