@@ -247,7 +247,7 @@ NEEDS_OPTIMIZED = $(if $(filter --program=%,$(ARGS)),,yes)
 bench: all natives
 	@[ -f scripts/bench/$(WHAT).lua ] || { echo "there is no benchmark $(WHAT): see scripts/bench/README.md"; exit 2; }
 	@./scripts/deps $(if $(filter peers bulk regions,$(WHAT)),--bench) \
-	    $(if $(filter workflows,$(WHAT)),--restate) $(if $(filter realistic,$(WHAT)),--history)
+	    $(if $(filter workflows,$(WHAT)),--restate)
 	@$(if $(NEEDS_OPTIMIZED),$(MAKE) -s -j"$$(nproc)" BUILD=$(BUILD)/optimized RELEASE=1 $(BUILD)/optimized/moonclave)
 	@ulimit -n $(if $(filter live,$(WHAT)),10000,4096); \
 	    BENCH_PEERS=build/peers $(if $(filter bulk realistic,$(WHAT)),RELEASE=1) $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)

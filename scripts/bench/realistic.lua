@@ -15,14 +15,13 @@ local options = kit.options {
 }
 local OTHER = baseline.choose(options)
 local APP = "scripts/bench/apps/realistic"
-local report = { { "work", "unit", "this program", OTHER, "ratio", "min to max", "target" } }
+local report = { { "work", "unit", "this program", OTHER, "ratio", "min to max" } }
 
-local function add_row(work, unit, target, results, field)
+local function add_row(work, unit, results, field)
   local this, other = kit.median(results.this, field), kit.median(results.other, field)
   local ratio, min, max = kit.median(results.this, field, results.other)
   local spread = #results.this > 1 and kit.number(min) .. " to " .. kit.number(max) or ""
-  local verdict = target and ("%g, %s"):format(target, ratio <= target and "met" or "missed")
-  table.insert(report, { work, unit, this, other, ratio, spread, verdict or "" })
+  table.insert(report, { work, unit, this, other, ratio, spread })
 end
 
 -- ---- nodes and requests ----
@@ -89,7 +88,7 @@ end
 -- Adds a row with the processor time of request(client, serial), which must check its response.
 -- Each round has `count` requests. Both programs get the same serial numbers, from 1 on.
 -- Returns the last of them.
-local function compare(group, work, target, count, request)
+local function compare(group, work, count, request)
   local serials = { this = 0, other = 0 }
   local function round(c, requests)
     local stop, before = kit.stopwatch(c), serials[c.name]
@@ -102,7 +101,7 @@ local function compare(group, work, target, count, request)
   count = kit.shrunk(count)
   kit.alternate(group, function(c) return round(c, count // 4 + 1) end, 1) -- the warm-up
   local results = kit.alternate(group, function(c) return round(c, count) end)
-  add_row(work, "µs", target, results, "us")
+  add_row(work, "µs", results, "us")
   return serials.this
 end
 
@@ -113,13 +112,13 @@ local function pick(serial, max) return (serial * 0x9e3779b97f4a7c15 >> 33) % ma
 
 local SLOTS = 20
 
-local function compare_posts(group, work, target, count, path, content)
+local function compare_posts(group, work, count, path, content)
   local encoded = json.encode(content)
   local function post(client, serial)
     local body = '{"slot":"s%d","serial":%d,"content":%s}'
     expect(serial, send(client, path, body:format(serial % SLOTS, serial, encoded)))
   end
-  local last = compare(group, work, target, count, post)
+  local last = compare(group, work, count, post)
   for _, c in ipairs(group) do
     repeated(c, 1, function(client)
       local slot = "s" .. last % SLOTS
@@ -133,7 +132,7 @@ local function text()
   local group <close> = kit.group()
   start(group)
   local paragraph = ("The quick brown fox jumps over the lazy dog. "):rep(11) .. "Olé\n"
-  compare_posts(group, "POST 100 kB of text", 0.2, 30, "/v1/command/store", paragraph:rep(200))
+  compare_posts(group, "POST 100 kB of text", 30, "/v1/command/store", paragraph:rep(200))
 end
 
 local function customers(count)
@@ -155,9 +154,9 @@ end
 local function posts()
   local group <close> = kit.group()
   start(group)
-  compare_posts(group, "POST 20 records", 0.55, 100, "/v1/command/store", customers(20))
-  compare_posts(group, "POST 200 records", 0.55, 25, "/v1/command/store", customers(200))
-  compare_posts(group, "POST 200 records to a route", 0.65, 25, "/documents", customers(200))
+  compare_posts(group, "POST 20 records", 100, "/v1/command/store", customers(20))
+  compare_posts(group, "POST 200 records", 25, "/v1/command/store", customers(200))
+  compare_posts(group, "POST 200 records to a route", 25, "/documents", customers(200))
 end
 
 -- ---- SQL tables ----
@@ -212,9 +211,9 @@ local function orders()
       repeated(c, 1, function(client) expect(1, #send(client, "/v1/sql?timeout=60", body)) end)
     end
   end
-  compare(group, "an order of ten lines", 0.6, 100, order)
+  compare(group, "an order of ten lines", 100, order)
   local results = kit.alternate(group, small_commands)
-  add_row("a small command beside the orders", "p99 ms", nil, results, "p99_ms")
+  add_row("a small command beside the orders", "p99 ms", results, "p99_ms")
 end
 
 local function articles()
@@ -226,7 +225,7 @@ local function articles()
     fill(c, "add_rows", "articles", ARTICLES)
     restart(c)
   end
-  compare(group, "a route that lists 20 articles", 0.7, 80, function(client, serial)
+  compare(group, "a route that lists 20 articles", 80, function(client, serial)
     local from = pick(serial, ARTICLES - PAGE)
     local list, id = send(client, "/articles?from=" .. from), from + PAGE - 1
     expect(PAGE, #list)
@@ -268,8 +267,8 @@ local function memory()
     return { written = written, restarted = resident_mib(c) - empty }
   end, 1)
   local work = kit.number(EACH * #KINDS) .. " mixed records, "
-  add_row(work .. "after a restart", "MiB", 0.33, results, "restarted")
-  add_row(work .. "after writing them", "MiB", 0.45, results, "written")
+  add_row(work .. "after a restart", "MiB", results, "restarted")
+  add_row(work .. "after writing them", "MiB", results, "written")
 end
 
 local function start_with_records(group)
@@ -289,12 +288,12 @@ local function access()
   local function chosen(serial)
     return { kind = KINDS[serial % #KINDS + 1], id = pick(serial, EACH) }
   end
-  compare(group, "get one mixed record", 1.1, 600, function(client, serial)
+  compare(group, "get one mixed record", 600, function(client, serial)
     local record = chosen(serial)
     expect(record.id, query(client, "record", record).n)
   end)
   local edits = {} -- by port, kind and id
-  compare(group, "edit one mixed record", 1.1, 200, function(client, serial)
+  compare(group, "edit one mixed record", 200, function(client, serial)
     local record = chosen(serial)
     local key = client.port .. record.kind .. record.id
     edits[key] = (edits[key] or 0) + 1
@@ -315,8 +314,8 @@ local function scans()
     scan(client, "sum_nested", serial % (EACH // SCANNED) * SCANNED + 1, 10000)
   end
   local work = ("scan %s orders for "):format(kit.number(SCANNED))
-  compare(group, work .. "an outer field", 1.25, 40, outer)
-  compare(group, work .. "a nested field, cold", 2.5, 40, nested)
+  compare(group, work .. "an outer field", 40, outer)
+  compare(group, work .. "a nested field, cold", 40, nested)
 end
 
 -- ---- a deploy ----
@@ -340,9 +339,9 @@ local function deploy()
     return used
   end, 1)
   local work = ("deploy with %s records, "):format(kit.number(count))
-  add_row(work .. "the command", "s", 0.5, results, "seconds")
-  add_row(work .. "the command's peak", "MiB", nil, results, "mib")
-  add_row(work .. "the node", "s", nil, results, "node_seconds")
+  add_row(work .. "the command", "s", results, "seconds")
+  add_row(work .. "the command's peak", "MiB", results, "mib")
+  add_row(work .. "the node", "s", results, "node_seconds")
 end
 
 kit.main({

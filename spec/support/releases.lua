@@ -25,7 +25,8 @@ function M.version() return shell.read "Makefile":match "\nVERSION +%?= (%S+)" e
 function M.is_candidate(release) return release.version:find "^1%.0%.0%-rc" ~= nil end
 
 ---Returns the releases whose commit is recorded, oldest first: { version, level, commit, path }.
----Candidates for 1.0.0 are left out unless `with_candidates` is true, because no test builds them.
+---Candidates for 1.0.0 share no cluster with this program, and are left out unless
+---`with_candidates` is true.
 function M.list(with_candidates)
   local list = {}
   for _, line in ipairs(M.read_lines(M.FOLDER .. "/COMMITS")) do

@@ -25,12 +25,7 @@ fsm.sql = {
   queries = { user = "SELECT * FROM users WHERE id = :id" },
 }
 
--- The benchmark also runs release 0.6.0, which has neither moonclave.try nor declarations.
-if moonclave.try then
-  fsm.declare = { user = { arguments = { id = "integer" } } }
-else
-  fsm.arguments = { user = { id = "integer" } }
-end
+fsm.declare = { user = { arguments = { id = "integer" } } }
 
 function fsm.init() return { people = {} } end
 

@@ -11,12 +11,7 @@ fsm.sql = {
   queries = { selected = "SELECT * FROM cards WHERE board = :board ORDER BY id LIMIT 20" },
 }
 
--- The benchmark also runs release 0.6.0, which has neither moonclave.try nor declarations.
-if moonclave.try then
-  fsm.declare = { selected = { arguments = { board = "integer" } } }
-else
-  fsm.arguments = { selected = { board = "integer" } }
-end
+fsm.declare = { selected = { arguments = { board = "integer" } } }
 
 function fsm.queries.listed(_, args, ctx)
   local cards = {}

@@ -6,7 +6,7 @@ local releases = require "support.releases"
 local uv = require "luv"
 
 local M = {}
-local RELEASE, built = releases.list()[1], uv.fs_realpath(cluster.program)
+local RELEASE, built = releases.list(true)[1], uv.fs_realpath(cluster.program)
 
 -- A row for kit.options.
 M.OPTION =

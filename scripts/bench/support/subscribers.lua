@@ -17,12 +17,7 @@ local cards = {
   indexes = { { "board" } },
 }
 fsm.sql = { tables = { cards = cards }, queries = { board = sql } }
--- The benchmark also runs release 0.6.0, which has neither moonclave.try nor declarations.
-if moonclave.try then
-  fsm.declare = { board = { arguments = { board = "integer" } } }
-else
-  fsm.arguments = { board = { board = "integer" } }
-end
+fsm.declare = { board = { arguments = { board = "integer" } } }
 function fsm.commands.put(_, arguments, ctx)
   local board = arguments.value + tonumber(arguments.key:sub(-8), 16)
   ctx.sql.put("cards", { id = board, board = board, revision = ctx.index })

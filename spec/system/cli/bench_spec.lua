@@ -39,11 +39,11 @@ describe("the benchmarks #extra", function()
     end)
   end)
 
-  it("compare the cost of a JSON document with its target", function()
+  it("compare the cost of a JSON document in two programs", function()
     cluster.in_folder(function(folder)
       local text =
         expect.exit(0, run("realistic", folder, "--only=text --against=" .. cluster.program))
-      assert.matches("\n| POST 100 kB of text | µs +| [%d,]+ +| [%d,]+ +| %d.*| 0.2, m", text)
+      assert.matches("\n| POST 100 kB of text | µs +| [%d,]+ +| [%d,]+ +| %d", text)
     end)
   end)
 

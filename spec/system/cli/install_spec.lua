@@ -321,24 +321,6 @@ describe("make", function()
 end)
 
 describe("scripts/deps", function()
-  it("installs jansson for the benchmarks that build release 0.6.0", function()
-    local folder <close> = shell.folder()
-    shell.write_files(folder.path, {
-      ["pkg-config"] = '#!/bin/sh\n[ "$2" != jansson ]\n',
-      id = "#!/bin/sh\necho 0\n",
-      ["apt-get"] = '#!/bin/sh\necho "$@"\n[ "$3" = update ]\n',
-    })
-    local stubs = shell.quote(folder.path)
-    shell.must("chmod +x %s/*", stubs)
-    for _, what in ipairs { "bulk", "realistic" } do
-      local recipe =
-        shell.must("make -n -o all -o natives bench WHAT=%s ARGS=--program=x", what)
-      local mode = recipe:match "scripts/deps[%s\\]*(%-%-%l+)" or ""
-      local text = expect.exit(1, shell.run('PATH=%s:"$PATH" scripts/deps %s', stubs, mode))
-      assert.matches("libjansson-dev", text, 1, true)
-    end
-  end)
-
   -- The system has no packages, and its package lists are locked the first two times.
   it(
     "waits for apt's locks, including the package list lock that apt does not wait for",

@@ -1,4 +1,4 @@
--- The routes of realistic.lua. They use only what release 0.6.0 has too.
+-- The routes of realistic.lua.
 local cluster = require "moonclave.cluster"
 
 local DATE = "!%Y-%m-%dT%H:%M:%SZ"
@@ -6,11 +6,11 @@ local routes = {}
 
 routes["POST /documents"] = function(request)
   local document = assert(request:json())
-  return 200, assert(cluster.command("store", document))
+  return 200, cluster.command("store", document)
 end
 
 routes["GET /articles"] = function(request)
-  local articles = assert(cluster.query("articles", { from = tonumber(request.query.from) }))
+  local articles = cluster.query("articles", { from = tonumber(request.query.from) })
   for _, article in ipairs(articles) do
     article.created = os.date(DATE, article.created)
     article.updated = os.date(DATE, article.updated)

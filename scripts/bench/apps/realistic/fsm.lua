@@ -1,4 +1,4 @@
--- The app of realistic.lua. It uses only what release 0.6.0 has too.
+-- The app of realistic.lua.
 local fsm = { commands = {}, queries = {} }
 local commands, queries = fsm.commands, fsm.queries
 

@@ -87,7 +87,7 @@ describe("the cost of a request #extra", function()
     end
   end)
 
-  local list = releases.list()
+  local list = releases.list(true)
   compare_with(list[#list], SINCE_LAST)
   if #list > 1 and releases.version() ~= list[#list].version then
     compare_with(list[1], SINCE_FIRST)
