@@ -44,7 +44,6 @@ files["spec"] = { std = "+busted" }
 files["spec/search/workflows/mixed"] = { std = "fsm" }
 files["spec/system/clients/fsm.lua"] = { std = "fsm" }
 files["spec/support/kept/scenario/app/fsm.lua"] = { std = "fsm" }
-files["spec/support/converted/app/fsm.lua"] = { std = "fsm" }
 files["spec/support/ledger"] = { std = "fsm" }
 files["spec/support/upgrades/app/fsm.lua"] = { std = "fsm" }
 files["spec/unit/kit/idle/fsm.lua"] = { std = "fsm" }

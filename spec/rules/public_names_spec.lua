@@ -41,7 +41,7 @@ local function shown_code()
   for _, path in ipairs(shell.lines(shell.must(find))) do
     if path:find "%.lua$" then
       table.insert(texts, shell.read(path))
-    elseif not path:find "old%-releases" and not path:find "/appendix/" then
+    elseif not path:find "/appendix/" then
       for block in shell.read(path):gmatch "```lua[^\n]*(.-)```" do
         table.insert(texts, block)
       end

@@ -8,13 +8,12 @@ local shell = require "support.shell"
 local HOW = ': see "Making a release" in CONTRIBUTING.md'
 
 for _, release in ipairs(releases.kept()) do
-  local is_0_6 = release.level == releases.LEVEL_0_6
   describe("since release " .. release.version .. ",", function()
     it("its kept files are unchanged", function() checks.files(release) end)
 
     it(
       "each shipped module has the same shape or a new version",
-      function() checks[is_0_6 and "modules_of_0_6" or "modules"](release) end
+      function() checks.modules(release) end
     )
 
     if release.level >= channel.level_min and not releases.is_candidate(release) then
@@ -26,15 +25,12 @@ for _, release in ipairs(releases.kept()) do
       )
     end
 
-    it(
-      "its backup has the same contents",
-      function() checks[is_0_6 and "backup_of_0_6" or "backup"](release) end
-    )
+    it("its backup has the same contents", function() checks.backup(release) end)
   end)
 end
 
 describe("the releases", function()
-  it("since 0.6.0 have kept data, and all but the current one have a commit", function()
+  it("have kept data, and all but the current one have a commit", function()
     local levels, commits = {}, {}
     for _, release in ipairs(releases.kept()) do
       levels[release.version] = release.level
@@ -43,8 +39,7 @@ describe("the releases", function()
       assert.equal(levels[release.version], release.level, "the level of " .. release.version)
       commits[release.version] = release.commit
     end
-    local promised = shell.read("CHANGELOG.md"):match "^(.-\n)## 0%.5%.0\n"
-    for version in promised:gmatch "\n## (%d%S*)" do
+    for version in shell.read("CHANGELOG.md"):gmatch "\n## (%d%S*)" do
       assert(levels[version], version .. " has no kept data" .. HOW)
       assert(
         commits[version] or version == releases.version(),

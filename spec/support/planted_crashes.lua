@@ -129,13 +129,12 @@ local function dry_run(c, source)
   return code ~= 0, assert(report.tried, text)
 end
 
--- Returns true if a report admits that a command has not succeeded. That of 0.6.0 can only say that
--- some call has failed.
+-- Returns true if a report admits that a command has not succeeded.
 local function admits(tried, command)
   for _, name in ipairs(tried.untested or {}) do
     if name == command then return true end
   end
-  return (tried.failed_after or 0) > 0
+  return false
 end
 
 -- Measures cluster.program with one of M.APPS, whose file has this text. Call it within

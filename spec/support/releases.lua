@@ -4,11 +4,6 @@ local uv = require "luv"
 
 local M = { FOLDER = "spec/rules/releases" }
 
--- No later program runs the level of release 0.6.0, or its apps. Only its backups are restored.
-M.LEVEL_0_6 = 4
--- A pattern for the steps that an error gives to somebody with a node or a folder of that release.
-M.STEPS_FROM_0_6 = "backup with release 0%.6%.0.*`moonclave restore FILE %-%-app DIR`"
-
 ---Returns the lines of a file, without blank lines and `#` comments.
 function M.read_lines(path)
   local lines = {}
@@ -50,6 +45,18 @@ function M.open(path)
   local converted = "spec/support/converted/" .. release.version
   if M.is_candidate(release) and uv.fs_stat(converted) then release.converted = converted end
   return release
+end
+
+---Returns a temporary folder with the data of a release from M.open, or only with the named part. A
+---converted scenario replaces the release's own.
+function M.unpack(release, part)
+  local folder = shell.folder()
+  shell.must("tar -xJf '%s/data.tar.xz' -C '%s' %s", release.path, folder.path, part or "")
+  if release.converted then
+    local scenario = folder.path .. "/scenario"
+    shell.must("rm -rf '%s' && cp -r '%s' '%s'", scenario, release.converted, scenario)
+  end
+  return folder
 end
 
 ---Returns M.open of each kept release. Unlike M.list, this includes one that is just being made.

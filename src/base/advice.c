@@ -80,13 +80,6 @@ static const struct row {
     {"string.format: ", UNAVAILABLE, ": it differs between nodes"},
     {"the global '", "' cannot be set", ": a state machine keeps what it knows in its state"},
     {"", "was not loaded with the app", ": require it at the top of fsm.lua"},
-    /* With the file's name before it, this must fit into ERROR_TEXT_MAX. */
-    {"", "the app has no module 'moonclave.app'",
-     ". Convert the app as `moonclave help old-releases` says, then require moonclave.fsm: "
-     "(1) types are required unless they end in ?; (2) arguments, results and access go in "
-     "fsm.declare; (3) calls raise, so remove assert and `, err`; (4) a call returns nil, not "
-     "null; (5) arguments that change in a retry need may_differ; (6) ctx.sql.delete takes a "
-     "range as ctx.sql.range does"},
     {"the app has no module '", "'",
      ": add its file, or run `luarocks --lua-version 5.4 --tree lua_modules install ROCK` in "
      "the app's folder. Only api.lua can use a module in C"},

@@ -26,16 +26,11 @@ enum error_code level_check(uint64_t level, uint32_t min, uint32_t max, const ch
                                  : level_upgrade_steps(level));
 }
 
-#define RESTORE_STEPS \
-    "take a backup with release 0.6.0, start a new cluster with this release, and " \
-    "run `moonclave restore FILE --app DIR`"
-
 const char *level_upgrade_steps(uint64_t level)
 {
-    if (level < LEVEL_0_6)
-        return "restore a backup on release 0.6.0 or upgrade to it, run `moonclave upgrade "
-               "finalize`, and deploy the app once there. Then " RESTORE_STEPS;
-    if (level == LEVEL_0_6) return RESTORE_STEPS;
+    if (level < LEVEL_1_0)
+        return "move it to release 1.0.0-rc1 as that release's guide describes, take a backup "
+               "there, and restore that backup with this release";
     return "start the node with an older release that supports its level, and run `moonclave "
            "upgrade finalize` and then `moonclave snapshot`";
 }

@@ -15,7 +15,6 @@
 /* A level is named after the first release that has it. The numbers are stored and sent, and must
  * not change. */
 enum level {
-    LEVEL_0_6 = 4, /* No program runs it any more, but its backups can be read. */
     LEVEL_1_0 = 5,
 };
 

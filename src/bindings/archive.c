@@ -51,7 +51,7 @@
  *                          version }
  *       Must follow the last byte. `app` is a hash in 16 hexadecimal digits, `items`, `keys` and
  *       `sessions` are counts, and common/trees.h describes `servers` and `outgoing`. `version` is
- *       the app's, and is nil in a backup of release 0.6.0.
+ *       the app's.
  *   contents:system() -> { bundle, config, error, fence_offset, init, last, rewind_ms }
  *       Returns the app. `init` is the entry that loaded it, `last` is the last entry, and `error`
  *       says why the app does not load, or is nil.
@@ -164,7 +164,7 @@ static int finish(lua_State *L)
     set_settings(L, &trees->restored.settings);
     set_hex(L, "app", system->app_hash);
     set_u64(L, "level", system->level);
-    if (system->level > LEVEL_0_6) set_u64(L, "version", (uint64_t)system_version(system));
+    set_u64(L, "version", (uint64_t)system_version(system));
     set_u64(L, "items", state_count_values(state_root(trees->state)));
     set_u64(L, "keys", idempotency_count(&system->sessions.keys));
     set_u64(L, "sessions", system->sessions.count.total);

@@ -682,7 +682,7 @@ static bool is_canonical(const struct raft_configuration *configuration, struct 
     return same;
 }
 
-/* A configuration of release 0.6.0 cannot be encoded again, because its priorities are skipped. */
+/* A configuration with priorities cannot be encoded again, because they are skipped. */
 static bool has_priorities(struct slice bytes)
 {
     struct slice servers = {0}, first, priority;

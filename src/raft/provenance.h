@@ -14,7 +14,7 @@
 enum {
     /* the holders of the cluster's secret; every client of a cluster without a secret */
     OWNER_OPERATOR = 0,
-    /* Nobody has the number 1, but a backup of 0.6.0 may contain sessions with it. */
+    /* Nobody has the number 1, but a backup that 1.0.0-rc1 has converted may contain it. */
     OWNER_APP = 2,       /* api.lua, for its own idempotency keys */
     OWNER_ANONYMOUS = 3, /* the clients of public routes that send no token */
     /* The first of as many groups of anonymous addresses. A key with such an owner belongs to

@@ -27,9 +27,7 @@
  * unless "begin" names them. The replicated time becomes the later of both, unless it is
  * held (clock.c). Fences continue above those of both histories (offsets.h).
  *
- * The cluster keeps its compatibility level, and rejects a backup of a higher one. It also rejects
- * a backup of release 0.6.0, which the tool converts first
- * (lua/moonclave/cli/deploy/substitute.lua).
+ * The cluster keeps its compatibility level, and rejects a backup of a higher one.
  */
 #include "replica/internal.h"
 
@@ -169,12 +167,10 @@ static enum error_code feed_system(struct replica *replica, struct slice bytes, 
     const struct system_restored *restored = &staged->intake.restored;
     staged->intake.reads_settings = !replica->system.initialised;
     enum error_code code = system_feed(&staged->system, &staged->intake, bytes, used, error);
-    if (staged->system.level != 0 && staged->system.level <= LEVEL_0_6)
-        return error_set(error, ERROR_BAD_REQUEST,
-                         "it has level %" PRIu64
-                         ", whose apps this release does not run: restore it "
-                         "with this release's `moonclave restore FILE --app DIR`",
-                         staged->system.level);
+    /* No node runs these levels, so all of them reject the chunk instead of halting. */
+    if (staged->system.level != 0 && staged->system.level < LEVEL_1_0)
+        return error_set(error, ERROR_BAD_REQUEST, "it has level %" PRIu64 ", which is too old: %s",
+                         staged->system.level, level_upgrade_steps(staged->system.level));
     if (staged->system.level > staged->level)
         return error_set(error, ERROR_BAD_REQUEST,
                          "it needs level %" PRIu64 ", the cluster runs level %" PRIu64

@@ -593,7 +593,7 @@ enum error_code system_restored(struct system *system, bool reads_settings, uint
     const struct state_table *settings = state_get_table(root, state_key_text("settings"));
     if (!get_u64_of(root, "level", &system->level) || system->level == 0)
         return error_set(error, ERROR_CORRUPT, "its first tree has no level");
-    if (system->level < LEVEL_0_6 || system->level > level_max)
+    if (system->level < LEVEL_1_0 || system->level > level_max)
         return level_check(system->level, level_oldest(), level_max, "it has", error);
     if (app == NULL || settings == NULL || !get_app(system, app, restored) ||
         !get_u64_of(root, "clock_ms", &system->clock_ms) ||

@@ -80,7 +80,7 @@ void system_deploy(struct system *system, const struct machine_entry *entry, str
 /* Makes the present bundle the previous one, or with `keeps` false forgets the previous one. */
 void system_set_previous(struct system *system, bool keeps);
 /* These two record and return the app's `version`, so that a tool can tell the form of a backup's
- * data without running its app. 0: the app has none. Backups of LEVEL_0_6 do not record it. */
+ * data without running its app. 0: the app has none. */
 void system_set_version(struct system *system, int64_t version);
 int64_t system_version(const struct system *system);
 /* Puts another bundle in the place of the app's, and forgets the previous one. */
@@ -159,7 +159,7 @@ struct system_restored {
 /* Fills in `system` from its tree, which state_restore_finish has completed. Without
  * `reads_settings`, the tree's settings are ignored, and may include some that this program does
  * not know. Fails with CORRUPT, or with VERSION for an unknown setting, or a level that is above
- * `level_max` or older than that of release 0.6.0. system->level is set even then. */
+ * `level_max` or below LEVEL_1_0. system->level is set even then. */
 enum error_code system_restored(struct system *system, bool reads_settings, uint32_t level_max,
                                 struct system_restored *restored, struct error *error);
 

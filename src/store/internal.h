@@ -27,10 +27,8 @@
 #include <inttypes.h>
 
 #define STORE_APPLICATION_ID 0x4d434c56 /* "MCLV" */
-/* The database's format version. Releases up to 0.6.0 wrote the same layout with the old number,
- * which lets store_open reject their folders before it writes anything. */
+/* The database's format version. */
 #define STORE_FORMAT           2
-#define STORE_FORMAT_0_6       1
 #define STORE_PAGE_SIZE        4096
 #define STORE_CHECKPOINT_PAGES 1000
 /* store_persist checkpoints by itself at this many times checkpoint_pages. */
@@ -95,7 +93,6 @@ struct store {
     struct store_watermark watermark; /* as last written; while opening: as found */
     bool watermark_unsynced;          /* it was written after its last sync */
     bool generation_known;            /* watermark.generation is the WAL's */
-    bool is_of_0_6;  /* the database has STORE_FORMAT_0_6, so it may only be inspected */
     bool lacks_wal;  /* at open: the last run was killed, and its WAL is missing or empty */
     uint32_t frames; /* in the WAL, as SQLite's hook said after the last commit */
     uint32_t checkpoint_pages;

@@ -134,8 +134,6 @@ static enum error_code check_magic(struct store *store, struct error *error)
                          ", not 0x%08x): another program wrote it, or its header is damaged",
                          store->names.database, (uint32_t)id, STORE_APPLICATION_ID);
     }
-    store->is_of_0_6 = format == STORE_FORMAT_0_6;
-    if (store->is_of_0_6) return ERROR_OK;
     return format_check_version((uint64_t)format, STORE_FORMAT, store->names.database, error);
 }
 

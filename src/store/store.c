@@ -15,7 +15,6 @@
  */
 #include "store/internal.h"
 
-#include "base/level.h"
 #include "base/memory.h"
 #include "store/walscan.h"
 
@@ -155,12 +154,6 @@ static enum error_code open_parts(struct store *store, const struct store_option
     if ((code = store_take_lock(store, error))) return code;
     if ((code = check_before_sqlite(store, error))) return code;
     if ((code = store_schema_open(store, options, error))) return code;
-    if (store->is_of_0_6)
-        return error_set(error, ERROR_VERSION,
-                         "%s: release 0.6.0 or an earlier one has written this folder. This "
-                         "program cannot run it, and has not changed it. Upgrade an earlier "
-                         "release to 0.6.0, and deploy the app once there. Then %s",
-                         store->names.database, level_upgrade_steps(LEVEL_0_6));
     if ((code = store_load(store, options, error))) return code;
     if ((code = check_watermark(store, error))) return code;
     if ((code = journal_delete_unused(store, error))) return code;

@@ -159,9 +159,6 @@ local function calls_of(host)
   local calls = {
     command = function(...) return result_or_raise(attempt("command", ...)) end,
     query = function(...) return result_or_raise(attempt("query", ...)) end,
-    try = function()
-      error("`try` is now moonclave.try: write ok, result = moonclave.try(f, ...)", 2)
-    end,
     has = function(name)
       if host.selects[name] and not host.bodies.command[name] then
         return nil, select_objection(name)
@@ -405,14 +402,7 @@ end
 local function check_module(name, module)
   for field, value in pairs(module) do
     local kind = math.type(value) or type(value)
-    if field == "access" or field == "arguments" then
-      fail(
-        "the module %s has a field `%s`, which nothing reads: write declare.NAME = { %s = ... }",
-        name,
-        field,
-        field
-      )
-    elseif not FIELDS[field] then
+    if not FIELDS[field] then
       local known = {}
       for one in pairs(FIELDS) do
         known[#known + 1] = one
@@ -807,20 +797,6 @@ local function guarded(entries)
   return setmetatable({}, metatable)
 end
 
-local function reject_arguments()
-  error(
-    "nothing reads `arguments`: write fsm.declare.NAME = { arguments = { ... } }, where a field "
-      .. "is required unless its type ends in ?",
-    2
-  )
-end
-
--- This explains `fsm.arguments.NAME = ...`. The host rejects a whole table of that name.
-local FORMER_ARGUMENTS = setmetatable(
-  {},
-  { __index = reject_arguments, __newindex = reject_arguments }
-)
-
 local function check_own_declarations(declare, mounts)
   for name in pairs(declare) do
     local prefix = type(name) == "string" and name:match "^([^.]+)%."
@@ -903,7 +879,6 @@ return function(app)
   -- assignment is seen.
   local inherited = { use = use, feed = feed, sql = app.sql or { tables = {}, queries = {} } }
   local metatable = { __index = setmetatable(inherited, { __index = calls }) }
-  inherited.arguments = FORMER_ARGUMENTS
   local declarations = app.declare or {}
   check_declare({}, declarations)
   inherited.declare, app.declare, app.sql = guarded(declarations), nil, nil

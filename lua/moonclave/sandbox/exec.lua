@@ -495,7 +495,7 @@ end
 
 -- host.runs() returns a list of { id, batches, cursor, code_hash, epoch, version, time_ms }. A run
 -- without a cursor has finished. health.c reads this list too. Only one run can be unfinished, so
--- the list has only the latest run. A backup of 0.6.0 may have several, which lack `version`.
+-- the list has only the latest run. A backup of 1.0.0-rc1 may have several, which lack `version`.
 
 -- Returns the unfinished run, or else the latest one, or nil.
 local function current_run(runs)

@@ -45,7 +45,8 @@ local COLUMN_OPTIONS = {
   renamed_from = true,
 }
 
-local FORMER_OPTIONS = {
+-- Options that people know from JSON Schema and OpenAPI, each with its equivalent here.
+local FOREIGN_OPTIONS = {
   required = 'a value is required unless its type ends in ?, as in "string?"',
   nullable = "write a ? after the type, and use types.patch to tell null from an omitted field",
 }
@@ -70,8 +71,8 @@ local function check_names(place, kind, names, declared)
     known[option] = true
   end
   for _, name in ipairs(names) do
-    if FORMER_OPTIONS[name] then
-      fail(place, ": remove `%s`: %s", name, FORMER_OPTIONS[name])
+    if FOREIGN_OPTIONS[name] then
+      fail(place, ": remove `%s`: %s", name, FOREIGN_OPTIONS[name])
     elseif not known[name] and not (COLUMN_OPTIONS[name] and TYPES[kind].is_scalar) then
       local hint = '. If this is a record with a field named type, write type = { type = "%s" }'
       local may_be_field = type(declared[name]) == "string" or names_of(declared[name])

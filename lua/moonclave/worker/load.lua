@@ -68,12 +68,6 @@ local function check_field(name, value, knows_modules)
         .. "/v1/command, /v1/query or static files. Give those an `access` in fsm.declare"
     )
   end
-  if name == "results" then
-    fail(
-      "api.lua: nothing reads `results`: write fsm.declare.NAME = { result = ... } in fsm.lua, "
-        .. "where a value is required unless its type ends in ?"
-    )
-  end
   if name == "actions" then
     fail "api.lua: nothing reads `actions`: use workflows, or give a queue the option `action`"
   end

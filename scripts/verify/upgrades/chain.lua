@@ -16,7 +16,7 @@ local services = require "support.upgrades.service"
 local shell = require "support.shell"
 local stages = require "support.upgrades.stages"
 
-local FIRST_LEVEL = releases.LEVEL_0_6 + 1
+local FIRST_LEVEL = 5 -- that of release 1.0.0
 local LEVEL = require("moonclave.channel").level_max
 local STAGE_ROWS = 200 -- the share of the backfill for each stage
 local ALARM_KINDS = { "timer:old_alarm", "timer:new_alarm" }

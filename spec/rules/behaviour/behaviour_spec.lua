@@ -56,7 +56,7 @@ describe("the records of a level", function()
   end
 
   it("are frozen by a kept release of that level, and by a higher level", function()
-    local old, new = { version = "0.6.0", level = 4 }, { version = "1.0.0", level = 5 }
+    local old, new = { version = "0.9.0", level = 4 }, { version = "1.0.0", level = 5 }
     assert.is_false(records.is_frozen(5, 5, { old }))
     assert.is_true(records.is_frozen(5, 5, { old, new }))
     assert.is_true(records.is_frozen(5, 6, { old }))

@@ -73,7 +73,7 @@ describe("an encoded configuration", function()
     assert.same(empty, formats.configuration_decode(unhex(EMPTY)))
   end)
 
-  it("of release 0.6.0 decodes without the priorities of its servers", function()
+  it("in a backup that 1.0.0-rc1 has converted decodes without its priorities", function()
     local map = base.unpack(unhex(FULL))
     map.servers[1].priority, map.servers[2].priority = 5, 0
     assert.same(full, formats.configuration_decode(base.pack(map)))

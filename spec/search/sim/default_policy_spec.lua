@@ -87,8 +87,8 @@ describe("an oracle that tries all sets of voters", function()
     end
   )
 
-  -- Release 0.6.0 counted a silent voter as working until it was dead. A new node in its zone
-  -- therefore got no vote for a day, and the next failure stopped the cluster.
+  -- If a silent voter counts as working until it is dead, a new node in its zone gets no vote for
+  -- a day, and the next failure stops the cluster.
   it(
     "rejects a policy that lets a silent voter keep its zone's vote until it is dead",
     function()

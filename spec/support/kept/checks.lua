@@ -38,18 +38,6 @@ local function recorded(release, name)
   return releases.read_lines(("%s/%s.txt"):format(release.path, name))
 end
 
--- Returns a temporary folder with the release's data, or only with the named part. A converted
--- scenario replaces the release's own.
-local function unpack(release, part)
-  local folder = shell.folder()
-  shell.must("tar -xJf '%s/data.tar.xz' -C '%s' %s", release.path, folder.path, part or "")
-  if release.converted then
-    local scenario = folder.path .. "/scenario"
-    shell.must("rm -rf '%s' && cp -r '%s' '%s'", scenario, release.converted, scenario)
-  end
-  return folder
-end
-
 -- Writes the backup in `folder` again with another app, and returns the path of the new file.
 local function convert(folder, app)
   local _ <close> = nodes.use_zones(folder .. "/zones")
@@ -80,41 +68,19 @@ M.records = with_advice("Put these expectations back. " .. NEW_LEVEL, function(r
 end)
 
 M.backup = with_advice("The backups of all releases must stay readable.", function(release)
-  local folder <close> = unpack(release, "backup")
+  local folder <close> = releases.unpack(release, "backup")
   local new = release.converted and convert(folder.path, release.converted .. "/app")
   assert_same(recorded(release, "backup"), observe.backup(folder.path, new))
 end)
 
--- What version 2 of the workflows module changes in the backup of 0.6.0: patterns, and their texts.
-local MIGRATED = {
-  { '("_modules","flows"%],"value":)1', "%12" },
-  { '"flows","refused"', '"flows","postponed"' },
-  { '"refusals":', '"postponed":' },
-  { '"refused_at":', '"postponed_at":' },
-  { '("Faulty":{"id":"Faulty",)', '%1"is_exhausted":true,' },
-}
-
----The app of 0.6.0 no longer loads, so the values are read after `restore --app`.
-M.backup_of_0_6 = with_advice("The backups of 0.6.0 must stay readable.", function(release)
-  local folder <close> = unpack(release, "backup")
-  local new = convert(folder.path, "spec/support/converted/app")
-  local expected = recorded(release, "backup")
-  for i in ipairs(expected) do
-    for _, change in ipairs(MIGRATED) do
-      expected[i] = expected[i]:gsub(change[1], change[2])
-    end
-  end
-  assert_same(expected, observe.backup(folder.path, new))
-end)
-
 M.replay = with_advice(NEW_LEVEL, function(release)
-  local folder <close> = unpack(release)
+  local folder <close> = releases.unpack(release)
   assert_same(recorded(release, "replay"), observe.replay(folder.path))
 end)
 
 ---Must be called within cluster.run.
 M.formats = with_advice(NEW_LEVEL, function(release)
-  local folder <close> = unpack(release, "scenario")
+  local folder <close> = releases.unpack(release, "scenario")
   nodes.record(folder.path, release.level)
   assert_same(recorded(release, "formats"), observe.formats(folder.path))
 end)
@@ -135,16 +101,9 @@ local NEW_VERSION =
   "A module whose data changes shape needs a higher `version`, a `migrate` and a `rollback`."
 
 M.modules = with_advice(NEW_VERSION, function(release)
-  local folder <close> = unpack(release, "scenario")
+  local folder <close> = releases.unpack(release, "scenario")
   local released, now = recorded(release, "modules"), shapes(folder.path)
   assert_same(of_same_versions(released, now), of_same_versions(now, released))
-end)
-
----The app of 0.6.0 no longer loads, so this runs the current scenario, which may store more.
-M.modules_of_0_6 = with_advice(NEW_VERSION, function(release)
-  local now = shapes "spec/support/kept"
-  local text = only_in(of_same_versions(recorded(release, "modules"), now), now, "released:")
-  if text ~= "" then error(text, 0) end
 end)
 
 ---Takes the `source` and `upgrades` of nodes.continue. Must be called within cluster.run.
@@ -153,7 +112,7 @@ M.continue = with_advice(
     .. "take over their data. "
     .. NEW_LEVEL,
   function(release, source, upgrades)
-    local folder <close> = unpack(release)
+    local folder <close> = releases.unpack(release)
     if release.converted then
       local new = convert(folder.path, release.converted .. "/app")
       assert(os.rename(new, folder.path .. "/backup"))
@@ -181,7 +140,7 @@ function M.same_or_rejected(release)
   end)
   if is_same then return end
   local is_rejected, problem = pcall(function()
-    local folder <close> = unpack(release)
+    local folder <close> = releases.unpack(release)
     local output = "--output=" .. folder.path .. "/latest"
     assert_is_rejected(
       cluster.moonclave("restore", folder.path .. "/archive", "--to=latest", output)
@@ -199,10 +158,7 @@ end
 
 -- ---- a release whose level the program no longer runs ----
 
-local function assert_gives_steps(release, text)
-  local is_0_6 = release.level == releases.LEVEL_0_6
-  assert(text:find(is_0_6 and releases.STEPS_FROM_0_6 or "`moonclave upgrade finalize`"), text)
-end
+local function assert_gives_steps(text) assert(text:find "`moonclave upgrade finalize`", text) end
 
 -- Returns a line with the checksum of each file in a folder.
 local function checksums(path)
@@ -213,7 +169,7 @@ end
 M.rejects = with_advice(
   "A data folder of a dropped level must stay untouched, and the error must say what to do.",
   function(release)
-    local folder <close> = unpack(release)
+    local folder <close> = releases.unpack(release)
     for _, source in ipairs { "data", "killed" } do
       local c <close>, path =
         cluster.new { nodes = 1, app = false }, folder.path .. "/" .. source
@@ -221,10 +177,10 @@ M.rejects = with_advice(
       c.nodes.n1.data = path
       local code, text = cluster.execute(cluster.program, c:arguments "n1")
       assert(code > 0 and code < 128, text)
-      assert_gives_steps(release, text)
+      assert_gives_steps(text)
       assert_same(before, checksums(path))
       text = expect.exit(1, cluster.moonclave("repair", "doctor", path, "--alone"))
-      assert_gives_steps(release, text)
+      assert_gives_steps(text)
       assert_same(before, checksums(path))
     end
   end
@@ -234,7 +190,7 @@ M.rejects = with_advice(
 M.old_archive = with_advice(
   "The snapshots of all archives must stay readable.",
   function(release)
-    local folder <close> = unpack(release, "archive")
+    local folder <close> = releases.unpack(release, "archive")
     local archive = folder.path .. "/archive"
     local function restore(to)
       local output = ("--output=%s/%s.backup"):format(folder.path, to)
@@ -243,14 +199,8 @@ M.old_archive = with_advice(
     local text = expect.exit(0, cluster.moonclave("restore", "--verify", archive))
     assert(text:find("has level " .. release.level .. ", so this program"), text)
     local index = math.tointeger(text:match "restores  index (%d+)")
-    if release.level == releases.LEVEL_0_6 then
-      local file = shell.lines(shell.must("ls '%s'/*.backup", archive))[1]
-      expect.exit(0, cluster.moonclave("restore", "--verify", file))
-      assert_gives_steps(release, expect.exit(1, restore(index)))
-    else
-      expect.exit(0, restore(index))
-    end
-    assert_gives_steps(release, expect.exit(1, restore(index + 1)))
+    expect.exit(0, restore(index))
+    assert_gives_steps(expect.exit(1, restore(index + 1)))
   end
 )
 

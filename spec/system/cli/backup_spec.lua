@@ -48,7 +48,7 @@ local GOLDEN = base64 [[
   3RuvRJS4+A==
 ]]
 
--- The same data at level 1, which is older than release 0.6.0.
+-- The same data at level 1, which is older than release 1.0.0-rc1.
 local OF_LEVEL_1 = base64 [[
   bWNCMQEAAAAAAAEAyQAAAE4gfvw2SnsnFt1kv6IBAAA3iXoli4Yg+aa6iJSJc/dvAQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAA
   cODWtb8gqAaRaT8DGQHarFJJNVS6PDMY+wMAAAAAAAAAAAAAAAAAAHkAAAAAAAAACuCdTroQgG2EqG91dGdvaW5nkKhwcmV2
@@ -153,13 +153,23 @@ describe("a backup file", function()
     assert.matches("sessions  1 open, 1 idempotency keys", text)
   end)
 
-  it("of a release before 0.6.0 is rejected with the steps that convert it", function()
-    local text = expect.exit(1, verify(OF_LEVEL_1))
-    assert.matches(
-      "it has level 1, .* restore a backup on release 0.6.0.* deploy the app once",
-      text
-    )
-  end)
+  cluster.it(
+    "from before 1.0.0-rc1 is left as it is, with the advice to use that release",
+    function()
+      with_file(OF_LEVEL_1, function(path)
+        for _, words in ipairs {
+          { "restore", "--verify", path },
+          { "restore", path, "--yes" },
+          { "restore", path, "--app=examples/kv", "--output", path .. ".new" },
+          { "export", "-", "--backup", path },
+        } do
+          local text = expect.exit(1, moonclave(table.unpack(words)))
+          assert.matches("it has level 1, .* move it to release 1.0.0%-rc1", text)
+        end
+        assert.equal(OF_LEVEL_1, cluster.read_file(path))
+      end)
+    end
+  )
 
   it("of another format version is rejected with a message that names both versions", function()
     for _, level in ipairs { 0, 2 } do

@@ -668,10 +668,6 @@ describe("moonclave check", function()
         "app/api.lua:2: no api [loading]",
       },
       {
-        { ["fsm.lua"] = good, ["api.lua"] = "return { results = {} }" },
-        "app/api.lua: nothing reads `results`",
-      },
-      {
         { ["fsm.lua"] = good, ["policy.lua"] = "\nreturn { admitt = function() end }" },
         "admitt",
       },
@@ -879,11 +875,7 @@ describe("moonclave check", function()
       "access = { audit = 'admin' }",
       "`access`: write fsm.declare.NAME = { access = ... } [loading]",
     },
-    {
-      "results = { audit = 'any' }",
-      "",
-      "write fsm.declare.NAME = { result = ... } in fsm.lua",
-    },
+    { "results = { audit = 'any' }", "", "nothing reads `results`" },
     { "", "Queries = {}", "write `queries`, or make it a local [loading]" },
   } do
     it("rejects a declaration that would have no effect: " .. row[1] .. row[2], function()

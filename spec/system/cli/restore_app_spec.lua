@@ -86,20 +86,6 @@ describe("restore --app", function()
   end)
   lazy_teardown(function() shell.remove(folder.path) end)
 
-  it("rejects an app of release 0.6.0 with a whole checklist, as other tools do", function()
-    local CHECKLIST =
-      "`moonclave help old%-releases`.*fsm.declare.*may_differ.*ctx.sql.range does"
-    local app = variant("moonclave.fsm", "moonclave.app")
-    assert.matches(CHECKLIST, (select(2, convert(app))))
-    local code, output, errors = shell.moonclave { "check", app }
-    assert.equal(1, code)
-    assert.matches(CHECKLIST, output .. errors)
-    assert.error_matches(
-      function() require("moonclave.sim").cluster { app = app } end,
-      CHECKLIST
-    )
-  end)
-
   it(
     "finds the app's version in the backup",
     function()

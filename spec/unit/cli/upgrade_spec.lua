@@ -149,7 +149,7 @@ describe("the check of a cluster whose level this program does not run", functio
     local low, high = channel.level_min - 1, channel.level_max + 1
     assert.matches("upgrade finalize", text_of(report_for(low, low + 1).problems))
     assert.matches(channel.upgrade_steps(low), text_of(report_for(low, low).problems), 1, true)
-    assert.matches("deploy the app once.*%-%-app DIR", text_of(report_for(3, 4).problems))
+    assert.matches("move it to release 1.0.0%-rc1", text_of(report_for(3, 4).problems))
     assert.matches("use a newer release", text_of(report_for(high, high).problems))
   end)
 

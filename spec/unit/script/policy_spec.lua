@@ -193,8 +193,7 @@ describe("checking policy.lua", function()
     {
       "an unknown function",
       "local p = {}\n\nfunction p.promote() return true end\nreturn p",
-      "policy.lua:3: a policy has no `promote`: it has admit and plan. "
-        .. "See `moonclave help old-releases`",
+      "policy.lua:3: a policy has no `promote`: it has admit and plan",
     },
     {
       "an unknown field",

@@ -149,10 +149,13 @@ describe("a store rejects", function()
     end
   end)
 
-  it("a folder of release 0.6.0 without changing it, and gives the steps to take", function()
+  it("a folder of an older format without changing it", function()
     local disk, image = closed_image()
     disk:restore(patched(image, 60, string.pack(">I4", 1)))
-    assert.matches("restore FILE %-%-app DIR", expect.failure("version", support.open(disk)))
+    assert.matches(
+      "use the release that wrote it",
+      expect.failure("version", support.open(disk))
+    )
     local after = disk:image()
     for name, bytes in pairs(image) do
       assert.equal(bytes, after[name], name)

@@ -8,7 +8,6 @@
  */
 #include "node/peer/peers.h"
 
-#include "base/level.h"
 #include "base/memory.h"
 
 #include <assert.h>
@@ -287,12 +286,7 @@ static void rejected(struct outgoing *peer, const struct wire_frame *frame)
     int size = (int)(frame->rejected.text.size < ERROR_TEXT_MAX ? frame->rejected.text.size
                                                                 : ERROR_TEXT_MAX);
     error_set(&reason, code, "%.*s", size, (const char *)frame->rejected.text.data);
-    /* Release 0.6.0 rejects this program without a hello, and does not know the steps. */
-    if (code == ERROR_VERSION)
-        error_set(&why, code, "it rejects this node: %s. If that node runs release 0.6.0, %s",
-                  reason.text, level_upgrade_steps(LEVEL_0_6));
-    else
-        error_set(&why, code, "it rejects this node: %s", reason.text);
+    error_set(&why, code, "it rejects this node: %s", reason.text);
     drop_connection(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN, why.text);
     host_rejected(peer->node->host, &peer->id, code, reason.text);
 }

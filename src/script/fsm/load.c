@@ -72,11 +72,7 @@ static void reject_unknown(lua_State *L, int module)
     const struct field *meant = nearest_field(first);
     const char *advice = "make it a local";
     if (meant) advice = lua_pushfstring(L, "write `%s`, or make it a local", meant->name);
-    if (strcmp(first, "arguments") == 0)
-        advice = "write fsm.declare.NAME = { arguments = { ... } }, where a field is required "
-                 "unless its type ends in ?";
     if (strcmp(first, "access") == 0) advice = "write fsm.declare.NAME = { access = ... }";
-    if (strcmp(first, "results") == 0) advice = "write fsm.declare.NAME = { result = ... }";
     if (slice_is_listed(slice_text(first), "actions, authenticate, routes, tasks"))
         advice = "move it to the table that api.lua returns";
     luaL_error(L, "fsm.lua: nothing reads `%s`: %s", first, advice);

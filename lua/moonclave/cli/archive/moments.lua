@@ -71,15 +71,8 @@ local function load(terminal, kept, file, tables_path)
   )
   storages.written(tables_path, tables:flush())
   base.replica, base.time_ms, base.checked = replicas.new(), file.time_ms, base.index
-  local loaded, err = pcall(base.replica.restore, base.replica, base.meta, pieces)
-  if loaded then return base end
-  if err.code ~= "version" then error(err, 0) end
-  fail(
-    err.code,
-    "%s. To make that backup from this archive, run `moonclave restore ARCHIVE --to MOMENT "
-      .. "--output FILE` with the release that has written the archive",
-    err.message
-  )
+  base.replica:restore(base.meta, pieces)
+  return base
 end
 
 -- Loads the newest snapshot within the limits that is not damaged.

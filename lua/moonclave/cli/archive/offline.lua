@@ -46,13 +46,6 @@ end
 
 -- Loads the app of a backup's reader in the sandbox, without its state. Returns the state machine.
 function M.load_app(reader, about)
-  if not about.version then
-    fail(
-      "version",
-      "the backup is of release 0.6.0, whose apps this release does not run. Convert it first: "
-        .. "`moonclave restore FILE --app DIR --output NEW_FILE`"
-    )
-  end
   local app, machine = reader:system(), fsm.new(about.settings, about.level)
   local code, text = "script_error", app.error
   if not app.error then

@@ -285,9 +285,9 @@ function M.describe(cluster, path, take_rows, without_rows)
       ("%s: %s, all checksums and hashes match"):format(path, kind),
       ("index     %d, term %d, %s"):format(about.index, about.term, format.utc(about.time_ms)),
       ("cluster   %s, level %d"):format(about.cluster, about.level),
-      ("app       %s, %s, %s%s"):format(
+      ("app       %s, version %d, %s%s"):format(
         about.app,
-        about.version and "version " .. about.version or "for release 0.6.0",
+        about.version,
         format.plural(files, "file"),
         app.error and ", which does not load: " .. app.error or ""
       ),

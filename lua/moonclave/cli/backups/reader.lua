@@ -222,8 +222,7 @@ end
 -- Returns { bytes (of the snapshot), checksum, cluster, index, state_hash, tables (the size of
 -- their file, if the app has any), term, time_ms }. Without `checksums_only`, the result also has
 -- { app, items, keys, level, members = list of { address, id, role }, sessions, settings, version
--- (of the app; nil in a backup of release 0.6.0) }. Hashes and the cluster are 16 hexadecimal
--- digits.
+-- (of the app) }. Hashes and the cluster are 16 hexadecimal digits.
 function Reader:finish(without_rows)
   local problem = check_end(self, without_rows)
   if problem then return nil, "corrupt", problem end

@@ -29,8 +29,6 @@ local ATTEMPT_S, PAUSE_S, CHECK_S = 10.0, 0.2, 3600
 local TRIAL_S = 20.0 -- well above the default of api_stall_ms
 local PIECE_BYTES, PIECE_BYTES_MIN = 131072, 512 -- a piece takes some milliseconds to apply
 
-local ASSUMPTION = "takes the backup's data to be of version %d"
-
 -- A retry may succeed after these errors. The value is true if the step may have been applied.
 local RETRYABLE = {
   timeout = true,
@@ -390,19 +388,15 @@ local function run_without_cluster(options)
     return moments.verify(alone, kept)
   end
   local temporary <close> = storages.temporary()
-  local path, unchecked, is_version_assumed = options[1], 0, false
+  local path, unchecked = options[1], 0
   if options.moment then
     path, unchecked = make_moment(options, alone, temporary)
   end
   if options.app then
     local backup = options.backup or check_file(alone, path, options[1])
-    is_version_assumed = not backup.about.version
     path = make_substitute(options, alone, temporary, backup, channel.level_min)
   end
   local about, text = backups.describe(alone, path)
-  if is_version_assumed and not options.yes then
-    alone:confirm("this " .. ASSUMPTION:format(about.version))
-  end
   about.unchecked_entries = unchecked
   if unchecked > 0 then text = text:gsub("checksums and hashes match", "checksums match") end
   if options.output then
@@ -416,12 +410,6 @@ local function run_without_cluster(options)
     file:keep()
   end
   return about, (options.output or options[1] .. " at " .. options.to) .. text:sub(#path + 1)
-end
-
-local function question(options, about)
-  local text = "this replaces all data of the cluster"
-  if not options.app then return text end
-  return text .. ", and " .. ASSUMPTION:format(about.version)
 end
 
 -- ---- the flags ----
@@ -463,13 +451,6 @@ local function check_backup(options, path)
   end
   if path == "-" then flags.usage "FILE is read twice, so it cannot be stdin" end
   options.backup = check_file(terminal.alone(options), path, path, options.without_rows)
-  if options.backup.about.version or options.app then return end
-  fail(
-    "version",
-    "%s is a backup of release 0.6.0, whose apps this release does not run. Convert the app, and "
-      .. "give it with --app DIR: see `moonclave help old-releases`",
-    path
-  )
 end
 
 return {
@@ -494,10 +475,10 @@ Workflows, jobs and schedules call outside services again, even in a test cluste
 command lists these effects before you confirm. If you only want to look at a backup or recover a
 part of it, see `moonclave help recover-data`.
 
-With --app, the backup's own app never runs, and APP takes its place. A backup of release 0.6.0
-needs that. APP must have the same version, SQL tables and modules as the backup's app, because
-fsm.migrate does not run. Shipped modules convert their data, and on_deploy runs. Pending timers and
-open workflows are checked first, and need --force if they do not fit APP.
+With --app, the backup's own app never runs, and APP takes its place. APP must have the same version,
+SQL tables and modules as the backup's app, because fsm.migrate does not run. Shipped modules
+convert their data, and on_deploy runs. Pending timers and open workflows are checked first, and
+need --force if they do not fit APP.
 
 To restore from an archive of `moonclave backup --follow`, give its folder DIR and a moment. --to
 INDEX restores the state after that log entry, and --to TIME restores the state just before that
@@ -625,7 +606,7 @@ The exit code is 70 if a file is damaged.
       unchecked_entries = unchecked,
     }
     if options.dry_run then return response, "dry run: nothing has changed" end
-    if not options.yes then cluster:confirm(question(options, about)) end
+    if not options.yes then cluster:confirm "this replaces all data of the cluster" end
     if about.tables and not job.without_rows then send_tables(job, cluster, path) end
     job.answered_at = channel.clock()
     response.index = restore(job, cluster, path, reader).index

@@ -43,37 +43,15 @@ local function load_app(job)
   return machine
 end
 
--- Returns the number in the first `version = ...` of a bundle's fsm.lua: 0 if the file has no such
--- text, and nil if the value is not a plain number.
-local function version_in_source(bundle)
-  local code = fsm.files(bundle)["fsm.lua"]:gsub("%-%-[^\n]*", "")
-  return math.tointeger(tonumber(code:match "%f[%w_]version%s*=%s*([%w_]*)" or "0"))
-end
-
--- A backup of release 0.6.0 does not record its version, so the operator confirms it. The source
--- is only a hint, because the version may be computed. It stops a script that has --yes.
-local function check_version(job, version, objections)
-  local recorded = job.about.version
-  if recorded and recorded ~= version then
-    fail(
-      "conflict",
-      "the app of --app has version %d, but the backup's data has version %d, and fsm.migrate does "
-        .. "not run in a restore. %s",
-      version,
-      recorded,
-      CURE
-    )
-  end
-  local written = recorded or version_in_source(job.reader:system().bundle)
-  if written == version then return end
-  local text = "the app of --app has version %d, %s. fsm.migrate does not run in a restore, so the "
-    .. "two versions must be the same"
-  add(
-    objections,
-    text,
+local function check_version(job, version)
+  if version == job.about.version then return end
+  fail(
+    "conflict",
+    "the app of --app has version %d, but the backup's data has version %d, and fsm.migrate does "
+      .. "not run in a restore. %s",
     version,
-    written and "but the backup's fsm.lua seems to have version " .. written
-      or "and the version of the backup's app cannot be told from its source"
+    job.about.version,
+    CURE
   )
 end
 
@@ -264,7 +242,7 @@ function M.make_backup(terminal, backup, bundle, level, folder)
     )
   end
   local machine, objections = load_app(job), {}
-  check_version(job, machine:version(), objections)
+  check_version(job, machine:version())
   check_modules(job, machine)
   job.reader:close()
   local path = folder .. "/backup"

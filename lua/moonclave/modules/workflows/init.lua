@@ -67,7 +67,8 @@ local function init()
   return state
 end
 
--- Version 1 is that of release 0.6.0. Its apps do not run any more, so there is no rollback to it.
+-- A backup of 1.0.0-rc1 may have dormant data of version 1. No app with that version runs any more,
+-- so there is no rollback to it.
 local function migrate(state)
   for _, group in pairs(state.groups) do
     group.for_held, group.fate = group.fate, nil

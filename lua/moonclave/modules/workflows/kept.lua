@@ -70,7 +70,7 @@ function M.remove(state, run)
   state.kept[run.id], state.listed[run.id] = nil, nil
 end
 
----Corrects the tables in a deploy. A backup of release 0.6.0 may be of an app with an older copy of
+---Corrects the tables in a deploy. Dormant or imported data may come from an older copy of
 ---this module, which did not maintain them. `find` is runs.find.
 function M.sweep(state, find)
   for id in pairs(state.listed or {}) do

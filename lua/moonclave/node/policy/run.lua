@@ -8,8 +8,6 @@ rawset, _G = nil, _ENV
 local error, ipairs, pairs, tostring, type = error, ipairs, pairs, tostring, type
 local FUNCTIONS = { admit = true, plan = true }
 local NAMES = "admit and plan"
-local OLD_FUNCTIONS =
-  { promote = true, demote = true, evict = true, replace = true, prefer_leader = true }
 local PLAN_FIELDS =
   { voters = true, leader = true, remove = true, replicas = true, reasons = true }
 local policy -- the app's functions, and the default's for those that it does not define
@@ -39,8 +37,7 @@ local function check(own, source)
     local is_function = type(value) == "function"
     local at = is_function and defined_at(value) or line_of(source, tostring(name))
     if not FUNCTIONS[name] then
-      local hint = OLD_FUNCTIONS[name] and ". See `moonclave help old-releases`" or ""
-      fail("%s: a policy has no `%s`: it has %s%s", at, tostring(name), NAMES, hint)
+      fail("%s: a policy has no `%s`: it has %s", at, tostring(name), NAMES)
     end
     if not is_function then
       fail("%s: `%s` must be a function, it is a %s", at, name, type(value))

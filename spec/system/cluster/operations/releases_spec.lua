@@ -9,13 +9,10 @@ local uv = require "luv"
 
 for _, release in ipairs(releases.kept()) do
   describe("after release " .. release.version .. ", a node", function()
-    -- upgrades/backup_of_0_6_spec.lua restores the backup of 0.6.0.
-    if release.level > releases.LEVEL_0_6 then
-      cluster.it(
-        "finishes the work in its backup with the current modules",
-        function() checks.continue(release, "backup", true) end
-      )
-    end
+    cluster.it(
+      "finishes the work in its backup with the current modules",
+      function() checks.continue(release, "backup", true) end
+    )
 
     -- The level may change freely until the version is raised for the next release.
     if releases.is_candidate(release) and release.level >= channel.level_min then
@@ -133,7 +130,6 @@ describe("the data that a release of this tree would keep", function()
       { "formats", "formats", "mcL1", "mcL0", "mcL0.*a new level" },
       { "modules", "modules", "%.owner", ".holder", "holder.*owner.*a higher `version`" },
       { "same_or_rejected", "records", "formats: ", "%0ff", "is accepted.*formats: ff" },
-      { "modules_of_0_6", "modules", "%.owner", ".holder", "holder.*a higher `version`" },
     } do
       assert.matches(case[5], failure(checks[case[1]], table.unpack(case, 2, 4)))
     end

@@ -288,6 +288,16 @@ describe("a restore", function()
     end
   end)
 
+  it(
+    "of a backup from before 1.0.0-rc1 is rejected, with the advice to use that release",
+    function()
+      local w <close> = cluster { OLD }
+      local _, code, body = stage(w, { level_min = 4, level_max = 4 })
+      assert.equal("bad_request", code)
+      assert.matches("nothing has changed: it has level 4, .* release 1.0.0%-rc1", body.message)
+    end
+  )
+
   it("of a backup above the cluster's level is rejected alike by old and new nodes", function()
     local w <close> = cluster { NEW, NEW, OLD }
     local _, code, body = stage(w, NEW)

@@ -396,8 +396,7 @@ describe("an unknown node", function()
     assert.are.equal("version", say { lua_release = "5.3.6" })
     assert.are.equal("version", say { lua_release = "5.40.1" })
     for level, advice in pairs {
-      [3] = "restore a backup on release 0.6.0 or upgrade to it, .* Then take a backup",
-      [4] = "take a backup with release 0.6.0, .* `moonclave restore FILE %-%-app DIR`",
+      [4] = "move it to release 1.0.0%-rc1",
       [99] = "run releases with a common level",
     } do
       local _, code, text = w:hello("n2", "n1", { level_min = level, level_max = level })

@@ -107,7 +107,6 @@ describe("a nested call", function()
     ["a.add { m = 1 }"] = "^%[string .*:1: a.add has no argument 'm'",
     ["fsm.command 'a.sum'"] = "^%[string .*:1: the app has no command 'a.sum'",
     ["error { message = 'no code' }"] = "^no code",
-    ["fsm.try 'a.add'"] = "is now moonclave.try",
     ["moonclave.try(a.add())"] = "takes a function",
     ["while true do end"] = "steps",
   } do

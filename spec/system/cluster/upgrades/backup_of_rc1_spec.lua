@@ -1,0 +1,118 @@
+-- The kept backup of 1.0.0-rc1 is restored into a new cluster with `restore --app`.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local moonclave = require "moonclave"
+local nodes = require "support.kept.nodes"
+local releases = require "support.releases"
+local shell = require "support.shell"
+
+local RELEASE = releases.open(releases.FOLDER .. "/1.0.0-rc1")
+
+-- Makes the scenario's app count how often each piece of work reports its end.
+local COUNTING = [[
+for name, name_of in pairs {
+  finish = function(args) return args.name end,
+  finish_if_large = function() return "Retried timer" end,
+  finish_if_stocked = function(args) return args.name end,
+  finish_or_refuse = function(args) return args.name end,
+  flow_ended = function(run) return run.id end,
+  lease_ended = function(lease) return (next(lease.values)) end,
+} do
+  local original = fsm.commands[name]
+  fsm.commands[name] = function(state, args, ctx)
+    local work = name_of(args)
+    state.times = state.times or {}
+    state.times[work] = (state.times[work] or 0) + 1
+    return original(state, args, ctx)
+  end
+end
+function fsm.queries.times(state) return state.times end
+return fsm
+]]
+
+-- The names under which the backup's workflows, jobs, timers and leases report their end.
+local OPEN_WORK = {
+  "Agent",
+  "Cancelled",
+  "Cancelled compensated",
+  "Faulty",
+  "Fragile",
+  "Late mail",
+  "Late timer",
+  "Orphan",
+  "Parent",
+  "Parent/1-0fc29072.1",
+  "Parent/1-0fc29072.2",
+  "Parent/1-0fc29072.3",
+  "Postponed",
+  "Refused",
+  "Refused compensation",
+  "Refused timer",
+  "Report",
+  "Retried timer",
+  "Retrying",
+  "Signalled",
+  "Signalled/6-e9a4fd89",
+  "Stocked",
+  "Unlocked step",
+  "Unlocked timer",
+  "Waiting",
+}
+
+-- The scenario itself leaves two calls unanswered.
+local LAST_STEPS = {
+  { "answer", { result = 5 }, repeats = true },
+  { "answer", { result = 5 }, repeats = true },
+  { query = "finished", arguments = { name = "Retrying" }, gives = 5 },
+  { query = "finished", arguments = { name = "Postponed" }, gives = 5 },
+}
+
+describe("the kept backup of 1.0.0-rc1", function()
+  cluster.it(
+    "is restored with --app, and its workflows, jobs and timers finish once each",
+    function()
+      local kept <close> = releases.unpack(RELEASE)
+      local scenario = kept.path .. "/scenario"
+      local app = scenario .. "/app"
+      shell.write(
+        app .. "/fsm.lua",
+        (shell.read(app .. "/fsm.lua"):gsub("return fsm\n$", COUNTING))
+      )
+      local _ <close> = nodes.use_zones(kept.path .. "/zones")
+      local c <close> = cluster.started { nodes = 3 }
+      local function run(command, ...)
+        return cluster.moonclave(command, "--yes", "--addr=" .. c:address "n1", ...)
+      end
+
+      -- A deploy with --keep-data had left this timer without its command.
+      assert.matches(
+        "nothing has changed: 1 pending timer of wake cannot run[^;]*; %-%-force",
+        expect.exit(1, run("restore", kept.path .. "/backup", "--app", app))
+      )
+      expect.exit(0, run("restore", kept.path .. "/backup", "--app", app, "--force"))
+
+      local client <close> =
+        assert(moonclave.connect { addresses = { c:address "n1" }, timeout = 60 })
+      assert.equal(1, client:command("add", { amount = 1 }, { key = "Once" }))
+      local _, err = client:command("add", { amount = 2 }, { key = "Once" })
+      assert.equal("idempotency_conflict", err.code)
+
+      local steps = dofile(scenario .. "/steps.lua")
+      for _, part in ipairs {
+        steps.before_upgrade,
+        steps.after_upgrade,
+        { { run = { "repair", "time", "--forward", "--yes" } } },
+        steps.after_jump,
+        LAST_STEPS,
+      } do
+        nodes.run_steps(c, client, scenario, part)
+      end
+      local times, once = assert(client:query "times"), {}
+      times.Repeated, times.Scheduled = nil, nil -- These run every day.
+      for _, name in ipairs(OPEN_WORK) do
+        once[name] = 1
+      end
+      assert.same(once, times)
+    end
+  )
+end)
