@@ -19,7 +19,7 @@ files["examples/consul"] = { read_globals = { "moonclave", "null" } }
 files["examples/streams/api.lua"] = { read_globals = { "moonclave" } }
 files["examples/mcp"] = { read_globals = { "moonclave" } }
 files["examples/mcp/tools.lua"] = { std = "fsm" }
-files["scripts/verify/mcp/fixtures"] = { globals = { "moonclave" } }
+files["examples/mcp/spec/fixtures"] = { globals = { "moonclave" } }
 files["examples/counter"] = { std = "fsm" }
 files["lua/moonclave/modules"] = { std = "fsm", read_globals = { debug = { fields = { "traceback" } } } }
 files["src/template"] = { std = "+fsm+busted" }

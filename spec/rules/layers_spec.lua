@@ -537,7 +537,9 @@ describe("the rules for text", function()
     local found =
       lines_of [[find src lua examples spec -type f \( -name '*.[ch]' -o -name '*.cpp' -o -name '*.lua' \) | sort]]
     for _, path in
-      ipairs(lines_of "find scripts .ci -type f ! -name '*.md' ! -name '*.png' | sort")
+      ipairs(
+        lines_of "find scripts .ci examples/*/spec -type f ! -name '*.md' ! -name '*.png' | sort"
+      )
     do
       found[#found + 1] = path
     end

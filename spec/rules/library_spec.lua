@@ -35,7 +35,9 @@ describe("the guide, the examples and the template", function()
       find "README.md src/guide src/template examples -type f ! -path '*/node_modules/*'"
     local wrong = {}
     for _, path in ipairs(paths) do
-      wrong[path] = private_requires(shell.read(path))[1]
+      -- These checks run only in the source tree, and are not installed.
+      local is_check = path:find "^examples/[^/]+/spec/" and not path:find "_spec%.lua$"
+      wrong[path] = not is_check and private_requires(shell.read(path))[1] or nil
     end
     assert.is_true(#paths > 100)
     assert.same({}, wrong)

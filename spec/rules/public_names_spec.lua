@@ -40,7 +40,8 @@ local function shown_code()
   local find = "find examples src/template src/guide -name '*.lua' -o -name '*.md'"
   for _, path in ipairs(shell.lines(shell.must(find))) do
     if path:find "%.lua$" then
-      table.insert(texts, shell.read(path))
+      local is_check = path:find "^examples/[^/]+/spec/" and not path:find "_spec%.lua$"
+      if not is_check then table.insert(texts, shell.read(path)) end
     elseif not path:find "/appendix/" then
       for block in shell.read(path):gmatch "```lua[^\n]*(.-)```" do
         table.insert(texts, block)

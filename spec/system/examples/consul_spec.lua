@@ -1,7 +1,7 @@
 -- Short runs of the comparison between examples/consul and a real Consul.
 local shell = require "support.shell"
 
-local COMPARE = "lua5.4 scripts/verify/consul/compare.lua 500 1 %s"
+local COMPARE = "lua5.4 examples/consul/spec/compare.lua 500 1 %s"
 
 describe("the comparison with Consul #extra", function()
   if not shell.has "build/consul/bin/consul" then

@@ -1,8 +1,8 @@
--- Runs of scripts/verify/mcp.
+-- Runs of examples/mcp/spec.
 local depth = require "support.depth"
 local shell = require "support.shell"
 
-local RUN = "lua5.4 scripts/verify/mcp/run.lua %s"
+local RUN = "lua5.4 examples/mcp/spec/run.lua %s"
 
 describe("examples/mcp on real nodes #extra", function()
   local has_node = shell.has "build/mcp/node/bin/node"

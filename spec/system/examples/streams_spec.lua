@@ -1,7 +1,7 @@
--- Short runs of scripts/verify/streams.
+-- Short runs of examples/streams/spec.
 local shell = require "support.shell"
 
-local RUN = "lua5.4 scripts/verify/streams/run.lua %s"
+local RUN = "lua5.4 examples/streams/spec/run.lua %s"
 
 describe("examples/streams on real nodes #extra", function()
   local has_node = shell.run "node --version | grep -q '^v[2-9][0-9]'" == 0

@@ -1,7 +1,7 @@
 -- Traefik reads its routes from Moonclave, and follows their changes with blocking queries.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
-local testbed = require "consul.testbed"
+local testbed = require "testbed"
 local uv = require "luv"
 
 local TRAEFIK = shell.here .. "/build/consul-clients/bin/traefik"

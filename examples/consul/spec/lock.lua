@@ -2,7 +2,7 @@
 -- without waiting, so the kernel detects every overlap.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
-local testbed = require "consul.testbed"
+local testbed = require "testbed"
 
 local CONSUL = shell.here .. "/build/consul/bin/consul"
 local SECTION_S = { 0.1, 0.1, 0.3, 0.3, 1, 3 } -- by contender; the longest outlasts an election

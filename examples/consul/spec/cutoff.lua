@@ -2,7 +2,7 @@
 -- on the majority's side starts. No proxy closes its connection, so only its watch can warn it.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
-local testbed = require "consul.testbed"
+local testbed = require "testbed"
 local uv = require "luv"
 
 local CONSUL = shell.here .. "/build/consul/bin/consul"

@@ -1,7 +1,7 @@
 -- OpenTofu keeps its state in Moonclave, and locks it during a run.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
-local testbed = require "consul.testbed"
+local testbed = require "testbed"
 local uv = require "luv"
 
 local TOFU = shell.here .. "/build/consul-clients/bin/tofu"

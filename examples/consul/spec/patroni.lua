@@ -1,7 +1,7 @@
 -- Patroni manages two Postgres servers, while a client tries to insert rows into both in turn.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
-local testbed = require "consul.testbed"
+local testbed = require "testbed"
 local uv = require "luv"
 
 local POSTGRES = shell.must "ls -dv /usr/lib/postgresql/*/bin/initdb":match "([^\n]+)/initdb\n$"

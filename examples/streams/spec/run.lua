@@ -58,7 +58,7 @@ function sections.kills(folder, count)
   local words = {
     "NODE_PATH=" .. PACKAGES .. "/node_modules",
     "node",
-    "scripts/verify/streams/client.cjs",
+    "examples/streams/spec/client.cjs",
     token,
   }
   for _, name in ipairs(c.names) do

@@ -1,14 +1,13 @@
 -- Sends the same random requests to a real Consul, and to examples/consul on three nodes with a
 -- secret. Stops with exit code 1 at the first difference. Run it from the top of the repository:
---   lua5.4 scripts/verify/consul/compare.lua [OPERATIONS [SEED [APP]]]
+--   lua5.4 examples/consul/spec/compare.lua [OPERATIONS [SEED [APP]]]
 --
 -- Several rounds run at once, each with its own keys and sessions, and with requests that depend
 -- only on the seed and its number. Each server chooses its own indexes and session ids, so those
 -- must correspond one to one. Statuses and everything else in the bodies must be equal,
 -- with the exceptions in `comparable_txn`.
 local build = os.getenv "MOONCLAVE_BUILD" or "build"
-package.path = "lua/?.lua;lua/?/init.lua;spec/?.lua;scripts/verify/consul/?.lua;"
-  .. package.path
+package.path = "lua/?.lua;lua/?/init.lua;spec/?.lua;examples/consul/spec/?.lua;" .. package.path
 package.cpath = ("%s/spec/?.so;%s/lua/?.so;%s"):format(build, build, package.cpath)
 
 local cluster = require "support.cluster"

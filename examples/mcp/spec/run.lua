@@ -17,8 +17,9 @@ local sections = {}
 -- of the same name.
 function sections.conformance(folder)
   local app = shell.quote(folder .. "/app")
-  shell.must("cp -r scripts/verify/mcp/fixtures %s", app)
-  shell.must("cp -r %s %s/example && mv %s/example/fsm.lua %s", shell.quote(APP), app, app, app)
+  shell.must("cp -r examples/mcp/spec/fixtures %s", app)
+  shell.must("mkdir %s/example && cp %s/*.lua %s/example", app, shell.quote(APP), app)
+  shell.must("mv %s/example/fsm.lua %s", app, app)
   local c <close> = cluster.started { app = folder .. "/app", stable = true, patient = true }
   local suite = PACKAGES .. "/node_modules/.bin/conformance"
   local words = { suite, "server", "--suite", "all", "--url", url(c, "n1") .. "/mcp" }
@@ -49,7 +50,7 @@ function sections.kills(folder, count)
   local words = {
     "NODE_PATH=" .. PACKAGES .. "/node_modules",
     NODE,
-    "scripts/verify/mcp/client.cjs",
+    "examples/mcp/spec/client.cjs",
     token "write",
   }
   for _, name in ipairs(c.names) do
