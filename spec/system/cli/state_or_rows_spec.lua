@@ -1,6 +1,7 @@
 -- Deploys, rollbacks, imports and restores protect SQL rows as they protect the state. The apps
 -- reach their data only through `each`, `put` and `clear`, which exist for both places.
 local cluster = require "support.cluster"
+local depth = require "support.depth"
 local expect = require "support.expect"
 local rollbacks = require "support.rollbacks"
 
@@ -285,7 +286,7 @@ describe("the dry run of a deploy", function()
   )
 
   cluster.it("finds no fault in correct rollbacks while clients and on_deploy write", function()
-    local found = rollbacks.run(4)
+    local found = rollbacks.run(depth(4, 4, 200))
     assert.same({ {}, {} }, { found.refused, found.inexact })
   end)
 
