@@ -1,6 +1,5 @@
 -- The releases with which the program must stay compatible (spec/rules/releases/README.md).
 local shell = require "support.shell"
-local uv = require "luv"
 
 local M = { FOLDER = "spec/rules/releases" }
 
@@ -37,24 +36,29 @@ function M.list(with_candidates)
   return list
 end
 
----Describes a folder of kept data as { version, level, path, converted }. The last is the folder
----of a candidate's converted scenario, if it has one (spec/support/converted/README.md).
+---Describes a folder of kept data as { version, level, path }.
 function M.open(path)
   local level = tonumber(shell.read(path .. "/LEVEL"))
-  local release = { version = path:match "[^/]*$", level = level, path = path }
-  local converted = "spec/support/converted/" .. release.version
-  if M.is_candidate(release) and uv.fs_stat(converted) then release.converted = converted end
-  return release
+  return { version = path:match "[^/]*$", level = level, path = path }
 end
 
----Returns a temporary folder with the data of a release from M.open, or only with the named part. A
----converted scenario replaces the release's own.
+-- The changes that the scenario of a candidate needs for the present interfaces, as a user would
+-- make them. Each is a file, a pattern, and its replacement.
+local CONVERSIONS = {
+  ["1.0.0-rc1"] = {},
+}
+
+---Returns a temporary folder with the data of a release from M.open, or only with the named part.
+---The scenario of a candidate is converted.
 function M.unpack(release, part)
   local folder = shell.folder()
   shell.must("tar -xJf '%s/data.tar.xz' -C '%s' %s", release.path, folder.path, part or "")
-  if release.converted then
-    local scenario = folder.path .. "/scenario"
-    shell.must("rm -rf '%s' && cp -r '%s' '%s'", scenario, release.converted, scenario)
+  local has_scenario = not part or part == "scenario"
+  for _, change in ipairs(has_scenario and CONVERSIONS[release.version] or {}) do
+    local path = folder.path .. "/scenario/" .. change[1]
+    local text, count = shell.read(path):gsub(change[2], change[3])
+    assert(count > 0, "the scenario lacks " .. change[2])
+    shell.write(path, text)
   end
   return folder
 end

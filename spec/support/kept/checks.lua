@@ -38,12 +38,12 @@ local function recorded(release, name)
   return releases.read_lines(("%s/%s.txt"):format(release.path, name))
 end
 
--- Writes the backup in `folder` again with another app, and returns the path of the new file.
-local function convert(folder, app)
+-- Replaces the backup in `folder` by one that has the scenario's app, with this program's modules.
+local function convert(folder)
   local _ <close> = nodes.use_zones(folder .. "/zones")
-  local new = folder .. "/converted"
-  nodes.must("restore", folder .. "/backup", "--app", app, "--output", new, "--force", "--yes")
-  return new
+  local old, new, app = folder .. "/backup", folder .. "/converted", folder .. "/scenario/app"
+  nodes.must("restore", old, "--app", app, "--output", new, "--force", "--yes")
+  assert(os.rename(new, old))
 end
 
 local function with_advice(advice, check)
@@ -69,8 +69,7 @@ end)
 
 M.backup = with_advice("The backups of all releases must stay readable.", function(release)
   local folder <close> = releases.unpack(release, "backup")
-  local new = release.converted and convert(folder.path, release.converted .. "/app")
-  assert_same(recorded(release, "backup"), observe.backup(folder.path, new))
+  assert_same(recorded(release, "backup"), observe.backup(folder.path))
 end)
 
 M.replay = with_advice(NEW_LEVEL, function(release)
@@ -106,17 +105,15 @@ M.modules = with_advice(NEW_VERSION, function(release)
   assert_same(of_same_versions(released, now), of_same_versions(now, released))
 end)
 
----Takes the `source` and `upgrades` of nodes.continue. Must be called within cluster.run.
+---Takes the `source` and `upgrades` of nodes.continue. The backup of a candidate is restored with
+---`--app`. Must be called within cluster.run.
 M.continue = with_advice(
   "The program must keep running the release's copies of the modules, and the current modules must "
     .. "take over their data. "
     .. NEW_LEVEL,
   function(release, source, upgrades)
     local folder <close> = releases.unpack(release)
-    if release.converted then
-      local new = convert(folder.path, release.converted .. "/app")
-      assert(os.rename(new, folder.path .. "/backup"))
-    end
+    if releases.is_candidate(release) and source == "backup" then convert(folder.path) end
     nodes.continue(folder.path, source, upgrades)
   end
 )

@@ -23,15 +23,14 @@ local function digest(bytes) return sha256.hex(bytes):sub(1, 16) end
 
 local function about(backup) return json.decode(must("restore", "--verify", backup, "--json")) end
 
----The position and the hash of the backup, and its values and rows. These are exported from the
----file `converted` if it is given.
-function M.backup(folder, converted)
+---The position and the hash of the backup, and its values and rows.
+function M.backup(folder)
   local found = about(folder .. "/backup")
   local lines = {}
   for _, field in ipairs { "index", "time_ms", "state_hash", "app", "sessions", "keys" } do
     add(lines, "%s %s", field, assert(found[field], field))
   end
-  local exported = shell.lines(must("export", "--backup", converted or folder .. "/backup"))
+  local exported = shell.lines(must("export", "--backup", folder .. "/backup"))
   return table.move(exported, 2, #exported - 1, #lines + 1, lines) -- without its head and its end
 end
 

@@ -90,13 +90,6 @@ describe("the data that a release of this tree would keep", function()
     )
   end
 
-  cluster.it("can be restored with a converted app, as a candidate may need #extra", function()
-    local candidate = releases.open(release.path)
-    candidate.converted = "spec/support/kept/scenario"
-    checks.backup(candidate)
-    checks.continue(candidate, "backup", true)
-  end)
-
   cluster.it("has the same formats in each run #extra", function() checks.formats(release) end)
 
   it("is small, and names no folder of this machine", function()

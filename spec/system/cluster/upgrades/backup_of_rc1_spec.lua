@@ -69,7 +69,7 @@ local LAST_STEPS = {
 
 describe("the kept backup of 1.0.0-rc1", function()
   cluster.it(
-    "is restored with --app, and its workflows, jobs and timers finish once each",
+    "needs --app for the worker halves, and then its workflows, jobs and timers finish once each",
     function()
       local kept <close> = releases.unpack(RELEASE)
       local scenario = kept.path .. "/scenario"
@@ -83,6 +83,11 @@ describe("the kept backup of 1.0.0-rc1", function()
       local function run(command, ...)
         return cluster.moonclave(command, "--yes", "--addr=" .. c:address "n1", ...)
       end
+
+      assert.matches(
+        "the app lacks moonclave.workflows.api, .* restore with %-%-app",
+        expect.exit(1, run("restore", kept.path .. "/backup"))
+      )
 
       -- A deploy with --keep-data had left this timer without its command.
       assert.matches(
