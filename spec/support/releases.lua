@@ -45,7 +45,10 @@ end
 -- The changes that the scenario of a candidate needs for the present interfaces, as a user would
 -- make them. Each is a file, a pattern, and its replacement.
 local CONVERSIONS = {
-  ["1.0.0-rc1"] = {},
+  ["1.0.0-rc1"] = {
+    -- An unfinished run of `exec --batches` can only be abandoned.
+    { "steps.lua", "batch%(2%)", '{ run = { "exec", "--abandon", "--yes" } }' },
+  },
 }
 
 ---Returns a temporary folder with the data of a release from M.open, or only with the named part.

@@ -18,8 +18,8 @@
     ". If it is a library's cache, name the library in fsm.reset_after_each_call, and make its " \
     "objects in the command, or in a module that you name there too"
 #define BATCHES_ADVICE \
-    "Make a large change in batches, with `moonclave exec --batches`: the code handles the items " \
-    "after `cursor`, and returns the last key. `moonclave help repair-data` has an example"
+    "Make a large change in batches, with `moonclave exec --each`, or lower its --batch-size. " \
+    "`moonclave help repair-data` has an example"
 
 /* The errors whose advice is the remedy of a limit. */
 static const struct limit_row {

@@ -4,13 +4,13 @@ local differences = require "moonclave.cli.differences"
 local errors = require "moonclave.base.errors"
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
-local json = require "moonclave.json"
 local printer = require "moonclave.base.printer"
 
 local M = {}
 
 local plural = format.plural
 
+local BATCH_SIZE = 1000
 local SQL_VERBS = { SELECT = true, INSERT = true, UPDATE = true, DELETE = true }
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
@@ -68,7 +68,23 @@ local function totals_text(report)
   return plural(report.total_rows, "row") .. " and " .. plural(report.total_keys, "key")
 end
 
+-- Formats the path of a row or an item in the table `each`.
+local function place_text(each, path)
+  return differences.cut(
+    each:find "^state%." and printer.state_path(path) or printer.path(path)
+  )
+end
+
 -- ---- running ----
+
+local ADVICE = {
+  cannot_walk = "--each takes the name of an SQL table, or a map such as state.users. Change "
+    .. "anything else with plain `moonclave exec`",
+  data_changed = "Run it again for a new preview. If the data keeps changing, add --skip-compare",
+  stray_write = "A new key counts too, and so does a delete that reaches other rows through a "
+    .. "reference. Make such changes with plain `moonclave exec`, or walk another table",
+  wrong_batch = "Another command has continued, restarted or abandoned the run",
+}
 
 -- Returns the report, or nil and an error. The session lets the client send a real run again after
 -- a failover. A dry run needs none, and its reply has old values, which no session should keep.
@@ -80,16 +96,16 @@ local function send(cluster, request, seconds)
     cluster:print(table.concat(lines_of_code { output = err.output }, "\n"))
   end
   err.message = tostring(err.message):gsub("[^\n]+", printable)
+  if request.each and type(err.stopped_at) == "table" then
+    err.message = ("at %s: %s"):format(place_text(request.each, err.stopped_at), err.message)
+  end
   if err.code == "too_many_changes" and not request.dry_run then
     err.message = err.message
-      .. ". Run it again for a new preview, or allow more with --max-rows or --max-keys"
+      .. (request.each and ". Allow" or ". Run it again for a new preview, or allow")
+      .. " more with --max-rows or --max-keys"
       .. (request.fingerprint and ", and --skip-compare" or "")
-  elseif err.code == "data_changed" then
-    err.message = err.message
-      .. ". Run it again for a new preview. If the data keeps changing, add --skip-compare"
-  elseif err.code == "wrong_batch" then
-    err.message = err.message
-      .. ". Another command has continued, restarted or abandoned the run"
+  elseif ADVICE[err.code] then
+    err.message = err.message .. ". " .. ADVICE[err.code]
   elseif
     err.message:find "^exec:1: " and SQL_VERBS[request.code:match("^%s*(%a*)"):upper()]
   then
@@ -120,71 +136,80 @@ Choose one of these flags (in the REPL, an option such as { resume = true }):
 -- Adds how to go on to the error of a batch.
 local function advise_on_batches(err, request)
   local advice
-  if err.code == "data_replaced" and request.cursor ~= nil then
-    advice = "The earlier batches may be undone: look at the data before you start again"
+  if err.code == "data_replaced" and request.batch > 1 then
+    advice =
+      "The earlier batches may be undone: look at the data, and at what --resume --dry-run shows"
   elseif request.batch == 1 and UNKNOWN[err.code] then
     advice = "The first batch may be applied: --resume --dry-run shows where the latest run is"
   elseif request.batch > 1 and err.code ~= "wrong_batch" then
     advice = "The earlier batches stay applied: continue with --resume"
   end
-  if advice then
-    err.message, err.cursor = err.message .. ". " .. advice, request.cursor
-  end
+  if advice then err.message = err.message .. ". " .. advice end
 end
 
--- Returns the progress of the unfinished run, or else nil and a text about the latest run.
-local function find_unfinished(cluster, seconds)
-  local progress = must(send(cluster, { code = "", dry_run = true }, seconds)).progress
-  if progress and progress.cursor then return progress end
-  local latest = progress and ("the latest one ended at " .. format.utc(progress.time))
-  return nil, latest or "the cluster has no record of one"
+-- Returns the progress of the latest run, or nil. Its `same_code` refers to empty code.
+local function latest_run(cluster, seconds)
+  return must(send(cluster, { code = "", dry_run = true }, seconds)).progress
 end
 
 local function describe(progress)
-  return ("%s applied, the last at %s, next cursor %s"):format(
+  return ("%s applied, the last at %s%s"):format(
     plural(progress.batches, "batch", "batches"),
     format.utc(progress.time),
-    printer.json(progress.cursor)
+    progress.position and ", up to " .. place_text(progress.each, progress.position) or ""
   )
 end
 
-local function require_unfinished(cluster, seconds)
-  local progress, why = find_unfinished(cluster, seconds)
-  return progress
-    or fail(
-      "not_found",
-      "nothing was changed, because no run of batches is unfinished: %s",
-      why
-    )
+local function require_unfinished(progress)
+  if progress and not progress.finished then return progress end
+  local why = progress and "the latest one ended at " .. format.utc(progress.time)
+    or "the cluster has no record of one"
+  fail("not_found", "nothing was changed, because no run of batches is unfinished: %s", why)
 end
 
+local FROM_RC1 = "nothing was changed, because a run of `exec --batches` from release 1.0.0-rc1 is "
+  .. "unfinished (%s). It cannot be continued: end it with `moonclave exec --abandon`, and skip the "
+  .. "rows that it has changed in your new code"
+
 -- Makes `request` the first batch of a new run, or the next batch of the unfinished one.
-local function choose_batch(cluster, request, options, seconds)
-  if options.resume then
-    local progress = require_unfinished(cluster, seconds)
-    request.run, request.batch = progress.run, progress.batches + 1
-    request.cursor = json.decode(printer.json(progress.cursor))
-    return
+local function choose_batch(request, progress, options)
+  local is_unfinished = progress and not progress.finished
+  if is_unfinished and not progress.each then
+    fail("unfinished_run", FROM_RC1, describe(progress))
   end
-  local progress = find_unfinished(cluster, seconds)
-  if progress and not options.restart then
+  request.batch_size = options.batch_size or BATCH_SIZE
+  if options.resume then
+    require_unfinished(progress)
+    request.each = options.each or progress.each
+    request.run, request.batch = progress.run, progress.batches + 1
+  elseif is_unfinished and not options.restart then
     local text = "nothing was changed, because a run of batches is unfinished: %s. %s"
     fail("unfinished_run", text, describe(progress), CHOICES)
+  else
+    request.each, request.batch = options.each, 1
+    request.replaces = is_unfinished and progress.run or nil
   end
-  request.batch, request.replaces = 1, progress and progress.run
+end
+
+-- Somebody who has not seen the end of a run may repeat its command.
+local function check_not_repeated(progress, options)
+  if not progress or not progress.same_code or progress.each ~= options.each then return end
+  local text = "nothing was changed, because the latest run has already walked %s with this code "
+    .. "(%s). To run it again, add --restart (in the REPL, { restart = true })"
+  fail("repeated_run", text, progress.each, describe(progress))
 end
 
 -- Returns the lines that say what a preview has to do with earlier batches.
 local function lines_of_progress(preview, options)
   local lines, progress = {}, preview.progress
-  local is_unfinished = progress and progress.cursor
+  local is_unfinished = progress and not progress.finished
   if options.resume then
     add(lines, "resumes", describe(progress))
     if not progress.same_code then add(lines, "warning", "its last batch ran other code") end
     if progress.epoch ~= preview.epoch then
       add(lines, "warning", "a restore or an import has come after its last batch")
     end
-    if progress.version and progress.version ~= preview.version then
+    if progress.version ~= preview.version then
       local text = "its last batch ran in version %d of the app, which now has version %d"
       add(lines, "warning", text:format(progress.version, preview.version))
     end
@@ -197,12 +222,11 @@ local function lines_of_progress(preview, options)
   return lines
 end
 
--- Replaces the unfinished run by one that does nothing.
 local function abandon(cluster, options, seconds)
-  local progress = require_unfinished(cluster, seconds)
+  local progress = require_unfinished(latest_run(cluster, seconds))
   local what = ("the unfinished run (%s). Its batches stay applied"):format(describe(progress))
   if not options.dry_run then cluster:confirm("this abandons " .. what) end
-  local request = { code = "", batch = 1, replaces = progress.run }
+  local request = { code = "", replaces = progress.run }
   request.dry_run, request.reason = options.dry_run, options.reason
   local report = must(send(cluster, request, seconds))
   return report, options.dry_run and "dry run: this would abandon " .. what or "abandoned"
@@ -219,28 +243,25 @@ local function run_batches(cluster, request, seconds)
     sum.batches, sum.index = sum.batches + 1, report.index
     sum.total_rows = sum.total_rows + report.total_rows
     sum.total_keys = sum.total_keys + report.total_keys
-    local reached = report.result and printer.json(report.result)
-    -- The next batch gets exactly what --cursor would give it.
-    request.cursor, report.result = reached and json.decode(reached), nil
-    local lines = lines_of_code(report)
-    local number = request.batch
-    request.batch, request.fingerprint, request.replaces = number + 1, nil, nil
-    add(lines, "batch " .. number, totals_text(report))
+    local lines, position = lines_of_code(report), report.position
+    local reached = position and ", up to " .. place_text(request.each, position) or ""
+    add(lines, "batch " .. request.batch, totals_text(report) .. reached)
     io.stderr:write(table.concat(lines, "\n"), "\n")
-  until not reached
+    request.batch, request.fingerprint, request.replaces = request.batch + 1, nil, nil
+  until not position
   return sum, "applied: " .. totals_text(sum)
 end
 
 local function check_options(code, options)
-  if options.abandon and (code ~= "" or options.resume or options.restart) then
+  if options.abandon and (code ~= "" or options.each or options.resume or options.restart) then
     fail(
       "usage",
-      "--abandon only ends the unfinished run: leave out the code, --resume and --restart"
+      "--abandon only ends the unfinished run: leave out the code, --each, --resume and --restart"
     )
   elseif options.resume and options.restart then
     fail("usage", "give either --resume or --restart")
-  elseif options.resume and options.cursor ~= nil then
-    fail("usage", "--resume takes the cursor from the cluster: leave out --cursor")
+  elseif (options.restart or options.batch_size) and not (options.each or options.resume) then
+    fail("usage", "--restart and --batch-size need --each")
   end
 end
 
@@ -249,17 +270,21 @@ end
 ---@param cluster table  as in cluster.lua. Each request gets the time that it has left now
 ---@param code string
 ---@param options { dry_run: boolean?, reason: string?, max_rows: integer?, max_keys: integer?,
----  batches: boolean?, cursor: any, resume: boolean?, restart: boolean?, abandon: boolean?,
----  skip_compare: boolean? }
+---  each: string?, batch_size: integer?, resume: boolean?, restart: boolean?,
+---  abandon: boolean?, skip_compare: boolean? }
 function M.run(cluster, code, options)
   check_options(code, options)
   local seconds = cluster:left()
   if options.abandon then return abandon(cluster, options, seconds) end
-  local request = { code = code, dry_run = true, cursor = options.cursor }
+  local request = { code = code, dry_run = true }
   request.max_rows, request.max_keys = options.max_rows, options.max_keys
-  local has_batches = options.batches or options.resume or options.restart
-  if has_batches then choose_batch(cluster, request, options, seconds) end
+  if options.each or options.resume then
+    choose_batch(request, latest_run(cluster, seconds), options)
+  end
   local preview = must(send(cluster, request, seconds))
+  if request.batch == 1 and not options.restart then
+    check_not_repeated(preview.progress, options)
+  end
   local shown = lines_of_progress(preview, options)
   table.insert(shown, preview_text(preview))
   if options.dry_run then return preview, table.concat(shown, "\n") end
@@ -267,14 +292,15 @@ function M.run(cluster, code, options)
   request.run, request.version = preview.run, preview.version
   if not options.skip_compare then request.fingerprint = preview.fingerprint end
   request.dry_run, request.reason, request.epoch = nil, options.reason, preview.epoch
+  if request.each then
+    local text = "this is one batch of %s, and later ones are neither previewed nor compared"
+    cluster:confirm(text:format(request.each))
+    return run_batches(cluster, request, seconds)
+  end
   request.max_rows = options.max_rows or preview.total_rows
   request.max_keys = options.max_keys or preview.total_keys
   local limits = totals_text { total_rows = request.max_rows, total_keys = request.max_keys }
-  local subject = has_batches
-      and "later batches are neither previewed nor compared, and each batch"
-    or "the transaction"
-  cluster:confirm(("%s may change up to %s"):format(subject, limits))
-  if has_batches then return run_batches(cluster, request, seconds) end
+  cluster:confirm("the transaction may change up to " .. limits)
   local report = must(send(cluster, request, seconds))
   local lines = lines_of_code(report)
   if table.concat(lines) == table.concat(lines_of_code(preview)) then lines = {} end

@@ -2,7 +2,7 @@
 -- change what its preview has shown, and a batch must be the next one of its run.
 -- src/script/fsm/features/exec.c provides `host`, and guide/reference/http.md describes the request
 -- and the result.
--- luacheck: read globals copy moonclave null range
+-- luacheck: read globals copy moonclave range
 local request, state, ctx, host, is_dry_run, app_version = ...
 
 local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
@@ -18,14 +18,15 @@ local SYSTEM_PARTS = {
 }
 -- This has no newline, so that the lines of the code keep their numbers. The to-be-closed variable
 -- prevents tail calls, after which an error could not name the line.
-local LOCALS = "local state, ctx, command, query, cursor, print%s = ...; local _exec <close>; "
-local BATCH_LOCALS = ", range, pairs, next"
+local LOCALS = "local state, ctx, command, query, print%s = ...; local _exec <close>; "
+local EACH_LOCALS = ", row, item_key, item"
 
 local FIELDS = {
   batch = "integer",
+  batch_size = "integer",
   code = "string",
-  cursor = "any",
   dry_run = "boolean",
+  each = "string",
   epoch = "integer",
   fingerprint = "string",
   max_keys = "integer",
@@ -49,12 +50,17 @@ local function check_request()
   for name, value in pairs(request) do
     local wanted = FIELDS[name]
     if not wanted then reject("bad_request", "a transaction has no argument `%s`", name) end
-    if wanted ~= "any" and (math.type(value) or type(value)) ~= wanted then
+    if (math.type(value) or type(value)) ~= wanted then
       reject("bad_request", "the argument `%s` must have the type %s", name, wanted)
     end
   end
-  if (request.run or request.replaces) and not request.batch then
-    reject("bad_request", "the arguments `run` and `replaces` need `batch`")
+  if request.each or request.batch or request.batch_size or request.run then
+    if not (request.each and request.batch and (request.batch_size or 0) > 0) then
+      reject(
+        "bad_request",
+        "a batch needs the arguments `each`, `batch` and a positive `batch_size`"
+      )
+    end
   end
 end
 
@@ -101,55 +107,71 @@ local function calls_of(kind, name)
   })
 end
 
--- For each table that a batch has iterated over, a list of the loops that have returned a key. Each
--- is a copy of its options, with that `first` key.
-local loops = {}
+-- ---- the rows and items of a batch ----
 
--- `sources` maps each key that range, pairs or next has returned to its table. If several tables
--- have the key, the one that was iterated first counts, so an outer loop wins over an inner one.
-local sources, ranks, ranked = {}, {}, 0
+-- The path of a row is the name of its table and the values of its key. The path of an item has
+-- its keys from the root of the state. These two functions take the path at which the previous batch
+-- has ended, if any. Their iterators return a path, and the values of EACH_LOCALS.
 
-local function note_key(values, key, ...)
-  if key == nil then return nil end
-  if not ranks[values] then
-    ranked = ranked + 1
-    ranks[values] = ranked
+local function walk_table(name, last)
+  local columns = host.key_columns(name)
+  if not columns then reject("cannot_walk", "the app has no SQL table `%s`", name) end
+  local after = last and {}
+  for i, column in ipairs(last and columns or {}) do
+    after[column] = last[1 + i]
   end
-  if not sources[key] or ranks[values] < ranks[sources[key]] then sources[key] = values end
-  return key, ...
-end
-
--- A batch has its own range, pairs and next, because its loops may have a cursor, unlike the loops
--- of the app's commands.
-local function noting_range(values, options)
-  local is_valid, step = pcall(range, values, options)
-  if not is_valid then error(step, 2) end
-  local loop = copy(options or {})
-  local function note(first, ...)
-    if first ~= nil and loop.first == nil then
-      loop.first, loops[values] = first, loops[values] or {}
-      table.insert(loops[values], loop)
+  local next_row = ctx.sql.range(name, "all", { after = after, limit = request.batch_size })
+  return function()
+    local row, path = next_row(), { name }
+    if not row then return nil end
+    for i, column in ipairs(columns) do
+      path[1 + i] = row[column]
     end
-    return note_key(values, first, ...)
+    return path, row
   end
-  return function() return note(step()) end
 end
 
--- Raises an error at the line of the code. Under pcall, a function does not know its own name.
-local function raise_from(name, err)
-  error(type(err) == "string" and err:gsub("to '%?'", "to '" .. name .. "'", 1) or err, 3)
+local function walk_map(place, last)
+  local names, map = {}, state
+  for name in place:gmatch "%.([^.]*)" do
+    names[#names + 1], map = name, type(map) == "table" and map[name]
+  end
+  if type(map) ~= "table" then reject("cannot_walk", "there is no map at %s", place) end
+  -- A map with integer keys may come to look like a list during the run.
+  if not last and host.is_list(table.unpack(names)) then
+    reject(
+      "cannot_walk",
+      "%s is a list, whose items move when others are added or removed",
+      place
+    )
+  end
+  local next_item = range(map, { after = last and last[#last], limit = request.batch_size })
+  return function()
+    local item_key, item = next_item()
+    if item_key == nil then return nil end
+    local path = copy(names)
+    path[#path + 1] = item_key
+    return path, nil, item_key, item
+  end
 end
 
-local function noting_pairs(values)
-  local is_valid, step, subject, start = pcall(pairs, values)
-  if not is_valid then raise_from("pairs", step) end
-  return function(...) return note_key(values, step(...)) end, subject, start
-end
+local STRAY_WRITE = "the code has written to %s outside the %s that it was given: this batch has "
+  .. "changed nothing"
 
-local function noting_next(values, last)
-  local is_valid, key, value = pcall(next, values, last)
-  if not is_valid then raise_from("next", key) end
-  return note_key(values, key, value)
+-- Calls run_code for each row or item of the batch. Returns the path of the last one, or nil if the
+-- table has ended.
+local function run_batch(run_code, last)
+  local is_map = request.each:find "^state%." ~= nil
+  local given = 0
+  for path, row, item_key, item in (is_map and walk_map or walk_table)(request.each, last) do
+    host.begin_item(path, is_map)
+    run_code(row, item_key, item)
+    if host.end_item() then
+      reject("stray_write", STRAY_WRITE, request.each, is_map and "item" or "row")
+    end
+    given, last = given + 1, path
+  end
+  return given == request.batch_size and last or nil
 end
 
 -- ---- differences ----
@@ -347,61 +369,8 @@ local function restore_within(outer, path, old)
   return true
 end
 
-local AHEAD = "the batch iterates over %s and inserts a %s ahead of its loop, where a later batch "
-  .. "would meet it: nothing was changed. Iterate in the other direction, with the option "
-  .. "`reverse` of a range, or insert into another table"
-
-local function precedes(a, b)
-  if type(a) ~= type(b) then return type(b) == "string" end
-  return a < b
-end
-
--- Returns true if a loop would reach the key if it had no end. Its `to` and `from` do not count,
--- because a later batch may move them.
-local function is_ahead(loop, key)
-  if key == loop.first or precedes(key, loop.first) == not loop.reverse then return false end
-  return not loop.prefix or type(key) == "string" and key:sub(1, #loop.prefix) == loop.prefix
-end
-
--- Most loops with pairs or next only read a record or a list, which may then get any key. So such a
--- loop counts only if the next cursor is one of its keys, or contains one. This maps its table to
--- the highest of those keys.
-local positions = {}
-
-local function note_positions(cursor)
-  if type(cursor) == "table" then
-    for _, inner in pairs(cursor) do
-      note_positions(inner)
-    end
-  elseif sources[cursor] and not loops[sources[cursor]] and type(cursor) ~= "boolean" then
-    local values = sources[cursor]
-    if precedes(positions[values] or -math.huge, cursor) then positions[values] = cursor end
-  end
-end
-
-local AHEAD_OF_PAIRS = "the batch reads %s with pairs or next, returns one of its keys and inserts "
-  .. "a higher key, which a later batch could meet: nothing was changed. Use a range with the "
-  .. "option `reverse`. If the cursor does not come from this table, loop over copy(%s)"
-
-local function check_new_key(path)
-  local parent = state
-  for i = 1, #path - 1 do
-    parent = parent[path[i]]
-  end
-  local key = path[#path]
-  local is_met = positions[parent] and not precedes(key, positions[parent])
-  for _, loop in ipairs(loops[parent] or {}) do
-    is_met = is_met or is_ahead(loop, key)
-  end
-  if is_met then
-    local name = table.concat({ "state", table.unpack(path, 1, #path - 1) }, ".")
-    if positions[parent] then reject("index_changed", AHEAD_OF_PAIRS, name, name) end
-    reject("index_changed", AHEAD, name, "key")
-  end
-end
-
 -- Adds `keys`, `timers` and `expiries` to the report, and returns their sum.
-local function add_keys(report, has_next_batch)
+local function add_keys(report)
   report.keys, report.timers, report.expiries = new_effects(), new_effects(), new_effects()
   report.keys.first = is_dry_run and moonclave.array {} or nil
   local writes = {}
@@ -424,9 +393,6 @@ local function add_keys(report, has_next_batch)
     end
     each_difference(write.path, write.old, write.new, function(old, new, becomes)
       local change = becomes and "changed" or change_of(old, new)
-      if change == "added" and write.is_in_app and has_next_batch then
-        check_new_key(write.path)
-      end
       effects[change] = effects[change] + math.max(count_values(old), count_values(new))
       show(effects, change, write.path, old, new, becomes)
     end)
@@ -434,30 +400,13 @@ local function add_keys(report, has_next_batch)
   return total_of(report.keys) + total_of(report.timers) + total_of(report.expiries)
 end
 
--- A later batch could meet a row again at its new place (the Halloween problem). Only the code
--- knows where that batch will continue, so a move in any direction is rejected, unless the row
--- leaves the prefix of the loop. A delete and an insert in one table count as a move.
-local REINSERTED = "the batch iterates over %s, deletes rows from it and inserts others, so a "
-  .. "later batch could change the new rows again: nothing was changed. Insert the rows in one run "
-  .. "whose loop moves away from the new keys, and delete the old rows in another"
-local MOVED = "the batch iterates over the index %s.%s and changes a row's values in it, so a "
-  .. "later batch could change that row again: nothing was changed. Iterate over the primary key "
-  .. 'instead, with ctx.sql.range("%s", "all", { after = cursor, limit = 1000 })'
-
 -- Adds `rows` to the report, and returns their number. A row that gets the same values again counts
 -- as changed, because feeds and keep_ms see that write.
-local function add_rows(report, has_next_batch)
-  local total, has_inserted_in_scan = 0, {}
+local function add_rows(report)
+  local total = 0
   report.rows = moonclave.object {}
-  host.each_written_row(function(path, old, new, arrives_in, is_inserted_ahead)
+  host.each_written_row(function(path, old, new)
     if not old and not new then return end
-    if is_inserted_ahead and has_next_batch then
-      reject("index_changed", AHEAD, path[1], "row")
-    end
-    if arrives_in and has_next_batch then
-      if old then reject("index_changed", MOVED, path[1], arrives_in, path[1]) end
-      has_inserted_in_scan[path[1]] = true
-    end
     if needs_fingerprint() then fingerprint_row(path, old, new) end
     local effects, change = report.rows[path[1]], change_of(old, new)
     if not effects then
@@ -465,9 +414,6 @@ local function add_rows(report, has_next_batch)
       report.rows[path[1]], effects.first = effects, is_dry_run and moonclave.array {} or nil
     end
     effects[change], total = effects[change] + 1, total + 1
-    if effects.removed > 0 and has_inserted_in_scan[path[1]] then
-      reject("index_changed", REINSERTED, path[1])
-    end
     if effects.first and not effects.more then
       each_difference(path, old, new, function(...) show(effects, change, path, ...) end)
     end
@@ -493,9 +439,10 @@ end
 
 -- ---- runs of batches ----
 
--- host.runs() returns a list of { id, batches, cursor, code_hash, epoch, version, time_ms }. A run
--- without a cursor has finished. health.c reads this list too. Only one run can be unfinished, so
--- the list has only the latest run. A backup of 1.0.0-rc1 may have several, which lack `version`.
+-- host.runs() returns a list of { id, each, batches, cursor, code_hash, epoch, version, time_ms }.
+-- `cursor` is the path at which the last batch has ended, and a run without one is over. health.c
+-- reads this list too. Only the latest run is stored. A backup of 1.0.0-rc1 may have several runs,
+-- which lack `each`, so that no batch can continue them.
 
 -- Returns the unfinished run, or else the latest one, or nil.
 local function current_run(runs)
@@ -505,7 +452,7 @@ local function current_run(runs)
   return runs[#runs]
 end
 
--- Corrected code cannot be told from unrelated code, so an unfinished run stops any new one.
+-- Checks that the request is the next batch of the run `id`. Returns that run's cursor, if any.
 local function check_batch(id, current)
   local run = current and current.id == id and current
   local applied = run and run.batches or 0
@@ -514,28 +461,23 @@ local function check_batch(id, current)
       "batch %d is not the next of its run, which has applied %d: nothing was changed"
     reject("wrong_batch", text, request.batch, applied)
   end
-  if not run and current and current.cursor and current.id ~= request.replaces then
+  if run and run.each ~= request.each then
+    reject("bad_request", "the run does not walk %s: nothing was changed", request.each)
+  end
+  return run and run.cursor or nil
+end
+
+-- Corrected code cannot be told from unrelated code, so an unfinished run stops any new one.
+local function check_no_other_run(id, current)
+  if current and current.cursor and current.id ~= id and current.id ~= request.replaces then
     reject("unfinished_run", "another run of batches is unfinished: nothing was changed")
   end
 end
 
--- Returns the hash of the cursor that a batch gets, if it gets one. The stored cursor is preferred,
--- because JSON may have changed the keys of the one in the request.
-local function hash_of_cursor(current)
-  if not request.batch or request.cursor == nil then return nil end
-  return host.hash(request.batch > 1 and current.cursor or request.cursor)
-end
-
-local OWN_CURSOR = "batch %d has returned its own cursor, so it would repeat for ever: nothing was "
-  .. "changed. Begin the loop after `cursor`, and return the last key, or nil at the end"
-
-local function keep_batch(id, runs, cursor)
-  local kept = {}
-  for _, run in ipairs(runs) do
-    if run.cursor and run.id ~= id and run.id ~= request.replaces then kept[#kept + 1] = run end
-  end
-  kept[#kept + 1] = {
+local function record_of_run(id, cursor)
+  return {
     id = id,
+    each = request.each,
     batches = request.batch,
     cursor = cursor,
     code_hash = host.hash(request.code),
@@ -543,14 +485,15 @@ local function keep_batch(id, runs, cursor)
     version = app_version,
     time_ms = ctx.time,
   }
-  host.keep_runs(kept)
 end
 
 local function progress_of(run)
   return {
     run = run.id,
+    each = run.each,
     batches = run.batches,
-    cursor = run.cursor,
+    finished = not run.cursor,
+    position = run.each and run.cursor,
     epoch = run.epoch,
     version = run.version,
     time = run.time_ms,
@@ -573,27 +516,23 @@ if request.version and request.version ~= app_version then
   reject("version_changed", text, request.version, app_version)
 end
 local run_id = request.run or request.batch and ctx.index
-local runs = (request.batch or is_dry_run) and host.runs() or {}
-local current = current_run(runs)
-if request.batch then check_batch(run_id, current) end
-local modules, cursor_hash = outline_of_modules(), hash_of_cursor(current)
-local locals = LOCALS:format(request.batch and BATCH_LOCALS or "")
+local changes_run = request.each or request.replaces
+local current = current_run((changes_run or is_dry_run) and host.runs() or {})
+local cursor = request.each and check_batch(run_id, current)
+if changes_run then check_no_other_run(run_id, current) end
+local modules = outline_of_modules()
+local locals = LOCALS:format(request.each and EACH_LOCALS or "")
 local code, problem = load(locals .. request.code, "@exec")
 if not code then reject("bad_request", "%s", problem) end
+local command, query = calls_of "command", calls_of "query"
+local function run_code(...) return result_of(code, state, ctx, command, query, host.print, ...) end
 host.begin_code()
-local result = result_of(
-  code,
-  state,
-  ctx,
-  calls_of "command",
-  calls_of "query",
-  request.cursor,
-  host.print,
-  noting_range,
-  noting_pairs,
-  noting_next
-)
-local report = { applied = not is_dry_run, run = run_id }
+local report, result = { applied = not is_dry_run, run = run_id }, nil
+if request.each then
+  report.position = run_batch(run_code, cursor)
+else
+  result = run_code()
+end
 report.result, report.output = host.begin_report(result)
 report.index, report.epoch = ctx.index - ctx.epoch, ctx.epoch
 if outline_of_modules() ~= modules then
@@ -602,13 +541,8 @@ if outline_of_modules() ~= modules then
     "a transaction cannot remove a module or change its version: use a deploy"
   )
 end
-local next_cursor = request.batch and report.result ~= null and report.result or nil
-if cursor_hash and next_cursor and host.hash(next_cursor) == cursor_hash then
-  reject("bad_request", OWN_CURSOR, request.batch)
-end
-note_positions(next_cursor)
-report.total_rows = add_rows(report, next_cursor ~= nil)
-report.total_keys = add_keys(report, next_cursor ~= nil)
+report.total_rows = add_rows(report)
+report.total_keys = add_keys(report)
 check_total("rows", report.total_rows, request.max_rows)
 check_total("keys", report.total_keys, request.max_keys)
 local fingerprint = ("%016x"):format(sum)
@@ -618,7 +552,10 @@ end
 if is_dry_run then
   report.fingerprint, report.version = fingerprint, app_version
   report.progress = current and progress_of(current)
-elseif request.batch then
-  keep_batch(run_id, runs, next_cursor)
+elseif request.each then
+  host.keep_runs { record_of_run(run_id, report.position) }
+elseif request.replaces and current then
+  current.cursor = nil
+  host.keep_runs { current }
 end
 return report

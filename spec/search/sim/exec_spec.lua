@@ -23,19 +23,27 @@ return fsm]]
 
 -- The code deletes rows that it has not read, so only the report has to read them.
 local CODE = [[
-command.add { n = cursor.n }
+local kind, n = %q, %d
+command.add { n = n }
 ctx.sql.delete("sums", "all", { from = math.random(9), to = 10 })
 state.recent[3].n = state.n
 table.insert(state.recent, 1, table.remove(state.recent))
 ctx.after(20, "add", { n = 0 })
-if cursor.kind == "rejected" then error { code = "unwanted" } end
+if kind == "rejected" then error { code = "unwanted" } end
 return query.sums()]]
 local KINDS = { "real", "real", "dry", "limited", "rejected" }
 local ERRORS = { limited = "too_many_changes", rejected = "unwanted" }
 
+-- Returns the arguments of `add`, or the values with which the code of a transaction begins.
+local function asked_by(operation)
+  if operation.name ~= "$exec" then return operation.arguments end
+  local kind, n = operation.arguments.code:match 'local kind, n = "(%a+)", (%d+)'
+  return { kind = kind, n = tonumber(n) }
+end
+
 local function step(sum, operation)
   local is_exec = operation.name == "$exec"
-  local asked = is_exec and operation.arguments.cursor or operation.arguments
+  local asked = asked_by(operation)
   local seen = sum + asked.n
   local after = asked.kind == "real" and seen or sum
   if operation.unknown then return true, after end
@@ -49,7 +57,7 @@ end
 local function run(seed, answered, spoil)
   local function exec(random)
     local kind = KINDS[random(#KINDS)]
-    local request = { code = CODE, cursor = { kind = kind, n = random(1000) } }
+    local request = { code = CODE:format(kind, random(1000)) }
     request.dry_run, request.max_rows = kind == "dry", kind == "limited" and 0 or nil
     if spoil then spoil(request) end
     return request, nil, { role = "admin", name = "test" }
@@ -64,7 +72,7 @@ local function run(seed, answered, spoil)
     model = { init = function() return 0 end, step = step },
     settings = { clients = spoil and 1 or 3, stale = 0, duration = spoil and 0.1 },
     answered = function(operation)
-      if operation.name == "$exec" then answered[operation.arguments.cursor.kind] = true end
+      if operation.name == "$exec" then answered[asked_by(operation).kind] = true end
     end,
   }
   local app =
@@ -88,7 +96,7 @@ describe("one-off transactions under all faults", function()
   for mistake, spoil in pairs {
     ["a dry run is applied"] = function(request) request.dry_run = false end,
     ["the code runs twice"] = function(request)
-      request.code = ("local function run() %s end run() return run()"):format(CODE)
+      request.code = ("local function run() %s end run() return run()"):format(request.code)
     end,
   } do
     it("violate the model if " .. mistake, function()

@@ -1,5 +1,5 @@
 -- `moonclave exec` on real nodes, and its entries in the other tools.
--- cluster/security/rules_spec.lua covers who may call it, and its event.
+-- exec_each_spec.lua covers --each, and cluster/security/rules_spec.lua who may call it.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
@@ -111,34 +111,8 @@ describe("moonclave exec", function()
       return { screen:ended(), all() }
     end
     assert.same({ 1, "500AAA" }, answer_after_change())
-    assert.same({ 1, "1000AAA" }, answer_after_change "--batches")
+    assert.same({ 1, "1000AAA" }, answer_after_change("--each", "orders"))
     assert.same({ 0, "100AAA" }, answer_after_change "--skip-compare")
-  end)
-
-  cluster.it("resumes killed batches without repeating or skipping one #extra", function()
-    start(1)
-    local code = [[assert(state.n == (cursor or 0), "repeated or skipped")
-      state.n = state.n + 1
-      return not state.ends and state.n]]
-    local words = { "exec", address(), "-e", code, "--batches", "--yes" }
-    local batches = cluster.process(cluster.program, words, { log = path "log" })
-    do
-      local _ <close> = setmetatable(
-        {},
-        { __close = function() cluster.signal(batches, "sigkill") end }
-      )
-      cluster.eventually("a batch is applied", function() return all() ~= "0AAA" end)
-    end
-    cluster.wait(batches)
-    must("snapshot", address())
-    c:kill "n1"
-    c:start()
-    apply "state.ends = true"
-    has(expect.exit(1, exec(code, "--batches", "--yes")), "--resume", "--restart", "--abandon")
-    must("backup", path "backup", address())
-    assert.equal(1, apply(code, "--resume").batches)
-    must("restore", path "backup", address(), "--yes")
-    has(expect.exit(0, exec(code, "--resume", "--yes")), "a restore or", "applied: 0 rows")
   end)
 
   cluster.it("ignores an answer that was typed before the preview", function()
@@ -163,85 +137,10 @@ describe("moonclave exec", function()
     assert.same({ 1, "0AAA" }, { screen:ended(), all() })
   end)
 
-  cluster.it("resumes, restarts or abandons failed batches only when it is told to", function()
-    start(1)
-    local code = [[local row = ctx.sql.get("orders", { id = (cursor or 0) + 1 })
-      if not row then return end
-      ctx.sql.put("orders", { id = row.id, ref = row.ref .. "x" })
-      assert(row.id < 3, "too early")
-      return row.id]]
-    local corrected = code:gsub("< 3", "< 4")
-    local function repl(text, option)
-      local input = ("exec(%q, { %s = true })"):format(text, option)
-      return cluster.moonclave("repl", c:address "n1", "-y", "-e", input)
-    end
-    has(expect.exit(1, exec(code, "--resume", "--yes")), "no run of batches is unfinished")
-    has(
-      expect.exit(1, exec(code, "--batches", "--yes")),
-      "later batches are neither previewed nor compared",
-      "exec:4: ",
-      "too early",
-      "stay applied: continue with --resume"
-    )
-    has(expect.exit(1, exec(corrected, "--batches", "--yes")), "2 batches applied", "--restart")
-    has(expect.exit(1, repl(corrected, "batches")), "resume = true")
-    has(expect.exit(0, exec(corrected, "--dry-run")), "does not resume")
-    has(
-      expect.exit(0, exec(corrected, "--restart", "--dry-run")),
-      "nothing is undone",
-      "orders[1]"
-    )
-    has(must("exec", address(), "--abandon", "--dry-run"), "would abandon")
-    has(expect.exit(0, exec(corrected, "--resume", "--dry-run")), "other code", "orders[3]")
-    assert.equal("0AxAxA", all())
-    local totals = apply(corrected, "--resume")
-    assert.same({ 2, 1 }, { totals.batches, totals.total_rows })
-    has(expect.exit(1, repl(corrected, "resume")), "the latest one ended at")
-    assert.equal("0AxAxAx", all())
-    expect.exit(1, exec(code, "--batches", "--yes"))
-    has(expect.exit(1, repl(code, "restart")), "nothing is undone", "too early")
-    has(must("exec", address(), "--abandon", "--yes"), "stay applied")
-    has(expect.exit(1, repl("", "abandon")), "no run of batches is unfinished")
-    assert.equal("0AxxxAxxxAx", all())
-    has(select(2, exec "error '\\27[2J'"), "\\27[2J")
-    has(select(2, exec("return 1", "--batches", "--yes")), "its own cursor")
-  end)
-
   cluster.it("shows the output of code that fails", function()
     start(1)
     has(expect.exit(1, exec "print(6 * 7) error 'no'"), "output    42\n", "exec:1: no")
-  end)
-
-  local ENDLESS = "state.n = 1 return (cursor or 0) + 1"
-
-  -- Runs a command of the program during endless batches, and waits until those have stopped.
-  local function interrupt_batches(...)
-    local words = { "exec", address(), "-e", ENDLESS, "--batches", "--yes" }
-    local batches = cluster.process(cluster.program, words, { log = path "log" })
-    local _ <close> = setmetatable(
-      {},
-      { __close = function() cluster.signal(batches, "sigkill") end }
-    )
-    cluster.eventually("a batch is applied", function() return all() == "1AAA" end)
-    must(...)
-    cluster.wait(batches)
-  end
-
-  cluster.it("stops its batches at a restore", function()
-    start(1)
-    must("backup", path "backup", address())
-    interrupt_batches("restore", path "backup", address(), "--yes")
-    assert.equal("0AAA", all())
-  end)
-
-  cluster.it("stops its batches at a migration, and warns of it when they resume", function()
-    start(1)
-    local migration = "fsm.version = 2 function fsm.migrate() return { n = 100 } end return fsm"
-    shell.write(path "app/fsm.lua", (FSM:gsub("return fsm$", migration)))
-    interrupt_batches("deploy", path "app", address(), "--yes")
-    assert.equal("100AAA", all())
-    has(shell.read(path "log"), "from 0 to 2", "The earlier batches stay applied")
-    has(expect.exit(0, exec("return", "--resume", "--yes")), "ran in version 0 of the app")
+    has(select(2, exec "error '\\27[2J'"), "\\27[2J")
   end)
 end)
 
@@ -324,12 +223,13 @@ describe("the entry of a one-off transaction", function()
         )
       )
     end
-    local index = apply(REPAIR, "--cursor=41").index
-    local session = debug(index, "cursor + 1\nn\nlocals\ns\nbt\nbreak exec:3\nc\nstate.n\nc\n")
+    apply "state.one = { a = 41 }"
+    local index = apply(REPAIR, "--each=state.one", "--batch-size=9").index
+    local session = debug(index, "item + 1\nn\nlocals\ns\nbt\nbreak exec:3\nc\nstate.n\nc\n")
     local profile = must("inspect", "replay", address(), "--profile", "--json")
     has(
       session,
-      'exec:1 in main chunk: local ref = "B"\ndebug> cursor + 1\n42\n',
+      'exec:1 in main chunk: local ref = "B"\ndebug> item + 1\n42\n',
       '\nref = "B"\ndebug> s\n',
       "* 0  fsm.lua:8 in fsm.commands.add\n  1  exec:2 in main chunk\ndebug>",
       "-- breakpoint 1\nexec:3 in main chunk: ctx.sql.update",
@@ -345,6 +245,9 @@ describe("the entry of a one-off transaction", function()
     local log = must("inspect", "log", c.nodes.n1.data)
     has(log, '\n     1 | local ref = "B"\n     2 | command.add', "$exec { code = 7 }")
     assert.not_matches("\27", log)
-    has(must("inspect", "log", c.nodes.n1.data, '--grep=ref = "B"'), "$exec { cursor = 41")
+    has(
+      must("inspect", "log", c.nodes.n1.data, '--grep=ref = "B"'),
+      "$exec { batch = 1, batch_size = 9"
+    )
   end)
 end)

@@ -1,5 +1,4 @@
 -- One-off transactions in the test kit: their effects, their reports, and their errors.
-local json = require "moonclave.json"
 local monitor = require "moonclave.node.monitor.app"
 local native = require "native.machine"
 local shell = require "support.shell"
@@ -15,8 +14,6 @@ fsm.sql = { tables = {
     indexes = { by_ref = { "ref", unique = true } } },
   lines = { key = { "id" }, columns = { id = "integer",
     owner = { type = "integer", references = "orders", on_delete = "cascade" } } },
-  tasks = { key = { "list", "id" }, columns = { list = "integer", id = "integer",
-    status = "string", rank = "integer" }, indexes = { by_status = { "status", "rank" } } },
   notes = { key = { "text" }, columns = { text = "string" } },
 }, queries = { refs = "SELECT ref FROM orders" } }
 function fsm.init() return { n = 0, list = { "a", "b" }, users = { ann = { age = 1, tags = { "x" } } } } end
@@ -245,201 +242,6 @@ describe("a one-off transaction", function()
     end)
   end)
 
-  describe("in a run of batches #extra", function()
-    local CODE = "state.n = state.n + 1 return state.n < 3 and { n = state.n }"
-    local function progress()
-      local found = assert(c:exec("", { dry_run = true })).progress
-      return { found.run, found.batches, found.cursor }
-    end
-    local function error_of(...) return select(2, c:exec(...)).code end
-
-    it("is applied only if it is the next batch, also after a deploy", function()
-      local run = assert(c:exec(CODE, { batch = 1 })).run
-      assert(c:deploy { ["fsm.lua"] = APP .. "-- changed" })
-      assert.equal("unfinished_run", error_of(CODE, { batch = 1 }))
-      assert.equal("unfinished_run", error_of(CODE .. " -- corrected", { batch = 1 }))
-      assert.equal("wrong_batch", error_of(CODE, { run = run, batch = 1 }))
-      assert.equal("wrong_batch", error_of(CODE, { run = run, batch = 3 }))
-      assert.equal("command_failed", error_of("error 'x'", { run = run, batch = 2 }))
-      assert.same({ run, 1, { n = 1 } }, progress())
-      assert(c:exec(CODE, { run = run, batch = 2 }))
-      assert(c:exec(CODE, { run = run, batch = 3 }))
-      assert.same({ run, 3 }, progress())
-      assert.equal("wrong_batch", error_of(CODE, { run = run, batch = 4 }))
-      assert(c:exec(CODE, { batch = 1 }))
-    end)
-
-    it("cannot move a row in an index that it iterates over, unless it is the last", function()
-      local LOOP = [[for row in ctx.sql.range(%q, "all", { limit = 2 }) do
-        ctx.sql.update("orders", { id = row.id }, { ref = row.ref .. %q })
-      end return %s]]
-      local function outcome(options, ...)
-        options.dry_run = true
-        local _, err = c:exec(LOOP:format(...), options)
-        return err and err.code or "ok"
-      end
-      assert.equal("index_changed", outcome({ batch = 1 }, "orders.by_ref", "x", 1))
-      assert.equal(
-        "index_changed",
-        error_of(LOOP:format("orders.by_ref", "x", 1), { batch = 1 })
-      )
-      assert.equal("ok", outcome({ batch = 1 }, "orders.by_ref", "", 1))
-      assert.equal("ok", outcome({ batch = 1 }, "orders.by_ref", "x", "nil"))
-      assert.equal("ok", outcome({ batch = 1 }, "orders", "x", 1))
-      assert.equal("ok", outcome({}, "orders.by_ref", "x", 1))
-    end)
-
-    describe("that loops over tasks", function()
-      local function outcome(range, body)
-        assert(c:exec [[ctx.sql.put("tasks", { list = 1, id = 1, status = "open", rank = 1 })]])
-        local code = [[for row in ctx.sql.range(%s) do
-          local key = { list = row.list, id = row.id } %s
-        end return 1]]
-        local _, err = c:exec(code:format(range, body), { batch = 1, dry_run = true })
-        return err and err.code or "ok"
-      end
-      local OPEN = '"tasks.by_status", { status = "open" }, { limit = 1 }'
-
-      it("can move a row out of the prefix of its loop, but not within it", function()
-        local UPDATE = 'ctx.sql.update("tasks", key, { %s })'
-        assert.equal("ok", outcome(OPEN, UPDATE:format 'status = "opened", rank = 2'))
-        assert.equal("index_changed", outcome(OPEN, UPDATE:format "rank = 2"))
-      end)
-
-      it("cannot insert a deleted row again where a later batch would meet it", function()
-        local MOVE = 'ctx.sql.delete("tasks", key) row.%s = 9 ctx.sql.put("tasks", row)'
-        local PAGE = '"tasks", { list = 1 }, { limit = 1 }'
-        for _, range in ipairs { '"tasks", "all"', PAGE, OPEN } do
-          assert.equal("index_changed", outcome(range, MOVE:format "id"), range)
-        end
-        assert.equal("ok", outcome(PAGE, MOVE:format "list"))
-        assert.equal("ok", outcome(PAGE, MOVE:format "rank"))
-        assert.equal("ok", outcome('"tasks", { list = 1 }', MOVE:format "id"))
-      end)
-
-      it("can insert a row behind its loop, but not ahead, even beyond its bounds", function()
-        local PAGE = '"tasks", { list = 1 }, { limit = 1, %s }'
-        for _, case in ipairs {
-          { "index_changed", PAGE:format "", 9 },
-          { "index_changed", PAGE:format "to = 9", 9 },
-          { "index_changed", PAGE:format "reverse = true", 0 },
-          { "index_changed", OPEN, 9 },
-          { "index_changed", PAGE:format "to = 8", 9 },
-          { "index_changed", PAGE:format "reverse = true, from = 1", 0 },
-          { "ok", PAGE:format "", 0 },
-          { "ok", PAGE:format "reverse = true, to = 8", 9 },
-          { "ok", PAGE:format "reverse = true", 9 },
-        } do
-          local body = ('row.id = %d ctx.sql.put("tasks", row)'):format(case[3])
-          assert.equal(case[1], outcome(case[2], body), case[2] .. case[3])
-        end
-        local UNLESS_FOUND = [[if not ctx.sql.range("orders.by_ref", { ref = "B" })() then
-          ctx.sql.insert("orders", { id = 99, ref = "B" })
-        end]]
-        assert.equal("ok", outcome(OPEN, UNLESS_FOUND))
-      end)
-    end)
-
-    it("can add a key behind its loop or outside its prefix, but not ahead", function()
-      local LOOP = "for name in range(state.users, { limit = 1, %s }) do %s = 1 end return 1"
-      for _, case in ipairs {
-        { "index_changed", "", "state.users.bob" },
-        { "index_changed", "to = 'bob'", "state.users.bob" },
-        { "index_changed", "prefix = 'a'", "state.users.anna" },
-        { "index_changed", "reverse = true", "state.users[7]" },
-        { "index_changed", "to = 'b'", "state.users.bob" },
-        { "index_changed", "reverse = true, from = 'a'", "state.users[7]" },
-        { "ok", "", "state.users.al" },
-        { "ok", "", "state.users.ann" },
-        { "ok", "", "state.users.ann.bob" },
-        { "ok", "", "state.bob" },
-        { "ok", "reverse = true, to = 'b'", "state.users.bob" },
-        { "ok", "prefix = 'a'", "state.users.bob" },
-        { "ok", "reverse = true", "state.users.bob" },
-      } do
-        local code = LOOP:format(case[2], case[3])
-        local _, err = c:exec(code, { batch = 1, dry_run = true })
-        assert.equal(case[1], err and err.code or "ok", code)
-      end
-      assert(c:exec(LOOP:format("", "state.users.bob")))
-      local _, err = c:exec("\nrange(state.users, { limt = 1 })", { batch = 1 })
-      assert.matches("^exec:2: .*limt", err.message)
-    end)
-
-    it("cannot add a key ahead of a cursor that comes from pairs or next", function()
-      assert(c:exec "state.t, state.other = { [2] = { 1, 2, 3, 4 }, [4] = {}, [6] = {} }, {}")
-      local function outcome(code, cursor)
-        local _, err = c:exec(code, { batch = 1, dry_run = true, cursor = cursor })
-        return err and err.code or "ok"
-      end
-      local WALKS = {
-        "local k, v = next(state.t, cursor) %s return k",
-        "for k, v in next, state.t, cursor do %s return { last = k, none = null } end",
-        "for k, v in pairs(state.t) do if k > (cursor or 0) then %s return k end end",
-        [[local keys = {}
-        for k in pairs(state.t) do keys[#keys + 1] = k > (cursor or 0) and k or nil end
-        local k, v = keys[1], state.t[ keys[1] ] %s return k]],
-      }
-      for body, wanted in pairs {
-        ["state.t[k + 1] = 1"] = "index_changed",
-        ["state.t[k * 10] = copy(v) state.t[k] = nil"] = "index_changed",
-        ["state.t[k + 1] = 1 k = next(state.t, k)"] = "index_changed",
-        ["state.t[k - 1] = 1"] = "ok",
-        ["state.t[k] = 1"] = "ok",
-        ["state.t[k] = nil"] = "ok",
-        ["for _ in pairs(v) do end v[#v + 1] = 1"] = "ok",
-        ["state.other[k] = 1 for _ in pairs(state.other) do end"] = "ok",
-      } do
-        for _, walk in ipairs(WALKS) do
-          local code = walk:format(body)
-          assert.same({ wanted, wanted }, { outcome(code), outcome(code, 2) }, code)
-        end
-      end
-      for _, code in ipairs {
-        "for k, v in range(state.t) do for _ in pairs(v) do end v[5] = 1 return k end",
-        "next(state.t) for k in range(state.t, { to = 2, reverse = true }) do state.t[9] = 1 "
-          .. "return k end",
-      } do
-        assert.equal("ok", outcome(code), code)
-      end
-      local APPENDS = "for _ in %s do end table.insert(state.list, 'c') return { id = 2 }"
-      local _, rejection = c:exec(APPENDS:format "pairs(state.list)", { batch = 1 })
-      assert.matches("loop over copy(state.list)", rejection.message, 1, true)
-      assert.equal("ok", outcome(APPENDS:format "pairs(copy(state.list))"))
-      for _, name in ipairs { "pairs", "next" } do
-        local _, err = c:exec(("\n%s(state.none)"):format(name), { batch = 1 })
-        assert.matches("^exec:2: bad argument #1 to '" .. name, err.message)
-      end
-    end)
-
-    it("changes nothing if it returns the cursor that it was given", function()
-      for _, result in ipairs { "7", "{ id = 7, list = 'a' }", "{ [7] = true }" } do
-        local code = "state.n = state.n + 1 return " .. result
-        local first = assert(c:exec(code, { batch = 1 }))
-        local before = c:query "all"
-        local second = { run = first.run, batch = 2 }
-        second.cursor = json.decode(json.encode(first.result))
-        assert.equal("bad_request", error_of(code, second))
-        assert.same(before, c:query "all")
-        assert(c:exec("", second))
-      end
-      local first = { batch = 1, cursor = { id = 7 } }
-      assert.equal("bad_request", error_of("return cursor", first))
-      assert(c:exec("cursor.id = 8 return cursor", first))
-    end)
-
-    it("replaces only the run that it names, and only if it is applied", function()
-      local old = assert(c:exec(CODE, { batch = 1 })).run
-      assert.equal("unfinished_run", error_of(CODE, { batch = 1, replaces = old + 1 }))
-      assert.equal("command_failed", error_of("error 'x'", { batch = 1, replaces = old }))
-      assert(c:exec(CODE, { batch = 1, replaces = old, dry_run = true }))
-      assert.same({ old, 1, { n = 1 } }, progress())
-      local new = assert(c:exec(CODE, { batch = 1, replaces = old })).run
-      assert.same({ new, 1, { n = 2 } }, progress())
-      assert.equal("wrong_batch", error_of(CODE, { run = old, batch = 2 }))
-    end)
-  end)
-
   it("rejects a query that is a SELECT #extra", function()
     local _, err = c:exec "if #query.refs {} == 0 then state.users = nil end"
     assert.matches("^exec:1: the query `refs` is a SELECT", err.message)
@@ -486,7 +288,7 @@ describe("a one-off transaction", function()
     for code, wanted in pairs {
       ["local x = = 1"] = "unexpected symbol",
       ["state.none.x = 1"] = "attempt to index",
-      ["while true do end"] = "endless loop.*%-%-batches",
+      ["while true do end"] = "endless loop.*%-%-each",
       ["x = 1"] = "the global 'x' cannot be set",
       ["os.time()"] = "not available",
       ["APP.commands.add = nil"] = "cannot",
@@ -515,10 +317,7 @@ describe("a one-off transaction", function()
         )
       )
     end
-    assert.matches(
-      "too much at once.*%-%-batches",
-      select(2, c:exec "state.users = nil").message
-    )
+    assert.matches("too much at once.*%-%-each", select(2, c:exec "state.users = nil").message)
   end)
 
   it(
@@ -545,6 +344,14 @@ end)
 
 describe("the entry of a one-off transaction", function()
   local function body_of(request) return native.body("$exec", request, nil, "admin.test") end
+  local function batch_of(number, code)
+    return body_of { code = code, each = "state.map", batch_size = 1, run = 1, batch = number }
+  end
+  local function machine_with_map()
+    local machine = support.machine(support.app "")
+    assert.equal("ok", (support.exec(machine, { code = "state.map = { a = 1, b = 2 }" })))
+    return machine
+  end
 
   it("is not charged for the text of the library, whose comments may change", function()
     local machine = support.machine(support.app "", { settings = { command_steps_max = 1000 } })
@@ -569,29 +376,26 @@ describe("the entry of a one-off transaction", function()
   end)
 
   it("stores the progress of a batch on a low disk, but no other data #extra", function()
-    local machine = support.machine(support.app "")
-    local function apply(index, code)
-      local entry = { index = index, no_growth = true }
-      return (machine:apply_bytes(entry, body_of { code = code, run = 1, batch = index - 1 }))
+    local machine = machine_with_map()
+    local function apply(number, code)
+      return (
+        machine:apply_bytes({ index = 2 + number, no_growth = true }, batch_of(number, code))
+      )
     end
-    assert.same(
-      { "ok", "state_full" },
-      { apply(2, "return 1"), apply(3, "state.more = 1 return 1") }
-    )
+    assert.same({ "ok", "state_full" }, { apply(1, ""), apply(2, "state.more = 1") })
   end)
 
   it("leaves a problem of health if its run stops, until that is ended #extra", function()
-    local machine = support.machine(support.app "")
+    local machine = machine_with_map()
     local function problems_at(time_ms)
       local status = { ready = true, tasks = {}, timers = {}, time_ms = time_ms, wall_ms = 0 }
       status.app_health = machine:health(time_ms)
       return monitor.problems(status)
     end
-    machine:apply_bytes({ index = 2, time = 5000 }, body_of { code = "return 1", batch = 1 })
+    machine:apply_bytes({ index = 3, time = 5000 }, batch_of(1, ""))
     assert.same({}, problems_at(14999))
     assert.matches("exec --abandon`", problems_at(15000)[1].text, 1, true)
-    local last = body_of { code = "return", run = 2, batch = 2 }
-    machine:apply_bytes({ index = 3, time = 15000 }, last)
+    machine:apply_bytes({ index = 4, time = 15000 }, body_of { code = "", replaces = 1 })
     assert.same({}, problems_at(90000))
   end)
 

@@ -142,7 +142,7 @@ struct slice fsm_dormant(const struct fsm *fsm);
  *   {"builds"?: as from fsm_write_builds, "kept_codes": {COMMAND: newest error code},
  *    "failed_timers": {COMMAND: {"count", "due_ms", "failed_ms", "pending"}},
  *    "fills"?: as from fsm_write_fills, "imports"?: the records of features/unfinished.c,
- *    "runs"?: {ID of an unfinished run of `exec --batches`: the time of its last batch},
+ *    "runs"?: {ID of an unfinished run of `exec --each`: the time of its last batch},
  *    "functions": {MODULE: {"result" or "error"}}, "kept_timers": {COMMAND: count}, "time_ms"}
  *
  * The MODULE "" is the app itself.

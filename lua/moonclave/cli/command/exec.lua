@@ -1,6 +1,5 @@
 local exec = require "moonclave.cli.exec"
 local flags = require "moonclave.cli.shell.flags"
-local json = require "moonclave.json"
 
 local function read_code(path)
   if path == "-" then return io.read "a" end
@@ -27,10 +26,15 @@ fails, nothing changes. The FILE `-` is the standard input.
 The command first shows what the code would change, and asks for confirmation. If the real run would
 change other rows, keys or values, it is rejected. The command needs the role `admin`.
 
-With --batches, the code runs again and again until it returns nil. Each run is a transaction of its
-own, and gets the result of the previous one as `cursor`. Only the first is previewed. The cluster
-stores the progress. After an interruption or an error, no other batches can start until you choose
---resume, --restart or --abandon.
+With --each, the code runs once for each `row` of an SQL table, or for each `item_key` and `item` of a
+map in the state, in key order. In that table it may change or delete only what it was given.
+
+  moonclave exec --each orders -e 'row.ref = row.ref:lower() ctx.sql.put("orders", row)'
+  moonclave exec --each state.users -e 'item.plan = item.plan or "free"'
+
+Each batch is a transaction of its own, and only the first is previewed. The cluster stores the
+position. After an interruption or an error, no other run can start until you choose --resume,
+--restart or --abandon.
 ]],
   topic = "repair-data",
   connects = true,
@@ -41,7 +45,7 @@ stores the progress. After an interruption or an error, no other batches can sta
     { "reason", "why you make this change, for the event and the log", value = "TEXT" },
     {
       "max-rows",
-      "how many rows a run may change (as many as in the preview)",
+      "how many rows it may change (as in the preview; with --each, any number per batch)",
       value = "N",
       min = 0,
       max = 1000000000,
@@ -54,11 +58,21 @@ stores the progress. After an interruption or an error, no other batches can sta
       max = 1000000000,
     },
     { "skip-compare", "apply it even if the data has changed since the preview" },
-    { "batches", "repeat the code until it returns nil" },
-    { "cursor", "the `cursor` of the first run", value = "JSON" },
-    { "resume", "continue the unfinished batches, also with corrected code" },
-    { "restart", "start the batches from the beginning instead; nothing is undone" },
-    { "abandon", "instead of code: end the unfinished batches; nothing is undone" },
+    {
+      "each",
+      "run the code for each row of a table, or each item of state.NAME",
+      value = "TABLE",
+    },
+    {
+      "batch-size",
+      "how many rows or items one transaction of --each handles (1000)",
+      value = "N",
+      min = 1,
+      max = 10000,
+    },
+    { "resume", "continue the unfinished run of --each, also with corrected code" },
+    { "restart", "start --each from the beginning again; nothing is undone" },
+    { "abandon", "instead of code: end the unfinished run; nothing is undone" },
     { "yes", "do not ask for confirmation" },
   },
   check = function(options)
@@ -72,9 +86,6 @@ stores the progress. After an interruption or an error, no other batches can sta
     options.code = options.eval and table.concat(options.eval, "\n")
       or without_header(read_code(options[1]))
     if not options.code:find "%S" then flags.usage "the code is empty" end
-    if not options.cursor then return end
-    local cursor, why = json.decode(options.cursor)
-    options.cursor = cursor or flags.usage("--cursor must be JSON: %s", why or "but not false")
   end,
   run = function(options, cluster) return exec.run(cluster, options.code, options) end,
 }

@@ -56,7 +56,7 @@ end
 
 local ENDED = "%s no longer has a fill: writes do not set it, and a put that omits it clears it"
 local KEPT = "%s keeps its existing values, although its fill has changed: correct wrong ones "
-  .. "with `moonclave exec --batches`"
+  .. "with `moonclave exec --each`"
 local NOT_RESTARTED = "the fill of %s does not restart, because commands may have cleared values: "
   .. "if rows lack one, `moonclave failures` lets you fill them or leave them"
 local ADDED = "%s gets a value in every row that lacks one, even if a command has cleared it"

@@ -78,7 +78,8 @@ local function inside(request, debug, state, ctx)
   -- The first line of a one-off transaction takes its variables from `...` (sandbox/exec.lua), but
   -- the debugger stops before that.
   local is_exec = info.source == "@exec" and info.what == "main"
-  for i, name in ipairs(is_exec and { "state", "ctx", "command", "query", "cursor" } or {}) do
+  local exec_locals = { "state", "ctx", "command", "query", "print", "row", "item_key", "item" }
+  for i, name in ipairs(is_exec and exec_locals or {}) do
     scope[name] = { (select(2, debug.getlocal(level, -i))) }
   end
   for i = 1, math.huge do

@@ -229,7 +229,7 @@ local function add_imports(problems, app_health)
 end
 
 local function add_stopped_runs(problems, app_health)
-  local text = "a run of `exec --batches` has stopped before its end: repeat its command with "
+  local text = "a run of `exec --each` has stopped before its end: repeat its command with "
     .. "--resume, or end it with `moonclave exec --abandon`"
   for _, id in ipairs(sorted_keys(app_health.runs)) do
     if math.abs(app_health.time_ms - app_health.runs[id]) >= IDLE_MS then

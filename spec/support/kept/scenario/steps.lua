@@ -35,14 +35,16 @@ local function resolve(action, kind)
   return { "$failures." .. action, { kind = kind, all = true }, gives = gives, repeats = true }
 end
 
--- A batch of a run of `moonclave exec --batches` that never finishes.
+-- A batch of a run of `moonclave exec --each` that never finishes.
 local function batch(number, rejects)
-  return { "$exec", { code = "return 1", run = 1, batch = number }, rejects = rejects }
+  local request =
+    { code = "print(row.id)", each = "codes", batch_size = 1, run = 1, batch = number }
+  return { "$exec", request, rejects = rejects }
 end
 
 local REPAIR = [[
 print(command.add { amount = 0 })
-state.counter = state.counter + cursor
+state.counter = state.counter + 5
 ctx.sql.update("tags", { id = 2 }, { name = "Repaired" })]]
 
 local IMPORT = {
@@ -154,10 +156,10 @@ return {
     { "rows", { id = 20, text = "twice" }, rejects = "duplicate" },
     { "tag", { id = 2, note = 20, name = "Later" }, gives = 20 },
     { "tag", { id = 3, note = 99, name = "Orphan" }, rejects = "missing_parent" },
-    { "$exec", { code = REPAIR, cursor = 5, dry_run = true } },
-    { "$exec", { code = REPAIR, cursor = 5, max_rows = 0 }, rejects = "too_many_changes" },
-    { "$exec", { code = REPAIR, cursor = 5, max_rows = 1, max_keys = 1, reason = "kept" } },
-    { "$exec", { code = REPAIR, cursor = 5, fingerprint = "other" }, rejects = "data_changed" },
+    { "$exec", { code = REPAIR, dry_run = true } },
+    { "$exec", { code = REPAIR, max_rows = 0 }, rejects = "too_many_changes" },
+    { "$exec", { code = REPAIR, max_rows = 1, max_keys = 1, reason = "kept" } },
+    { "$exec", { code = REPAIR, fingerprint = "other" }, rejects = "data_changed" },
     batch(1, "wrong_batch"),
     { "count", { by = 1 }, gives = 16 },
     { "compute", { text = "Soon gone", ms = 1 } },

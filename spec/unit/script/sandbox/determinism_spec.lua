@@ -101,7 +101,7 @@ function WAYS.timer(machine, arguments)
 end
 
 function WAYS.exec(machine, arguments)
-  local request = { code = "command.run(cursor)", cursor = arguments, dry_run = true }
+  local request = { code = ("command.run { n = %d }"):format(arguments.n), dry_run = true }
   local preview = select(3, support.exec(machine, request))
   request.dry_run = false
   local code, reply, bytes = support.exec(machine, request)

@@ -23,10 +23,10 @@ end
 -- A transaction cannot see the locals of `before`, so it calls the app's command in that case.
 local function exec(body, options)
   options = options or {}
-  local code = options.before and "return command.run(cursor)"
-    or "local command = cursor; " .. body
+  local code = options.before and "return command.run {}" or "local command = {}; " .. body
   local machine = support.machine(support.app(body, options.before), options)
-  return support.exec(machine, { code = code, cursor = options.arguments or {} }, options.entry)
+  -- A transaction takes no `arguments`, but it is charged for them before it rejects them.
+  return support.exec(machine, { code = code, arguments = options.arguments }, options.entry)
 end
 
 function M.value(body, options)

@@ -62,9 +62,6 @@ struct fsm {
     struct random random;
     /* Set when a script gets a value that differs in each entry, such as the time (exec.c). */
     bool has_used_entry;
-    /* If not null, ctx.sql.range adds the encoded prefix of each loop as a key (exec.c). The value
-     * is true, or the bounds of the keys that follow the first rows of those loops. */
-    struct state_table *scanned;
     /* The SQL tables of the previous version during a deploy, and otherwise null. */
     const struct buffer *old_tables;
 

@@ -17,7 +17,7 @@
  *                 (features/dormant.c)
  *  11  fills      the filled columns in which rows may lack a value, if there are any (sql/fills.c)
  *  12  imports    the imports that have not ended, if there are any (features/unfinished.c)
- *  13  runs       the progress of the latest run of `exec --batches`, if any (features/exec.c)
+ *  13  runs       the progress of the latest run of `exec --each`, if any (features/exec.c)
  *  14  the highest version of the app that was rolled back, if any (upgrade.c)
  *
  * A part that is missing before a later one is 0. Numbers in strings have 8 bytes, big-endian. A

@@ -2,7 +2,8 @@
  * One-off transactions: a command whose argument is the Lua code to run. The code has the sandbox,
  * the limits and the transaction of any command. lua/moonclave/sandbox/exec.lua prepares it, and
  * describes its effects, for which this file finds the old and the new values. exec.lua also
- * compares those with the preview, and keeps the progress of batches.
+ * compares those with the preview. For `exec --each`, it calls the code for each row or item of a
+ * batch, and this file notices if the code writes to another one.
  *
  * A dry run is a log entry too, whose transaction is rolled back. So a preview and the real run
  * count in the same way, and neither needs a copy of the state.
@@ -47,6 +48,11 @@ struct exec {
     uint64_t before; /* as for fsm_is_full */
     int64_t last_id; /* before the code has run */
     bool is_reporting, is_repeatable;
+    /* The path of the row or item that the code was given, as a msgpack array, or no bytes. It is
+     * the name of an SQL table and the values of the key, or the keys from the app's root. */
+    struct buffer given;
+    size_t changes_start; /* the size of the overlay's changes when that was given */
+    bool is_in_map, has_strayed_in_map;
     struct buffer path, value, changes, low, high, output;
 };
 
@@ -92,9 +98,9 @@ static void mark_array(struct exec *exec)
     exec->path.size--;
 }
 
-static void save_old_value(void *context, struct state_table *table, const struct state_key *key)
+static void save_old_value(struct exec *exec, struct state_table *table,
+                           const struct state_key *key)
 {
-    struct exec *exec = context;
     if (exec->saved_bytes > SAVED_BYTES_MAX) return;
     buffer_clear(&exec->path);
     const bool is_unsaved = write_unsaved_path(exec, table);
@@ -233,48 +239,8 @@ static void push_stored_row(lua_State *L, const struct sql_table *table, struct 
     }
 }
 
-/* Returns true if the row is new or has moved in the index, and now has a prefix that the code has
- * iterated over. A null index means the primary key. */
-static bool arrives_in_scan(struct exec *exec, const struct sql_table *table,
-                            const struct sql_index *index, struct slice old, struct slice now)
-{
-    if (now.size == 0 || (index && !index_key_of_row(&exec->high, table, index, now))) return false;
-    if (old.size > 0 && (!index || !index_key_of_row(&exec->low, table, index, old) ||
-                         slice_equal(buffer_slice(&exec->low), buffer_slice(&exec->high))))
-        return false;
-    return rows_is_in_scan(exec->call.fsm, table, index, now, (struct slice){0}, &exec->low);
-}
-
-/* Returns true if a loop of the code would reach the row if it had no end but its prefix. */
-static bool is_ahead_of_scan(struct exec *exec, const struct sql_table *table, struct slice row)
-{
-    const struct fsm *fsm = exec->call.fsm;
-    for (uint32_t i = 0; i < table->named_count; i++) {
-        const struct sql_index *index = &table->named[i];
-        if (index_key_of_row(&exec->high, table, index, row) &&
-            rows_is_in_scan(fsm, table, index, row, buffer_slice(&exec->high), &exec->low))
-            return true;
-    }
-    key_of_row(&exec->high, table, row);
-    return rows_is_in_scan(fsm, table, NULL, row, buffer_slice(&exec->high), &exec->low);
-}
-
-/* Pushes the name of the first index for which arrives_in_scan is true. If there is none, pushes
- * the result for the primary key, as a boolean. */
-static void push_arrival(lua_State *L, struct exec *exec, const struct sql_table *table,
-                         struct slice old, struct slice now)
-{
-    for (uint32_t i = 0; i < table->named_count; i++) {
-        if (!arrives_in_scan(exec, table, &table->named[i], old, now)) continue;
-        value_push_text(L, table->named[i].name);
-        return;
-    }
-    lua_pushboolean(L, arrives_in_scan(exec, table, NULL, old, now));
-}
-
-/* (visit): calls visit(path, old row, new row, result of push_arrival, whether it was inserted
- * ahead of a loop) once for each row that was put or deleted. To read the old rows, the changes are
- * taken back for a moment. */
+/* (visit): calls visit(path, old row, new row) once for each row that was put or deleted. To read
+ * the old rows, the changes are taken back for a moment. */
 static int each_written_row(lua_State *L)
 {
     struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
@@ -296,16 +262,111 @@ static int each_written_row(lua_State *L)
         lua_pushvalue(L, VISIT);
         const struct sql_table *table = push_row_path(L, key);
         push_stored_row(L, table, old);
-        const struct slice now = rows_read_key(L, table, key);
-        push_stored_row(L, table, now);
-        push_arrival(L, exec, table, old, now);
-        lua_pushboolean(L, old.size == 0 && now.size > 0 && is_ahead_of_scan(exec, table, now));
-        lua_call(L, 5, 0);
+        push_stored_row(L, table, rows_read_key(L, table, key));
+        lua_call(L, 3, 0);
     }
     return 0;
 }
 
-/* ---- previews and batches ---- */
+/* ---- the rows and items of a batch ---- */
+
+/* (name) -> the list of the key's columns in that SQL table, or nothing for an unknown table */
+static int key_columns(lua_State *L)
+{
+    const struct sql_table *table =
+        rows_find_table(&fsm_of(L)->app->tables, sandbox_check_text(L, 1));
+    if (!table) return 0;
+    lua_newtable(L);
+    for (uint32_t i = 0; i < table->key_count; i++) {
+        value_push_text(L, table->columns[table->key[i]].name);
+        lua_rawseti(L, -2, 1 + i);
+    }
+    return 1;
+}
+
+/* (name ...) -> whether these keys lead from the app's root to a list */
+static int is_list(lua_State *L)
+{
+    struct state_value value = state_of_table(state_root(fsm_of(L)->state));
+    for (int i = 1; i <= lua_gettop(L) && value.type == STATE_TABLE; i++)
+        value = state_get(value.table, state_key_string(sandbox_check_text(L, i)));
+    lua_pushboolean(L, value.type == STATE_TABLE && !state_is_object(value.table));
+    return 1;
+}
+
+/* Returns a reader of the elements of exec->given. */
+static struct mp_reader read_given(const struct exec *exec)
+{
+    struct mp_reader path = mp_reader_of(buffer_slice(&exec->given));
+    mp_read_array(&path, &(uint32_t){0});
+    return path;
+}
+
+/* Returns true if a write to the key, or to the whole table if that is null, may change the walked
+ * map outside the given item. It consumes one element of that item's `path` for each level. */
+static bool strays_in_map(const struct state *state, const struct state_table *table,
+                          const struct state_key *key, struct mp_reader *path)
+{
+    struct state_key own_key;
+    const struct state_table *parent = state_parent(table, &own_key);
+    if (parent ? !strays_in_map(state, parent, &own_key, path) : table != state_root(state))
+        return false;
+    if (!key || mp_at_end(path)) return true;
+    const bool is_on_path = state_key_compare(*key, tree_read_key(path)) == 0;
+    const bool is_key_of_item = mp_at_end(path);
+    return is_key_of_item ? !is_on_path : is_on_path;
+}
+
+/* Returns true if a change since exec->changes_start covers another row of the walked table. */
+static bool has_strayed_in_table(struct exec *exec)
+{
+    const struct fsm *fsm = exec->call.fsm;
+    struct mp_reader path = read_given(exec);
+    struct slice name;
+    mp_read_string(&path, &name);
+    const struct sql_table *table = rows_find_table(&fsm->app->tables, name);
+    key_begin(&exec->path, table);
+    for (struct mp_item value; mp_read(&path, &value);)
+        key_append(&exec->path, value);
+    buffer_append_byte(&exec->path, KEY_ABOVE);
+    const struct slice high = buffer_slice(&exec->path), low = slice_of(high.data, high.size - 1);
+    struct mp_reader changes =
+        mp_reader_of(buffer_from(&fsm->rows->overlay.changes, exec->changes_start));
+    for (struct row_change change; change_read(&changes, &change);) {
+        if (!slice_equal(change.table, name)) continue;
+        change_bounds(table, &change, &exec->low, &exec->high);
+        if (!slice_equal(buffer_slice(&exec->low), low) ||
+            !slice_equal(buffer_slice(&exec->high), high))
+            return true;
+    }
+    return false;
+}
+
+/* (path, is_in_map): call it before the code gets the row or the item with that path. */
+static int begin_item(lua_State *L)
+{
+    struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    /* An error in the encoding must not leave a part of the path in exec->given. */
+    buffer_clear(&exec->value);
+    fsm_encode_plain(L, 1, &exec->value);
+    buffer_clear(&exec->given);
+    buffer_append_slice(&exec->given, buffer_slice(&exec->value));
+    exec->is_in_map = lua_toboolean(L, 2);
+    exec->changes_start = fsm_of(L)->rows->overlay.changes.size;
+    return 0;
+}
+
+/* () -> whether the code has written to the walked table outside its row or item. Shared tables
+ * become copies now, so that the code for a later item cannot change this one. */
+static int end_item(lua_State *L)
+{
+    struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    fsm_resolve_links(L);
+    lua_pushboolean(L, exec->is_in_map ? exec->has_strayed_in_map : has_strayed_in_table(exec));
+    return 1;
+}
+
+/* ---- previews and runs ---- */
 
 /* (value ...) -> an integer */
 static int hash_values(lua_State *L)
@@ -339,7 +400,7 @@ static int is_repeatable(lua_State *L)
 }
 
 /* () -> a copy of the table that keep_runs has stored, or nothing. This costs no steps, so that a
- * large cursor cannot stop other transactions. */
+ * long key cannot stop other transactions. */
 static int push_runs(lua_State *L)
 {
     struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
@@ -428,6 +489,15 @@ static int begin_report(lua_State *L)
     return 2;
 }
 
+static void before_write(void *context, struct state_table *table, const struct state_key *key)
+{
+    struct exec *exec = context;
+    save_old_value(exec, table, key);
+    if (!exec->is_in_map) return;
+    struct mp_reader path = read_given(exec);
+    if (strays_in_map(exec->call.fsm->state, table, key, &path)) exec->has_strayed_in_map = true;
+}
+
 /* The file is loaded again for each call, so that it leaves nothing in the VM. */
 static int run(lua_State *L)
 {
@@ -439,6 +509,10 @@ static int run(lua_State *L)
                                          {"begin_report", begin_report},
                                          {"each_written_key", each_written_key},
                                          {"each_written_row", each_written_row},
+                                         {"key_columns", key_columns},
+                                         {"is_list", is_list},
+                                         {"begin_item", begin_item},
+                                         {"end_item", end_item},
                                          {"is_select", is_select},
                                          {"hash", hash_values},
                                          {"begin_code", begin_code},
@@ -459,7 +533,7 @@ static int run(lua_State *L)
     luaL_setfuncs(L, functions, 1);
     lua_pushboolean(L, exec->call.is_dry_run);
     lua_pushinteger(L, fsm->app->version);
-    state_before_writes(fsm->state, save_old_value, exec);
+    state_before_writes(fsm->state, before_write, exec);
     lua_call(L, 6, 1);
     state_before_writes(fsm->state, NULL, NULL);
     fsm_set_limits(fsm, &fsm->settings);
@@ -490,20 +564,28 @@ static void add_position(struct exec *exec, size_t reply_start)
     buffer_append_slice(exec->call.reply, buffer_slice(&exec->value));
 }
 
-/* Adds the field `output` to an error, unless it is a rejection that has its own. */
-static void add_output(struct exec *exec, size_t reply_start)
+/* Adds a field to an error, unless that is a rejection which has its own. `value` is msgpack. */
+static void add_field(struct exec *exec, size_t reply_start, const char *name, struct slice value)
 {
     const struct slice reply = buffer_from(exec->call.reply, reply_start);
     struct mp_reader fields = mp_reader_of(reply);
     uint32_t count;
-    if (!mp_read_map(&fields, &count) || mp_map_get(reply, "output", &(struct slice){0})) return;
+    if (!mp_read_map(&fields, &count) || mp_map_get(reply, name, &(struct slice){0})) return;
     buffer_clear(&exec->value);
     mp_write_map(&exec->value, count + 1);
     buffer_append_slice(&exec->value, mp_rest(&fields));
-    mp_write_text(&exec->value, "output");
-    mp_write_string(&exec->value, buffer_slice(&exec->output));
+    mp_write_text(&exec->value, name);
+    buffer_append_slice(&exec->value, value);
     exec->call.reply->size = reply_start;
     buffer_append_slice(exec->call.reply, buffer_slice(&exec->value));
+}
+
+static void add_text(struct exec *exec, size_t reply_start, const char *name, struct slice text)
+{
+    if (text.size == 0) return;
+    buffer_clear(&exec->path);
+    mp_write_string(&exec->path, text);
+    add_field(exec, reply_start, name, buffer_slice(&exec->path));
 }
 
 bool exec_is_call(const struct fsm *fsm, struct slice name)
@@ -523,10 +605,7 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
     /* This must agree with events_exec, even if the map has the key twice. */
     exec.call.is_dry_run = mp_is_true(call->arguments, "dry_run");
     exec.call.skips_rollback_hooks = true;
-    fsm->scanned = state_build(true);
     const enum error_code code = fsm_call_command(&exec.call, before);
-    state_discard(fsm->scanned);
-    fsm->scanned = NULL;
     state_before_writes(fsm->state, NULL, NULL);
     fsm_set_limits(fsm, &fsm->settings);
     if (code != ERROR_OK) rows_end(fsm, false); /* The changes may have been taken back. */
@@ -537,9 +616,13 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
                fsm->budget.stop <= BUDGET_STACK) {
         add_position(&exec, reply_start);
     }
-    if (code != ERROR_OK && code != ERROR_TIMEOUT && exec.output.size > 0)
-        add_output(&exec, reply_start);
+    if (code != ERROR_OK && code != ERROR_TIMEOUT) {
+        add_text(&exec, reply_start, "output", buffer_slice(&exec.output));
+        if (exec.given.size > 0 && !exec.is_reporting)
+            add_field(&exec, reply_start, "stopped_at", buffer_slice(&exec.given));
+    }
     state_discard(exec.saved);
+    buffer_deinit(&exec.given);
     buffer_deinit(&exec.path);
     buffer_deinit(&exec.value);
     buffer_deinit(&exec.changes);

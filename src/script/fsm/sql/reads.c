@@ -28,7 +28,6 @@ struct iterator {
     struct row_page page;
     int64_t left; /* rows until the limit */
     bool reverse;
-    size_t noted_size; /* of its prefix, if that is in fsm->scanned and no row has been returned */
 };
 /* The upvalues of its function. RETURNED is a set of primary keys, and only for an index. */
 enum { ITERATOR = 1, LOW, HIGH, RETURNED };
@@ -559,40 +558,6 @@ static bool note_row(lua_State *L, const struct iterator *scan, struct slice row
     return is_new;
 }
 
-/* Reads a value of fsm->scanned. Returns false if no loop over that prefix has returned a row. */
-static bool read_keys_ahead(struct state_value noted, struct key_range *ahead)
-{
-    if (noted.type != STATE_STRING) return false;
-    struct mp_reader bounds = mp_reader_of(noted.string);
-    return mp_read_string(&bounds, &ahead->low) && mp_read_string(&bounds, &ahead->high);
-}
-
-/* Adds the keys that follow the iterator's first row to the range of its prefix in fsm->scanned.
- * They do not end at the loop's `to` or `from`, which a later batch may move. */
-static void note_keys_ahead(lua_State *L, struct iterator *scan)
-{
-    struct state_table *scanned = fsm_of(L)->scanned;
-    struct key_range ahead = {value_text(L, lua_upvalueindex(LOW)),
-                              value_text(L, lua_upvalueindex(HIGH))};
-    struct key_range earlier;
-    const struct state_key prefix = state_key_string(slice_of(ahead.low.data, scan->noted_size));
-    static const uint8_t above_all = KEY_ABOVE;
-    if (scan->reverse)
-        ahead.low = prefix.string;
-    else
-        ahead.high = slice_of(&above_all, 1);
-    if (read_keys_ahead(state_get(scanned, prefix), &earlier)) {
-        if (slice_compare(earlier.low, ahead.low) < 0) ahead.low = earlier.low;
-        if (slice_compare(earlier.high, ahead.high) > 0) ahead.high = earlier.high;
-    }
-    struct buffer bounds = {0};
-    mp_write_string(&bounds, ahead.low);
-    mp_write_string(&bounds, ahead.high);
-    state_put(NULL, scanned, prefix, state_string(buffer_slice(&bounds)));
-    buffer_deinit(&bounds);
-    scan->noted_size = 0;
-}
-
 static int next_row(lua_State *L)
 {
     struct iterator *scan = lua_touserdata(L, lua_upvalueindex(ITERATOR));
@@ -604,7 +569,6 @@ static int next_row(lua_State *L)
     while (row.size > 0 && !note_row(L, scan, row))
         row = take_row(L, scan);
     scan->left = row.size > 0 ? scan->left - 1 : 0;
-    if (row.size > 0 && scan->noted_size > 0) note_keys_ahead(L, scan);
     return rows_push_row(L, scan->table, row);
 }
 
@@ -641,48 +605,6 @@ static struct slice read_options(lua_State *L, struct mp_reader *reader, struct 
     return after;
 }
 
-bool rows_is_in_scan(const struct fsm *fsm, const struct sql_table *table,
-                     const struct sql_index *index, struct slice row, struct slice ahead_key,
-                     struct buffer *key)
-{
-    struct mp_item values[ROWS_COLUMNS_MAX];
-    row_values(table, row, values);
-    if (index)
-        key_begin_index(key, table, index);
-    else
-        key_begin(key, table);
-    for (uint32_t i = 0;; i++) {
-        const struct state_value noted =
-            state_get(fsm->scanned, state_key_string(buffer_slice(key)));
-        struct key_range ahead;
-        if (ahead_key.size == 0 && noted.type != STATE_NIL) return true;
-        if (read_keys_ahead(noted, &ahead) && slice_compare(ahead_key, ahead.low) >= 0 &&
-            slice_compare(ahead_key, ahead.high) < 0)
-            return true;
-        if (i == (index ? index->column_count : table->key_count)) return false;
-        if (index)
-            key_append_indexed(key, table, index, i, values[index->columns[i]]);
-        else
-            key_append(key, values[table->key[i]]);
-    }
-}
-
-/* Adds the prefix in sql->low, which has `count` columns, to fsm->scanned. It leaves out a prefix
- * of the primary key that is read without options, such as the lines of one order, because batches
- * do not continue such a loop. `options` is at the loop's encoded options. Returns the size of the
- * prefix, or 0 if it is left out. */
-static size_t note_scan(lua_State *L, const struct iterator *scan, uint32_t count,
-                        struct mp_reader options)
-{
-    struct fsm *fsm = fsm_of(L);
-    if (!fsm->scanned || (!scan->index && count > 0 && rows_open_fields(L, &options) == 0))
-        return 0;
-    const struct state_key prefix = state_key_string(buffer_slice(&fsm->sql->low));
-    if (state_get(fsm->scanned, prefix).type == STATE_NIL)
-        state_put(NULL, fsm->scanned, prefix, state_boolean(true));
-    return fsm->sql->low.size;
-}
-
 static int range(lua_State *L)
 {
     struct sql_buffers *sql = fsm_of(L)->sql;
@@ -704,10 +626,8 @@ static int range(lua_State *L)
     if (count == 0 && table->key_count > 1 && !is_all)
         luaL_error(L, "%s.%s is missing from the prefix", lua_tostring(L, 1),
                    value_push_text(L, table->columns[table->key[0]].name));
-    const size_t noted_size = note_scan(L, &order, count, reader);
     struct iterator *scan = lua_newuserdatauv(L, sizeof *scan, 0);
-    *scan = (struct iterator){table, order.index, .page.size = FIRST_PAGE_ROWS, .left = INT64_MAX,
-                              .noted_size = noted_size};
+    *scan = (struct iterator){table, order.index, .page.size = FIRST_PAGE_ROWS, .left = INT64_MAX};
     struct mp_reader after = mp_reader_of(read_options(L, &reader, scan, count)), head = after;
     if (scan->left <= ONE_PAGE_LIMIT) scan->page.size = ONE_PAGE_LIMIT;
     buffer_append_byte(&sql->high, KEY_ABOVE);

@@ -140,12 +140,6 @@ bool rows_has_parent(lua_State *L, const struct sql_table *table, const struct s
                      struct slice row);
 
 /* ---- reads.c ---- */
-/* Returns true if the row's key in the index, or its primary key if that is null, begins with a
- * prefix in fsm->scanned, which must not be null. Unless `ahead_key` is empty, it is that key, and
- * must also follow the first row of such a loop, in its direction. It overwrites `key`. */
-bool rows_is_in_scan(const struct fsm *fsm, const struct sql_table *table,
-                     const struct sql_index *index, struct slice row, struct slice ahead_key,
-                     struct buffer *key);
 /* A range of keys, from `low` on and below `high`. */
 struct key_range {
     struct slice low, high;
