@@ -56,7 +56,7 @@ static const struct row {
      "no longer lists it"},
     /* One-off transactions. */
     {"exec:", "(command_steps_max)", ENDLESS_LOOP BATCHES_ADVICE},
-    {"exec:", "changes too much at once", ". " BATCHES_ADVICE},
+    {"the transaction ", "changes too much at once", ". " BATCHES_ADVICE},
     /* Globals and libraries. */
     {"", "os.time()" UNAVAILABLE, ": use ctx.time"},
     {"", "os.date without a time" UNAVAILABLE, ": use ctx.time"},

@@ -11,6 +11,7 @@ local M = {}
 local plural = format.plural
 
 local BATCH_SIZE = 1000
+local DIFFERENCES_SHOWN = 10 -- of the state, and of each SQL table
 local SQL_VERBS = { SELECT = true, INSERT = true, UPDATE = true, DELETE = true }
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
@@ -31,7 +32,9 @@ local function add(lines, label, text) lines[#lines + 1] = ("%-9s %s"):format(la
 local function add_effects(lines, label, prefix, effects)
   if not counts_of(effects) then return end
   add(lines, label, prefix .. counts_of(effects))
-  if effects.first then differences.add_lines(lines, differences.texts(effects)) end
+  if effects.first then
+    differences.add_lines(lines, differences.texts(differences.shorten(effects)))
+  end
   if effects.more then add(lines, "", "...") end
 end
 
@@ -86,6 +89,15 @@ local ADVICE = {
   wrong_batch = "Another command has continued, restarted or abandoned the run",
 }
 
+-- A rejection, or an error in one of the app's functions, names the line of the code only in its
+-- traceback.
+local function message_with_line(err)
+  local message = tostring(err.message)
+  local line = type(err.traceback) == "string"
+    and ("\n" .. err.traceback):match "\n(exec:%d+: )"
+  return line and not message:find "^exec:" and line .. message or message
+end
+
 -- Returns the report, or nil and an error. The session lets the client send a real run again after
 -- a failover. A dry run needs none, and its reply has old values, which no session should keep.
 local function send(cluster, request, seconds)
@@ -95,7 +107,7 @@ local function send(cluster, request, seconds)
   if type(err.output) == "string" then
     cluster:print(table.concat(lines_of_code { output = err.output }, "\n"))
   end
-  err.message = tostring(err.message):gsub("[^\n]+", printable)
+  err.message = message_with_line(err):gsub("[^\n]+", printable)
   if request.each and type(err.stopped_at) == "table" then
     err.message = ("at %s: %s"):format(place_text(request.each, err.stopped_at), err.message)
   end
@@ -276,7 +288,7 @@ function M.run(cluster, code, options)
   check_options(code, options)
   local seconds = cluster:left()
   if options.abandon then return abandon(cluster, options, seconds) end
-  local request = { code = code, dry_run = true }
+  local request = { code = code, dry_run = true, differences = DIFFERENCES_SHOWN }
   request.max_rows, request.max_keys = options.max_rows, options.max_keys
   if options.each or options.resume then
     choose_batch(request, latest_run(cluster, seconds), options)
@@ -289,7 +301,7 @@ function M.run(cluster, code, options)
   table.insert(shown, preview_text(preview))
   if options.dry_run then return preview, table.concat(shown, "\n") end
   cluster:print(table.concat(shown, "\n"))
-  request.run, request.version = preview.run, preview.version
+  request.run, request.version, request.differences = preview.run, preview.version, nil
   if not options.skip_compare then request.fingerprint = preview.fingerprint end
   request.dry_run, request.reason, request.epoch = nil, options.reason, preview.epoch
   if request.each then

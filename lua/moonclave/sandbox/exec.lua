@@ -3,11 +3,9 @@
 -- src/script/fsm/features/exec.c provides `host`, and guide/reference/http.md describes the request
 -- and the result.
 -- luacheck: read globals copy moonclave range
-local request, state, ctx, host, is_dry_run, app_version = ...
+local request, state, ctx, host, is_dry_run, app_version, value_bytes_max = ...
 
-local SHOWN_MAX = 10 -- differences in the state, and in each SQL table
-local SHOWN_BYTES_MAX, SHOWN_KEYS_MAX = 200, 20 -- of one value in a difference
-local SAME_BYTES_MAX, CONTEXT_BYTES = 60, 20 -- before the first difference between two strings
+local LISTED_DEPTH_MAX = 16 -- of a value in a difference, which the report nests further
 -- The parts of the system root (system_root.c) that a report counts, and its names for them.
 local PART_TIMERS, PART_EXPIRIES, PART_FAILURES, PART_DORMANT = 2, 3, 9, 10
 local SYSTEM_PARTS = {
@@ -25,6 +23,7 @@ local FIELDS = {
   batch = "integer",
   batch_size = "integer",
   code = "string",
+  differences = "integer",
   dry_run = "boolean",
   each = "string",
   epoch = "integer",
@@ -176,19 +175,6 @@ end
 
 -- ---- differences ----
 
--- Reduces the size of a proper prefix so that it does not end within a UTF-8 character.
-local function whole_characters(text, bytes)
-  for size = bytes, bytes - 3, -1 do
-    if text:byte(size + 1) & 0xc0 ~= 0x80 then return size end
-  end
-  return bytes
-end
-
-local function cut(text, bytes_max)
-  if #text <= bytes_max then return text end
-  return text:sub(1, whole_characters(text, bytes_max)) .. " ..."
-end
-
 local function new_effects() return { added = 0, removed = 0, changed = 0 } end
 
 local function total_of(effects) return effects.added + effects.removed + effects.changed end
@@ -207,54 +193,51 @@ local function count_values(value)
   return math.max(total, 1)
 end
 
--- Returns a value of bounded size, or nil for a table that is too deep for that.
-local function shorten(value, depth)
-  if type(value) == "string" then return cut(value, SHOWN_BYTES_MAX) end
-  if type(value) ~= "table" then return value end
-  if depth == 0 then return nil end
-  local short = {}
+-- Returns an upper bound of a value's size as msgpack, or infinity if it is nested too deep.
+local function size_of(value, depth)
+  if type(value) == "string" then return 5 + #value end
+  if type(value) ~= "table" then return 9 end
+  if depth == 0 then return math.huge end
+  local bytes = 5
   for key, inner in pairs(value) do
-    key, inner = shorten(key), shorten(inner, depth - 1)
-    if inner == nil then return nil end
-    short[key] = inner
+    bytes = bytes + size_of(key) + size_of(inner, depth - 1)
   end
-  return short
+  return bytes
 end
 
-local function show_value(difference, side, value)
-  local values = count_values(value)
-  if values <= SHOWN_KEYS_MAX then difference[side] = shorten(value, 3) end
-  if value ~= nil and difference[side] == nil then difference[side .. "_keys"] = values end
+-- The paths and values of all differences share this space, so that the report fits into a reply.
+local free_bytes = value_bytes_max // 4
+
+local function reserve_space(value)
+  local bytes = size_of(value, LISTED_DEPTH_MAX)
+  if bytes > free_bytes then return false end
+  free_bytes = free_bytes - bytes
+  return true
 end
 
--- Leaves out a long common prefix of two strings, which would look equal once they are cut.
-local function from_first_difference(old, new)
-  local same, limit = 0, math.min(#old, #new)
-  while same < limit do
-    local middle = (same + limit + 1) // 2
-    if old:sub(same + 1, middle) == new:sub(same + 1, middle) then
-      same = middle
-    else
-      limit = middle - 1
-    end
+local function list_value(difference, side, value)
+  if type(value) == "table" and not reserve_space(value) then
+    difference[side .. "_keys"] = count_values(value)
+  elseif type(value) == "string" and not reserve_space(value) then
+    difference[side .. "_bytes"] = #value
+  else
+    difference[side] = value
   end
-  if same <= SAME_BYTES_MAX then return old, new end
-  local first = whole_characters(old, same - CONTEXT_BYTES) + 1
-  return "... " .. old:sub(first), "... " .. new:sub(first)
 end
 
 -- Only a dry run has a list of differences. The reply of a real run is kept for retries, and must
 -- not preserve the values that the transaction has erased.
-local function show(effects, change, path, old, new, becomes)
-  if not effects.first then return end
-  effects.more = #effects.first == SHOWN_MAX
+local function new_list()
+  return is_dry_run and request.differences and moonclave.array {} or nil
+end
+
+local function list_difference(effects, change, path, old, new, becomes)
+  if not effects.first or effects.more then return end
+  effects.more = #effects.first >= request.differences or not reserve_space(path)
   if effects.more then return end
-  local difference = { change = change, path = shorten(path, 1), becomes = becomes }
-  if type(old) == "string" and type(new) == "string" then
-    old, new = from_first_difference(old, new)
-  end
-  show_value(difference, "before", old)
-  show_value(difference, "after", new)
+  local difference = { change = change, path = copy(path), becomes = becomes }
+  list_value(difference, "before", old)
+  list_value(difference, "after", new)
   table.insert(effects.first, difference)
 end
 
@@ -372,7 +355,7 @@ end
 -- Adds `keys`, `timers` and `expiries` to the report, and returns their sum.
 local function add_keys(report)
   report.keys, report.timers, report.expiries = new_effects(), new_effects(), new_effects()
-  report.keys.first = is_dry_run and moonclave.array {} or nil
+  report.keys.first = new_list()
   local writes = {}
   host.each_written_key(function(is_in_app, path, old, new)
     local name, last =
@@ -394,7 +377,7 @@ local function add_keys(report)
     each_difference(write.path, write.old, write.new, function(old, new, becomes)
       local change = becomes and "changed" or change_of(old, new)
       effects[change] = effects[change] + math.max(count_values(old), count_values(new))
-      show(effects, change, write.path, old, new, becomes)
+      list_difference(effects, change, write.path, old, new, becomes)
     end)
   end
   return total_of(report.keys) + total_of(report.timers) + total_of(report.expiries)
@@ -411,11 +394,16 @@ local function add_rows(report)
     local effects, change = report.rows[path[1]], change_of(old, new)
     if not effects then
       effects = new_effects()
-      report.rows[path[1]], effects.first = effects, is_dry_run and moonclave.array {} or nil
+      report.rows[path[1]], effects.first = effects, new_list()
     end
     effects[change], total = effects[change] + 1, total + 1
     if effects.first and not effects.more then
-      each_difference(path, old, new, function(...) show(effects, change, path, ...) end)
+      each_difference(
+        path,
+        old,
+        new,
+        function(...) list_difference(effects, change, path, ...) end
+      )
     end
   end)
   return total

@@ -131,6 +131,7 @@ function kinds.exec(level, code)
   code = "for _ = 1, 30000 do end " .. code -- It must need more steps than loading the app does.
   local function body(is_dry_run)
     local request = { code = code, dry_run = is_dry_run, max_rows = 20, max_keys = 400 }
+    request.differences = 3
     return fsm.body("$exec", request, nil, "admin.")
   end
   local app = app_with "state.n = command.n"

@@ -57,7 +57,7 @@ end
 local function run(seed, answered, spoil)
   local function exec(random)
     local kind = KINDS[random(#KINDS)]
-    local request = { code = CODE:format(kind, random(1000)) }
+    local request = { code = CODE:format(kind, random(1000)), differences = 10 }
     request.dry_run, request.max_rows = kind == "dry", kind == "limited" and 0 or nil
     if spoil then spoil(request) end
     return request, nil, { role = "admin", name = "test" }

@@ -137,9 +137,27 @@ describe("moonclave exec", function()
     assert.same({ 1, "0AAA" }, { screen:ended(), all() })
   end)
 
-  cluster.it("shows the output of code that fails", function()
+  cluster.it("shortens the differences in its preview", function()
+    start(1)
+    apply "state.text = ('é'):rep(500)"
+    local code = [[state.text = state.text:sub(1, -3) .. "è"
+      state.big, state.huge = { ("x"):rep(21):byte(1, -1) }, ("x"):rep(5 << 20)
+      for id = 11, 21 do ctx.sql.put("orders", { id = id, ref = "B" }) end]]
+    local preview, same = expect.exit(0, exec(code, "--dry-run")), "... " .. ("é"):rep(10)
+    has(
+      preview,
+      ('"%sé" -> "%sè"'):format(same, same),
+      "{ 21 keys }",
+      "a string of 5242880 bytes"
+    )
+    assert.matches("orders%[20%][^\n]*\n +%.%.%.\n", preview)
+  end)
+
+  cluster.it("shows the output and the line of code that fails", function()
     start(1)
     has(expect.exit(1, exec "print(6 * 7) error 'no'"), "output    42\n", "exec:1: no")
+    has(expect.exit(1, exec "\ncommand.add {}"), "exec:2: fsm.lua:8: ")
+    has(expect.exit(1, exec "\nerror { code = 'no', message = 'never' }"), "exec:2: never")
     has(select(2, exec "error '\\27[2J'"), "\\27[2J")
   end)
 end)

@@ -46,7 +46,7 @@ describe("a one-off transaction", function()
     folder.remove()
   end)
 
-  local function preview(code) return assert(c:exec(code, { dry_run = true })) end
+  local function preview(code) return assert(c:exec(code, { dry_run = true, differences = 12 })) end
 
   it("changes nothing in a dry run, which shows the old and the new values", function()
     local code = [[ctx.sql.update("orders", { id = 1 }, { ref = "B" })
@@ -79,7 +79,7 @@ describe("a one-off transaction", function()
       { 40, 20, 20 },
       { report.total_rows, report.rows.orders.removed, report.rows.lines.removed }
     )
-    assert.same({ 10, true }, { #report.rows.orders.first, report.rows.orders.more })
+    assert.same({ 12, true }, { #report.rows.orders.first, report.rows.orders.more })
     assert.equal("A12", report.rows.orders.first[1].before.ref)
   end)
 
@@ -101,8 +101,8 @@ describe("a one-off transaction", function()
     assert.equal(1, preview("expire(state, 'n', ctx.time + 5)").expiries.added)
   end)
 
-  it("shows a new JSON type, the sign of a zero, and a change late in a string", function()
-    assert(c:exec "state.empty, state.zero, state.text = {}, 0.0, ('é'):rep(500)")
+  it("shows a new JSON type, and the sign of a zero", function()
+    assert(c:exec "state.empty, state.zero = {}, 0.0")
     assert.same(
       { { change = "changed", path = { "empty" }, becomes = "array" } },
       preview("state.empty = moonclave.array {}").keys.first
@@ -110,10 +110,24 @@ describe("a one-off transaction", function()
     assert.equal(1, preview("state.list = moonclave.object { 'a', 'b' }").total_keys)
     assert.equal(0, preview("state.list[1] = nil state.list = { 'a', 'b' }").total_keys)
     assert.equal(1, preview("state.zero = -0.0").total_keys)
-    local text = preview("state.text = state.text:sub(1, -3) .. 'è'").keys.first[1]
-    local same = "... " .. ("é"):rep(10)
-    assert.same({ same .. "é", same .. "è" }, { text.before, text.after })
   end)
+
+  it(
+    "lists whole values, but only the size of those that would not fit into a reply",
+    function()
+      local first = preview([[state.a, state.b = ("x"):rep(3 << 20), ("x"):rep(3 << 20)
+      state.c, state.d, state.e = { state.a, 1 }, 1, { "small" }
+      for _ = 1, 22 do state.d = { state.d } end]]).keys.first
+      assert.same({ 3 << 20, 3 << 20, 2, 1, { "small" } }, {
+        #first[1].after,
+        first[2].after_bytes,
+        first[3].after_keys,
+        first[4].after_keys,
+        first[5].after,
+      })
+      assert.is_nil(c:exec("state.n = 1", { dry_run = true }).keys.first)
+    end
+  )
 
   it("shows a JSON type that changes through writes to the table's keys", function()
     assert(c:exec "state.empty = {}")
@@ -301,7 +315,8 @@ describe("a one-off transaction", function()
       ["query.writes()"] = "query",
     } do
       local _, err = c:exec("state.n = 7 ctx.sql.delete('orders', { id = 1 })\n" .. code)
-      assert.matches("^exec:2: .*" .. wanted, err.message)
+      assert.matches(wanted, err.message)
+      assert.matches("exec:2: ", err.message .. (err.traceback or ""))
     end
     assert.same(before, c:query "all")
   end)

@@ -171,7 +171,7 @@ describe("deleting the parent of rows with set_null", function()
 
   it("shows the children as changed in the preview of a transaction", function()
     start()
-    local keys = assert(c:exec("ctx." .. DELETE, { dry_run = true })).rows.keys
+    local keys = assert(c:exec("ctx." .. DELETE, { dry_run = true, differences = 1 })).rows.keys
     assert.same({ 2, 1 }, { keys.changed, keys.first[1].before })
     assert.equal("1 1 2", values("keys", "user"))
   end)

@@ -156,7 +156,7 @@ return {
     { "rows", { id = 20, text = "twice" }, rejects = "duplicate" },
     { "tag", { id = 2, note = 20, name = "Later" }, gives = 20 },
     { "tag", { id = 3, note = 99, name = "Orphan" }, rejects = "missing_parent" },
-    { "$exec", { code = REPAIR, dry_run = true } },
+    { "$exec", { code = REPAIR, dry_run = true, differences = 10 } },
     { "$exec", { code = REPAIR, max_rows = 0 }, rejects = "too_many_changes" },
     { "$exec", { code = REPAIR, max_rows = 1, max_keys = 1, reason = "kept" } },
     { "$exec", { code = REPAIR, fingerprint = "other" }, rejects = "data_changed" },

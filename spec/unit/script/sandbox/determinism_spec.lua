@@ -101,7 +101,8 @@ function WAYS.timer(machine, arguments)
 end
 
 function WAYS.exec(machine, arguments)
-  local request = { code = ("command.run { n = %d }"):format(arguments.n), dry_run = true }
+  local request =
+    { code = ("command.run { n = %d }"):format(arguments.n), dry_run = true, differences = 10 }
   local preview = select(3, support.exec(machine, request))
   request.dry_run = false
   local code, reply, bytes = support.exec(machine, request)

@@ -33,9 +33,8 @@
 #define RUNS_EXCESS_PERCENT 100
 
 #define PAGE_ROWS  256
-#define ARRAY_MARK "\xc3"  /* true in msgpack, which no key can be */
-#define POSITION   "exec:" /* A line number of the code follows this. */
-#define TOO_MUCH   POSITION " the transaction changes too much at once"
+#define ARRAY_MARK "\xc3" /* true in msgpack, which no key can be */
+#define TOO_MUCH   "the transaction changes too much at once"
 
 struct exec {
     struct fsm_call call; /* the first field, so that the protected function finds the rest */
@@ -47,7 +46,7 @@ struct exec {
     size_t saved_bytes;
     uint64_t before; /* as for fsm_is_full */
     int64_t last_id; /* before the code has run */
-    bool is_reporting, is_repeatable;
+    bool is_in_code, is_reporting, is_repeatable;
     /* The path of the row or item that the code was given, as a msgpack array, or no bytes. It is
      * the name of an SQL table and the values of the key, or the keys from the app's root. */
     struct buffer given;
@@ -385,6 +384,7 @@ static int hash_values(lua_State *L)
 static int begin_code(lua_State *L)
 {
     struct exec *exec = lua_touserdata(L, lua_upvalueindex(1));
+    exec->is_in_code = true;
     exec->last_id = system_root_integer(fsm_of(L), PART_LAST_ID);
     fsm_of(L)->has_used_entry = false;
     return 0;
@@ -479,6 +479,7 @@ static int begin_report(lua_State *L)
     fsm_resolve_links(L);
     buffer_clear(&exec->value);
     if (!lua_isnil(L, 1)) fsm_encode_plain(L, 1, &exec->value);
+    exec->is_in_code = false;
     exec->is_reporting = true;
     exec->is_repeatable =
         !fsm->has_used_entry && system_root_integer(fsm, PART_LAST_ID) == exec->last_id;
@@ -533,35 +534,15 @@ static int run(lua_State *L)
     luaL_setfuncs(L, functions, 1);
     lua_pushboolean(L, exec->call.is_dry_run);
     lua_pushinteger(L, fsm->app->version);
+    lua_pushinteger(L, (lua_Integer)fsm->settings.value_bytes_max);
     state_before_writes(fsm->state, before_write, exec);
-    lua_call(L, 6, 1);
+    lua_call(L, 7, 1);
     state_before_writes(fsm->state, NULL, NULL);
     fsm_set_limits(fsm, &fsm->settings);
     fsm_encode_plain(L, lua_gettop(L), exec->call.reply);
     /* `health` warns about commands that come near the limit, but this one never runs again. */
     fsm->budget.steps_left = (int64_t)fsm->budget.steps_max;
     return 0;
-}
-
-/* A rejection, or an error in one of the app's functions, does not name the line of the code. So
- * this takes the line from the traceback, and puts it before the message of the reply. */
-static void add_position(struct exec *exec, size_t reply_start)
-{
-    const struct slice trace = buffer_slice(&exec->call.fsm->traceback);
-    const struct slice reply = buffer_from(exec->call.reply, reply_start);
-    struct slice message;
-    const uint8_t *newline =
-        trace.size > 0 ? memmem(trace.data, trace.size, "\n" POSITION, sizeof POSITION) : NULL;
-    if (!newline || !mp_get_string(reply, "message", &message)) return;
-    if (slice_take_prefix(&message, POSITION)) return;
-    struct slice frames = slice_from(trace, (size_t)(newline + 1 - trace.data));
-    const struct slice position = slice_split(&frames, ' ');
-    buffer_clear(&exec->path);
-    buffer_append_format(&exec->path, "%.*s ", SLICE_PRINTF(position));
-    buffer_append_slice(&exec->path, message);
-    reply_with_message(reply, buffer_slice(&exec->path), &exec->value);
-    exec->call.reply->size = reply_start;
-    buffer_append_slice(exec->call.reply, buffer_slice(&exec->value));
 }
 
 /* Adds a field to an error, unless that is a rejection which has its own. `value` is msgpack. */
@@ -612,13 +593,13 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
     if (code == ERROR_COMMAND_FAILED && exec.is_reporting && fsm->budget.stop == BUDGET_STEPS) {
         call->reply->size = reply_start;
         reply_write_error(call->reply, code, TOO_MUCH);
-    } else if ((code == ERROR_COMMAND_FAILED || code == ERROR_REJECTED) &&
-               fsm->budget.stop <= BUDGET_STACK) {
-        add_position(&exec, reply_start);
+    } else if (code == ERROR_REJECTED && exec.is_in_code && fsm->budget.stop <= BUDGET_STACK) {
+        /* Only this shows the line of the code at which a command has rejected its call. */
+        add_text(&exec, reply_start, "traceback", fsm_traceback(fsm));
     }
     if (code != ERROR_OK && code != ERROR_TIMEOUT) {
         add_text(&exec, reply_start, "output", buffer_slice(&exec.output));
-        if (exec.given.size > 0 && !exec.is_reporting)
+        if (exec.is_in_code && exec.given.size > 0)
             add_field(&exec, reply_start, "stopped_at", buffer_slice(&exec.given));
     }
     state_discard(exec.saved);
