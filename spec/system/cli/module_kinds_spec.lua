@@ -82,6 +82,19 @@ describe("a queue with jobs", function()
   end)
 end)
 
+describe("a module without a kind", function()
+  cluster.it("needs --force to become a queue, and so does the reverse", function()
+    local temporary <close> = shell.folder()
+    folder = temporary
+    local OWN =
+      'fsm.use("work", { version = 1, init = require "moonclave.queue"("", {}).init })'
+    local _ <close> = start(OWN)
+    has(deploy(1, QUEUE), "changes its kind from none to queue")
+    has(deploy(0, QUEUE, "--force"), "forced    the module work changes its kind")
+    has(deploy(1, OWN), "changes its kind from queue to none")
+  end)
+end)
+
 describe("the review of an app's own module", function()
   before_each(function() folder = shell.folder() end)
   after_each(function() folder.remove() end)

@@ -116,10 +116,16 @@ local function check_selects(found, machine, old_machine)
   end
 end
 
--- `running` has the kinds of the running app's modules by name, or is nil.
+-- `running` has the `modules` and the `kinds` of the running app, both by name, as the dormant data
+-- does.
 local function check_kinds(found, running, machine)
-  local stored = collections.merge({}, (found.status.dormant or {}).kinds)
-  found.changed_kinds = modules.changed_kinds(collections.merge(stored, running), machine)
+  local stored = {}
+  for _, owner in ipairs { running, found.status.dormant } do
+    for name in pairs(owner.modules or {}) do
+      stored[name] = owner.kinds[name] or modules.NO_KIND
+    end
+  end
+  found.changed_kinds = modules.changed_kinds(stored, machine)
 end
 
 local function check_space(options, cluster, found, tables)
@@ -205,8 +211,10 @@ local function dry_run(options, cluster, found)
     scripts.check(found, cluster, found.app.config, found.trial.machine, found.report.problems)
     local running = fsm.files(found.app.bundle)
     if found.contents["policy.lua"] or running["policy.lua"] then try_policy(cluster, found) end
-    local old_machine = found.trial.old_machine
-    check_kinds(found, old_machine and modules.kinds(old_machine), found.trial.machine)
+    local old = found.trial.old_machine
+    local declared = old and { modules = modules.versions(old), kinds = modules.kinds(old) }
+      or {}
+    check_kinds(found, declared, found.trial.machine)
     if not options.replaces then found.report.rollback = found.trial.try_rollback() end
   end
   if not options.replaces then check_source(found) end
@@ -227,7 +235,7 @@ local function check_without_state(options, cluster, found)
     )
   end
   check_selects(found, machine)
-  check_kinds(found, running.kinds, machine)
+  check_kinds(found, running, machine)
   -- If the tables do not fit, the cluster says why.
   local old = (running.sql or {}).tables or {}
   local fits, tables = pcall(stored_schema, {

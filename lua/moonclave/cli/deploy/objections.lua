@@ -80,8 +80,8 @@ function M.list(found)
   for _, change in ipairs(found.changed_kinds or {}) do
     add(
       doubts,
-      "the module %s changes its kind from %s to %s, and would misread the stored data: give the "
-        .. "new module another name, or first remove the old one and drop its dormant data",
+      "the module %s changes its kind from %s to %s, and may misread the stored data: unless it "
+        .. "is the same module, give it another name, or first drop the old one's data",
       change.name,
       change.from,
       change.to

@@ -1,5 +1,5 @@
 -- Reads the declarations of an app's modules (lua/moonclave/modules/fsm.lua).
-local M = {}
+local M = { NO_KIND = "none" }
 
 ---Returns the list of the modules of a machine's app. Each has its `name` in the app, its
 ---`version`, the `access` of its commands and queries, and perhaps a `kind`.
@@ -20,14 +20,14 @@ function M.versions(machine) return by_name(machine, "version") end
 function M.kinds(machine) return by_name(machine, "kind") end
 
 ---Returns a list of { name, from, to } for the modules of a machine's app that would get the data
----of another kind of module. `stored` has the known kinds of that data by name. `to` is "none" for
----a module without a kind.
+---of another kind of module. `stored` has the known kinds of that data by name. M.NO_KIND stands
+---for a module that declares none.
 function M.changed_kinds(stored, machine)
   local list = {}
   for _, module in ipairs(M.list(machine)) do
-    local from = stored[module.name]
-    if from and from ~= module.kind then
-      list[#list + 1] = { name = module.name, from = from, to = module.kind or "none" }
+    local from, to = stored[module.name], module.kind or M.NO_KIND
+    if from and from ~= to then
+      list[#list + 1] = { name = module.name, from = from, to = to }
     end
   end
   return list
