@@ -199,7 +199,7 @@ local function choose_batch(request, progress, options)
     fail("unfinished_run", text, describe(progress), CHOICES)
   else
     request.each, request.batch = options.each, 1
-    request.replaces = is_unfinished and progress.run or nil
+    request.replaces = progress and progress.run
   end
 end
 

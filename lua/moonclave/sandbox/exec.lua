@@ -109,8 +109,8 @@ end
 -- ---- the rows and items of a batch ----
 
 -- The path of a row is the name of its table and the values of its key. The path of an item has
--- its keys from the root of the state. These two functions take the path at which the previous batch
--- has ended, if any. Their iterators return a path, and the values of EACH_LOCALS.
+-- its keys from the root of the state. These two functions take the path at which the previous
+-- batch has ended, if any. Their iterators return a path, and the values of EACH_LOCALS.
 
 local function walk_table(name, last)
   local columns = host.key_columns(name)
@@ -455,10 +455,14 @@ local function check_batch(id, current)
   return run and run.cursor or nil
 end
 
--- Corrected code cannot be told from unrelated code, so an unfinished run stops any new one.
+-- Corrected code cannot be told from unrelated code, so an unfinished run stops any new one. So
+-- does a finished run that the new one's preview has not seen, because it may have done the work.
 local function check_no_other_run(id, current)
-  if current and current.cursor and current.id ~= id and current.id ~= request.replaces then
+  if not current or current.id == id or current.id == request.replaces then return end
+  if current.cursor then
     reject("unfinished_run", "another run of batches is unfinished: nothing was changed")
+  elseif request.run then
+    reject("wrong_batch", "another run has come after the preview: nothing was changed")
   end
 end
 

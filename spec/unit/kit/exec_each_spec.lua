@@ -204,6 +204,15 @@ describe("a batch of exec --each", function()
     assert.equal("wrong_batch", outcome("tasks", RAISE, { run = run, batch = 3 }))
   end)
 
+  it("is rejected if another run has finished since its preview", function()
+    local previewed = assert(batch("tasks", RAISE, { dry_run = true })).run
+    assert(c:exec "")
+    local other = assert(batch("tasks", RAISE, { batch_size = 100 })).run
+    assert.equal("wrong_batch", outcome("tasks", RAISE, { run = previewed }))
+    assert.equal("111111", c:query "ranks")
+    assert(batch("tasks", RAISE, { run = previewed, replaces = other }))
+  end)
+
   it("replaces only the run that it names, and only if it is applied", function()
     local old = assert(batch("tasks", "")).run
     assert.equal("unfinished_run", outcome("nodes", "", { replaces = old + 1 }))
