@@ -92,6 +92,7 @@ describe("a module without a kind", function()
     has(deploy(1, QUEUE), "changes its kind from none to queue")
     has(deploy(0, QUEUE, "--force"), "forced    the module work changes its kind")
     has(deploy(1, OWN), "changes its kind from queue to none")
+    has(tool(1, "rollback", "--yes"), "changes its kind from queue to none")
   end)
 end)
 

@@ -449,7 +449,6 @@ The deploy needs --force in these cases, and then lists them as `forced`:
   - The function of a `fill` or a `computed` column fails only with the new version.
   - Code would read such a column before a pass has written its new values in all rows.
   - A module reports a critical problem, such as open workflows that do not fit the new code.
-  - A module would get the data of another kind of module, which had the same name.
   - api.lua does not load here, perhaps because it needs something that only the nodes have.
   - Only the new policy.lua fails for the cluster's members, or would if one joined or died.
   - The dry run rejects the app while clients change rows, and the SQL tables cannot be copied.
@@ -458,6 +457,7 @@ Those findings are only reported for `moonclave rollback`, and if the app or a m
 `version`. The following ones need --force even then:
 
   - A rollback would convert data that the timers of an unfinished migration have not reached.
+  - A module would get the data of another kind of module, which had the same name.
   - A node lacks the disk space to change the SQL tables, for example to add an index.
   - The files have other built-in modules, and this program's release differs from the leader's.
 

@@ -79,7 +79,7 @@ function M.list(found)
   end
   for _, change in ipairs(found.changed_kinds or {}) do
     add(
-      doubts,
+      list,
       "the module %s changes its kind from %s to %s, and may misread the stored data: unless it "
         .. "is the same module, give it another name, or first drop the old one's data",
       change.name,
