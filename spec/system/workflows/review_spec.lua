@@ -125,6 +125,15 @@ function fsm.commands.save(_, given, ctx) ctx.sql.put("notes", { id = given.id, 
       assert.not_matches("only the new version", deploy(0, "--dry-run"))
     end)
 
+    cluster.it("a dry run warns of such a bug beside the workflows that do not fit", function()
+      local source = "%s function flows.define.other(flow) %s end"
+      local _ <close> = start(source:format(paying "ann", ""), 2)
+      send("start", '{"id":"o","name":"other"}')
+      write(source:format(paying "abe", "typo()"))
+      local text = deploy(0, "--dry-run", "--force")
+      has(text, "2 open workflows would be suspended", "flows: workflows named other are")
+    end)
+
     cluster.it(
       "a removal warns of the open workflows, which finish when it is undone",
       function()

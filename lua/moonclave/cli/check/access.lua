@@ -1,6 +1,7 @@
 -- Shows who may call what, for `check`, `deploy` and `restore`. `rules` are an app's effective
 -- access rules, from ../../worker/access.lua: { commands, queries, routes }, each a rule by name.
 local Rule = require "moonclave.worker.rule"
+local is_review = require "moonclave.cli.stored.modules".is_review
 local names = require "moonclave.base.names"
 
 local M = {}
@@ -13,15 +14,13 @@ local function needs_token(rule) return Rule.level(rule) > Rule.LEVELS.user end
 
 local function sort_key(rule) return Rule.level(rule) .. Rule.text(rule) end
 
--- Returns a list of { kind, name, rule }, in the order of kinds and names. The private internal
--- queries of modules are left out.
+-- Returns a list of { kind, name, rule }, in the order of kinds and names.
 local function entries_of(rules)
   local entries = {}
   for _, kind in ipairs(KINDS) do
     for _, name in ipairs(names.of(rules[kind])) do
-      local rule = rules[kind][name]
-      if not (rule == "internal" and name:find "^[%w_]+%._") then
-        entries[#entries + 1] = { kind = kind, name = name, rule = rule }
+      if not is_review(name) then
+        entries[#entries + 1] = { kind = kind, name = name, rule = rules[kind][name] }
       end
     end
   end

@@ -13,6 +13,7 @@ local dormant = require "moonclave.cli.deploy.dormant"
 local files = require "moonclave.cli.deploy.files"
 local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
+local is_review = require "moonclave.cli.stored.modules".is_review
 local modules = require "moonclave.cli.deploy.modules"
 local narrowing = require "moonclave.cli.deploy.narrowing"
 local printer = require "moonclave.base.printer"
@@ -37,7 +38,7 @@ local function missing(of, without)
   local list = {}
   local there = collections.set(without)
   for _, name in ipairs(of) do
-    list[#list + 1] = not there[name] and not reviews.is_review(name) and name or nil
+    list[#list + 1] = not there[name] and not is_review(name) and name or nil
   end
   return list
 end

@@ -8,7 +8,6 @@ local objection_to_problems = require "moonclave.node.monitor.app".objection_to_
 
 local M = {}
 
-local QUERY = "_review" -- as in lua/moonclave/modules/fsm.lua
 local INDENT = (" "):rep(10)
 
 -- Returns the problems in the result of a module's function. `failure` is the text of its error, if
@@ -29,16 +28,13 @@ local function problems_of(module, what, result, failure)
   return problems
 end
 
----Returns true if a query is the one through which a module's review is called.
-function M.is_review(query) return query:match "^[^.]+%.(.*)" == QUERY end
-
 ---Returns the list of the problems that the modules of a machine's app report for an occasion. The
 ---modules whose names are keys of `except`, which may be nil, are not asked.
 function M.run(machine, occasion, except)
   local problems = {}
   for _, module in ipairs(modules.list(machine)) do
-    if (module.access or {})[QUERY] and not (except or {})[module.name] then
-      local code, reply = machine:query(module.name .. "." .. QUERY, occasion)
+    if (module.access or {})[modules.REVIEW] and not (except or {})[module.name] then
+      local code, reply = machine:query(module.name .. "." .. modules.REVIEW, occasion)
       local failure = code ~= "ok" and (reply and reply.message or code) or nil
       collections.append(problems, problems_of(module.name, "review", reply or {}, failure))
     end
@@ -59,22 +55,26 @@ local function health_of(machine, time_ms)
 end
 
 ---Returns the health problems that the modules of the machine `new` have at a time, and that those
----of `old` have less often or not at all. Notes are left out, and so is an increase that a critical
----problem in `reviewed` has predicted under the same code.
+---of `old` have less often or not at all. Notes are left out, and so is a code whose whole increase
+---a critical problem in `reviewed` has predicted.
 function M.worse_health(old, new, time_ms, reviewed)
   local function code_of(one) return one.module .. "." .. one.code end
-  local before, predicted, worse = {}, {}, {}
+  local before, unexpected, increased, worse = {}, {}, {}, {}
   for _, one in ipairs(health_of(old, time_ms)) do
     before[code_of(one) .. one.message] = one.count
   end
   for _, one in ipairs(reviewed) do
-    if one.severity == "critical" then predicted[code_of(one)] = one.count end
+    if one.severity == "critical" then unexpected[code_of(one)] = -one.count end
   end
   for _, one in ipairs(health_of(new, time_ms)) do
     local increase = one.count - (before[code_of(one) .. one.message] or 0)
-    if one.severity ~= "note" and increase > (predicted[code_of(one)] or 0) then
-      worse[#worse + 1] = one
+    if one.severity ~= "note" and increase > 0 then
+      unexpected[code_of(one)] = (unexpected[code_of(one)] or 0) + increase
+      table.insert(increased, one)
     end
+  end
+  for _, one in ipairs(increased) do
+    if unexpected[code_of(one)] > 0 then table.insert(worse, one) end
   end
   return worse
 end

@@ -1,6 +1,12 @@
 -- Reads the declarations of an app's modules (lua/moonclave/modules/fsm.lua).
 local M = { NO_KIND = "none" }
 
+---The module's own name for the internal query that calls its `review`.
+M.REVIEW = "_review"
+
+---Returns true for the full name of such a query, which is not listed among the app's own.
+function M.is_review(name) return name:match "^[^.]+%.(.*)" == M.REVIEW end
+
 ---Returns the list of the modules of a machine's app. Each has its `name` in the app, its
 ---`version`, the `access` of its commands and queries, and perhaps a `kind`.
 function M.list(machine) return (machine:names().modules or {}).list or {} end

@@ -1,5 +1,6 @@
 -- Writes the annotations of an app's arguments, modules and rows for lua-language-server. They
 -- extend the classes in kit/meta, so the app's own code needs no annotations.
+local is_review = require "moonclave.cli.stored.modules".is_review
 local names = require "moonclave.base.names"
 local types = require "moonclave.sandbox.types"
 
@@ -71,7 +72,7 @@ local function type_of(out, class, declared, is_sent)
   return text
 end
 
--- The app defines the functions without a prefix, and calls the public ones of its modules.
+-- The app defines the functions without a prefix, and calls those of its modules.
 local function add_functions(out, machine)
   local declare, modules = machine:names().declare or {}, {}
   for _, kind in ipairs { "commands", "queries" } do
@@ -79,7 +80,7 @@ local function add_functions(out, machine)
     for _, name in ipairs(machine:names()[kind]) do
       local module, call = name:match "^([%w_]+)%.(.+)"
       local declared = types.arguments_of(declare[name]) or { type = "any" }
-      if module and not call:find "^_" then
+      if module and not is_review(name) then
         local args = type_of(out, class_of("app." .. kind, name), declared, true)
         modules[module] = modules[module] or {}
         table.insert(modules[module], field(call, ("fun(args?: %s): any, any"):format(args)))
