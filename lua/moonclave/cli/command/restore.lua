@@ -475,8 +475,8 @@ Workflows, jobs and schedules call outside services again, even in a test cluste
 command lists these effects before you confirm. If you only want to look at a backup or recover a
 part of it, see `moonclave help recover-data`.
 
-With --app, the backup's own app never runs, and APP takes its place. APP must have the same version,
-SQL tables and modules as the backup's app, because fsm.migrate does not run. Shipped modules
+With --app, APP takes the place of the backup's own app, none of whose commands runs. APP must have
+the same version, SQL tables and modules, because fsm.migrate does not run. Newer modules
 convert their data, and on_deploy runs. Pending timers and open workflows are checked first, and
 need --force if they do not fit APP.
 

@@ -62,8 +62,8 @@ local function stored_kinds(job)
   return loads and modules.kinds(machine) or {}
 end
 
-local function check_modules(job, machine)
-  local declared, differences = modules.versions(machine), {}
+local function check_modules(terminal, job, machine)
+  local declared, kinds, differences = modules.versions(machine), stored_kinds(job), {}
   local stored = {}
   for name, version in tree.entries(machine, (job.reader:roots()), "_modules") do
     stored[name] = version
@@ -77,12 +77,21 @@ local function check_modules(job, machine)
       add(differences, "its module %s has version %d instead of %s", name, to, from)
     end
   end
-  for _, one in ipairs(modules.changed_kinds(stored_kinds(job), machine)) do
+  for _, one in ipairs(modules.changed_kinds(kinds, machine)) do
     add(differences, "its module %s has the kind %s instead of %s", one.name, one.to, one.from)
   end
-  if not differences[1] then return end
-  local list = table.concat(differences, ", ")
-  fail("conflict", "the app of --app has other modules than the backup: %s. %s", list, CURE)
+  if differences[1] then
+    local list = table.concat(differences, ", ")
+    fail("conflict", "the app of --app has other modules than the backup: %s. %s", list, CURE)
+  end
+  local unknown = {}
+  for _, name in ipairs(collections.keys(modules.kinds(machine))) do
+    unknown[#unknown + 1] = not kinds[name] and name or nil
+  end
+  if not unknown[1] then return end
+  local text = "warning:  the backup does not tell the kinds of %s: make sure that each of these "
+    .. "names is the same module as before"
+  terminal:print(text:format(table.concat(unknown, ", ")))
 end
 
 local function decode_schema(bytes) return bytes ~= "" and channel.unpack(bytes)[1] or {} end
@@ -243,7 +252,7 @@ function M.make_backup(terminal, backup, bundle, level, folder)
   end
   local machine, objections = load_app(job), {}
   check_version(job, machine:version())
-  check_modules(job, machine)
+  check_modules(terminal, job, machine)
   job.reader:close()
   local path = folder .. "/backup"
   program.protect_output(table.unpack(backups.temporary_paths(folder)))

@@ -94,7 +94,10 @@ describe("the kept backup of 1.0.0-rc1", function()
         "nothing has changed: 1 pending timer of wake cannot run[^;]*; %-%-force",
         expect.exit(1, run("restore", kept.path .. "/backup", "--app", app))
       )
-      expect.exit(0, run("restore", kept.path .. "/backup", "--app", app, "--force"))
+      assert.matches(
+        "does not tell the kinds of cron, flows, jobs,",
+        expect.exit(0, run("restore", kept.path .. "/backup", "--app", app, "--force"))
+      )
 
       local client <close> =
         assert(moonclave.connect { addresses = { c:address "n1" }, timeout = 60 })
