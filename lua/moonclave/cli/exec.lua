@@ -206,8 +206,8 @@ end
 -- Somebody who has not seen the end of a run may repeat its command.
 local function check_not_repeated(progress, options)
   if not progress or not progress.same_code or progress.each ~= options.each then return end
-  local text = "nothing was changed, because the latest run has already walked %s with this code "
-    .. "(%s). To run it again, add --restart (in the REPL, { restart = true })"
+  local text = "nothing was changed, because the latest run had this code for %s, and has finished "
+    .. "or was abandoned (%s). To run it again, add --restart (in the REPL, { restart = true })"
   fail("repeated_run", text, progress.each, describe(progress))
 end
 

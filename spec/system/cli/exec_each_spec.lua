@@ -189,7 +189,11 @@ describe("moonclave exec --each", function()
     has(expect.exit(1, each(corrected, "--resume", "--max-rows=1")), "at most 1")
     has(expect.exit(0, exec(corrected, "--resume")), "applied: 3 rows")
     has(expect.exit(1, repl(corrected, "resume = true")), "the latest one ended at")
-    has(expect.exit(1, each(corrected)), "already walked orders with this code", "--restart")
+    has(
+      expect.exit(1, each(corrected)),
+      "had this code for orders, and has finished or was abandoned",
+      "--restart"
+    )
     assert_each_changed_once(5)
     expect.exit(0, each(corrected, "--restart"))
     assert.same({ { changes = 2, n = 5 } }, query "changes")
