@@ -220,7 +220,9 @@ static enum error_code add_pinned(const char *app, struct files *files, struct e
     struct stat info;
     char folder[PATH_MAX + sizeof PINNED_FOLDER];
     snprintf(folder, sizeof folder, "%s/" PINNED_FOLDER, app);
-    if (stat(folder, &info) != 0 || !S_ISDIR(info.st_mode)) return ERROR_OK;
+    /* A broken link counts as a copy, so that the app does not lose its pin unnoticed. */
+    if (stat(folder, &info) == 0 ? !S_ISDIR(info.st_mode) : lstat(folder, &info) != 0)
+        return ERROR_OK;
     files->pinned = folder;
     add_modules(files);
     files->pinned = NULL;
@@ -229,7 +231,7 @@ static enum error_code add_pinned(const char *app, struct files *files, struct e
     if (files->count == count) return ERROR_OK;
     return error_set(error, ERROR_SCRIPT,
                      "%s pins the built-in modules, but has no readable %s: copy all modules of "
-                     "one release there, or remove the folder",
+                     "one release there, or rename the folder",
                      folder, files->list[count].path + strlen(ROCKS_FOLDER "moonclave/"));
 }
 

@@ -72,6 +72,11 @@ describe("an app with its own copy of the modules", function()
     assert.matches("moonclave pins the built%-in modules, but has no readable runner/", text)
   end)
 
+  it("is rejected if the link to that copy is broken", function()
+    shell.must("ln -s missing '%s/moonclave'", app)
+    assert.matches("moonclave pins the built%-in modules", (select(3, fsm.bundle(app))))
+  end)
+
   it("is told by check that a copy in lua_modules is ignored", function()
     copy_modules "lua_modules/share/lua/5.4/moonclave"
     local _, output, errors = shell.moonclave { "check", app }
