@@ -147,10 +147,10 @@ local function retry_warnings(cluster, options)
       call(cluster, "query", "$failures", { kind = kind, after = page.after, limit = BATCH })
     for _, item in ipairs(page.items) do
       if options.all or chosen[tostring(item.id)] then
-        warnings[#warnings + 1] = item.warning
+        warnings[#warnings + 1], chosen[tostring(item.id)] = item.warning, nil
       end
     end
-  until not page.after
+  until not page.after or not (options.all or next(chosen))
   return warnings
 end
 

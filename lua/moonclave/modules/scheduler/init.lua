@@ -13,6 +13,8 @@ local NOT_ENDED = "the command has not ended"
 local ABORTED = "the command has exceeded a limit: the node's log has the error"
 local NOT_KEPT = "only the latest failed run was kept and retried: do the work of the earlier runs "
   .. "in another way, and then dismiss them"
+local RESTARTS =
+  "a retry starts the workflow again, and repeats any steps that were compensated"
 local EXCESS_PERCENT = 5
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
 
@@ -320,15 +322,15 @@ local failed_runs = {
   dismiss = function(state, name, ctx) commands.dismiss(state, { name = name }, ctx) end,
 }
 
-function failed_runs.describe(state, name)
-  local failed = state.failed_runs[name]
+function failed_runs.describe(state, name, ctx)
+  local failed, task = state.failed_runs[name], task_of(state, name)
   local due = failed.task == false and failed.first or failed.last
   return {
-    arguments = task_of(state, name),
+    arguments = task,
     error = failed.failure,
     count = failed.count,
     due = due,
-    warning = workflows.retry_warning(failed.failure),
+    warning = workflows.module_of(task.command, ctx) and RESTARTS,
   }
 end
 

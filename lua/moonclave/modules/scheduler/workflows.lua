@@ -80,12 +80,6 @@ function M.check(run, ctx)
   end
 end
 
----Returns the warning for the retry of a failed run, if its `failure` is a message of M.check.
-function M.retry_warning(failure)
-  if not failure:find "^the workflow .* has failed: " then return nil end
-  return "a retry starts the workflow again, and repeats steps that were compensated"
-end
-
 -- Sets the first timer that checks the workflow of the current run, and returns that workflow.
 local function follow(name, schedule, id, ctx)
   local workflow = { module = M.module_of(schedule.command, ctx), id = id, started = ctx.time }
