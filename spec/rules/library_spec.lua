@@ -111,11 +111,11 @@ describe("the Lua library", function()
     local wrong = {}
     for _, path in ipairs(find "lua/moonclave src -name '*.lua' -o -name '*.c' -o -name '*.js'") do
       local is_exempt = path:find "^lua/moonclave/modules/" or path == "src/script/names.c"
-      local code = is_exempt and ""
-        or shell.read(path):gsub("/%*.-%*/", ""):gsub("%-%-[^\n]*", "")
+      local comment = path:find "%.lua$" and "%-%-[^\n]*" or "/%*.-%*/"
+      local code = is_exempt and "" or shell.read(path):gsub(comment, "")
       for name in code:gmatch "[\"'/]moonclave[./]([%w_./]+)" do
         local module = name:gsub("^modules[./]", ""):match "^%w*"
-        if STATEFUL[module] and not name:find "%.lua$" then wrong[path] = name end
+        if STATEFUL[module] then wrong[path] = name end
       end
     end
     assert.same({}, wrong)

@@ -58,7 +58,7 @@ local DECLARE = {
 
 local function reject(code, message) error { code = code, message = message } end
 
-local function failure_of(ending, ctx)
+local function reason_of(ending, ctx)
   local err = values.decode(ending.error)
   if not err then return ending.failure end
   if ctx.is_expected(err) then return nil end
@@ -69,7 +69,7 @@ end
 local function on_end(world, endings)
   local state = world.state
   for _, ending in ipairs(endings) do
-    local job, failure = ending.call, failure_of(ending, world.ctx)
+    local job, failure = ending.call, reason_of(ending, world.ctx)
     if failure then
       job.failure, job.leased, job.timer, job.is_renewed, job.downtime =
         failure, nil, nil, nil, nil
