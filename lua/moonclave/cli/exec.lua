@@ -179,9 +179,19 @@ local function require_unfinished(progress)
   fail("not_found", "nothing was changed, because no run of batches is unfinished: %s", why)
 end
 
+---Raises an error if a run of batches is unfinished. An import calls this, because it could replace
+---rows that the run has passed, and the run would then end without having changed them.
+function M.check_no_run(cluster)
+  local progress = latest_run(cluster, cluster:left())
+  if not progress or progress.finished then return end
+  local text = "nothing was imported, because a run of `exec --each` is unfinished (%s): finish it "
+    .. "with --resume, or end it with `moonclave exec --abandon`"
+  fail("unfinished_run", text, describe(progress))
+end
+
 local FROM_RC1 = "nothing was changed, because a run of `exec --batches` from release 1.0.0-rc1 is "
-  .. "unfinished (%s). It cannot be continued: end it with `moonclave exec --abandon`, and skip the "
-  .. "rows that it has changed in your new code"
+  .. "unfinished (%s). It cannot be continued: end it with `moonclave exec --abandon`, and skip "
+  .. "the rows that it has changed in your new code"
 
 -- Makes `request` the first batch of a new run, or the next batch of the unfinished one.
 local function choose_batch(request, progress, options)

@@ -185,6 +185,11 @@ describe("moonclave exec --each", function()
       "orders[1]"
     )
     has(must("exec", "--abandon", "--dry-run"), "would abandon")
+    must("export", path "rows", "--table=orders")
+    has(
+      expect.exit(1, run("import", path "rows", "--mode=replace", "--yes")),
+      "nothing was imported, because a run of `exec --each` is unfinished"
+    )
     has(expect.exit(0, each(corrected, "--resume", "--dry-run")), "other code", "orders[3]")
     has(expect.exit(1, each(corrected, "--resume", "--max-rows=1")), "at most 1")
     has(expect.exit(0, exec(corrected, "--resume")), "applied: 3 rows")

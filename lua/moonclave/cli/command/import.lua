@@ -3,6 +3,7 @@
 -- batches, one after the other. Each batch is a command with an idempotency key.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
+local exec = require "moonclave.cli.exec"
 local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local level = require "moonclave.cli.deploy.level"
@@ -448,6 +449,7 @@ This needs the role `admin`.
       return response, ("dry run: nothing has changed; the import would write %s"):format(lines)
     end
     if not options.yes then cluster:confirm(("this writes %s into the state"):format(lines)) end
+    exec.check_no_run(cluster)
     local progress <close> = backups.progress(cluster, "import", plan.bytes)
     local job = new_job(cluster, options)
     local record = unfinished.record(plan, name, options.table)
