@@ -139,6 +139,7 @@ local function must(report, err) return report or error(err, 0) end
 
 -- ---- batches ----
 
+local COPIES = "changing `row`, or assigning to `item`, stores nothing: use ctx.sql or `state`"
 local CHOICES = [[
 Choose one of these flags (in the REPL, an option such as { resume = true }):
   --resume   continues after its last batch, also with corrected code
@@ -309,6 +310,9 @@ function M.run(cluster, code, options)
   end
   local shown = lines_of_progress(preview, options)
   table.insert(shown, preview_text(preview))
+  if request.each and preview.total_rows + preview.total_keys == 0 then
+    add(shown, "note", COPIES)
+  end
   if options.dry_run then return preview, table.concat(shown, "\n") end
   cluster:print(table.concat(shown, "\n"))
   request.run, request.version, request.differences = preview.run, preview.version, nil

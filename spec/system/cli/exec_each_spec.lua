@@ -169,6 +169,7 @@ describe("moonclave exec --each", function()
       return cluster.moonclave("repl", c:address "n1", "-y", "-e", input)
     end
     has(expect.exit(1, exec(code, "--resume")), "no run of batches is unfinished")
+    has(expect.exit(0, each("row.rank = 0", "--dry-run")), "changing `row`, or assigning")
     has(
       expect.exit(1, each(code)),
       "later ones are neither previewed nor compared",

@@ -26,8 +26,9 @@ fails, nothing changes. The FILE `-` is the standard input.
 The command first shows what the code would change, and asks for confirmation. If the real run would
 change other rows, keys or values, it is rejected. The command needs the role `admin`.
 
-With --each, the code runs once for each `row` of an SQL table, or for each `item_key` and `item` of a
-map in the state, in key order. In that table it may change or delete only what it was given.
+With --each, the code runs once for each `row` of an SQL table, or for each `item_key` and `item`
+of a map in the state, in key order. In that table it may change or delete only what it was given.
+`row` is a copy, so write it with ctx.sql.
 
   moonclave exec --each orders -e 'row.ref = row.ref:lower() ctx.sql.put("orders", row)'
   moonclave exec --each state.users -e 'item.plan = item.plan or "free"'
