@@ -41,7 +41,10 @@ describe("a queue with jobs", function()
   local function start_queue()
     start(QUEUE)
     for _ = 1, 3 do
-      assert.equal(200, c:http("n1", "POST", "/v1/command/work.push", "{}").status)
+      assert.equal(
+        200,
+        c:http("n1", "POST", "/v1/command/work.push", '{"delay_ms":86400000}').status
+      )
     end
     return c
   end

@@ -116,18 +116,6 @@ local function check_selects(found, machine, old_machine)
   end
 end
 
--- `running` has the `modules` and the `kinds` of the running app, both by name, as the dormant data
--- does.
-local function check_kinds(found, running, machine)
-  local stored = {}
-  for _, owner in ipairs { running, found.status.dormant } do
-    for name in pairs(owner.modules or {}) do
-      stored[name] = owner.kinds[name] or modules.NO_KIND
-    end
-  end
-  found.changed_kinds = modules.changed_kinds(stored, machine)
-end
-
 local function check_space(options, cluster, found, tables)
   found.shortage = tables and space.check(cluster, tables, found.report, options.timeout)
 end
@@ -211,10 +199,6 @@ local function dry_run(options, cluster, found)
     scripts.check(found, cluster, found.app.config, found.trial.machine, found.report.problems)
     local running = fsm.files(found.app.bundle)
     if found.contents["policy.lua"] or running["policy.lua"] then try_policy(cluster, found) end
-    local old = found.trial.old_machine
-    local declared = old and { modules = modules.versions(old), kinds = modules.kinds(old) }
-      or {}
-    check_kinds(found, declared, found.trial.machine)
     if not options.replaces then found.report.rollback = found.trial.try_rollback() end
   end
   if not options.replaces then check_source(found) end
@@ -235,7 +219,6 @@ local function check_without_state(options, cluster, found)
     )
   end
   check_selects(found, machine)
-  check_kinds(found, running, machine)
   -- If the tables do not fit, the cluster says why.
   local old = (running.sql or {}).tables or {}
   local fits, tables = pcall(stored_schema, {
@@ -267,10 +250,24 @@ local function check_without_state(options, cluster, found)
   check_source(found)
 end
 
+-- Compares the kinds of the new app's modules with those of the running and the dormant ones. This
+-- does not depend on the dry run, which another module's data may well break.
+local function check_kinds(cluster, found)
+  local machine, stored = fsm.new((found.about or {}).settings, found.status.level), {}
+  if machine:restore_begin(found.bundle) ~= "ok" then return end
+  local running = found.status.app.loaded and cluster:rpc "app" or {}
+  for _, owner in ipairs { running, found.status.dormant } do
+    for name in pairs(owner.modules or {}) do
+      stored[name] = owner.kinds[name] or modules.NO_KIND
+    end
+  end
+  found.changed_kinds = modules.changed_kinds(stored, machine)
+end
+
 -- Prints the report. Raises an error if the app must not be sent.
 local function review(options, found)
   local report = found.report
-  local list = report.rejected and {} or objections.list(found)
+  local list = report.rejected and objections.to_kinds(found) or objections.list(found)
   local why = not options.force and list[1] and table.concat(list, ";\n")
   report[options.force and "forced" or "objections"] = list[1] and list
   if not options.json then print(reports.text(found)) end
@@ -517,6 +514,7 @@ is never applied twice.
       local _, statuses = node:await_applied(found.status.app.index)
       return check_nodes(statuses, found.report, text)
     end
+    check_kinds(node, found)
     previous.check(options, node, found)
     review(options, found)
     -- The deploy has a trial of its own, so this one is only for a user who has yet to decide.

@@ -40,6 +40,23 @@ local function add_trial(list, trial, is_rollback)
   collections.append(list, trial.pass_risks.objections)
 end
 
+-- Returns those texts of M.list that concern the kinds of modules. They also apply to an app that
+-- the dry run has rejected.
+function M.to_kinds(found)
+  local list = {}
+  for _, change in ipairs(found.changed_kinds or {}) do
+    add(
+      list,
+      "the module %s changes its kind from %s to %s, and may misread the stored data: unless it "
+        .. "is the same module, give it another name, or first drop the old one's data",
+      change.name,
+      change.from,
+      change.to
+    )
+  end
+  return list
+end
+
 -- Returns a list of texts, each of which says what is wrong and what to do. Findings that do not
 -- stop a rollback are added to the report's warnings instead.
 function M.list(found)
@@ -77,16 +94,7 @@ function M.list(found)
       report.rollback_damages
     )
   end
-  for _, change in ipairs(found.changed_kinds or {}) do
-    add(
-      list,
-      "the module %s changes its kind from %s to %s, and may misread the stored data: unless it "
-        .. "is the same module, give it another name, or first drop the old one's data",
-      change.name,
-      change.from,
-      change.to
-    )
-  end
+  collections.append(list, M.to_kinds(found))
   -- A rollback is deliberate, and the report still shows these problems.
   for _, problem in ipairs(not is_rollback and report.critical or {}) do
     list[#list + 1] = reviews.summary(problem)
