@@ -313,8 +313,11 @@ local function add_state(lines, found)
   )
   differences.add_lines(lines, state.first)
   if state.more then add(lines, "            ... and more") end
-  if found.trial.dormant and next(found.trial.dormant.modules) then
-    add(lines, "          the data of a dormant module leaves the state, but is kept")
+  local were_dormant = (found.status.dormant or {}).modules or {}
+  for _, name in ipairs(printer.sorted_keys((found.trial.dormant or {}).modules or {})) do
+    if not were_dormant[name] then
+      add(lines, "          the data of the module %s leaves the state, but is kept", name)
+    end
   end
 end
 
