@@ -165,7 +165,10 @@ function fsm.commands.save(_, given, ctx) ctx.sql.put("notes", { id = given.id, 
         "nothing has changed: flows: 2 open workflows would be suspended",
         "! w1: " .. position
       )
-      tool(0, "restore", backup, app, "--yes", "--force")
+      has(
+        tool(0, "restore", backup, app, "--yes", "--force", "--json"),
+        '"forced":["flows: 2 open'
+      )
       reaches "suspended"
     end)
 

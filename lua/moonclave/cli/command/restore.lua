@@ -362,7 +362,8 @@ local function make_moment(options, cluster, temporary)
 end
 
 -- Implements --app. `backup` has the `path` of a backup, and its `reader` and `about`. Returns the
--- path of a new backup with that app, which is in the temporary folder.
+-- path of a new backup with that app, which is in the temporary folder, and the list of the
+-- objections that --force has overridden, or nil.
 local function make_substitute(options, cluster, temporary, backup, level)
   local path, objections =
     substitute.make_backup(cluster, backup, options.bundle, level, temporary.path)
@@ -377,7 +378,7 @@ local function make_substitute(options, cluster, temporary, backup, level)
   for _, objection in ipairs(objections) do
     cluster:print("forced:   " .. objection)
   end
-  return path
+  return path, objections[1] and objections
 end
 
 -- Implements --verify for an archive, and --output.
@@ -565,7 +566,7 @@ The exit code is 70 if a file is damaged.
         )
     end
     local temporary <close> = (options.moment or options.app) and storages.temporary()
-    local backup, unchecked = options.backup, nil
+    local backup, unchecked, forced = options.backup, nil, nil
     if options.moment then
       local path
       path, unchecked = make_moment(options, cluster, temporary)
@@ -580,7 +581,8 @@ The exit code is 70 if a file is damaged.
     end
     if options.app then
       local level = math.max(status.level, channel.level_min) -- It is 0 if there is no app yet.
-      local path = make_substitute(options, cluster, temporary, backup, level)
+      local path
+      path, forced = make_substitute(options, cluster, temporary, backup, level)
       backup = check_file(cluster, path, options[1])
     end
     local path, reader, about = backup.path, backup.reader, backup.about
@@ -603,6 +605,7 @@ The exit code is 70 if a file is damaged.
       items = about.items,
       settings = settings,
       preview = preview,
+      forced = forced,
       unchecked_entries = unchecked,
     }
     if options.dry_run then return response, "dry run: nothing has changed" end
