@@ -175,6 +175,7 @@ describe("moonclave deploy", function()
       app = { bundle = bundle },
       contents = fsm.files(bundle),
       about = {},
+      status = {},
       trial = {
         changes = changes,
         before = old:names(),
@@ -183,7 +184,8 @@ describe("moonclave deploy", function()
         timers = { before = 0, after = 0 },
         pass_risks = { warnings = {} },
         retryable = {},
-        exhausted = {},
+        reviews = {},
+        worse_health = {},
         rows = {},
         sql = require "moonclave.sandbox.schema".compare({}, {}),
       },

@@ -389,9 +389,9 @@ describe("an import", function()
     says(1, "its work would wait for ever", force(lines))
     for _, name in ipairs { "flows", "jobs", "cron", "locks" } do
       says(1, "of the module " .. name, force(lines, "--table", name))
-      says(1, "only a complete export", force(lines:match '\n(.*){"end"', "--table", name))
+      says(1, "only be replaced as a whole", force(lines:match '\n(.*){"end"', "--table", name))
     end
-    says(1, "only a complete export", force(lines, "--table=flows.runs"))
+    says(1, "only be replaced as a whole", force(lines, "--table=flows.runs"))
     assert.equal(0, count())
 
     post("command/flows.start", { id = "later", name = "nap" })
@@ -399,15 +399,13 @@ describe("an import", function()
     assert.same({ 1, 2 }, { count(), post("query/flows.counts").running })
   end)
 
-  cluster.it(
-    "writes a part of a module only if it knows that the module has no timers",
-    function()
-      says(0, "1 line", import('{"path":["quota","leases"],"value":1}', "--mode=replace"))
-      local unloadable = 'do return { running = "" } end'
-      shell.write(path "lines", '{"path":["quota","lanes"],"value":1}')
-      says(1, "only a complete export", intercept("import", "app/bundles", unloadable))
-    end
-  )
+  cluster.it("writes no part of a module, even of one without timers", function()
+    says(1, "as a whole", import('{"path":["quota","leases"],"value":1}', "--mode=replace"))
+    must("export", path "quota", "--table=quota")
+    local lines = shell.read(path "quota")
+    says(1, "as a whole", import(lines, "--mode=missing", "--table=quota"))
+    says(0, "imported", import(lines, "--mode=replace"))
+  end)
 
   cluster.it("of one table says that the app's own timers are left out", function()
     post "command/remind"
