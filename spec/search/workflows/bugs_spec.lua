@@ -79,22 +79,3 @@ describe("workflows whose actions have bugs", function()
     function() depth.each_seed(depth(10, 60), play) end
   )
 end)
-
-describe("the list of failed workflows", function()
-  it("is corrected by a deploy if an older module has not maintained it", function()
-    local app = workflows.new(SOURCE .. [[
-
-function fsm.commands.neglect(state)
-  local own = state.flows
-  own.kept.deleted, own.listed.deleted, own.listed.suspended = 1, true, nil
-end]])
-    app:start("kept", CALL)
-    app:answer(app:take "work"[1], { failure = "down" })
-    app:answer(app:take "tidy"[1], {})
-    app:start "suspended"
-    app:must "neglect"
-    assert.same({ "deleted", "kept" }, app:query "failures")
-    assert(app:deploy(SOURCE))
-    assert.same({ "kept", "suspended" }, app:query "failures")
-  end)
-end)

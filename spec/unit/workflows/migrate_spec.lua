@@ -1,31 +1,24 @@
--- A backup of 1.0.0-rc1 may have dormant data of version 1, which a deploy can bring back.
-local support = require "support.fsm"
+-- A backup of 1.0.0-rc1 may have dormant data of version 1, which a deploy would bring back.
+local fsm = require "moonclave.fsmcore"
+local workflows = require "support.workflows"
 
-local MODULE = 'local flows = require "moonclave.workflows"("flows")'
-local MIGRATION = [[
-local data = flows.init()
-data.groups.g = { fate = "cancel" }
-data.runs.suspended.failed = { id = "failed", failed_call = "1" }
-data.runs.suspended.held = { id = "held" }
-data.calls.h = { id = "held", lane = key("mail", "group"), timer = 7, hold_timer = 7 }
-data.runs.running.waiting = { id = "waiting", refused_at = 5 }
-data.refused = { [key(5, "waiting")] = { count = 1 } }
-data.calls.r = { id = "waiting", refusals = 2 }
-data.retrying.first = "r"
-data = flows.migrate(data)
-data.postponed = data.postponed[key(5, "waiting")] -- A packed key is hard to compare.
-return data
+local OF_VERSION_1 = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+fsm.use("flows", function() return { kind = "workflows", version = 1 } end)
+return fsm
 ]]
 
 describe("the workflows module", function()
-  it("converts the data of its version 1", function()
-    local data = support.value(MIGRATION, { before = MODULE })
-    assert.same({ for_held = "cancel" }, data.groups.g)
-    assert.is_true(data.runs.suspended.failed.is_exhausted)
-    assert.is_true(data.runs.suspended.held.is_exhausted)
-    assert.same({ id = "waiting", postponed_at = 5 }, data.runs.running.waiting)
-    assert.same({ count = 1 }, data.postponed)
-    assert.is_nil(data.refused)
-    assert.same({ id = "waiting", postponed = 2 }, data.calls.r)
+  it("rejects data of its version 1, with the advice to use 1.0.0-rc1", function()
+    local machine = fsm.new()
+    local old = fsm.bundle { ["fsm.lua"] = OF_VERSION_1 }
+    assert.equal("ok", (machine:load(old, {}, { index = 1, term = 1 })))
+    local new = fsm.bundle { ["fsm.lua"] = workflows.source "" }
+    local code, text = machine:upgrade(new, { index = 2, term = 1 })
+    assert.not_equal("ok", code)
+    assert.matches(
+      "module flows has version 1, .* 1%.0%.0%-rc1 .* dormant %-%-drop flows",
+      text
+    )
   end)
 end)

@@ -55,11 +55,11 @@ local function key_of_call(run, call)
 end
 
 ---Returns true if a call runs a SELECT, which has no effects.
-function M.is_select(call) return runner.action_of(call):find "^select:" ~= nil end
+local function is_select(call) return runner.action_of(call):find "^select:" ~= nil end
 
 ---Returns true if only an operator may repeat the call of an event that reports a bug.
 function M.is_exhausted(world, event)
-  if M.is_select(event.call) then return false end
+  if is_select(event.call) then return false end
   return event.unknown or not runner.has_attempts_left(world, event.call)
 end
 

@@ -9,8 +9,6 @@ local calls = require "moonclave.workflows.calls"
 local compensations = require "moonclave.workflows.compensations"
 local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
-local kept = require "moonclave.workflows.kept"
-local postponed = require "moonclave.workflows.postponed"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
 local values = require "moonclave.runner.values"
@@ -162,8 +160,6 @@ return function(world)
   end
   log_exhausted(world)
   calls.apply_limits(world)
-  kept.sweep(world.state, runs.find)
-  postponed.sweep(world.state, runs.find)
   if next(world.state.runs.suspended) then world.ctx.after(0, "resume", {}) end
   if next(world.state.unfit) then world.ctx.after(0, "suspend_unfit") end
 end

@@ -4,7 +4,6 @@ local calls = require "moonclave.runner.calls"
 local commands = require "moonclave.workflows.commands"
 local deploy = require "moonclave.workflows.deploy"
 local health = require "moonclave.workflows.health"
-local is_select = require("moonclave.workflows.calls").is_select
 local kept = require "moonclave.workflows.kept"
 local options = require "moonclave.workflows.options"
 local queries = require "moonclave.workflows.queries"
@@ -67,31 +66,11 @@ local function init()
   return state
 end
 
--- A backup of 1.0.0-rc1 may have dormant data of version 1. No app with that version runs any more,
--- so there is no rollback to it.
-local function migrate(state)
-  for _, group in pairs(state.groups) do
-    group.for_held, group.fate = group.fate, nil
-  end
-  for _, call in pairs(state.calls) do
-    local run = call.timer and call.timer == call.hold_timer and state.runs.suspended[call.id]
-    if run and not is_select(call) then run.is_exhausted = true end
-  end
-  for _, run in pairs(state.runs.suspended) do
-    if run.failed_call then run.is_exhausted = true end
-  end
-  state.postponed, state.refused = state.refused and copy(state.refused), nil
-  for position in pairs(state.postponed or {}) do
-    local run = runs.find(state, (select(2, unkey(position))))
-    if run and run.refused_at then
-      run.postponed_at, run.refused_at = run.refused_at, nil
-    end
-  end
-  for _, call_key in pairs(state.retrying) do
-    local call = state.calls[call_key]
-    call.postponed, call.refusals = call.refusals, nil
-  end
-  return state
+-- A backup of 1.0.0-rc1 may have dormant data of version 1, which only that release can convert.
+local function migrate(_, from, ctx)
+  local text = "the data of the module %s has version %d, which is too old: revive it with release "
+    .. "1.0.0-rc1 and take a new backup there, or drop it with `moonclave dormant --drop %s`"
+  error(text:format(ctx.name, from, ctx.name), 0)
 end
 
 return function(name, given)

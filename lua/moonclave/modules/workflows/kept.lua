@@ -39,9 +39,6 @@ function M.has(state, run) return state.kept and state.kept[run.id] end
 local function list(state, id)
   if not state.kept then
     state.kept, state.listed = {}, {}
-    for suspended in pairs(state.runs.suspended) do -- They may have been imported.
-      state.listed[suspended] = true
-    end
   end
   if not state.listed[id] then state.listed[id] = true end
 end
@@ -68,20 +65,6 @@ end
 function M.remove(state, run)
   if not state.kept then return end
   state.kept[run.id], state.listed[run.id] = nil, nil
-end
-
----Corrects the tables in a deploy. Dormant or imported data may come from an older copy of
----this module, which did not maintain them. `find` is runs.find.
-function M.sweep(state, find)
-  for id in pairs(state.listed or {}) do
-    local run = find(state, id)
-    if not (run and run.ended and run.ended == state.kept[id]) then
-      state.kept[id], state.listed[id] = nil, run and is_listed(run) or nil
-    end
-  end
-  for id in pairs(state.runs.suspended) do
-    list(state, id)
-  end
 end
 
 return M

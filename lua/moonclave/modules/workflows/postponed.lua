@@ -31,18 +31,6 @@ function M.forget(state, run)
   run.postponed_at = nil
 end
 
----Deletes the records of workflows that have continued under a module which keeps no such records.
----`find(state, id)` returns a workflow.
-function M.sweep(state, find)
-  for position in pairs(state.postponed or NONE) do
-    local since, id = unkey(position)
-    local run = find(state, id)
-    if not (run and run.guard and run.postponed_at == since) then
-      state.postponed[position] = nil
-    end
-  end
-end
-
 -- ---- during a wake-up ----
 
 ---Begins the wake-up of a workflow.
