@@ -154,9 +154,8 @@ static int finish(lua_State *L)
     if (code == ERROR_OK && trees->restored.app_error.size == 0)
         code = bundle_verify(system_bundle(system), &error);
     /* A state that was replayed from the start has no members until they first change. */
-    if (code == ERROR_OK && trees->meta->configuration.size > 0 &&
-        raft_configuration_decode(trees->meta->configuration, &members, NULL) != ERROR_OK)
-        code = error_set(&error, ERROR_CORRUPT, "its members cannot be read");
+    if (code == ERROR_OK && trees->meta->configuration.size > 0)
+        code = raft_configuration_decode(trees->meta->configuration, &members, &error);
     if (code != ERROR_OK) return push_failure(L, &error);
     lua_newtable(L);
     set_configuration(L, &members);

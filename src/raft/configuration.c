@@ -10,6 +10,7 @@
  */
 #include "raft/configuration.h"
 
+#include "base/level.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 
@@ -565,8 +566,9 @@ static enum error_code read_server_field(struct mp_reader *reader, struct slice 
         return mp_read_u64(reader, &server->incarnation)
                    ? ERROR_OK
                    : malformed(error, "an incarnation is not a number");
-    if (slice_is(key, "priority"))
-        return mp_skip(reader, NULL) ? ERROR_OK : malformed(error, "it ends too early");
+    if (slice_is(key, "priority")) /* in a file that 1.0.0-rc1 has converted from an older backup */
+        return error_set(error, ERROR_VERSION, "configuration: its format is too old: %s",
+                         level_upgrade_steps(0));
     if (slice_is(key, "role")) {
         uint32_t role;
         if (!read_u32(reader, UINT32_MAX, &role)) return malformed(error, "a role is not a number");
@@ -682,17 +684,6 @@ static bool is_canonical(const struct raft_configuration *configuration, struct 
     return same;
 }
 
-/* A configuration with priorities cannot be encoded again, because they are skipped. */
-static bool has_priorities(struct slice bytes)
-{
-    struct slice servers = {0}, first, priority;
-    uint32_t count;
-    mp_map_get(bytes, "servers", &servers);
-    struct mp_reader reader = mp_reader_of(servers);
-    return mp_read_array(&reader, &count) && mp_skip(&reader, &first) &&
-           mp_map_get(first, "priority", &priority);
-}
-
 enum error_code raft_configuration_decode(struct slice bytes,
                                           struct raft_configuration *configuration,
                                           struct error *error)
@@ -702,7 +693,7 @@ enum error_code raft_configuration_decode(struct slice bytes,
     struct raft_configuration read = {0};
     struct mp_reader reader = mp_reader_of(bytes);
     code = read_configuration(&reader, &read, error);
-    if (code == ERROR_OK && !is_canonical(&read, bytes) && !has_priorities(bytes))
+    if (code == ERROR_OK && !is_canonical(&read, bytes))
         code =
             error_set(error, ERROR_CORRUPT, "configuration: its bytes are not in canonical form");
     if (code) {

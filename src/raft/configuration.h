@@ -4,8 +4,7 @@
  * The encoding is a msgpack map {"version": 1, "previous": index, "servers": [...], "outgoing":
  * [id, ...]}, each server a map {"id", "incarnation", "role", "addresses": [[kind, host, port],
  * ...], "labels": {name: value}}. It is canonical (keys sorted, servers sorted by id), so that
- * equal configurations have equal bytes. Decoding returns VERSION for an unknown key, but skips the
- * key "priority", which remains in the backups that 1.0.0-rc1 has converted from older ones.
+ * equal configurations have equal bytes. Decoding returns VERSION for an unknown key.
  *
  * A joint configuration has outgoing voters. An outgoing voter that is being removed stays in the
  * list of servers, with the role LEAVING, until the next configuration. Its address and incarnation

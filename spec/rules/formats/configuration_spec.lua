@@ -73,12 +73,6 @@ describe("an encoded configuration", function()
     assert.same(empty, formats.configuration_decode(unhex(EMPTY)))
   end)
 
-  it("in a backup that 1.0.0-rc1 has converted decodes without its priorities", function()
-    local map = base.unpack(unhex(FULL))
-    map.servers[1].priority, map.servers[2].priority = 5, 0
-    assert.same(full, formats.configuration_decode(base.pack(map)))
-  end)
-
   it("keeps a leaving server, with its role, in a joint configuration", function()
     local joint = {
       previous = 1,

@@ -30,22 +30,21 @@ end
 
 -- Written at format version 1: a state of {a = 1, b = {true, "text"}}, a session, a key.
 local GOLDEN = base64 [[
-  bWNCMQEAAAAAAAEAyQAAAEqGg/e+G+3l8Ux6z6IBAABSSBiaSBkRgI5115IuX+aVAQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAA
-  XoqEmYlHG+wS9Ib/PMor7VJJNVS6PDMYLgMAAAAAAAAAAAAAAAAAAHkAAAAAAAAAi8Bn9aZ377OEqG91dGdvaW5nkKhwcmV2
-  aW91cwCnc2VydmVyc5GGqWFkZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzTHPomlkom4xq2luY2FybmF0aW9uz0N2MuXQNaFZ
-  pmxhYmVsc4CocHJpb3JpdHkApHJvbGUAp3ZlcnNpb24B7OqBjhgX6kmKo2FwcIamYnVuZGxlxKqDpWZpbGVzgadmc20ubHVh
-  2YFsb2NhbCBmc20gPSB7IHZlcnNpb24gPSA3LCBjb21tYW5kcyA9IHt9IH0KZnVuY3Rpb24gZnNtLmNvbW1hbmRzLnB1dChz
-  dGF0ZSwgYykgc3RhdGVbYy5rZXldID0gYy52YWx1ZSByZXR1cm4gdHJ1ZSBlbmQKcmV0dXJuIGZzbQqkaGFzaM+AERlImhhI
-  Uqd2ZXJzaW9uAaZjb25maWfEAYClZW50cnmHrGZlbmNlX29mZnNldAClaW5kZXgCpHNlZWTTk7iga08sQOyoc2VxdWVuY2UA
-  p3Nlc3Npb24ApHRlcm0Bp3RpbWVfbXPPAAABos96TL+kaGFzaNOAERlImhhIUqVpbmRleAKndmVyc2lvbgelY2hhaW7T5Fix
-  mDi6VxaoY2xvY2tfbXPPAAABos96TPGlZW50cnmHrGZlbmNlX29mZnNldAClaW5kZXgFpHNlZWTPENGYg9GK6g2oc2VxdWVu
-  Y2UAp3Nlc3Npb24ApHRlcm0Bp3RpbWVfbXPPAAABos96TPGsZmVuY2Vfb2Zmc2V0AKVsZXZlbAWrbGV2ZWxfaW5kZXgArnNl
-  c3Npb25fb2Zmc2V0zwACTuKBrTyxqHNlc3Npb25zzzb6cHatp+lJqHNldHRpbmdzgq5zZXNzaW9uX3dpbmRvd0Cvc3RhdGVf
-  Ynl0ZXNfbWF4zwAAAAJQIAAAhahjbG9ja19tc88AAAGiz3pM8ahrZXlfaGVhZMR4AAAAAAAAAAAAAAAAAAAAACAAAAAAAAAA
-  AQAAAAAAAABPSQAAAAAAAOCTBAAAAAAA4JMEAAAAAAAAAAAAAAAAAAzg2Qv5ZahUDeqK0YOY0RAAAAAAAAAAAHGkcvDmumDV
-  GzhC89EKGQJPSQAAAADRXODFi61epwHDpGtleXOApG9wZW6BzwACTuKBrTy0haZhY3RpdmXPAAABos96TOelZmxvb3IApW93
-  bmVyAKRyYW5rAKdyZXBsaWVzgQHEE9xdv3v4uaqsAAAAAAAAAAAAAMOndmVyc2lvbgGCoWEBoWKSw6R0ZXh0bWNCRQAAAAC1
-  3RuvRJS4+A==
+  bWNCMQEAAAAAAAEAvwAAAEqGg/e+G+3l8Ux6z6IBAABSSBiaSBkRgKrqhTUbuwWQAQAAAAAAAAAFAAAAAAAAAAEAAAAAAAAA
+  XoqEmYlHG+wS9Ib/PMor7VJJNVS6PDMYLgMAAAAAAAAAAAAAAAAAAG8AAAAAAAAAAxlhOWToQgWEqG91dGdvaW5nkKhwcmV2
+  aW91cwCnc2VydmVyc5GFqWFkZHJlc3Nlc5GTpG5vZGWpMTI3LjAuMC4xzTHPomlkom4xq2luY2FybmF0aW9uz0N2MuXQNaFZ
+  pmxhYmVsc4Ckcm9sZQCndmVyc2lvbgHs6oGOGBfqSYqjYXBwhqZidW5kbGXEqoOlZmlsZXOBp2ZzbS5sdWHZgWxvY2FsIGZz
+  bSA9IHsgdmVyc2lvbiA9IDcsIGNvbW1hbmRzID0ge30gfQpmdW5jdGlvbiBmc20uY29tbWFuZHMucHV0KHN0YXRlLCBjKSBz
+  dGF0ZVtjLmtleV0gPSBjLnZhbHVlIHJldHVybiB0cnVlIGVuZApyZXR1cm4gZnNtCqRoYXNoz4ARGUiaGEhSp3ZlcnNpb24B
+  pmNvbmZpZ8QBgKVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAKkc2VlZNOTuKBrTyxA7KhzZXF1ZW5jZQCnc2Vzc2lvbgCk
+  dGVybQGndGltZV9tc88AAAGiz3pMv6RoYXNo04ARGUiaGEhSpWluZGV4Aqd2ZXJzaW9uB6VjaGFpbtPkWLGYOLpXFqhjbG9j
+  a19tc88AAAGiz3pM8aVlbnRyeYesZmVuY2Vfb2Zmc2V0AKVpbmRleAWkc2VlZM8Q0ZiD0YrqDahzZXF1ZW5jZQCnc2Vzc2lv
+  bgCkdGVybQGndGltZV9tc88AAAGiz3pM8axmZW5jZV9vZmZzZXQApWxldmVsBatsZXZlbF9pbmRleACuc2Vzc2lvbl9vZmZz
+  ZXTPAAJO4oGtPLGoc2Vzc2lvbnPPNvpwdq2n6Umoc2V0dGluZ3OCrnNlc3Npb25fd2luZG93QK9zdGF0ZV9ieXRlc19tYXjP
+  AAAAAlAgAACFqGNsb2NrX21zzwAAAaLPekzxqGtleV9oZWFkxHgAAAAAAAAAAAAAAAAAAAAAIAAAAAAAAAABAAAAAAAAAE9J
+  AAAAAAAA4JMEAAAAAADgkwQAAAAAAAAAAAAAAAAADODZC/llqFQN6orRg5jREAAAAAAAAAAAcaRy8Oa6YNUbOELz0QoZAk9J
+  AAAAANFc4MWLrV6nAcOka2V5c4Ckb3BlboHPAAJO4oGtPLSFpmFjdGl2Zc8AAAGiz3pM56VmbG9vcgClb3duZXIApHJhbmsA
+  p3JlcGxpZXOBAcQT3F2/e/i5qqwAAAAAAAAAAAAAw6d2ZXJzaW9uAYKhYQGhYpLDpHRleHRtY0JFAAAAAKzV7NUQfFj8
 ]]
 
 -- The same data at level 1, which is older than release 1.0.0-rc1.
@@ -119,6 +118,22 @@ local function by_the_page(file)
   }
 end
 
+-- Returns GOLDEN with valid checksums, after `change` has modified the meta in its head.
+local function with_changed_meta(change)
+  local size = string.unpack("<I4", GOLDEN, 13)
+  local meta, rest = formats.meta_decode(GOLDEN:sub(49, 48 + size)), GOLDEN:sub(49 + size)
+  change(meta)
+  local bytes = formats.meta_encode(meta)
+  local fixed = GOLDEN:sub(1, 12) .. string.pack("<I4", #bytes) .. GOLDEN:sub(17, 40)
+  local checksum = base.hash(bytes, base.hash(fixed))
+  local sum = base.hash_pair(checksum, string.unpack("<i8", rest))
+  return fixed
+    .. string.pack("<i8", checksum)
+    .. bytes
+    .. rest:sub(1, -9)
+    .. string.pack("<i8", sum)
+end
+
 local function number(text, key) return tonumber(text:match('"' .. key .. '":(%d+)')) end
 
 describe("a backup file", function()
@@ -131,7 +146,7 @@ describe("a backup file", function()
     for _, field in ipairs {
       '"app":"801119489a184852"',
       '"bytes":814',
-      '"checksum":"95e65f2e92d7758e"',
+      '"checksum":"9005bb1b3585eaaa"',
       '"cluster":"e5ed1bbef783864a"',
       '"index":5',
       '"items":3',
@@ -217,27 +232,24 @@ describe("a backup file", function()
   end)
 
   it("with valid checksums but other tree hashes is attributed to another release", function()
-    -- The head names another state, and all checksums are recomputed.
-    local meta = formats.meta_decode(GOLDEN:sub(49, 48 + string.unpack("<I4", GOLDEN, 13)))
-    local rest = GOLDEN:sub(49 + string.unpack("<I4", GOLDEN, 13))
-    for _, change in ipairs { "state_hash", "system_hash" } do
-      meta[change] = meta[change] ~ 1
-      local bytes = formats.meta_encode(meta)
-      local fixed = GOLDEN:sub(1, 40)
-      local checksum = base.hash(bytes, base.hash(fixed))
-      local sum = base.hash_pair(checksum, string.unpack("<i8", rest))
-      local code, text = verify(
-        fixed
-          .. string.pack("<i8", checksum)
-          .. bytes
-          .. rest:sub(1, -9)
-          .. string.pack("<i8", sum)
-      )
+    for _, hash in ipairs { "state_hash", "system_hash" } do
+      local code, text =
+        verify(with_changed_meta(function(meta) meta[hash] = meta[hash] ~ 1 end))
       assert.equal(1, code)
       assert.matches("Another release of Moonclave probably wrote", text)
       assert.not_matches("damaged", text)
-      meta[change] = meta[change] ~ 1
     end
+  end)
+
+  it("that 1.0.0-rc1 has converted is rejected with the advice to use that release", function()
+    local converted = with_changed_meta(function(meta)
+      local members = base.unpack(meta.configuration)
+      members.servers[1].priority = 0
+      meta.configuration = base.pack(members)
+    end)
+    local text = expect.exit(1, verify(converted))
+    assert.matches("too old: move it to release 1.0.0-rc1", text, 1, true)
+    assert.not_matches("damaged", text)
   end)
 
   it("whose head names a size of 2^63 bytes or more is reported as damaged", function()
