@@ -4,6 +4,27 @@ local program = require "moonclave.program"
 
 local M = {}
 
+---The base functions of Lua that neither load code nor reach outside the Lua state.
+M.LUA_FUNCTIONS = {
+  "assert",
+  "error",
+  "getmetatable",
+  "ipairs",
+  "next",
+  "pairs",
+  "pcall",
+  "rawequal",
+  "rawget",
+  "rawlen",
+  "rawset",
+  "select",
+  "setmetatable",
+  "tonumber",
+  "tostring",
+  "type",
+  "xpcall",
+}
+
 ---Returns the end of an error message: a suggestion (": did you mean put?"), or the list of names.
 ---@param wrong any
 ---@param names string[]

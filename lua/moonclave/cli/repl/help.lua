@@ -1,5 +1,6 @@
 -- The help texts: a row for each function and command of the REPL. Help for the app's commands and
 -- queries comes from the node.
+local LUA_FUNCTIONS = require "moonclave.base.names".LUA_FUNCTIONS
 local collections = require "moonclave.base.collections"
 local format = require "moonclave.base.format"
 local printer = require "moonclave.base.printer"
@@ -371,24 +372,7 @@ M.INSIDE = {
   "status",
   "members",
   "print",
-  "assert",
-  "error",
-  "getmetatable",
-  "ipairs",
   "load",
-  "next",
-  "pairs",
-  "pcall",
-  "rawequal",
-  "rawget",
-  "rawlen",
-  "rawset",
-  "select",
-  "setmetatable",
-  "tonumber",
-  "tostring",
-  "type",
-  "xpcall",
   "string",
   "table",
   "math",
@@ -401,6 +385,7 @@ M.INSIDE = {
   "key",
   "unkey",
 }
+collections.append(M.INSIDE, LUA_FUNCTIONS)
 
 function M.row(rows, name)
   for _, row in ipairs(rows) do

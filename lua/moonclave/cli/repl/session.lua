@@ -37,37 +37,15 @@ local CUT = "the result is not complete: a node returns only plain data, "
   .. "or the whole state with at(INDEX), where "
   .. "INDEX is the number that status().applied_index shows"
 
+local LIBRARIES =
+  { "coroutine", "debug", "io", "math", "os", "package", "string", "table", "utf8" }
+
 local function new_environment()
-  local env = { _VERSION = _VERSION }
-  for _, name in ipairs {
-    "assert",
-    "error",
-    "getmetatable",
-    "ipairs",
-    "load",
-    "next",
-    "pairs",
-    "pcall",
-    "rawequal",
-    "rawget",
-    "rawlen",
-    "rawset",
-    "select",
-    "setmetatable",
-    "tonumber",
-    "tostring",
-    "type",
-    "xpcall",
-    "coroutine",
-    "debug",
-    "io",
-    "math",
-    "os",
-    "package",
-    "string",
-    "table",
-    "utf8",
-  } do
+  local env = { _VERSION = _VERSION, load = load }
+  for _, name in ipairs(names.LUA_FUNCTIONS) do
+    env[name] = _G[name]
+  end
+  for _, name in ipairs(LIBRARIES) do
     env[name] = _G[name]
   end
   env._G = env

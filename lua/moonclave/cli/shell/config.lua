@@ -3,35 +3,16 @@
 local collections = require "moonclave.base.collections"
 local credentials = require "moonclave.client.credentials"
 local fail = require "moonclave.base.errors".fail
+local names = require "moonclave.base.names"
 
 local M = {}
 
 -- A file that needs more steps probably has an endless loop.
 local STEPS_MAX, STEPS_PER_CALL = 10000000, 100000
-local BASE = {
-  "assert",
-  "error",
-  "getmetatable",
-  "ipairs",
-  "next",
-  "pairs",
-  "pcall",
-  "rawequal",
-  "rawget",
-  "rawlen",
-  "rawset",
-  "select",
-  "setmetatable",
-  "tonumber",
-  "tostring",
-  "type",
-  "xpcall",
-  "_VERSION",
-}
 
 local function environment()
-  local globals = { os = { getenv = os.getenv } }
-  for _, name in ipairs(BASE) do
+  local globals = { _VERSION = _VERSION, os = { getenv = os.getenv } }
+  for _, name in ipairs(names.LUA_FUNCTIONS) do
     globals[name] = _G[name]
   end
   for _, name in ipairs { "string", "table", "math" } do
