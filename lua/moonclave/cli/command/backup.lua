@@ -74,14 +74,7 @@ with --unfollow.
   connects = function(options) return not options.follow end,
   arguments = { "FILE" },
   flags = {
-    {
-      "consistency",
-      "linearizable: everything acknowledged before is in it (the default); stale: what the node "
-        .. "has, even without a leader",
-      value = "WORD",
-      one_of = { "linearizable", "stale" },
-      default = "linearizable",
-    },
+    flags.CONSISTENCY,
     { "follow", "keep writing to this archive", value = "DIR" },
     { "keep", "with --follow: how far back every moment is kept (7d)", value = "DURATION" },
     {

@@ -109,14 +109,7 @@ such data back.
   arguments = { "FILE" },
   flags = {
     { "table", "only this table: items, or dbs[1].keys", value = "PATH" },
-    {
-      "consistency",
-      "linearizable: everything acknowledged before is in it (the default); stale: what the node "
-        .. "has, even without a leader",
-      value = "WORD",
-      one_of = { "linearizable", "stale" },
-      default = "linearizable",
-    },
+    flags.CONSISTENCY,
     offline.BACKUP,
     offline.TO,
     offline.IGNORE_HASHES,

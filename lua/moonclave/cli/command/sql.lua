@@ -64,15 +64,7 @@ instead. It then needs no running node, but enough free space in TMPDIR for a co
   connects = function(options) return not options.backup end,
   arguments = { "STATEMENT", "VALUE..." },
   flags = {
-    {
-      "consistency",
-      "linearizable: it sees everything that was acknowledged before (the default); "
-        .. "stale: what the "
-        .. "node has, even without a leader",
-      value = "WORD",
-      one_of = { "linearizable", "stale" },
-      default = "linearizable",
-    },
+    flags.CONSISTENCY,
     offline.BACKUP,
     offline.TO,
     offline.IGNORE_HASHES,

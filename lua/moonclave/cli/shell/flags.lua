@@ -36,6 +36,16 @@ M.CONFIG =
 M.EXPERIMENTAL =
   { "experimental", "allow experimental settings, which any release may change or remove" }
 
+-- The flag of the commands that can read from a node without a leader.
+M.CONSISTENCY = {
+  "consistency",
+  "linearizable: includes everything that was acknowledged before (the default); stale: what the "
+    .. "node has, even without a leader",
+  value = "WORD",
+  one_of = { "linearizable", "stale" },
+  default = "linearizable",
+}
+
 -- Returns the description of a flag for the help and the manual pages.
 function M.describe(row) return (row.unstable and "[unstable] " or "") .. row[2] end
 
