@@ -1,3 +1,4 @@
+local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
@@ -22,9 +23,7 @@ local function exists(path)
   local parent, name = path:match "^(.*/)([^/]+)$"
   local names, why = program.folder(parent)
   if not names then fail("io_error", "%s cannot be read: %s", parent, why) end
-  for _, other in ipairs(names) do
-    if other == name then return true end
-  end
+  if collections.contains(names, name) then return true end
   return program.path(path) ~= nil -- The file system may ignore case.
 end
 

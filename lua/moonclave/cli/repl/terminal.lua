@@ -156,6 +156,8 @@ local function run(console, text)
   run_lua(console, text)
 end
 
+local function lines_of(text) return collections.matches(text .. "\n", "(.-)\n") end
+
 -- Repeats an expression, and shows it from the top of the screen each time.
 local function watch(console, seconds, text)
   local session = console.session
@@ -173,15 +175,11 @@ local function watch(console, seconds, text)
     local lines = { head:sub(1, columns), "" }
     if ok then
       for i = 1, results.n do
-        for line in (session:render(results[i]) .. "\n"):gmatch "(.-)\n" do
-          lines[#lines + 1] = line
-        end
+        collections.append(lines, lines_of(session:render(results[i])))
       end
     else
       if results.err == tty.interrupted then error(results.err, 0) end
-      for line in ("error: " .. session:explain(results) .. "\n"):gmatch "(.-)\n" do
-        lines[#lines + 1] = line
-      end
+      collections.append(lines, lines_of("error: " .. session:explain(results)))
     end
     for i = #lines, rows, -1 do
       lines[i] = nil

@@ -1,5 +1,6 @@
 -- Lists what clients can call in an app, with the declared arguments and results.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.base.collections"
 local errors = require "moonclave.base.errors"
 local fsm = require "moonclave.fsmcore"
 local names = require "moonclave.base.names"
@@ -49,10 +50,7 @@ end
 local function routes_of(declared, rules)
   local routes = {}
   for _, pattern in ipairs(names.of(declared)) do
-    local route = { name = pattern }
-    for part, form in pairs(declared[pattern]) do
-      route[part] = form
-    end
+    local route = collections.merge({ name = pattern }, declared[pattern])
     if rules[pattern] ~= "internal" then table.insert(routes, route) end
   end
   return routes
