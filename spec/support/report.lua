@@ -1,5 +1,6 @@
 -- A busted output handler: prints one line for each spec file, and failures in full. Writes the
 -- counts for scripts/test to the file MOONCLAVE_COUNTS: "passed failed skipped".
+local uv = require "luv"
 
 local TICKS_PER_SECOND = 100 -- Linux's USER_HZ
 
@@ -15,7 +16,7 @@ end
 return function(options)
   local busted = require "busted"
   local handler = require "busted.outputHandlers.base"()
-  local file_began, file_tests, file_failures = 0, 0, 0
+  local began_cpu_s, began_ns, file_tests, file_failures = 0, 0, 0, 0
 
   local function out(...)
     io.write(...)
@@ -23,7 +24,7 @@ return function(options)
   end
 
   function handler.fileStart()
-    file_began, file_tests, file_failures = processor_seconds(), 0, 0
+    began_cpu_s, began_ns, file_tests, file_failures = processor_seconds(), uv.hrtime(), 0, 0
     return nil, true
   end
 
@@ -36,11 +37,12 @@ return function(options)
   function handler.fileEnd(element)
     out(
       string.format(
-        "%-56s %4d tests  %3d failed  %6.1f s CPU\n",
+        "%-56s %4d tests  %3d failed  %6.1f s CPU  %6.1f s elapsed\n",
         element.name,
         file_tests,
         file_failures,
-        processor_seconds() - file_began
+        processor_seconds() - began_cpu_s,
+        (uv.hrtime() - began_ns) / 1e9
       )
     )
     return nil, true
