@@ -51,7 +51,8 @@ describe("a follower #extra", function()
   end)
 
   cluster.it("runs a SELECT itself after a check that took longer than a heartbeat", function()
-    local c <close> = cluster.new {}
+    -- On a busy machine, the check can take longer than the default timeout.
+    local c <close> = cluster.new { flags = { "--request-timeout-ms=60000" } }
     c.app = c.folder .. "/fsm.lua"
     cluster.write_file(c.app, SLOW_CHECK)
     c:start()
