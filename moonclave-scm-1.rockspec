@@ -61,5 +61,6 @@ test = {
   type = "command",
   -- Some specs start other Lua processes, which do not read the paths in .busted.
   command = "make all natives && LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' "
-    .. "LUA_CPATH='build/spec/?.so;build/lua/?.so;;' busted --lua=lua5.4 --exclude-tags=extra",
+    .. "LUA_CPATH='build/spec/?.so;build/lua/?.so;;' "
+    .. "busted --lua=lua5.4 --exclude-tags=extra,deep",
 }

@@ -7,7 +7,7 @@ local function make(target) expect.exit(0, shell.run("env -u MAKEFLAGS make -s %
 describe("the source #plain", function()
   it("passes luacheck #extra", function() make "lint-lua" end)
 
-  it("passes cppcheck #extra", function() make "lint-c" end)
+  it("passes cppcheck #deep", function() make "lint-c" end)
 
   it("is formatted as `make format` does it #extra", function()
     local release = shell.output "clang-format --version":match "version (%d+)"

@@ -22,21 +22,22 @@ end)
 
 describe("scripts/test", function()
   -- Runs the script in a tree that has two spec files and nothing to install or build. Its runner
-  -- only prints the name of each file. Returns the exit code and the output.
-  local function run(selection, arguments)
+  -- only prints its arguments. `variables` are optional. Returns the exit code and the output.
+  local function run(selection, arguments, variables)
     local folder <close> = shell.folder()
     shell.write_files(folder.path, {
       ["Makefile"] = ".DEFAULT:\n\t@:\n",
       ["scripts/deps"] = "#!/bin/sh\n",
       ["scripts/test"] = shell.read "scripts/test",
-      ["spec/support/run"] = '#!/bin/sh\necho "${2:-$1}"; echo 1 0 0 >>"$MOONCLAVE_COUNTS"\n',
+      ["spec/support/run"] = '#!/bin/sh\necho "$*"; echo 1 0 0 >>"$MOONCLAVE_COUNTS"\n',
       ["spec/selection.txt"] = selection,
       ["spec/a_spec.lua"] = "",
       ["spec/b_spec.lua"] = "",
     })
     shell.must("chmod -R +x '%s'", folder.path)
     return shell.run(
-      "env -u LD_PRELOAD -u MAKEFLAGS '%s/scripts/test' %s",
+      "env -u LD_PRELOAD -u MAKEFLAGS -u SANITIZE -u MOONCLAVE_DEPTH %s '%s/scripts/test' %s",
+      variables or "",
       folder.path,
       arguments
     )
@@ -44,11 +45,27 @@ describe("scripts/test", function()
 
   it("runs the selection, unless it is given files or --all", function()
     local function output(arguments)
-      return select(2, run("# A comment.\n\nspec/a_spec.lua\n", arguments))
+      local _, text = run("# A comment.\n\nspec/a_spec.lua\n", arguments)
+      return (text:gsub("%-%-exclude%-tags=%S+ ", ""))
     end
     assert.equal("spec/a_spec.lua\n1 passed, 0 failed, 0 skipped\n", output "")
     assert.equal("spec/b_spec.lua\n1 passed, 0 failed, 0 skipped\n", output "spec/b_spec.lua")
     assert.matches("\n2 passed, 0 failed, 0 skipped\n$", output "--all")
+  end)
+
+  it("omits no spec with --all at the deep depth, and tagged specs otherwise", function()
+    local function omitted(variables, arguments)
+      local code, text = run("spec/a_spec.lua", arguments, variables)
+      assert.equal(0, code, text)
+      return text:match "%-%-exclude%-tags=(%S*)"
+    end
+    assert.equal("extra,deep", omitted("", ""))
+    assert.equal("extra,deep", omitted("MOONCLAVE_DEPTH=deep", ""))
+    assert.equal("deep", omitted("", "--all"))
+    assert.equal("deep", omitted("MOONCLAVE_DEPTH=quick", "--all"))
+    assert.equal("plain", omitted("SANITIZE=1", "--all"))
+    assert.is_nil(omitted("MOONCLAVE_DEPTH=deep", "--all"))
+    assert.is_nil(omitted("MOONCLAVE_DEPTH=10", "--all"))
   end)
 
   it("fails if an entry of the selection is not a spec file", function()

@@ -2,7 +2,7 @@
 --
 --   quick     the default
 --   medium    as `scripts/test --all` does
---   deep      as before a release
+--   deep      as before a release; `scripts/test --all` then also runs the specs tagged #deep
 --   10        ten times as deep as that
 --   seed=17   only this seed, in the searches that use depth.each_seed
 --

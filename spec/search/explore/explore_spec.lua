@@ -149,7 +149,7 @@ describe("an election with an unsure vote", function()
   end)
 end)
 
-describe("the exhaustive search of a core with a known bug #extra #plain", function()
+describe("the exhaustive search of a core with a known bug #deep #plain", function()
   local build = os.getenv "MOONCLAVE_MUTANTS_BUILD"
   if not build then
     return pending "finds that bug (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"

@@ -107,7 +107,7 @@ local function known_mutants()
   return known
 end
 
-describe("a disabled check #extra #plain", function()
+describe("a disabled check #deep #plain", function()
   if not build then
     pending "is detected by its test (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
     return
@@ -177,7 +177,7 @@ describe("a disabled check #extra #plain", function()
   end)
 end)
 
-describe("a regression test #extra #plain", function()
+describe("a regression test #deep #plain", function()
   if not build then
     pending "fails with its bug put back (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"
     return

@@ -1,6 +1,6 @@
 -- A seed plays the same run in every build: by gcc and by clang, at different optimisation levels,
--- with and without sanitizers. scripts/test makes the builds and names their folders in
--- MOONCLAVE_VARIANTS.
+-- and at the deep depth also with sanitizers. scripts/test makes the builds and names their folders
+-- in MOONCLAVE_VARIANTS.
 local depth = require "support.depth"
 local sim = require "support.sim"
 

@@ -73,7 +73,7 @@ describe("clusters on the real store", function()
 end)
 
 -- Each is src/store with one check off; the seeds that the store survives must show it.
-describe("a broken store #extra #plain", function()
+describe("a broken store #deep #plain", function()
   local cpath = search.mutants_cpath()
   if not cpath then
     pending "dies within 300 seeds (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"

@@ -115,7 +115,7 @@ describe("under the simulator's faults", function()
 
   for _, row in ipairs(MISTAKES) do
     local app, mistake, right, wrong, expected, file = table.unpack(row)
-    it(("a copy of %s that %s is caught #extra #plain"):format(app, mistake), function()
+    it(("a copy of %s that %s is caught #deep #plain"):format(app, mistake), function()
       local temporary <close> = shell.folder()
       local folder = temporary.path
       local path = folder .. "/" .. (file or "fsm.lua")

@@ -167,7 +167,7 @@ local function kill(cpath, mutant, outcome_only, likely)
   return first
 end
 
-describe("mutants #extra #plain", function()
+describe("mutants #deep #plain", function()
   local cpath = search.mutants_cpath()
   if not cpath then
     pending "die within their seeds (no build with mutants: MOONCLAVE_MUTANTS_BUILD)"

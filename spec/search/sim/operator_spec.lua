@@ -456,7 +456,7 @@ describe("an operator who deploys and rolls back under faults", function()
     ["no unique index"] = "escaped duplicate",
     ["no reference"] = "escaped missing_parent",
   } do
-    it(("is caught with the planted mistake '%s' #extra"):format(mistake), function()
+    it(("is caught with the planted mistake '%s' #deep"):format(mistake), function()
       for seed = 1, 200 do
         local ok, problem = pcall(play, seed, {}, mistake)
         if not ok and tostring(problem):find(symptom, 1, true) then return end

@@ -121,14 +121,14 @@ describe("the warehouse under all faults", function()
     end
   )
 
-  it("gets to audit the index that is added to a large table #extra #plain", function()
+  it("gets to audit the index that is added to a large table #deep #plain", function()
     assert.error_matches(
       function() check(50, 'not state.audited["products.by_name"]', ADDED) end,
       "audit does not hold"
     )
   end)
 
-  it("is caught if the added index is ready with a duplicate #extra #plain", function()
+  it("is caught if the added index is ready with a duplicate #deep #plain", function()
     local mistake = '\nfunction compare(rows) return #rows > 1000 and "has a duplicate" end'
     assert.error_matches(
       function() check(50, "not state.problem", ADDED .. mistake) end,
@@ -136,7 +136,7 @@ describe("the warehouse under all faults", function()
     )
   end)
 
-  it("is caught if the audit expects another order than an index has #extra #plain", function()
+  it("is caught if the audit expects another order than an index has #deep #plain", function()
     local mistake = [[
       local right = compare
       function compare(rows, indexed, primary) return right(rows, indexed, primary, {}) end]]

@@ -134,7 +134,7 @@ describe("with workers that are slow, hang and die,", function()
 
   for _, row in ipairs(MISTAKES) do
     local mistake, file, right, wrong, expected = table.unpack(row)
-    it(("a runner that %s is caught #extra #plain"):format(mistake), function()
+    it(("a runner that %s is caught #deep #plain"):format(mistake), function()
       local copy <close> = with_mistake(APP, file, right, wrong)
       local detail = first_violation(copy.path)
       if not (row.or_else and detail:find(row.or_else)) then

@@ -344,7 +344,7 @@ describe("an operator who deploys bugs, corrects them, retries and dismisses", f
   end)
 
   for name, mistake in pairs(MISTAKES) do
-    it(("is caught with the planted mistake '%s' #extra"):format(name), function()
+    it(("is caught with the planted mistake '%s' #deep"):format(name), function()
       for seed = 1, 200 do
         local ok, problem = pcall(play, seed, {}, mistake)
         if not ok and tostring(problem):find(mistake[1], 1, true) then return end

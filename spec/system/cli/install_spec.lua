@@ -189,7 +189,7 @@ end)
 
 describe("make install with DESTDIR #plain", function()
   it(
-    "stages a tree for a package, and removes files left by an earlier version #extra",
+    "stages a tree for a package, and removes files left by an earlier version #deep",
     function()
       local folder <close> = shell.folder()
       local stage = folder.path .. "/stage"
@@ -238,7 +238,7 @@ describe("the commands in the guide install #plain", function()
     )
   end
 
-  cluster.it("from source #extra", function()
+  cluster.it("from source #deep", function()
     types("make install", ":")
     types 'eval "$(~/moon/'
   end)

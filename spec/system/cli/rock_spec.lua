@@ -150,7 +150,7 @@ describe("the rockspec's test command", function()
   end)
 end)
 
-describe("the rock #extra #plain", function()
+describe("the rock #deep #plain", function()
   local folder, stage, tree
   -- luarocks installs into a folder of the rock, and then moves bin, lua and lib to where they are
   -- found.
@@ -248,7 +248,7 @@ describe("the rock #extra #plain", function()
   end)
 end)
 
-describe("a user without root who follows the README and the guide #extra #plain", function()
+describe("a user without root who follows the README and the guide #deep #plain", function()
   if not shell.has "luarocks" then return pending "luarocks is not installed" end
   if not user.is_available() then return pending "root cannot become another user here" end
   local sanitized = shell.must("readelf -Ws '%s'", shell.program):find "__asan_init"

@@ -56,7 +56,7 @@ local function growth_since(old, runs)
 end
 
 local function compare_with(release, limit)
-  local title = ("is at most %g%% more instructions than in release %s"):format(
+  local title = ("is at most %g%% more instructions than in release %s #deep"):format(
     100 * limit,
     release.version
   )

@@ -100,7 +100,7 @@ local function it_cannot_change_the_past(write)
   end)
 end
 
-describe("a program that charges 20 more steps for a JSON call #extra", function()
+describe("a program that charges 20 more steps for a JSON call #deep", function()
   with_patches { "json_steps" }
 
   it_fails_the_test_suite "json%.encode"
@@ -138,7 +138,7 @@ describe("a program that charges 20 more steps for a JSON call #extra", function
   end)
 end)
 
-describe("a program that rewords an error which the app stores #extra", function()
+describe("a program that rewords an error which the app stores #deep", function()
   with_patches { "error_text" }
 
   it_fails_the_test_suite "is valid only"
@@ -146,7 +146,7 @@ describe("a program that rewords an error which the app stores #extra", function
   it_cannot_change_the_past(function(service) service:call "command/catch" end)
 end)
 
-describe("a program without a function that a deployed module calls #extra", function()
+describe("a program without a function that a deployed module calls #deep", function()
   with_patches { "removed_function" }
 
   it_fails_the_test_suite "probe run return moonclave%._stoppable"
@@ -167,7 +167,7 @@ describe("a program without a function that a deployed module calls #extra", fun
   end)
 end)
 
-describe("a program with a new FORWARD field and replicated setting #extra #plain", function()
+describe("a program with a new FORWARD field and replicated setting #deep #plain", function()
   with_patches { "next_level", "forward_field", "new_setting" }
 
   cluster.it(

@@ -56,7 +56,7 @@ describe("an upgrade with a rollback and crashes is linearizable and loses no wo
     if release.level == LEVEL - 1 and LEVEL_MIN < LEVEL then previous = release end
   end
   if not previous then return end
-  local title = "from release " .. previous.version .. " to this program #extra"
+  local title = "from release " .. previous.version .. " to this program #deep"
   if programs.has_commit(previous.commit) then
     cluster.it(
       title,
