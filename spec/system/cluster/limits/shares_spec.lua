@@ -190,15 +190,17 @@ describe("a greedy token", function()
         bearer "greedy"
       )
       local large, visits = "/v1/query/text?size=70000", 0
-      while get(bearer "greedy", large).status == 200 do
+      local answer = get(bearer "greedy", large)
+      while answer.status == 200 do
         crowd:open(c.nodes.n1.http_port, waiting .. ("x"):rep(60000))
         visits = visits + 1
         cluster.eventually(
           "the handler has sent its command",
           function() return tonumber(get(bearer "other", "/v1/query/visits").body) == visits end
         )
+        answer = get(bearer "greedy", large)
       end
-      assert.matches("its share of client_memory_max", get(bearer "greedy", large).body)
+      assert.matches("its share of client_memory_max", answer.body)
       assert_served(bearer "other", large)
     end
   )
