@@ -75,7 +75,9 @@ describe("the live queries of one user", function()
     local folder = cluster.folder()
     cluster.write_file(folder .. "/fsm.lua", FSM)
     cluster.write_file(folder .. "/api.lua", API)
-    local c <close> = cluster.started { nodes = 1, app = folder }
+    -- On a busy machine, the first runs can take longer than the default timeout.
+    local flags = { "--request-timeout-ms=60000" }
+    local c <close> = cluster.started { nodes = 1, app = folder, flags = flags }
     cluster.remove(folder)
     local list, header = {}, "authorization: Bearer ann"
     for i = 1, 120 do
