@@ -705,9 +705,10 @@ describe("the WAL of the SQL database #extra", function()
           )
         end
       end, function()
-        local began = wal()
+        local began, padding = wal(), 100000
         repeat
-          post("/v1/command/emit", { count = 20, padding = 100000 })
+          padding = padding + 1 -- SQLite does not write the pages of a row that stay the same.
+          post("/v1/command/emit", { count = 20, padding = padding })
           -- This SELECT waits until the rows have reached the database file.
           assert.equal(200, post("/v1/sql?timeout=30", { sql = "SELECT 1" }).status)
           local count, size = wal()
