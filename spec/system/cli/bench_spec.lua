@@ -163,7 +163,7 @@ describe("the benchmarks #extra", function()
 
   -- Valgrind cannot run a program that was built with AddressSanitizer.
   local with_valgrind = (os.getenv "SANITIZE" or "") == "" and it or pending
-  with_valgrind("compare the instructions of two builds", function()
+  with_valgrind("compare the instructions of two builds #deep", function()
     cluster.in_folder(function(folder)
       local text =
         expect.exit(0, run("instructions", folder, "--only=puts --against=" .. cluster.program))

@@ -114,7 +114,7 @@ describe("the data that a release of this tree would keep", function()
     end
   end)
 
-  cluster.it("fails each check that finds a difference, and says what to do #extra", function()
+  cluster.it("fails each check that finds a difference, and says what to do #deep", function()
     for _, case in ipairs {
       { "files", "replay", "steps", "stops", "replay.txt: FAILED.*from git" },
       { "records", "records", "formats: ", "%0ff", "formats: ff.*Put these expectations back" },
