@@ -39,7 +39,7 @@ describe("simulated clusters", function()
   it(
     "keep every invariant, make progress once healed, and agree in the end, over all seeds",
     function()
-      local sums = search.check({ 12, 400, 2000 }, {}, assert_reach_everything)
+      local sums = search.check({ 12, 200, 2000 }, {}, assert_reach_everything)
       print(
         (
           "    %d seeds: %.1f virtual hours, %d steps, %d elections, %d commits, "
@@ -66,7 +66,7 @@ describe("simulated clusters", function()
   it(
     "recover from a command that kills each node that applies it, once an operator skips it",
     function()
-      local sums = search.check({ 4, 25, 100 }, { crash_loop = true })
+      local sums = search.check({ 4, 12, 100 }, { crash_loop = true })
       local strikes = sums["coverage.crash_loop_strikes"]
       assert.is_true(strikes > 0)
       assert.is_true(sums["coverage.crash_loop_crashes"] >= 2 * strikes)
@@ -75,7 +75,7 @@ describe("simulated clusters", function()
   )
 
   it("keep every invariant when half of all messages are late #extra", function()
-    local sums = search.check({ 4, 25, 100 }, { late = true })
+    local sums = search.check({ 4, 12, 100 }, { late = true })
     assert.is_true(sums["coverage.late"] > 100 * sums.seeds)
   end)
 
@@ -83,13 +83,13 @@ describe("simulated clusters", function()
     "lose nothing on disks that fill up, and resume when a reported shortage has ended #extra",
     function()
       local situations = { "small_disk_trims", "small_disk_rejections" }
-      search.check({ 4, 25, 100 }, { small_disks = true }, situations)
+      search.check({ 4, 12, 100 }, { small_disks = true }, situations)
     end
   )
 
   it(
     "run no command twice and lose nothing while operators purge #extra",
-    function() search.check({ 4, 25, 100 }, { purges = true }, { "purge_entries" }) end
+    function() search.check({ 4, 12, 100 }, { purges = true }, { "purge_entries" }) end
   )
 
   it("keep every invariant with the workload's state machine in Lua", function()

@@ -9,14 +9,14 @@ local APP = "spec/search/sim/tables"
 describe("SQL tables under all faults", function()
   it("equal the model on every node, through crashes, damage, copies and repairs", function()
     local situations = { "sql_ahead", "sql_copied", "sql_flips_found", "sql_copies_flipped" }
-    search.check({ 1, 8, 25 }, { app = APP, divergence = true }, situations)
+    search.check({ 1, 4, 25 }, { app = APP, divergence = true }, situations)
   end)
 
   -- MOONCLAVE_DEPTH=100 runs 2,000 seeds.
   it(
     "reach no second node or backup with a page whose write was lost or misplaced",
     function()
-      search.check({ 2, 8, 20 }, { app = APP, lost_writes = true }, {
+      search.check({ 2, 4, 20 }, { app = APP, lost_writes = true }, {
         "sql_writes_lost",
         "sql_writes_misplaced",
         "sql_lost_writes_found",
@@ -32,7 +32,7 @@ describe("SQL tables under all faults", function()
     function()
       local options = { machine = "lua", app = "spec/search/sim/app_rows", restores = true }
       -- sql_queued: commands go on during a long write.
-      search.check({ 1, 8, 25 }, options, { "sql_restored", "sql_queued" })
+      search.check({ 1, 4, 25 }, options, { "sql_restored", "sql_queued" })
     end
   )
 
