@@ -481,7 +481,7 @@ describe("the page's script", function()
   end)
 end)
 
-describe("the record of a mutant #extra", function()
+describe("the record of a mutant #deep", function()
   it("contains the violation", function()
     local cpath = search.mutants_cpath()
     if not cpath then

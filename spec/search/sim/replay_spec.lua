@@ -64,7 +64,7 @@ describe("a seed", function()
   end)
 
   it(
-    "gives the same run in the build with mutants while no mutant is switched on #extra",
+    "gives the same run in the build with mutants while no mutant is switched on #deep",
     function()
       local cpath = search.mutants_cpath()
       if not cpath then
