@@ -270,7 +270,8 @@ describe("moonclave exec --each", function()
       "--yes"
     )
     must("import", "--abandon", "--yes")
-    for _, flags in ipairs { { "--resume" }, { "--each=notes" }, { "--each=notes", "--restart" } } do
+    local RUNS = { { "--resume" }, { "--each=notes" }, { "--each=notes", "--restart" } }
+    for _, flags in ipairs(RUNS) do
       local text = expect.exit(1, exec("return", table.unpack(flags)))
       has(text, "from release 1.0.0-rc1", "moonclave exec --abandon")
     end
