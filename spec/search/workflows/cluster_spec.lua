@@ -72,7 +72,7 @@ describe("the source lines that /v1/app shows for workflows", function()
       ["api.lua"] = 'require "bank"',
       ["bank.lua"] = 'bank:call("login", "password")',
     }
-    local modules = { list = { { name = "flows", api = "moonclave.workflows.api" } } }
+    local modules = { list = { { name = "flows", kind = "workflows" } } }
     local about = assert(loadfile "lua/moonclave/worker/about.lua")(
       nil,
       function() return {} end,
