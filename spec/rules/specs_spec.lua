@@ -94,11 +94,10 @@ describe("MOONCLAVE_DEPTH", function()
     assert.matches("MOONCLAVE_DEPTH is '0', but must be quick, medium", run("0", code))
   end)
 
-  it("chooses the medium count, which is the deep count unless it is given", function()
-    local code = "print(depth(2, 8, 30), depth(2, 30), depth.is_deep)"
-    assert.equal("8\t30\ttrue\n", run("medium", code))
-    assert.equal("30\t30\ttrue\n", run("deep", code))
-  end)
+  it(
+    "chooses the quick count at the medium depth",
+    function() assert.equal("2\tfalse\n", run("medium", "print(depth(2, 30), depth.is_deep)")) end
+  )
 
   it(
     "extends a medium search until it meets a rare situation, or has the deep count",

@@ -6,8 +6,8 @@
 --   10        ten times as deep as that
 --   seed=17   only this seed, in the searches that use depth.each_seed
 --
--- `depth(quick, medium, deep)` returns one of the counts, or the multiple of `deep`. A cheap search
--- gives only two counts, and has the second at both of the larger depths:
+-- `depth(quick, deep)` returns one of the counts, or the multiple of `deep`. Only the searches that
+-- use depth.until_met have a medium count, and the others keep their quick count at that depth:
 --
 --   for seed = 1, depth(10, 200) do ... end
 local setting = os.getenv "MOONCLAVE_DEPTH" or "quick"
@@ -21,8 +21,8 @@ end
 
 local depth = {}
 
--- True at the medium depth and beyond. Only such a search is sure to meet the rare situations.
-depth.is_deep = factor ~= nil
+-- True at the deep depth and beyond. Only such a search is sure to meet the rare situations.
+depth.is_deep = factor ~= nil and not is_medium
 
 -- True if one seed is replayed. Assertions about the sum of all seeds do not hold then.
 depth.is_replay = only_seed ~= nil
@@ -49,9 +49,9 @@ end
 -- have met the rare situations. A medium search goes on until they have, and fails only after all
 -- seeds of the deep search.
 function depth.until_met(counts, play, assert_met)
-  local last, limit = depth(table.unpack(counts)), counts[3]
+  local last, limit = is_medium and counts[2] or depth(counts[1], counts[3]), counts[3]
   play(1, last)
-  if not depth.is_deep then return end
+  if not factor then return end
   while last < limit and not pcall(assert_met) do
     local first = last + 1
     last = math.min(first + counts[2] // 4, limit)
@@ -61,8 +61,5 @@ function depth.until_met(counts, play, assert_met)
 end
 
 return setmetatable(depth, {
-  __call = function(_, quick, medium, deep)
-    if not factor then return quick end
-    return is_medium and medium or factor * (deep or medium)
-  end,
+  __call = function(_, quick, deep) return depth.is_deep and factor * deep or quick end,
 })

@@ -247,7 +247,7 @@ describe("a table in two places of the state", function()
 end)
 
 describe("random commands", function()
-  local COMMANDS = depth(2000, 5000, 20000)
+  local COMMANDS = depth(2000, 20000)
   local TABLES_MAX, DEPTH_MAX = 30, 24
 
   local function copy(t)

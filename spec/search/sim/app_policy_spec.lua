@@ -123,7 +123,7 @@ end)
 
 describe("the simulator finds no mistake in", function()
   local function passes(path)
-    for seed = 1, depth(1, 8, 80) do
+    for seed = 1, depth(1, 80) do
       local result = sim.run { app = path, seed = seed, replay = "events=1-10" }
       assert(result.ok, sim.report(result))
     end

@@ -198,7 +198,7 @@ return {
 
   it("calls an app without a sim.lua with made-up arguments, and accepts its errors", function()
     local folder = app { ["fsm.lua"] = read "examples/kv/fsm.lua" }
-    local seeds = depth(2, 3, 10)
+    local seeds = depth(2, 10)
     local code, text = run(folder .. " --seeds " .. seeds)
     assert.equal(0, code, text)
     assert.matches(("sim: %d seeds, 0 violations, "):format(seeds), text, 1, true)

@@ -4,7 +4,7 @@
 local depth = require "support.depth"
 local sim = require "support.sim"
 
-local SEEDS = depth(6, 6, 12)
+local SEEDS = depth(6, 12)
 local variants = os.getenv "MOONCLAVE_VARIANTS"
 -- a part of the specs was asked for, or all of them under sanitizers
 if not variants then return end

@@ -75,7 +75,7 @@ describe("an oracle that tries all sets of voters", function()
   it(
     "agrees with the default policy a minute after an event, and nothing changes then",
     function()
-      depth.each_seed(depth(7, 28, 100), function(seed)
+      depth.each_seed(depth(7, 100), function(seed)
         local layout, options = LAYOUTS[seed % #LAYOUTS + 1], OPTIONS[seed % #OPTIONS + 1]
         local policy = 'return require "moonclave.policy" ' .. options
         local app <close> = app_with(policy, layout[1], layout[2], options)

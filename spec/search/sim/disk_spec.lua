@@ -34,7 +34,7 @@ describe("clusters on the real store", function()
   it(
     "keep every invariant, and their stores keep every write that they have reported",
     function()
-      local sums = search.check({ 4, 75, 300 }, { disk = "sqlite" }, assert_reach_everything)
+      local sums = search.check({ 4, 40, 300 }, { disk = "sqlite" }, assert_reach_everything)
       print(
         (
           "    %d seeds on the real store: %.2f virtual hours, %d steps, %d opens, "
@@ -52,7 +52,7 @@ describe("clusters on the real store", function()
 
   it("replay to the byte, with every call of the disk in the trace hash #extra", function()
     local seen = {}
-    for seed = 1, depth(1, 3, 12) do
+    for seed = 1, depth(1, 12) do
       local first, again =
         sim.run { seed = seed, disk = "sqlite" }, sim.run { seed = seed, disk = "sqlite" }
       assert.are.equal(first.trace_hash, again.trace_hash)

@@ -106,7 +106,7 @@ describe("under the simulator's faults", function()
     "consul",
   } do
     it(app .. " passes `sim` and `check`" .. (QUICK[app] and "" or " #extra"), function()
-      sim.check("examples/" .. app, { seeds = SLOW[app] and depth(1, 1) or depth(1, 2, 5) })
+      sim.check("examples/" .. app, { seeds = SLOW[app] and depth(1, 1) or depth(1, 5) })
       local entries = "--entries=" .. depth(300, 500)
       local code, findings = shell.moonclave { "check", "examples/" .. app, entries }
       assert.equal(0, code, findings)

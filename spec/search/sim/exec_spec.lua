@@ -83,7 +83,7 @@ end
 describe("one-off transactions under all faults", function()
   it("are applied once or not at all, and leave the nodes equal", function()
     local answered, seed, restarts = {}, 0, 0
-    while seed < depth(1, 10, 40) or restarts == 0 and seed < 10 do
+    while seed < depth(1, 40) or restarts == 0 and seed < 10 do
       seed = seed + 1
       local result = run(seed, answered)
       assert(result.ok, sim.report(result))

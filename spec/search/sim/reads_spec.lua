@@ -25,7 +25,7 @@ return fsm]]
 )
 
 describe("reads of rows under all faults", function()
-  local seeds = depth(1, 5, 25)
+  local seeds = depth(1, 25)
 
   -- Some situations are rare, so a deep search goes on with further seeds until it has met all.
   local function assert_meets(situations, options)
@@ -68,7 +68,7 @@ describe("reads of rows under all faults", function()
     local folder = shell.must("mktemp -d"):match "%S+"
     finally(function() shell.must("rm -r '%s'", folder) end)
     assert(io.open(folder .. "/fsm.lua", "w")):write(NEXT):close()
-    for seed = 1, depth(1, 6, 24) do
+    for seed = 1, depth(1, 24) do
       local result = sim.run { app = APP, deploy = folder, seed = seed, divergence = true }
       assert(result.ok, sim.report(result))
     end

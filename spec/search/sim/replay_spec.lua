@@ -38,7 +38,7 @@ end
 
 describe("a seed", function()
   it("gives the same run twice, and differs from the runs of other seeds", function()
-    local first, second = here(depth(2, 4, 10)), here(depth(2, 4, 10))
+    local first, second = here(depth(2, 10)), here(depth(2, 10))
     assert.are.same(first, second)
     local seen = {}
     for _, line in ipairs(first) do

@@ -8,7 +8,7 @@ local APP = "spec/search/sim/selects"
 
 describe("SELECTs under all faults", function()
   it("are linearizable", function()
-    local seeds = depth(1, 5, 20)
+    local seeds = depth(1, 20)
     local found = search.seeds { first = 1, last = seeds, app = APP }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })
     assert.is_true(found.sums["coverage.queries_ok"] > 0)

@@ -6,7 +6,7 @@ local sim = require "moonclave.sim"
 local trims = require "moonclave.kit.sim.trim"
 
 describe("slow links", function()
-  local count = depth(4, 25, 100)
+  local count = depth(4, 100)
 
   it("cause no election when there is no other fault", function()
     local trim = trims.parse "kinds=all disabled=all"

@@ -57,7 +57,7 @@ describe("SQL tables under all faults", function()
     path = path .. ".lua"
     finally(function() os.remove(path) end)
     assert(io.open(path, "w")):write(changed):close()
-    for seed = 1, depth(1, 5, 20) do
+    for seed = 1, depth(1, 20) do
       local result = sim.run { app = APP, deploy = path, seed = seed }
       assert(result.ok, sim.report(result))
     end

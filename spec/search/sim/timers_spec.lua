@@ -43,7 +43,7 @@ describe("failed timers", function()
   it("each run once although two operators retry them while nodes crash", function()
     local folder <close> = shell.folder()
     shell.write(folder.path .. "/fsm.lua", SOURCE)
-    for seed = 1, depth(3, 10, 40) do
+    for seed = 1, depth(3, 40) do
       local c <close> = sim.cluster { app = folder.path, seed = seed }
       math.randomseed(seed)
       for round = 1, 12 do
@@ -335,7 +335,7 @@ end)
 
 describe("timers under all faults", function()
   it("do not run twice or early, are not lost, and no query goes back in time", function()
-    local seeds = depth(2, 8, 25)
+    local seeds = depth(2, 25)
     local found =
       search.seeds { first = 1, last = seeds, app = "spec/search/sim/timed", divergence = true }
     assert.same({ {}, seeds }, { found.violations, found.sums.seeds })

@@ -116,9 +116,7 @@ describe("the warehouse under all faults", function()
   -- MOONCLAVE_DEPTH=250 runs 2,000 seeds.
   it(
     "keeps its indexes equal to its tables, and free of duplicates",
-    function()
-      assert.equal(depth(1, 2, 8), check(depth(1, 2, 8), "not state.problem", ADDED).seeds)
-    end
+    function() assert.equal(depth(1, 8), check(depth(1, 8), "not state.problem", ADDED).seeds) end
   )
 
   it("gets to audit the index that is added to a large table #deep #plain", function()

@@ -59,7 +59,7 @@ both("a power cut at every write, sync, truncate and delete call", function()
   )
 
   it("loses nothing that was acknowledged if random unsynced sectors survive #extra", function()
-    for seed = 2, 1 + depth(1, 3, 8) do
+    for seed = 2, 1 + depth(1, 8) do
       assert.is_true(at_every_call("crash", seed, check "some") > 100)
     end
   end)

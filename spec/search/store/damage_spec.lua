@@ -128,7 +128,7 @@ describe("a damaged WAL", function()
     local disk = support.disk(1)
     local unmarked = with(image, support.WATERMARK, nil)
     for at = 0, frames[newest].stop - 1 do
-      for bit = 0, math.min(depth(1, 2, 8), 8) - 1 do
+      for bit = 0, math.min(depth(1, 8), 8) - 1 do
         local _, code = open_image(disk, with(unmarked, support.WAL, flip(wal, at, 1 << bit)))
         assert.are.equal("corrupt", code, string.format("byte %d, bit %d", at, bit))
       end

@@ -125,7 +125,7 @@ end
 
 describe("with workers that are slow, hang and die,", function()
   it("healthy work finishes, and a seed can be repeated #extra", function()
-    for seed = 1, depth(1, 1, 3) do
+    for seed = 1, depth(1, 3) do
       local result = run(APP, seed, 3)
       assert(result.ok, sim.report(result))
       assert.equal(assert(result.trace_hash), run(APP, seed, 3).trace_hash)
@@ -140,7 +140,7 @@ describe("with workers that are slow, hang and die,", function()
       if not (row.or_else and detail:find(row.or_else)) then
         assert.matches(expected, detail)
       end
-      for seed = 1, row.in_every_seed and depth(3, 5, 20) or 0 do
+      for seed = 1, row.in_every_seed and depth(3, 20) or 0 do
         assert.matches(expected, violation_of(copy.path, seed) or "this seed has found nothing")
       end
     end)

@@ -13,7 +13,7 @@ describe("the dry run of a deploy", function()
     )
   end)
 
-  if depth(0, 0, 1) == 0 then return end -- The other apps take minutes.
+  if depth(0, 1) == 0 then return end -- The other apps take minutes.
   it(
     "stops 80% of the crashes on the lines that five apps ran, and names untested commands",
     function()

@@ -113,7 +113,7 @@ after_each(function()
 end)
 
 describe("moonclave exec --each, while it and the leader are killed,", function()
-  local ROWS, ROUNDS = depth(400, 400, 20000), depth(1, 1, 3)
+  local ROWS, ROUNDS = depth(400, 20000), depth(1, 3)
   local BATCH_SIZE = "--batch-size=" .. ROWS // (10 + 30 * ROUNDS)
 
   for what, code in pairs {

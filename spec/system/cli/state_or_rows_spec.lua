@@ -286,7 +286,7 @@ describe("the dry run of a deploy", function()
   )
 
   cluster.it("finds no fault in correct rollbacks while clients and on_deploy write", function()
-    local found = rollbacks.run(depth(4, 4, 200))
+    local found = rollbacks.run(depth(4, 200))
     assert.same({ {}, {} }, { found.refused, found.inexact })
   end)
 

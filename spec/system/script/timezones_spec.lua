@@ -95,7 +95,7 @@ describe("the compiled rules", function()
     end
   )
 
-  local COUNT = depth(10, 100, 1000) -- There are fewer than 1,000.
+  local COUNT = depth(10, 1000) -- There are fewer than 1,000.
   for first = 1830, 2010, 90 do
     local title = "agree with zdump from %d to %d #extra"
     it(

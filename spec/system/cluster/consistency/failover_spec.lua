@@ -8,7 +8,7 @@ local json = require "moonclave.json"
 local shell = require "support.shell"
 local uv = require "luv"
 
-local KILLS = depth(2, 2, 50)
+local KILLS = depth(2, 50)
 local CLIENTS, WRITES_PER_PHASE = 12, 5
 local TIMEOUT_MS = 30000 -- An election must end in time even on a busy machine.
 
