@@ -105,7 +105,7 @@ EXPLORE_OBJ  := $(patsubst spec/support/%.c,$(BUILD)/%.o,$(wildcard spec/support
 EMBEDDED_DIRS := lua/moonclave src/guide src/web src/template src/clients/javascript examples/kv
 EMBEDDED     := $(sort $(shell find $(EMBEDDED_DIRS) ! -name README.md ! -path examples/kv/sim.lua) src/guide/README.md)
 
-.PHONY: needs all program modules natives release check test asan mutants fuzz bench compare-lua \
+.PHONY: needs all program modules natives objects release check test asan mutants fuzz bench compare-lua \
         explore explore-mutants seeds soak reference behaviour format lint lint-lua lint-c lint-format clean help install uninstall
 all: program
 
@@ -116,6 +116,10 @@ modules: $(MODULES)
 
 natives: modules $(NATIVES)
 .PRECIOUS: $(BUILD)/native/%.o # kept for the next build
+
+# Compiles every file, and links nothing. With CFLAGS=-fsyntax-only, this only looks for warnings.
+objects: $(PROGRAM_OBJ) $(SIM_OBJ) $(EXPLORE_OBJ) \
+    $(patsubst spec/support/%.c,$(BUILD)/%.o,$(wildcard spec/support/native/*.c))
 
 $(BUILD)/moonclave: $(PROGRAM_OBJ) $(BUILD)/embedded.o
 	$(CC) $(LDFLAGS) -o $@ $^ $(LUA_LIBS) $(LIBS) $(CURL_LIBS) -ldl

@@ -1,12 +1,12 @@
 -- A seed plays the same run in every build: by gcc and by clang, at different optimisation levels,
--- and at the deep depth also with sanitizers. scripts/test makes the builds and names their folders
--- in MOONCLAVE_VARIANTS.
+-- with and without sanitizers. At the deep depth, scripts/test makes the builds and names their
+-- folders in MOONCLAVE_VARIANTS.
 local depth = require "support.depth"
 local sim = require "support.sim"
 
 local SEEDS = depth(6, 12)
 local variants = os.getenv "MOONCLAVE_VARIANTS"
--- a part of the specs was asked for, or all of them under sanitizers
+-- There are no other builds in a shorter run, or under sanitizers.
 if not variants then return end
 
 local function hashes_here(options)
