@@ -4,6 +4,19 @@ local merged = require "support.merged"
 local scenarios = require "search.explore.scenarios"
 local shell = require "support.shell"
 
+-- CI searches one scenario for each part of the protocol, and the deep run searches all.
+local IN_CI = require "moonclave.base.collections".set {
+  "elections",
+  "replication",
+  "diverged-logs",
+  "reads",
+  "leases",
+  "joint-consensus",
+  "transfer",
+  "snapshots",
+  "torn-writes",
+}
+
 local function search(scenario, states_max)
   local result = explorer.search(scenario, states_max)
   assert(not result.problem, ("%s\n%s"):format(result.story, result.problem))
@@ -12,7 +25,8 @@ end
 
 describe("the exhaustive search", function()
   for _, scenario in ipairs(scenarios) do
-    it(("finds no violation in any state of %s #extra"):format(scenario.name), function()
+    local tag = IN_CI[scenario.name] and "#extra" or "#deep"
+    it(("finds no violation in any state of %s %s"):format(scenario.name, tag), function()
       local result = search(scenario, 10000000)
       assert.is_true(result.is_complete)
       assert.is_nil(result.unused)

@@ -17,7 +17,7 @@ local function run(script, folder, more)
   )
 end
 
-describe("the benchmarks #extra", function()
+describe("the benchmarks #deep", function()
   it("compare two builds", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(

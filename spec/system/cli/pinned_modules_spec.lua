@@ -7,7 +7,6 @@ local shell = require "support.shell"
 local FSM = [[
 local fsm = require "moonclave.fsm" { version = 1 }
 fsm.use("jobs", require "moonclave.queue", { action = "work" })
-require "moonclave.timezones"
 return fsm]]
 local API = "return { actions = { work = function() end } }"
 
@@ -39,6 +38,7 @@ describe("an app with its own copy of the modules", function()
   after_each(function() folder.remove() end)
 
   it("has the same bundle as without the copy, if that is unchanged", function()
+    shell.write(app .. "/dates.lua", 'require "moonclave.timezones"')
     local unpinned = assert(fsm.bundle(app))
     copy_modules "moonclave"
     assert(unpinned == fsm.bundle(app))

@@ -308,7 +308,7 @@ describe("the dry run of a deploy", function()
     assert.not_matches("upgrading again", text)
   end)
 
-  cluster.it("warns about a rollback of more rows than it compares #extra", function()
+  cluster.it("warns about a rollback of more rows than it compares #deep", function()
     local node <close> = start "rows"
     local function fill(from, to)
       for id = from, to, 5000 do

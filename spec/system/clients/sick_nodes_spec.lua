@@ -12,7 +12,7 @@ describe("every client library #extra", function()
   teardown(function() cluster.remove(folder) end)
 
   for title, case in pairs {
-    ["a follower is frozen, with one name for all nodes"] = {
+    ["a follower is frozen, with one name for all nodes #deep"] = {
       fault = "frozen",
       one_name = true,
     },

@@ -207,7 +207,7 @@ describe("readers that stall", function()
     ["HTTP, after the last answer of a connection #extra"] = function(self, i)
       return self.http, get(("text?size=%d&last=%d"):format(MIB, i), "connection: close\r\n")
     end,
-    ["msgpack-RPC #extra"] = function(self, i)
+    ["msgpack-RPC #deep"] = function(self, i)
       local calls = {}
       for id = 1, 10 do
         calls[id] = call(id, "text", { size = MIB, last = i .. "." .. id })

@@ -57,7 +57,7 @@ for _, release in ipairs(releases.kept()) do
   end)
 end
 
-describe("the data that a release of this tree would keep", function()
+describe("the data that a release of this tree would keep #deep", function()
   local folder, release
   lazy_setup(function()
     folder = shell.folder()
@@ -85,12 +85,12 @@ describe("the data that a release of this tree would keep", function()
 
   for _, source in ipairs { "backup", "killed", "archive" } do
     cluster.it(
-      ("lets a node finish the work in `%s` #extra"):format(source),
+      ("lets a node finish the work in `%s`"):format(source),
       function() checks.continue(release, source, source == "backup") end
     )
   end
 
-  cluster.it("has the same formats in each run #extra", function() checks.formats(release) end)
+  cluster.it("has the same formats in each run", function() checks.formats(release) end)
 
   it("is small, and names no folder of this machine", function()
     assert.is_true(#shell.must("cat '%s'/*", release.path) < 450000)
@@ -114,7 +114,7 @@ describe("the data that a release of this tree would keep", function()
     end
   end)
 
-  cluster.it("fails each check that finds a difference, and says what to do #deep", function()
+  cluster.it("fails each check that finds a difference, and says what to do", function()
     for _, case in ipairs {
       { "files", "replay", "steps", "stops", "replay.txt: FAILED.*from git" },
       { "records", "records", "formats: ", "%0ff", "formats: ff.*Put these expectations back" },

@@ -77,7 +77,7 @@ local function compare_with(release, limit)
   end)
 end
 
-describe("the cost of a request #extra", function()
+describe("the cost of a request #deep", function()
   cluster.it("includes almost no allocations", function()
     for method, roles in pairs(costs_of(cluster.program, 1)) do
       for role, used in pairs(roles) do

@@ -289,7 +289,7 @@ end)
 
 describe("a cluster on small disks", function()
   cluster.it(
-    "overwrites its state with more bytes than the disks hold, and rejects nothing #extra",
+    "overwrites its state with more bytes than the disks hold, and rejects nothing #deep",
     function()
       local c <close> = on_disks { 150, 150, 150 }
       local leader = c:leader()
@@ -515,7 +515,7 @@ describe("a cluster on small disks", function()
   )
 
   cluster.it(
-    "completes a row change that is too large for the WAL, even after a crash #extra",
+    "completes a row change that is too large for the WAL, even after a crash #deep",
     function()
       local app = cluster.folder()
       finally(function() cluster.remove(app) end)

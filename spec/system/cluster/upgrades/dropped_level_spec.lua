@@ -11,7 +11,7 @@ local APP = [[
 local function add(state) state.n = (state.n or 0) + 1 return { n = state.n } end
 return { commands = { add = add } }]]
 
-describe("a cluster at a level that a later program has dropped #extra", function()
+describe("a cluster at a level that a later program has dropped #deep", function()
   local trees, old, new -- `old` runs the dropped level and the next one, and `new` only the next.
   lazy_setup(function()
     trees = { programs.next_release(), programs.patched { "next_level", "dropped_level" } }

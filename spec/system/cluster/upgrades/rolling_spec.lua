@@ -43,26 +43,32 @@ local function upgrade(old, new)
   return before, service:call "query/state"
 end
 
-describe("an upgrade with a rollback and crashes is linearizable and loses no work", function()
-  cluster.it("from this program to a next release, whose change waits for finalize", function()
-    local tree <close> = programs.next_release()
-    local before, after = upgrade(cluster.program, tree.program)
-    assert.equal("the text is not JSON", before.json_error)
-    assert.equal("invalid JSON", after.json_error)
-  end)
-
-  local previous
-  for _, release in ipairs(releases.list()) do
-    if release.level == LEVEL - 1 and LEVEL_MIN < LEVEL then previous = release end
-  end
-  if not previous then return end
-  local title = "from release " .. previous.version .. " to this program #deep"
-  if programs.has_commit(previous.commit) then
+describe(
+  "an upgrade with a rollback and crashes is linearizable and loses no work #deep",
+  function()
     cluster.it(
-      title,
-      function() upgrade(programs.of_commit(previous.commit), cluster.program) end
+      "from this program to a next release, whose change waits for finalize",
+      function()
+        local tree <close> = programs.next_release()
+        local before, after = upgrade(cluster.program, tree.program)
+        assert.equal("the text is not JSON", before.json_error)
+        assert.equal("invalid JSON", after.json_error)
+      end
     )
-  else
-    pending(title .. ": git lacks the commit " .. previous.commit .. "; use a full clone")
+
+    local previous
+    for _, release in ipairs(releases.list()) do
+      if release.level == LEVEL - 1 and LEVEL_MIN < LEVEL then previous = release end
+    end
+    if not previous then return end
+    local title = "from release " .. previous.version .. " to this program #deep"
+    if programs.has_commit(previous.commit) then
+      cluster.it(
+        title,
+        function() upgrade(programs.of_commit(previous.commit), cluster.program) end
+      )
+    else
+      pending(title .. ": git lacks the commit " .. previous.commit .. "; use a full clone")
+    end
   end
-end)
+)
