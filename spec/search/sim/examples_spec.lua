@@ -120,14 +120,9 @@ describe("under the simulator's faults", function()
       local folder = temporary.path
       local path = folder .. "/" .. (file or "fsm.lua")
       shell.must("cp -r examples/%s/. %s", app, shell.quote(folder))
-      if MODULES[app] then -- The app's own files come before the program's.
-        path = ("%s/moonclave/%s.lua"):format(folder, MODULES[app]:match "%l+")
-        shell.must(
-          "mkdir %s/moonclave && cp lua/moonclave/modules/%s.lua %s",
-          shell.quote(folder),
-          MODULES[app],
-          shell.quote(path)
-        )
+      if MODULES[app] then
+        path = ("%s/moonclave/%s.lua"):format(folder, MODULES[app])
+        shell.must("cp -r lua/moonclave/modules %s/moonclave", shell.quote(folder))
       end
       local text, found = shell.read(path):gsub(right:gsub("%p", "%%%0"), wrong)
       assert.equal(1, found)

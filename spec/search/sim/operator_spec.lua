@@ -383,10 +383,10 @@ local function play(seed, counts, mistake)
     or nil
   run.running, run.imports = new_version(run), {}
   local folder <close> = shell.folder()
+  if patch then
+    shell.must("cp -r lua/moonclave/modules %s/moonclave", shell.quote(folder.path))
+  end
   for name, text in pairs(versions.files(run.running)) do
-    if patch then
-      shell.must("mkdir -p %s/moonclave/%s", shell.quote(folder.path), run.running.work)
-    end
     shell.write(folder.path .. "/" .. name, text)
   end
   local disk = seed % 10 == 3 and "sqlite" or "model"
