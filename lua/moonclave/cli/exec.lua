@@ -223,6 +223,25 @@ local function check_not_repeated(progress, options)
   fail("repeated_run", text, progress.each, describe(progress))
 end
 
+-- A transaction that returns true if the keys of the map at a place are the integers 1 to n.
+local HAS_POSITIONS = [[
+local map = state
+for name in (%q):gmatch "%%.([^.]*)" do map = map[name] end
+local first, last = range(map, { limit = 1 })(), range(map, { limit = 1, reverse = true })()
+return first == 1 and last == count(map)]]
+
+-- A table that was filled by index is a map, although the app may use it as a list. Only the
+-- operator knows whether its items move, in which case a run would skip some.
+local function check_not_positions(cluster, place, seconds)
+  if not place:find "^state%." then return end
+  local request = { code = HAS_POSITIONS:format(place), dry_run = true }
+  if not must(send(cluster, request, seconds)).result then return end
+  local text = "nothing was changed, because %s has the keys 1 to n, like a list. If its items can "
+    .. "move, as with table.remove, use plain `moonclave exec`. If each item keeps its key, add "
+    .. "--stable-keys (in the REPL, { stable_keys = true })"
+  fail("cannot_walk", text, place)
+end
+
 -- Returns the lines that say what a preview has to do with earlier batches.
 local function lines_of_progress(preview, options)
   local lines, progress = {}, preview.progress
@@ -295,7 +314,7 @@ end
 ---@param code string
 ---@param options { dry_run: boolean?, reason: string?, max_rows: integer?, max_keys: integer?,
 ---  each: string?, batch_size: integer?, resume: boolean?, restart: boolean?,
----  abandon: boolean?, skip_compare: boolean? }
+---  abandon: boolean?, skip_compare: boolean?, stable_keys: boolean? }
 function M.run(cluster, code, options)
   check_options(code, options)
   local seconds = cluster:left()
@@ -308,6 +327,9 @@ function M.run(cluster, code, options)
   local preview = must(send(cluster, request, seconds))
   if request.batch == 1 and not options.restart then
     check_not_repeated(preview.progress, options)
+  end
+  if request.batch == 1 and not options.stable_keys then
+    check_not_positions(cluster, request.each, seconds)
   end
   local shown = lines_of_progress(preview, options)
   table.insert(shown, preview_text(preview))

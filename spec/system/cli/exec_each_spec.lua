@@ -223,6 +223,20 @@ describe("moonclave exec --each", function()
     )
   end)
 
+  cluster.it("walks a map with the keys 1 to n only if those are declared stable", function()
+    start(1, 0)
+    local fill = "state.%s = {} for i = %d, 3 do state.%s[i] = { n = 0 } end"
+    expect.exit(
+      0,
+      exec(fill:format("dense", 1, "dense") .. " " .. fill:format("ids", 2, "ids"))
+    )
+    local code = "item.n = item.n + 1"
+    has(expect.exit(1, exec(code, "--each=state.dense")), "keys 1 to n", "--stable-keys")
+    has(expect.exit(0, exec(code, "--each=state.dense", "--stable-keys")), "0 rows and 3 keys")
+    has(expect.exit(0, exec(code, "--each=state.ids")), "0 rows and 2 keys")
+    assert.equal(1, query "all".dense["1"].n)
+  end)
+
   cluster.it("stops at a restore, and resumes at the position in the backup #extra", function()
     start(1, 40)
     local running <close> = launch(UPDATE, "--batch-size=1")

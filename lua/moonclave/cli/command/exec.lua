@@ -71,6 +71,11 @@ position. After an interruption or an error, no other run can start until you ch
       min = 1,
       max = 10000,
     },
+    {
+      "stable-keys",
+      "with --each on a map whose keys are 1 to n: its items never move to other keys",
+      unstable = true,
+    },
     { "resume", "continue the unfinished run of --each, also with corrected code" },
     { "restart", "start --each from the beginning again; nothing is undone" },
     { "abandon", "instead of code: end the unfinished run; nothing is undone" },

@@ -29,6 +29,7 @@ local EXEC_OPTIONS = {
   "skip_compare",
   "each",
   "batch_size",
+  "stable_keys",
   "resume",
   "restart",
   "abandon",

@@ -155,7 +155,7 @@ M.functions = {
     'exec "CODE"',
     "run a text as a transaction, and return the report",
     "The options are dry_run, reason, max_rows, max_keys, skip_compare, each, batch_size, "
-      .. "resume, restart and abandon (with empty code). See `moonclave help exec`.",
+      .. "stable_keys, resume, restart and abandon (with empty code). See `moonclave help exec`.",
     { 'exec("state.count = 0", { dry_run = true }).total_keys' },
   },
   {
