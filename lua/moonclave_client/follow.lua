@@ -19,6 +19,7 @@ function M.poll(client, call, tag, deadline)
     local wait_ms = math.ceil(poll.wait_s * 1000)
     poll.parameters = ("%s&wait=%dms&after=%s"):format(call.parameters, wait_ms, tag or "")
     local response, err = retry.ask(client, poll, client.timeout)
+    if response and response.error then response.error.status = response.error.status or 409 end
     if response or err.status or client.closed or now() >= deadline then
       return response, err
     end

@@ -62,6 +62,15 @@ local error_type = {
 ---readable message.
 function M.error(fields) return setmetatable(fields, error_type) end
 
+-- The names of the commands and queries to which errors are the response.
+local requests = setmetatable({}, { __mode = "k" })
+
+---Returns true if a value is the rejection of a command or query, and then its name if known.
+function M.is_rejection(err)
+  local status = getmetatable(err) == error_type and tonumber(err.status)
+  return status and status < 500 and meaning_of(err) == "outcome", status and requests[err]
+end
+
 ---Returns an error that is about to reach the program, after the host has had a chance to log it.
 function M.reported(client, err)
   if client.host.report and getmetatable(err) == error_type then client.host.report(err) end
@@ -127,7 +136,7 @@ local function attempt(client, call, progress, seconds)
     if status < 400 or status >= 500 then return "unknown", message end
     err = { code = "bad_response", message = message }
   end
-  err.status = status
+  err.status, requests[err] = status, call.name
   local meaning = meaning_of(err)
   if client.host.repeats then -- The node may have applied an earlier copy of this request.
     if meaning == "again" then meaning = "unknown" end

@@ -89,13 +89,23 @@ local function is_own_error(err)
 end
 
 -- Returns the status by which the cluster tells a temporary error from a bug. An error of this
--- client has no status after an outage, and its 409 is a command's rejection.
+-- client has no status after an outage.
 local function status_of(err)
   local status = type(err) == "table" and math.floor(tonumber(err.status) or 0) or 0
   local is_of_client = type(err) == "table" and getmetatable(err) and type(err.code) == "string"
   if is_of_client and status == 0 then return 503 end
-  return status >= 100 and status < 600 and not (is_of_client and status == 409) and status
-    or 500
+  return status >= 100 and status < 600 and status or 500
+end
+
+-- Returns the answer for the rejection of a command or query, and nil for other errors.
+local function rejection_of(err)
+  local is_rejection, request = retry.is_rejection(err)
+  if not is_rejection then return nil end
+  local fields = { from_cluster = true }
+  for name, value in pairs(err) do
+    fields[name] = value
+  end
+  return { error = fields, request = request }
 end
 
 local function failure_of(err)
@@ -134,6 +144,7 @@ local function perform(self, attempt)
   local answer = (result or not err) and { result = result }
     or is_own_error(err) and not (attempt.verdict and err.status) and { error = err }
     or attempt.verdict
+    or rejection_of(err)
     or failure_of(err)
   -- The answer is nested as in its request, because the depth of a request is limited.
   local is_data, text = try(json.encode, { answers = { answer } }, "work")

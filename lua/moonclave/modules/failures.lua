@@ -30,8 +30,9 @@ end
 ---Returns the kind of any raised value: "temporary", "rejection" or "bug".
 ---
 ---Pass `expected`, the set of the app's expected_errors, if nothing has caught the error. The
----rejection of a module or an SQL constraint is then a bug, unless the app expects it. The second
----result is true if the app does. `of_action` is as for M.means_try_again.
+---rejection of a module, of an SQL constraint, or of an action's command or query is then a bug,
+---unless the app expects it. The second result is true if the app does. `of_action` is as for
+---M.means_try_again.
 function M.kind_of(err, expected, of_action)
   if type(err) ~= "table" or type(err.code) ~= "string" then return "bug" end
   local status = math.type(err.status) and err.status or err.code == "overloaded" and 429 or 400
@@ -39,7 +40,10 @@ function M.kind_of(err, expected, of_action)
   if status < 400 or status > 499 or blames_code(err) then return "bug" end
   if not expected then return "rejection" end
   if expected[M.full_name(err)] then return "rejection", true end
-  return (err.from_module or CONSTRAINTS[err.code] and err.table) and "bug" or "rejection"
+  local is_passed_on = err.from_module
+    or err.from_cluster
+    or CONSTRAINTS[err.code] and err.table
+  return is_passed_on and "bug" or "rejection"
 end
 
 ---Lists an error that nothing has caught in `moonclave errors`, if it is a bug. `work` and `name`
@@ -54,7 +58,14 @@ end
 ---it, the text says what to do.
 function M.describe_bug(err)
   local text = tostring(err.message or err.code)
-  if not err.from_module or M.kind_of(err) ~= "rejection" then return text end
+  local is_passed_on = err.from_module or err.from_cluster
+  if not is_passed_on or M.kind_of(err) ~= "rejection" then return text end
+  if err.from_cluster then
+    text = (
+      "the action has not caught the rejection %s of its command or query (%s), and may "
+      .. "have had its effect"
+    ):format(M.full_name(err), text)
+  end
   local advice = "%s. To go on, catch this rejection with moonclave.try. If you add "
     .. '"%s" to fsm.expected_errors, it ends the work, and a workflow runs its compensations'
   return advice:format(text, M.full_name(err))

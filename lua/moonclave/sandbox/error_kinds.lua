@@ -36,7 +36,10 @@ function M.kind_of_timer_error(err, command, state, expected)
   if kind ~= "rejection" then return kind end
   local prefix = type(err.from_module) == "string" and err.from_module .. "." or ""
   if expected[prefix .. err.code] then return "rejection", true end
-  return (err.from_module or CONSTRAINTS[err.code] and err.table) and "bug" or "rejection"
+  local is_passed_on = err.from_module
+    or err.from_cluster
+    or CONSTRAINTS[err.code] and err.table
+  return is_passed_on and "bug" or "rejection"
 end
 
 return M

@@ -20,13 +20,23 @@ local function declared(kind, code, status)
   }
 end
 
-local function of_module(kind, name)
+-- Returns a source whose actions send a command, and do not catch its rejection.
+local function of_command(kind, name)
   local arguments = '{ name = "taken", owner = "other", ttl_ms = 1000 }'
+  local as_json = '{ "name": "taken", "owner": "other", "ttl_ms": 1000 }'
   return {
     kind = kind,
-    command = ('fsm.command("%s.acquire", %s)'):format(name, arguments),
-    action = ('cluster.command("%s.acquire", %s)'):format(name, arguments),
+    action = ("cluster.command(%q, %s)"):format(name, arguments),
+    lua = ("assert(client:command(%q, %s))"):format(name, arguments),
+    python = ("client.command(%q, %s)"):format(name, as_json),
+    javascript = ("await client.command(%q, %s)"):format(name, as_json),
   }
+end
+
+local function of_module(kind, name)
+  local source = of_command(kind, name .. ".acquire")
+  source.command = source.action:gsub("^cluster", "fsm")
+  return source
 end
 
 local TYPO = "return ({}).custmer.name"
@@ -54,6 +64,8 @@ local SOURCES = {
   ["an expected rejection"] = declared("expected", "paid", 402),
   ["a module's expected rejection"] = of_module("expected", "polite"),
   ["a module's rejection"] = of_module("unhandled", "locks"),
+  ["the rejection of an action's command"] = of_command("unhandled", "order.decline"),
+  ["the expected rejection of an action's command"] = of_command("expected", "order.pay"),
   ["a duplicate key"] = {
     kind = "unhandled",
     command = 'for _ = 1, 2 do ctx.sql.insert("rows", { id = 1 }) end',
@@ -99,6 +111,8 @@ function fsm.commands.flow_ended(state, _, ctx) work(state, "flow_on_end", ctx) 
 function fsm.commands.lease_ended(state, _, ctx) work(state, "lease_on_end", ctx) end
 function fsm.commands.mark(state, args) state.done[args.name] = true end
 function fsm.commands.later(_, args, ctx) ctx.after(args.ms, args.command, { name = args.name }) end
+fsm.commands["order.decline"] = function() error { code = "declined" } end
+fsm.commands["order.pay"] = function() error { code = "paid" } end
 function fsm.commands.cure(state) state.is_cured = true end
 function fsm.queries.is_done(state, args) return state.done[args.name] == true end
 
@@ -141,8 +155,8 @@ local WORKERS = {
   lua = {
     "lua5.4",
     "worker.lua",
-    [[require "moonclave_client".connect { addresses = { ... } }
-      :worker { lua = function() $lua end }:run()]],
+    [[local client = require "moonclave_client".connect { addresses = { ... } }
+      client:worker { lua = function() $lua end }:run()]],
   },
   python = {
     "/usr/bin/python3",
@@ -151,14 +165,15 @@ local WORKERS = {
 import moonclave, sys, urllib.request
 urllib.request.install_opener(urllib.request.build_opener(urllib.request.ProxyHandler({})))
 def python(input, call): $python
-moonclave.connect(sys.argv[1:]).worker({"python": python}).run()]],
+client = moonclave.connect(sys.argv[1:])
+client.worker({"python": python}).run()]],
   },
   javascript = {
     "node",
     "worker.mjs",
     [[import { connect, Rejection } from "moonclave";
-      await connect({ addresses: process.argv.slice(2) })
-        .worker({ async javascript() { $javascript } }).run();]],
+      const client = connect({ addresses: process.argv.slice(2) });
+      await client.worker({ async javascript() { $javascript } }).run();]],
   },
 }
 
@@ -178,6 +193,7 @@ local SUSPENDED = "suspended " .. BUG
 local TIMER = outcomes("", "listed", "", BUG, BUG)
 local STEP = outcomes("running", REFUNDED, REFUNDED, SUSPENDED, SUSPENDED)
 local CALL = outcomes(REFUNDED .. " listed", REFUNDED, REFUNDED, SUSPENDED, SUSPENDED)
+local RELAYED = outcomes(REFUNDED .. " listed", SUSPENDED, REFUNDED, SUSPENDED, SUSPENDED)
 local function always_kept(waiting)
   return outcomes(waiting, SUSPENDED, SUSPENDED, SUSPENDED, SUSPENDED)
 end
@@ -231,7 +247,8 @@ local WORK = {
 }
 for _, name in ipairs { "action", "relay", "lua", "python", "javascript" } do
   local place = name == "relay" and "command" or name
-  WORK[name] = { place, CALL, uses_attempts = true, action = name }
+  WORK[name] =
+    { place, name == "relay" and RELAYED or CALL, uses_attempts = true, action = name }
   WORK["caught_" .. name] = {
     place,
     outcomes("done", "done", "done", "done", SUSPENDED),

@@ -19,10 +19,11 @@ local function assert_repeated(err)
   end
 end
 
-local function assert_final(err)
+local function assert_final(err, from_cluster)
   local status = err.status ~= 409 and err.status or nil
   for _, answer in ipairs(answers(err)) do
-    assert.same({ key = "k", token = 1, error = { code = "no", status = status } }, answer)
+    local rejection = { code = "no", status = status, from_cluster = from_cluster }
+    assert.same({ key = "k", token = 1, error = rejection }, answer)
   end
 end
 
@@ -54,7 +55,8 @@ describe("an action's error", function()
     "with the status 409 ends the call if a command of the app has rejected it",
     function()
       assert_final(
-        setmetatable({ code = "no", status = 409 }, { __name = "moonclave.rejection" })
+        setmetatable({ code = "no", status = 409 }, { __name = "moonclave.rejection" }),
+        true
       )
     end
   )

@@ -23,6 +23,9 @@ const NOT_EXECUTED = ["503 unavailable", "503 not_leader", "503 shutting_down", 
   "507 disk_full", "408 bad_response", "429 bad_response"];
 const MAYBE_EXECUTED = ["504 timeout", "507 commit_unknown", "500 internal"];
 
+// For workers, each error's original `fields`, and the name of the `request` to which it is the response.
+const origins = new WeakMap();
+
 export class MoonclaveError extends Error {
   name = "MoonclaveError";
   code;
@@ -30,6 +33,7 @@ export class MoonclaveError extends Error {
   constructor(fields) {
     super(fields.message);
     Object.assign(this, fields);
+    origins.set(this, { fields });
   }
 }
 
@@ -479,6 +483,7 @@ export function connect(settings = {}) {
           await pause(failures, signal, error, 400);
           if (!isOver() && leftMs() > 50) continue; // the outcome of a shorter attempt could only be unknown
         } else if (!(unknown && once) || isOutcome(error)) {
+          if (origins.has(error)) origins.get(error).request = decodeURIComponent(path.split("/").pop());
           throw error;
         }
         if (unknown && once) {
@@ -970,13 +975,20 @@ const CONNECTION_ERRORS = ["EAI_AGAIN", "ECONNABORTED", "ECONNREFUSED", "ECONNRE
   "ENETUNREACH", "ENOTFOUND", "EPIPE", "ETIMEDOUT", "UND_ERR_BODY_TIMEOUT", "UND_ERR_CONNECT_TIMEOUT",
   "UND_ERR_HEADERS_TIMEOUT", "UND_ERR_SOCKET"];
 
-// Returns the status by which the cluster tells a temporary error from a bug. The client's own 409 is a command's
-// rejection. `fetch` throws a TypeError, as a typo does, whose cause is the error of the connection.
+// Returns the status by which the cluster tells a temporary error from a bug. The client's own 409 is a rejection
+// that the action has wrapped. `fetch` throws a TypeError, as a typo does, whose cause is the error of the connection.
 function statusOf(error) {
   if (error instanceof MoonclaveError) return error.status === 409 ? 500 : error.status || 503;
   if (Number.isInteger(error?.status) && error.status >= 100 && error.status < 600) return error.status;
   if (error?.name === "TimeoutError" || CONNECTION_ERRORS.includes(error?.code)) return 503;
   return error?.cause ? statusOf(error.cause) : 500;
+}
+
+// Returns the answer for the rejection of a command or query, and undefined for other errors.
+function rejectionOf(error) {
+  if (!origins.has(error) || !isOutcome(error) || error.status === 500) return undefined;
+  const { fields, request } = origins.get(error);
+  return { error: { ...fields, from_cluster: true }, request };
 }
 
 function failureOf(error) {
@@ -1080,7 +1092,7 @@ class Worker {
       answer = { result: await this.#actions[call.action](call.input, context) };
     } catch (error) {
       answer = error instanceof Rejection ? { error: error.fields }
-        : attempt.cancelled?.answer ?? failureOf(error);
+        : attempt.cancelled?.answer ?? rejectionOf(error) ?? failureOf(error);
     }
     this.#finish(attempt, answer);
   }

@@ -53,15 +53,17 @@ return function(action, call)
   end
   local field = "result"
   if not result and err ~= nil then
-    local class = classify_error(err)
+    local class, is_select = classify_error(err), call.action:find "^select:"
     local kind = kind_of(err, class)
     if kind ~= "rejection" then
       answer.failure, answer.status = values.cut(text_of(err)), kind == "bug" and 500 or nil
       answer.retry_after_ms = values.retry_after_of(err)
-      if call.action:find "^select:" then mark_select(answer, kind, class) end
+      if is_select then mark_select(answer, kind, class) end
       return answer, #answer.failure, class == "failed_call"
     end
     field, result = "error", rejection_of(err)
+    -- The action may have had its effect before it sent the command or query.
+    if class == "rejection" and not is_select then result.from_cluster = true end
   end
   local text, wrong = values.encode(result)
   answer[field] = values.decode(text)

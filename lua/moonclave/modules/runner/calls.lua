@@ -618,9 +618,12 @@ local function counts_late(world, call, answer)
 end
 
 -- Workers pass on any error with a code. Returns it as a failure unless it is a rejection.
-local function classified(answer)
+local function classified(world, answer)
   local err = answer.error
-  local kind = values.has_code(err) and failures.kind_of(err, nil, true)
+  if answer.request then
+    err.from_module = err.from_module or world.ctx._owner_of(answer.request)
+  end
+  local kind = values.has_code(err) and failures.kind_of(err, nil, not err.from_cluster)
   if not kind or kind == "rejection" or not is_well_formed(answer) then return answer end
   return {
     key = answer.key,
@@ -635,7 +638,7 @@ end
 ---long as the last lease. Returns the ending of the call if this ends it, and then a code and a
 ---message if the answer is rejected.
 function M.answer(world, answer, lease_ms)
-  if answer.error then answer = classified(answer) end
+  if answer.error then answer = classified(world, answer) end
   local call_key = answer.key
   local call = world.state.calls[call_key]
   -- Another worker may have been given the call in the history that a restore has discarded.

@@ -14,6 +14,7 @@ local ANSWER = {
   token = { type = "integer", min = 1 },
   result = "any?",
   error = "map?",
+  request = "string?", -- the command or query that has raised an `error` with `from_cluster`
   failure = "bytes?",
   retry_after_ms = "integer?",
   final = "boolean?",

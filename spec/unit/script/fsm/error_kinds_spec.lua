@@ -14,13 +14,14 @@ local function errors()
   end
   for code in CODES:gmatch "%S+" do
     for _, status in ipairs(statuses) do
-      for bits = 0, 7 do
+      for bits = 0, 15 do
         table.insert(list, {
           code = code,
           status = status or nil,
           fields = bits & 1 > 0 and {} or nil,
           table = bits & 2 > 0 and "orders" or nil,
           from_module = bits & 4 > 0 and "locks" or nil,
+          from_cluster = bits & 8 > 0 or nil,
         })
       end
     end

@@ -20,6 +20,7 @@ class MoonclaveError(Exception):
         self.outcome_unknown: bool = fields.get("outcome_unknown", False)
         self.key: str | None = fields.get("key")
         self.cursor: str | None = fields.get("cursor")
+        self._request: str | None = None  # the command or query to which this is the response
 
     def __str__(self) -> str:
         return f"{self.code}: {self.message}"

@@ -11,7 +11,7 @@ import threading
 import time
 import uuid
 from typing import Any, Callable
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 from ._cancel import raise_if_cancelled
 from ._clock import WATCH_S, stopwatch
@@ -212,6 +212,7 @@ class Transport:
                 elif kind not in NOT_EXECUTED:
                     if unknown and once and not is_outcome(error):
                         break
+                    error._request = unquote(path.rpartition("/")[2])
                     raise
             if self.why_ended():
                 break

@@ -18,7 +18,7 @@ from typing import Any, Callable, Mapping
 from ._clock import RENEW_SHARE, TRUST_SHARE, Stopwatch, stopwatch
 from ._errors import MoonclaveError
 from ._follow import checked
-from ._transport import Transport, encode, path_of
+from ._transport import Transport, encode, is_outcome, path_of
 
 TICK_S = 0.05  # how often the worker looks at its leases and timeouts
 ABANDON_S = 5  # how long the worker waits for an action that it has cancelled
@@ -87,7 +87,7 @@ class Posted:
 
 def status_of(error: BaseException) -> int:
     """Returns the status by which the cluster tells a temporary error from a bug."""
-    if isinstance(error, MoonclaveError):  # Its 409 is a command's rejection.
+    if isinstance(error, MoonclaveError):  # Its 409 is a rejection that the action has wrapped.
         return 500 if error.status == 409 else error.status or 503
     response = getattr(error, "response", None)
     for status in getattr(error, "status", None), getattr(response, "status_code", None):
@@ -109,6 +109,13 @@ def failure_of(error: BaseException) -> dict[str, Any]:
     ms = math.ceil(min(ms, 3600000)) if isinstance(ms, (int, float)) and ms > 0 else 0
     failure = f"{type(error).__name__}: {text}"[:1000]
     return {"failure": failure, "status": status, "retry_after_ms": ms}
+
+
+def rejection_of(error: BaseException) -> dict[str, Any] | None:
+    """Returns the answer for the rejection of a command or query, and None for other errors."""
+    if not isinstance(error, MoonclaveError) or not is_outcome(error) or error.status == 500:
+        return None
+    return {"error": {**error.fields, "from_cluster": True}, "request": error._request}
 
 
 def unsendable(answer: dict[str, Any], reason: object) -> dict[str, Any]:
@@ -212,7 +219,7 @@ class Worker:
         except Rejection as rejection:
             answer = {"error": rejection.fields}
         except BaseException as error:  # sys.exit() would end only this thread, and silently.
-            answer = call._verdict if call.cancelled() else failure_of(error)
+            answer = call._verdict if call.cancelled() else rejection_of(error) or failure_of(error)
         self._finish(call, answer)
 
     def _finish(self, call: Call, answer: dict[str, Any]) -> None:
