@@ -196,7 +196,11 @@ describe("a workflow's call", function()
     app:must("flows.retry", { id = "w" })
     app:answer(app:take "x"[1], { failure = "down" })
     assert.same(
-      { code = "call_failed", message = "the last of 4 attempts of x failed: down" },
+      {
+        code = "call_failed",
+        outcome_unknown = true,
+        message = "the last of 4 attempts of x failed: down",
+      },
       app:get "w".error
     )
   end)

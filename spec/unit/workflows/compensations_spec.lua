@@ -203,6 +203,102 @@ describe("a failure compensates a charge, but not", function()
   end
 end)
 
+describe("a rejected call that may have had its effect", function()
+  local CATCH = 'local _, err = moonclave.try(flow.call, flow, "charge", order, UNDO) '
+  local OF_COMMAND = { error = { code = "already_paid", status = 409, from_cluster = true } }
+
+  -- Ends the first attempt with `first`, and rejects the second.
+  local function rejected_after(app, first)
+    answer(app, app:take "charge"[1], first)
+    app:pass(1000)
+    return answer(app, app:take "charge"[1], REJECTION)
+  end
+
+  for what, first in pairs {
+    ["has timed out"] = { failure = "timeout" },
+    ["has met a bug"] = { failure = "typo", status = 500 },
+    ["was released"] = { release = true },
+  } do
+    it(("is compensated if its first attempt %s"):format(what), function()
+      local app = started(CHARGE)
+      assert.same({ "failed", "tea=?" }, rejected_after(app, first))
+      assert.same({ code = "no", outcome_unknown = true }, app:get "w".error)
+    end)
+  end
+
+  it("is not compensated if the workflow catches the rejection and succeeds", function()
+    local app = started(CATCH .. "return err")
+    assert.same({ "done", "" }, rejected_after(app, { failure = "timeout" }))
+    assert.is_true(app:get "w".result.outcome_unknown)
+  end)
+
+  it("is compensated if the workflow catches the rejection, and is cancelled later", function()
+    local app = started(CATCH .. 'flow:wait "go"')
+    assert.same({ "running", "" }, rejected_after(app, { failure = "timeout" }))
+    assert.same({ "cancelled", "tea=?" }, cancel(app))
+  end)
+
+  it("is compensated by a child before its parent tries another way", function()
+    local app =
+      apps.new(source 'moonclave.try(flow.child, flow, "pay", order) flow:call "other"' .. [[
+
+      function flows.define.pay(flow, order) flow:call("charge", order, UNDO) end]])
+    app:start("w", "tea")
+    settle(app)
+    assert.same({ "running", "tea=?" }, rejected_after(app, { failure = "timeout" }))
+    assert.equal(1, #app:take "other")
+  end)
+
+  it("is compensated at once if the workflow has abandoned it", function()
+    local app = started(timed(CHARGE) .. 'flow:wait "go"')
+    answer(app, app:take "charge"[1], { release = true })
+    local call = app:take "charge"[1]
+    app:pass(1000)
+    assert.same({ "running", "tea=?" }, answer(app, call, REJECTION))
+  end)
+
+  it("suspends its workflow if the action has not caught a command's rejection", function()
+    local app = started(CHARGE)
+    assert.same({ "suspended", "" }, answer(app, app:take "charge"[1], OF_COMMAND))
+    assert.matches("has not caught the rejection already_paid", app:get "w".problem)
+    app:pass(3600000)
+    assert.same({}, app:take "charge")
+    assert.same({ "cancelled", "tea=?" }, cancel(app))
+  end)
+
+  it("is compensated after a command's rejection that the app expects", function()
+    local app = apps.new(source(CHARGE) .. ' fsm.expected_errors = { "already_paid" }')
+    app:start("w", "tea")
+    assert.same({ "failed", "tea=?" }, answer(app, app:take "charge"[1], OF_COMMAND))
+  end)
+
+  it("is compensated if a command's rejection arrives during a cancel", function()
+    local app = started(CHARGE)
+    local call = app:take "charge"[1]
+    cancel(app)
+    assert.same({ "failed", "tea=?" }, answer(app, call, OF_COMMAND))
+  end)
+
+  it("is compensated if the action rejects it when an operator retries", function()
+    local app = started(CHARGE)
+    answer(app, app:take "charge"[1], OF_COMMAND)
+    app:must("flows.retry", { id = "w" })
+    assert.same({ "failed", "tea=?" }, answer(app, app:take "charge"[1], REJECTION))
+  end)
+
+  it("is compensated if the action's first rejection has outcome_unknown", function()
+    local app = started(CHARGE)
+    local rejection = { error = { code = "no", outcome_unknown = true } }
+    assert.same({ "failed", "tea=?" }, answer(app, app:take "charge"[1], rejection))
+  end)
+
+  it("differs from a first rejection by the action, which has no outcome_unknown", function()
+    local app = started(CATCH .. "return err")
+    answer(app, app:take "charge"[1], REJECTION)
+    assert.same({ code = "no" }, app:get "w".result)
+  end)
+end)
+
 describe("a declared compensation", function()
   it(
     "does not run if the workflow succeeds",

@@ -2,6 +2,7 @@
 -- and retries them.
 local claims = require "moonclave.runner.claims"
 local failures = require "moonclave.failures"
+local json = require "moonclave.json"
 local runner = require "moonclave.runner.calls"
 local sha256 = require "moonclave.sha256"
 local values = require "moonclave.runner.values"
@@ -122,12 +123,23 @@ function M.unretried_failure(run, step)
   return { code = "call_failed", message = ended.failure }
 end
 
+-- Returns the JSON text of a call's rejection. An action rejects only an attempt that has had no
+-- effect. That says nothing about its earlier attempts, and neither does the rejection of a command
+-- or query that the action has sent.
+local function rejection_of(call, text)
+  local err = json.decode(text)
+  if is_select(call) or call.attempt == 1 and not err.from_cluster then return text end
+  err.outcome_unknown = true
+  return json.encode(err)
+end
+
 ---Returns the event that tells a workflow about the ending of its call.
 function M.event_of(ending)
   local call = ending.call
   local err = ending.failure
     and values.encode {
       code = "call_failed",
+      outcome_unknown = not is_select(call) or nil,
       message = ("the last of %d attempts of %s failed: %s"):format(
         call.failures,
         runner.action_of(call),
@@ -143,7 +155,7 @@ function M.event_of(ending)
     place = call.place,
     input = call.has_new_input and (call.input or "null") or nil,
     result = ending.result,
-    error = err or ending.error,
+    error = err or ending.error and rejection_of(call, ending.error),
     unknown = err and true,
   }
 end

@@ -37,17 +37,21 @@ local function new_step(declaration, place, fields)
   }
 end
 
----Appends the compensation that a command or call has declared, unless the step was rejected.
----`outcome` has the `result` or `error`, and is `unknown` if the call has ended without an answer.
+---Appends the compensation that a command or call has declared, unless the step is known to have
+---had no effect. `outcome` has the `result` or `error`, and is `unknown` if the call has ended
+---without an answer. The workflow may catch a rejection and rely on the effect of an earlier
+---attempt, so the compensation of a rejected call is not urgent.
 function M.settle(run, steps, step, outcome)
   local input = outcome.input or step.input
   step.input = nil
-  if outcome.error and not outcome.unknown then return end
+  local is_unknown = outcome.unknown
+    or outcome.error and step.kind == "call" and values.decode(outcome.error).outcome_unknown
+  if outcome.error and not is_unknown then return end
   local new = new_step(step, "+" .. step.place, {
     input = input,
     result = outcome.result,
     key = step.kind == "call" and values.encode(calls.key(run, step)) or nil,
-    outcome_unknown = outcome.unknown and "true",
+    outcome_unknown = is_unknown and "true" or nil,
   })
   new.label = step.label and ("+%s:%s"):format(step.label, step.name)
   new.urgent = step.dropped or outcome.unknown

@@ -40,7 +40,8 @@ as JSON, and are limited to 256 KiB each.
 ---  By default, there is no limit.
 ---@field per_ms? integer The period to which `rate` applies, in milliseconds. The default is 1,000.
 ---@field attempts? integer The number of failed attempts after which the step raises `call_failed`.
----  By default, a call is retried indefinitely.
+---  By default, a call is retried indefinitely. An attempt that a deploy or a crash of its node
+---  interrupts has not failed, so an action can run twice even with `attempts = 1`.
 ---@field timeout_ms? integer The time after which an attempt is stopped and counts as failed, in
 ---  milliseconds. The default is 600,000.
 ---@field lease_ms? integer The time within which an external worker must report a result or renew
@@ -58,6 +59,7 @@ as JSON, and are limited to 256 KiB each.
 ---@field group? string The group that the call belongs to, such as a customer id. The action's
 ---  concurrency and rate limits apply to each group separately.
 ---@field attempts? integer The number of failed attempts after which the call raises `call_failed`.
+---  Interrupted attempts do not count, so this does not limit how often the action runs.
 ---@field timeout_ms? integer The time after which an attempt is stopped and counts as failed, in
 ---  milliseconds.
 ---@field lease_ms? integer The time within which an external worker must report a result or renew
@@ -93,8 +95,8 @@ as JSON, and are limited to 256 KiB each.
 ---@field input any The input of the step, or one item of a `flow:map`.
 ---@field result any The result for that input, if there is one.
 ---@field key? string The idempotency key of the step, if it is a `flow:call`.
----@field outcome_unknown? boolean True if the call was abandoned without an answer, so that it may
----  or may not have had its effect.
+---@field outcome_unknown? boolean True if the call may or may not have had its effect, because it
+---  was abandoned without an answer, or was rejected after the action may have done its work.
 
 ---Information about the current attempt to run background work, such as sending an email. A
 ---function in `api.actions` receives it as its second argument.

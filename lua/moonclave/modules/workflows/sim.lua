@@ -230,7 +230,8 @@ local function children_supervised(state)
   return true
 end
 
--- A failed or cancelled workflow has run or skipped the compensation of each successful step.
+-- A failed or cancelled workflow has run or skipped the compensation of each step that has
+-- succeeded, or whose outcome is unknown.
 local function all_compensated(state)
   for _, status in ipairs { "failed", "cancelled" } do
     for id, run in pairs(state.runs[status]) do
@@ -239,7 +240,9 @@ local function all_compensated(state)
         if step.kind == "compensation" then
           owed[step.place] = not step.done and not step.dropped or nil
         elseif step.compensation and (step.kind == "call" or step.kind == "command") then
-          owed["+" .. step.place] = step.stopping or step.done and not step.error or nil
+          local err = values.decode(step.error)
+          local may_count = not err or step.kind == "call" and err.outcome_unknown
+          owed["+" .. step.place] = step.stopping or step.done and may_count or nil
         end
       end
       local place = names.of(owed)[1]
