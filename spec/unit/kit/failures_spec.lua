@@ -345,7 +345,7 @@ describe("failed background work", function()
       assert(c:command("cron.set", schedule))
       c:run(10)
       assert.equal("cron 1", kinds(c))
-      assert.matches("repeats any steps that were compensated", c:failures("cron")[1].warning)
+      assert.matches("new idempotency keys", c:failures("cron")[1].warning)
       correct(c)
       c:retry "cron"
       c:run(10)

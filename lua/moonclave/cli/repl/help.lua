@@ -567,8 +567,8 @@ local WORKFLOWS = {
   },
   {
     'retry{ id = "w1" }',
-    "resume a suspended workflow, or restart a failed or cancelled one; skip = true "
-      .. "skips a compensation that fails",
+    "resume a suspended workflow, or restart a failed or cancelled one, which repeats its effects "
+      .. "with new idempotency keys; skip = true skips a compensation that fails",
   },
 }
 

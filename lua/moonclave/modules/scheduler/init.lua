@@ -13,8 +13,8 @@ local NOT_ENDED = "the command has not ended"
 local ABORTED = "the command has exceeded a limit: the node's log has the error"
 local NOT_KEPT = "only the latest failed run was kept and retried: do the work of the earlier runs "
   .. "in another way, and then dismiss them"
-local RESTARTS =
-  "a retry starts the workflow again, and repeats any steps that were compensated"
+local RESTARTS = "a retry starts the workflow again with new idempotency keys, "
+  .. "so it repeats even the effects that were not compensated"
 local EXCESS_PERCENT = 5
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
 

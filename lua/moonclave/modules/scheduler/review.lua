@@ -5,8 +5,8 @@ local workflows = require "moonclave.scheduler.workflows"
 local NOT_RETRIED = "the deploy does not retry the failed runs of %s. "
 local RETRY =
   "If this version can do the work, run `moonclave failures %s --retry --all` afterwards"
-local RETRY_WITH_CARE = "Read `moonclave failures %s` before you retry them: if a run's workflow "
-  .. "was compensated, a retry repeats its steps"
+local RETRY_WITH_CARE = "Read `moonclave failures %s` before you retry them: a retry starts "
+  .. "a run's workflow again with new idempotency keys, and repeats its effects"
 local OF_SCHEDULES = {
   remove = "%s will not run while the app lacks this module",
   restore = "%s will continue, and each that is overdue runs at once",

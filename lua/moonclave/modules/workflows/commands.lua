@@ -273,7 +273,8 @@ function listed.retry(world, id)
   elseif run.ended then
     reject(
       "conflict",
-      "the workflow %s was compensated: dismiss it, or start it again with %s.retry and its id",
+      "the workflow %s was compensated: dismiss it, or start it again with %s.retry and its id. "
+        .. "That uses new idempotency keys, so it repeats any effect that was not compensated",
       id,
       world.ctx.name
     )

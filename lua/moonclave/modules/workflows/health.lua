@@ -9,7 +9,8 @@ local REMEDY = "%s.get shows why. Deploy a correction, or use %s.retry (with `sk
   .. "compensation that cannot succeed) or %s.cancel"
 local KEPT = "workflows have ended after a step could not succeed: `moonclave failures %s` shows "
   .. "why. Correct the cause, and dismiss each there. One that has failed and is not a child can "
-  .. "instead be started again with %s.retry"
+  .. "instead be started again with %s.retry, which uses new idempotency keys, and so repeats any "
+  .. "effect that was not compensated"
 
 local function add_suspended(problems, state, ctx)
   local remedy, left = REMEDY:format(ctx.name, ctx.name, ctx.name), count(state.runs.suspended)
