@@ -11,6 +11,7 @@ local locks = fsm.use("locks", require "moonclave.locks")
 fsm.use("leases", require "moonclave.leases", { %s })
 function fsm.init() return { lost = moonclave.array {} } end
 function fsm.commands.set(state, args) state[args.key] = args.value end
+function fsm.commands.forget_ttl(state) state.locks.leases.a.ttl_ms = nil end
 function fsm.commands.plan(_, args) return locks.check { name = "a", token = args.token } end
 function fsm.commands.lost(state, lease, ctx)
   assert(ctx.caller.role == "internal")
@@ -84,7 +85,7 @@ describe("a lock or a lease", function()
         { "held", "locks.acquire", CLAIM },
         { "not_held", "locks.acquire", { name = "a", owner = "x", token = token } },
         { "not_held", "plan", { token = token } },
-        { "not_held", "locks.release", CLAIM },
+        { "not_held", "locks.release", { name = "a", token = token } },
         { "not_held", "leases.renew", { id = id } },
         { "not_held", "leases.put", { lease = id, name = "b", value = 1 } },
         { "held", "leases.grant", { values = { a = 2 } } },
@@ -131,6 +132,66 @@ describe("a lock or a lease", function()
     app.pass(5000)
     app.pass(5000)
     assert.same({ b = 2 }, app.query "all_lost"[2].values)
+  end)
+end)
+
+describe("a lock", function()
+  local app, first
+
+  before_each(function()
+    app = start()
+    first = app.send("locks.acquire", { name = "a", owner = "x", ttl_ms = 60000 })
+  end)
+
+  -- Renews the lock a second later, and returns for how long the lease then lasts.
+  local function renew(arguments)
+    app.pass(1000)
+    arguments.name = "a"
+    local lease = assert(app.send("locks.acquire", arguments))
+    assert.same({ "x", first.token, first.since }, { lease.owner, lease.token, lease.since })
+    return lease.ends - app.entry.time
+  end
+
+  it("is renewed for the last ttl_ms that was given, by its token, owner or both", function()
+    assert.equal(60000, renew { token = first.token })
+    assert.equal(60000, renew { owner = "x" })
+    assert.equal(90000, renew { token = first.token, ttl_ms = 90000 })
+    assert.equal(90000, renew { owner = "x", token = first.token })
+  end)
+
+  it("keeps its end after a renewal with a lower ttl_ms, which later renewals use", function()
+    assert.equal(first.ends, renew { owner = "x", ttl_ms = 5000 } + app.entry.time)
+    app.pass(57000)
+    assert.equal(5000, renew { owner = "x" })
+  end)
+
+  it("cannot be renewed after its end, and does not pass its ttl_ms on", function()
+    app.pass(60000)
+    local late = { name = "a", token = first.token }
+    assert.equal("not_held", rejection(app.send("locks.acquire", late)))
+    local new = app.send("locks.acquire", { name = "a", owner = "x" })
+    assert.equal(10000, new.ends - new.since)
+  end)
+
+  it("is released only if the given token and owner both match", function()
+    app.pass(60000)
+    local new = app.send("locks.acquire", { name = "a", owner = "x" })
+    for _, claim in ipairs {
+      { name = "a", token = first.token },
+      { name = "a", token = first.token, owner = "x" },
+      { name = "a", token = new.token, owner = "y" },
+    } do
+      assert.equal("not_held", rejection(app.send("locks.release", claim)))
+    end
+    assert.equal("bad_request", rejection(app.send("locks.release", { name = "a" })))
+    assert.same(new, app.query("locks.holder", { name = "a" }))
+    assert.is_true(app.send("locks.release", { name = "a", token = new.token, owner = "x" }))
+  end)
+
+  it("that has no stored ttl_ms, as in version 1, is renewed for the default time", function()
+    app.send("forget_ttl", {})
+    app.pass(55000)
+    assert.equal(10000, renew { token = first.token })
   end)
 end)
 

@@ -4,7 +4,7 @@ local leasing = require "moonclave.leasing"
 
 local M = {
   kind = "locks",
-  version = 1,
+  version = 2,
   commands = {},
   queries = {},
   options = {},
@@ -13,16 +13,20 @@ local M = {
 
 function M.init() return { leases = {} } end
 
+-- A lease of version 1 has no `ttl_ms`. Each version accepts the leases of the other.
+local function unchanged(state) return state end
+M.migrate, M.rollback = unchanged, { [2] = unchanged }
+
 M.declare = {
   acquire = {
     arguments = {
       name = "bytes",
-      owner = "bytes",
-      ttl_ms = leasing.TTL_MS,
+      owner = "bytes?",
+      ttl_ms = { type = "integer?", min = leasing.TTL_MS.min, max = leasing.TTL_MS.max },
       token = "integer?",
     },
   },
-  release = { arguments = { name = "bytes", owner = "bytes" } },
+  release = { arguments = { name = "bytes", owner = "bytes?", token = "integer?" } },
   revoke = { access = "operate", arguments = { name = "bytes" } },
   holder = { arguments = { name = "bytes" } },
   check = { arguments = { name = "bytes", token = "integer" } },
@@ -36,6 +40,11 @@ local function find(state, name, ctx) return leasing.alive(state.leases[name], c
 local function held_with_token(state, claim, ctx)
   local lease = state.leases[claim.name]
   return leasing.held(lease and lease.id == claim.token and lease or nil, ctx)
+end
+
+local function check_claim(claim)
+  if claim.owner or claim.token then return end
+  error { code = "bad_request", message = "give the lock's `owner`, its `token`, or both" }
 end
 
 local function show(lease, ctx)
@@ -54,30 +63,39 @@ end
 
 -- Takes a free lock, or renews the owner's lease. Each new lease has a higher token than all before
 -- it. With a `token`, only that lease is renewed, so a late renewal never takes the lock again.
+-- A renewal without `ttl_ms` uses the last one that was given for this lease.
 function M.commands.acquire(state, command, ctx)
+  check_claim(command)
   local name = command.name
   local lease = command.token and held_with_token(state, command, ctx) or find(state, name, ctx)
-  if lease and (lease.owner ~= command.owner or lease.identity ~= leasing.identity(ctx)) then
+  local owner = command.owner or lease.owner
+  if lease and (lease.owner ~= owner or lease.identity ~= leasing.identity(ctx)) then
     error {
       code = "held",
-      message = (lease.owner == command.owner and "another caller" or lease.owner)
+      message = (lease.owner == owner and "another caller" or lease.owner)
         .. " holds this lock",
       left_ms = leasing.end_of(lease, ctx) - ctx.time,
     }
   end
+  local ttl_ms = command.ttl_ms or lease and lease.ttl_ms or leasing.TTL_MS.default
   if lease and not leasing.is_stale(lease, ctx) then
-    leasing.renew(lease, name, command.ttl_ms, ctx)
+    lease.ttl_ms = ttl_ms
+    leasing.renew(lease, name, ttl_ms, ctx)
   else
     remove(state, name, ctx)
-    state.leases[name] = leasing.new({ owner = command.owner, since = ctx.time }, ctx)
-    leasing.extend(state.leases[name], name, ctx.time + command.ttl_ms, ctx)
+    state.leases[name] = leasing.new({ owner = owner, since = ctx.time, ttl_ms = ttl_ms }, ctx)
+    leasing.extend(state.leases[name], name, ctx.time + ttl_ms, ctx)
   end
   return show(state.leases[name], ctx)
 end
 
--- Frees the caller's lock before its lease ends.
+-- Frees the caller's lock before its lease ends. If both `owner` and `token` are given, both must
+-- match.
 function M.commands.release(state, command, ctx)
-  if leasing.held(state.leases[command.name], ctx).owner ~= command.owner then
+  check_claim(command)
+  local lease = command.token and held_with_token(state, command, ctx)
+    or leasing.held(state.leases[command.name], ctx)
+  if command.owner and command.owner ~= lease.owner then
     error { code = "not_held", message = "this owner does not hold the lock" }
   end
   remove(state, command.name, ctx)
