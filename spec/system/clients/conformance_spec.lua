@@ -570,6 +570,16 @@ describe("every client library #extra", function()
     )
   end)
 
+  cluster.it("rejects a `with` statement for a released lock or lease, in Python", function()
+    local order = { verb = "reenter", name = unique(), addresses = addresses() }
+    local driver <close> = support.driver("python", folder, order)
+    driver:join()
+    assert.same(
+      { { true, true }, { "lock_lost", "lease_lost" } },
+      { driver:events "entered", driver:events "lost" }
+    )
+  end)
+
   -- ---- leases ----
 
   local function leased_value(name)

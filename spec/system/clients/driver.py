@@ -131,6 +131,14 @@ try:
             say("held", lock.held())
             if is_parent:
                 say("released", lock.release())
+    elif verb == "reenter":
+        for held in client.lock(name), client.lease():
+            try:
+                for _ in range(2):
+                    with held:
+                        say("entered")
+            except moonclave.MoonclaveError as error:
+                say("lost", error.code)
     elif verb == "worker":
         worker = client.worker({name: action}, **options)
         worker.run()

@@ -11,7 +11,7 @@ from ._clock import TRUST_SHARE, WATCH_S, Stopwatch, stopwatch
 from ._errors import MoonclaveError, error_of
 from ._transport import Transport, path_of
 
-Self = TypeVar("Self")
+Self = TypeVar("Self", bound="Renewed")
 
 
 def start_thread(function: Callable[..., Any], *args: Any) -> threading.Thread:
@@ -89,6 +89,9 @@ class Renewed:
         return self._send_release()
 
     def __enter__(self: Self) -> Self:
+        """Raises "lock_lost" or "lease_lost" if held() is false."""
+        if not self.held():
+            raise self._loss_error()
         return self
 
     def __exit__(self, *_: object) -> None:
