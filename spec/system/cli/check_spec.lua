@@ -307,6 +307,28 @@ describe("moonclave check", function()
     assert.equal(1, #select(2, check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "charge" }))
   end)
 
+  it("notes a pcall around a step of a workflow, and no other pcall", function()
+    local fsm =
+      require "support.workflows".source [[local function pay(flow) pcall(flow.now, flow) end
+      function flows.define.a(f, order)
+        pcall(f.call, f, "charge")
+        xpcall(function() f:call "charge" end, tostring)
+        pcall(pay, f)
+        local function both() f:all { function() pay(f) end } end
+        pcall(function() both() end)
+        pcall(function() return order.name:upper() .. f.id end)
+        moonclave.try(function() f:call("charge", pcall(tonumber, order)) end)
+        pcall(pay, f) -- check: ignore
+      end
+      pcall(function() return function(flow) flow:sleep(1) end end)]]
+    local code, lines = check { ["fsm.lua"] = fsm }
+    local noted = {}
+    for _, line in ipairs(lines) do
+      noted[#noted + 1] = tonumber(line:match ":(%d+): note: `x?pcall` .*`moonclave.try`")
+    end
+    assert.same({ 0, { 1, 3, 4, 5, 7 } }, { code, noted })
+  end)
+
   it("notes a compensation that is neither a command nor an action", function()
     local fsm = require "support.workflows".source [[
       function flows.define.a(f) f:add_compensation "relaese"

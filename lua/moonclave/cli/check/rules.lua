@@ -6,6 +6,7 @@
 -- which globals exist and what to use instead, so that the two cannot disagree.
 local calls = require "moonclave.cli.check.calls"
 local collections = require "moonclave.base.collections"
+local pcalls = require "moonclave.cli.check.pcalls"
 local reader = require "moonclave.cli.check.reader"
 
 local M = {}
@@ -317,6 +318,11 @@ end
 function listener:call(node)
   local target = node.target
   note_call(self, node)
+  local note = pcalls.note_on_call(node, reader.scope(self))
+  if note then
+    find(self, node.line, "pcall", "%s", note)
+    self.findings[#self.findings].note = true
+  end
   local callee = (target.name == "pcall" or target.name == "xpcall") and node.arguments[1]
     or target
   callee.is_function = not node.method
