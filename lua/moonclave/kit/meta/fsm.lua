@@ -208,7 +208,7 @@ function ctx.cancel(id) end
 ---Allows the current command to grow the state beyond its size limit, `state_bytes_max`, and to add
 ---data while disk space is low. Use it in commands that help to free space but have to add a little
 ---data first, such as a command that sets an expiry time. It has no effect in `init` or during a
----deploy.
+---deploy. If one transaction calls it several times, the highest percentage counts.
 ---@param percent number The percentage by which the state may exceed its limit, from 0 to 100.
 ---`math.huge` sets no limit, which is safe only if clients cannot repeat the command at will.
 function ctx.exceed_limit(percent) end

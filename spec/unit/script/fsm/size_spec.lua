@@ -23,6 +23,7 @@ function fsm.commands.churn(state, command)
 end
 function fsm.commands.exceed_limit(state, command, ctx)
   ctx.exceed_limit(command.percent)
+  if command.then_percent then ctx.exceed_limit(command.then_percent) end
   state.items.extra = ("v"):rep(command.size)
 end
 function fsm.commands.double(state) state.twice = state.items end
@@ -81,6 +82,13 @@ describe("a state that has reached state_bytes_max", function()
     assert.equal("command_failed", apply("exceed_limit", { percent = 101, size = 1 }))
     assert.equal("ok", apply("exceed_limit", { percent = 10, size = MIB // 20 }))
     assert.equal("state_full", apply("put", { key = "new", value = "v" }))
+  end)
+
+  it("grows by the highest percentage that a command gives to ctx.exceed_limit", function()
+    local machine = machine_of { state_bytes_max = MIB }
+    fill(machine, 1000)
+    local command = { percent = 50, then_percent = 10, size = MIB // 5 }
+    assert.equal("ok", (machine:apply({ index = 9000 }, "exceed_limit", command)))
   end)
 
   it("grows by any amount in a command that passes math.huge to ctx.exceed_limit", function()

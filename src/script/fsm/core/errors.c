@@ -306,6 +306,8 @@ int fsm_exceed_limit(lua_State *L)
     luaL_argcheck(L, is_unlimited || percent <= 100, 1,
                   "a percentage from 0 to 100, or math.huge, expected");
     if (fsm->mode == FSM_QUERY) return sandbox_raise(L, "a query cannot exceed the size limit");
+    /* The highest percentage counts, because a command may call others that need less. */
+    if (percent <= fsm->excess_percent) return 0;
     /* An init or a deploy may call commands that use ctx.exceed_limit, but must keep to the limit
      * itself. */
     if (fsm->loaded && !fsm_is_deploying(fsm)) fsm->excess_percent = percent;
