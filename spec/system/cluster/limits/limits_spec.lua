@@ -316,7 +316,13 @@ describe("the limit", function()
     succeeds(send(10000))
     self:rejects(429, send(1))
     succeeds(self:http("POST", "/v1/sessions/" .. session, '{"acknowledged":2}'))
-    succeeds(send(1))
+    succeeds(send(90000))
+    succeeds(send(10000))
+    self:rejects(429, send(1))
+    self:set "session_bytes_max=110000"
+    succeeds(send(10000))
+    self:rejects(429, send(1))
+    succeeds(self:http("DELETE", "/v1/sessions/" .. session))
   end)
 
   scenario("sessions", { flags = { "--sessions-max=5" } }, function(self)
@@ -336,7 +342,14 @@ describe("the limit", function()
       "a leaked session is evicted",
       function() return open().status == 200 end
     )
+    local session = cluster.eventually(
+      "a session opens",
+      function() return open().body:match '"session":(%d+)' end
+    )
+    succeeds(self:http("DELETE", "/v1/sessions/" .. session))
+    succeeds(open())
     self:set "sessions_max=100"
+    succeeds(open())
   end)
 
   scenario("state", { flags = { "--state-bytes-max=100000" } }, function(self)
@@ -362,6 +375,8 @@ describe("the limit", function()
     end
     self:warns()
     self:rejects(429, send())
+    self:set "uncommitted_bytes_max=30000"
+    assert.equal(504, send().status)
     self.c:signal(follower, "sigcont")
     self:is_quiet()
     succeeds(self:command("text", "{}"))
