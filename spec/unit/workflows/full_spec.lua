@@ -17,6 +17,10 @@ function flows.define.refund(flow)
   flow:add_compensation("job", nil, { attempts = 1 })
   error { code = "sold_out" }
 end
+function flows.define.paid(flow)
+  flow:add_compensation "job"
+  flow:wait "delivered"
+end
 function flows.define.sleeper(flow)
   flow:sleep(1000)
   flow:command("note", { text = ("x"):rep(2000) })
@@ -158,6 +162,20 @@ describe("background work", function()
     assert.equal(1, runs)
     return app:get "w"
   end
+
+  it("compensates cancelled workflows while the state is far over its limit", function()
+    start_worker("flows", text(100))
+    for i = 1, CALLS do
+      app:must("flows.start", { id = "w" .. i, name = "paid" })
+    end
+    fill(0)
+    for i = 1, CALLS do
+      app:must("flows.cancel", { id = "w" .. i })
+    end
+    fill(30)
+    run(10)
+    assert.same({ CALLS, CALLS }, { runs, app:query "flows.counts".cancelled })
+  end)
 
   it("has its outcome stored in a full state, so that its worker may end", function()
     assert.equal("done", lose_worker_during(function() fill(0) end).status)

@@ -87,7 +87,8 @@ local WAITING = {
   space = {
     code = "not_stored",
     message = "actions have finished, but the state or the leader's disk has no space for their "
-      .. "outcomes: free some space before you deploy or restart, which would lose them",
+      .. "outcomes: free some space, or raise state_bytes_max, before you deploy or restart, which "
+      .. "would lose them",
   },
 }
 

@@ -5,8 +5,10 @@ local M = {}
 
 ---The percentages by which a worker's command may exceed state_bytes_max if it takes no calls and
 ---runs no code of the app. Otherwise a full state would make finished work run again. Renewals add
----little, and must still fit when outcomes no longer do.
-M.EXCESS_PERCENT = { outcomes = 20, renewals = 100 }
+---little, and must still fit when outcomes no longer do. So must the attempts for which
+---world.is_ending(state, call) is true. Those may even be taken, because the space of a cancelled
+---workflow cannot be freed until they have run.
+M.EXCESS_PERCENT = { outcomes = 20, renewals = 100, ending = 100 }
 
 -- A failure may quote any bytes, and must not get a whole batch of answers rejected.
 local ANSWER = {
@@ -49,17 +51,25 @@ local function timer_of(state, call_key)
   return call and call.timer
 end
 
+local function exceed_limit_for(world, call)
+  if not (world.is_ending and world.is_ending(world.state, call)) then return end
+  world.ctx.exceed_limit(M.EXCESS_PERCENT.ending)
+end
+
 -- Adds the commands of the runner's timers, and the query `ready`.
 local function add_timers(module, world_of, on_end)
   function module.commands.end_lease(state, call_key, ctx)
     check_timer(ctx, timer_of(state, call_key))
     local world = world_of(state, ctx)
+    exceed_limit_for(world, state.calls[call_key])
     on_end(world, { (calls.end_lease(world, call_key)) }, true)
   end
 
   function module.commands.end_pause(state, call_key, ctx)
     check_timer(ctx, timer_of(state, call_key))
-    calls.on_pause_timer(world_of(state, ctx), call_key)
+    local world = world_of(state, ctx)
+    exceed_limit_for(world, state.calls[call_key])
+    calls.on_pause_timer(world, call_key)
   end
 
   function module.commands.end_period(state, lane, ctx)
@@ -90,9 +100,15 @@ function M.mount(module, world_of, on_end)
     local endings, rejected = calls.answer_all(world, command.answers or {}, command.lease_ms)
     if command.take == 0 and (command.careful or not endings[1]) then
       ctx.exceed_limit(M.EXCESS_PERCENT[endings[1] and "outcomes" or "renewals"])
+      if #endings == 1 then exceed_limit_for(world, endings[1].call) end
     end
     on_end(world, endings, command.careful)
     local taken, more = calls.take(world, command)
+    if world.is_ending and not endings[1] then
+      for _, call in ipairs(taken) do
+        exceed_limit_for(world, state.calls[call.key])
+      end
+    end
     return { calls = taken, more = more, rejected = rejected }
   end
 end

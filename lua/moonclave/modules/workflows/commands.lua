@@ -112,6 +112,7 @@ function clients.signal(world, command)
     reject("ended", "the workflow %s is being cancelled, and accepts no signals", run.id)
   end
   check_capacity(world, run, command.name)
+  world.ctx.exceed_limit(runs.EXCESS_PERCENT.signal)
   local value = command.value == nil and "true" or encode(command.value, "the value")
   runs.post(world.state, run.id, { signal = command.name, result = value or "false" })
   return reply(notify(world, run.id, runs.wake_for_batch))
@@ -119,6 +120,8 @@ end
 
 function clients.cancel(world, command)
   local run = find_open(world, command.id)
+  world.ctx.exceed_limit(runs.EXCESS_PERCENT.cancel)
+  runs.exceed_limit_if_ending(world, run)
   local must_wake = runs.note_cancel(run, command.force and "force" or "wait")
   return reply(must_wake and runs.wake(world, run) or run)
 end
@@ -198,6 +201,7 @@ function clients.retry(world, command)
       run.parent
     )
   end
+  runs.exceed_limit_if_ending(world, run)
   children.resume(world, run)
   if command.accept then accept_inputs(run, command.accept) end
   if command.skip then skip_compensation(world, run) end
@@ -279,6 +283,7 @@ function listed.retry(world, id)
       world.ctx.name
     )
   end
+  runs.exceed_limit_if_ending(world, run)
   children.resume(world, run)
   end_pauses(world, run)
   runs.permit_repeats(world, run)
@@ -374,7 +379,9 @@ end
 function timers.wake(world, id)
   local run = runs.find(world.state, id)
   -- Without a guard, the workflow has been woken since this timer was set.
-  if run and run.guard and not run.ended then runs.wake_now(world, run) end
+  if not run or not run.guard or run.ended then return end
+  runs.exceed_limit_if_ending(world, run)
+  runs.wake_now(world, run)
 end
 
 -- `guarded` has the id of a workflow, and that of the timer which was to wake it. That timer is

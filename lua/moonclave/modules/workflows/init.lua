@@ -90,6 +90,7 @@ return function(name, given)
       on_bug = runs.on_bug,
       on_dropped_bug = runs.on_dropped_bug,
       is_suspended = runs.is_suspended,
+      is_ending = runs.is_call_of_ending,
       replayed = 0,
       accepted = {}, -- see compare_input in replay.lua
     }

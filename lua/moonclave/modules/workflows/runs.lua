@@ -42,6 +42,13 @@ M.STATUSES = { "running", "compensating", "suspended", "done", "failed", "cancel
 -- A compensation whose action no worker has ever served suspends its workflow after this time.
 M.UNSERVED_MS = 60000
 
+-- The percentages by which commands may exceed state_bytes_max, so that a state that is full of
+-- open workflows can be emptied. Clients may send signals at will, so those must leave space for
+-- schedules, `moonclave failures` and cancels. A workflow that is `ending` has been cancelled or
+-- has failed. Each stage of that gets more than the one before, which may have used up its share:
+-- the cancel, passing it on to `children`, the wake-ups, and the calls (../runner/init.lua).
+M.EXCESS_PERCENT = { signal = 4, cancel = 10, children = 25, ending = 50 }
+
 local HISTORY_BYTES_MAX = 4 << 20
 -- After replaying this many bytes (M.size), a command defers further wake-ups to timers. A replay
 -- can take 25 steps per byte, and one more wake-up must still fit into command_steps_max.
@@ -337,6 +344,19 @@ function M.note_cancel(run, how)
   return not run.error or run.status == "compensating"
 end
 
+local function is_ending(run) return (run.cancel or run.error) and not run.ended end
+
+---Lets this command exceed the state's limit if the workflow is being cancelled or has failed.
+function M.exceed_limit_if_ending(world, run)
+  if is_ending(run) then world.ctx.exceed_limit(M.EXCESS_PERCENT.ending) end
+end
+
+---Returns true if the workflow of a call is being cancelled or has failed.
+function M.is_call_of_ending(state, call)
+  local run = M.find(state, call.id)
+  return run and is_ending(run)
+end
+
 ---Like M.note_cancel, for a cancel that comes from the parent. The parent goes on without a child
 ---that is stuck at a bug, so that bug stays listed.
 function M.cancel_child(world, run, how)
@@ -365,10 +385,11 @@ function M.delete(world, run)
   M.remove(state, run)
 end
 
----Stores a history. Raises a bug if it is too large.
+---Stores a history. Raises a bug if it is too large, unless the workflow is compensating, which it
+---could otherwise never finish.
 function M.save(run, steps)
   local text = history.encode(steps)
-  if #text > HISTORY_BYTES_MAX then
+  if #text > HISTORY_BYTES_MAX and not run.error then
     error {
       message = (
         "the history has more than %d bytes: call flow:restart, "

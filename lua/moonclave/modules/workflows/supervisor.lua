@@ -141,6 +141,9 @@ end
 function timers.supervise(world, group_key)
   local group = world.state.groups[group_key]
   group.timer, group.awaits = nil, nil
+  if group.cancel or group.for_held then
+    world.ctx.exceed_limit(runs.EXCESS_PERCENT.children)
+  end
   local has_more
   if group.cancel then
     has_more = cancel(world, group)
