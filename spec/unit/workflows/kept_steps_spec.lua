@@ -155,6 +155,22 @@ describe("a suspended workflow", function()
     assert.equal("paid released refunded", app:notes())
   end)
 
+  it("keeps a flow:add_compensation that no command precedes, for a cancel", function()
+    local app = apps.new(source [[flow:add_compensation "refund" flow.typo()]])
+    assert.equal("suspended", app:start("w").status)
+    assert.equal("cancelled", app:must("flows.cancel", { id = "w" }).status)
+    assert.equal("refunded", app:notes())
+  end)
+
+  it("keeps a flow:add_compensation that follows a call, for a forced cancel", function()
+    local app =
+      apps.new(source [[flow:call "charge" flow:add_compensation "refund" flow.typo()]])
+    app:start "w"
+    app:answer(app:take "charge"[1], { result = "p1" })
+    assert.equal("cancelled", app:must("flows.cancel", { id = "w", force = true }).status)
+    assert.equal("refunded", app:notes())
+  end)
+
   it("keeps its commands and compensations if on_end fails", function()
     local body = 'flow:command("pay", nil, { compensation = "refund" }) BUG'
     for ending, notes in pairs { [""] = "paid", ['error { code = "no" }'] = "paid refunded" } do

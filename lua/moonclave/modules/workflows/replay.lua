@@ -103,7 +103,7 @@ end
 -- ---- the history ----
 
 -- Notes that the steps so far are complete, so that a later bug can cut the history here (M.cut).
--- `must_stay` is true for a command that has succeeded, and for flow:now.
+-- `must_stay` is true for a command that has succeeded, flow:now and flow:add_compensation.
 local function keep(pass, must_stay)
   local world = pass.world
   if not (must_stay or world.cut) then return end
@@ -489,7 +489,7 @@ function Flow:add_compensation(name, input, given, surplus)
   step.options = compensation_options(pass, name, given)
   local why = compensations.objection_to(pass.world, step)
   if why then bug(pass, "%s", why) end
-  if not pass.dry then keep(pass) end
+  if not pass.dry then keep(pass, true) end
 end
 
 -- ---- steps that wait ----

@@ -11,10 +11,10 @@
 -- A wake-up delivers a workflow's oldest event, and runs one pass. The workflow's decisions and the
 -- cost of a wake-up therefore do not depend on how many events are queued.
 --
--- A pass that meets a bug keeps its commands and flow:now, and the other steps up to the last one
--- that is not a query. The workflow then `is_interrupted`: its next pass gets no event, so that a
--- later timeout cannot overtake the event that was delivered. If there is no command or flow:now to
--- keep, the savepoint of the wake-up is rolled back, and the event stays queued.
+-- A pass that meets a bug keeps its commands, flow:now and flow:add_compensation, and the other
+-- steps up to the last one that is not a query. The workflow then `is_interrupted`: its next pass
+-- gets no event, so that a later timeout cannot overtake the event that was delivered. If it has
+-- none of those three to keep, its savepoint is rolled back, and the event stays queued.
 --
 -- Some bugs always need that rollback, such as an exhausted budget. The pass is then `repeated`:
 -- it runs again up to the `cut` after its last completed step, and ends there with the same `bug`.
