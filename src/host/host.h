@@ -456,6 +456,8 @@ bool host_is_leader(const struct host *host);
  * request's fence. Returns 0 if this node does not lead, or has not yet applied the entries of
  * earlier leaders. */
 uint64_t host_fence_term(const struct host *host);
+/* Returns the epoch of the entries that this node has applied, for request.epoch_index. */
+uint64_t host_epoch_index(const struct host *host);
 /* Returns the id of this node's cluster, or 0 while the node is uninitialized. */
 uint64_t host_cluster(const struct host *host);
 /* Returns the address of a member, from its hello or else from the configuration, or "". The text

@@ -161,7 +161,7 @@ void app_load(struct node *node)
      * stays unchanged. */
     if (policy_vm_load(node->policy, bundle, &error) != ERROR_OK)
         log_write(LOG_LEVEL_ERROR, "policy", "%s: the membership stays as it is", error.text);
-    workers_load(node->workers, fsm_names(node->fsm));
+    workers_load(node->workers, fsm_names(node->fsm), host_epoch_index(node->host));
     check_deployed_selects(node);
 }
 

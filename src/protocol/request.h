@@ -41,6 +41,9 @@ struct request {
     /* a fence: only this node may execute the request, and only if this is its host_fence_term; 0:
      * any leader may. Between nodes, it is Raft's term instead (host/requests/forward.c) */
     uint64_t term;
+    /* for a command from api.lua, the system_epoch_index in which its code began to run. The
+     * command is rejected if a restore has ended that epoch; 0: it may be applied in any epoch */
+    uint64_t epoch_index;
     struct provenance provenance; /* logged only for SESSION, KEYED, and a command in a session */
     /* the client against whose shares the request counts (base/shares.h), or 0 */
     uint64_t client;

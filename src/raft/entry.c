@@ -9,6 +9,8 @@
 
 #include <assert.h>
 
+#define PREFIX_FLAGS (RAFT_ENTRY_PROVENANCE | RAFT_ENTRY_EPOCH)
+
 enum {
     AT_FORMAT = 0,
     AT_TYPE = 1,
@@ -24,29 +26,36 @@ enum {
     AT_CHECKSUM = 64,
 };
 
-static void put_provenance(const struct provenance *provenance, uint8_t *out)
+static void put_prefix(const struct raft_entry *entry, uint8_t *out)
 {
-    put_u64(out, provenance->owner);
-    put_u64(out + 8, provenance->request_hash);
-    put_u64(out + 16, provenance->call_hash);
+    if (entry->flags & RAFT_ENTRY_PROVENANCE) {
+        put_u64(out, entry->provenance.owner);
+        put_u64(out + 8, entry->provenance.request_hash);
+        put_u64(out + 16, entry->provenance.call_hash);
+        out += RAFT_ENTRY_PROVENANCE_SIZE;
+    }
+    if (entry->flags & RAFT_ENTRY_EPOCH) put_u64(out, entry->epoch_index);
 }
 
-/* Moves the provenance from the start of the payload into its field. */
-static void take_provenance(struct raft_entry *entry)
+/* Moves the prefix from the start of the payload into its fields. */
+static void take_prefix(struct raft_entry *entry)
 {
-    struct slice bytes = entry->payload.bytes;
-    entry->provenance =
-        (struct provenance){get_u64(bytes.data), get_u64(bytes.data + 8), get_u64(bytes.data + 16)};
-    entry->payload.bytes = slice_from(bytes, RAFT_ENTRY_PROVENANCE_SIZE);
+    const uint8_t *at = entry->payload.bytes.data;
+    if (entry->flags & RAFT_ENTRY_PROVENANCE) {
+        entry->provenance = (struct provenance){get_u64(at), get_u64(at + 8), get_u64(at + 16)};
+        at += RAFT_ENTRY_PROVENANCE_SIZE;
+    }
+    if (entry->flags & RAFT_ENTRY_EPOCH) entry->epoch_index = get_u64(at);
+    entry->payload.bytes = slice_from(entry->payload.bytes, raft_entry_prefix_size(entry));
 }
 
 static uint64_t digest_of(const struct raft_entry *entry)
 {
     uint64_t digest = hash_bytes(entry->payload.bytes.data, entry->payload.bytes.size);
-    if (!(entry->flags & RAFT_ENTRY_PROVENANCE)) return digest;
-    uint8_t provenance[RAFT_ENTRY_PROVENANCE_SIZE];
-    put_provenance(&entry->provenance, provenance);
-    return hash_header(provenance, sizeof provenance, digest);
+    if (!(entry->flags & PREFIX_FLAGS)) return digest;
+    uint8_t prefix[RAFT_ENTRY_PROVENANCE_SIZE + RAFT_ENTRY_EPOCH_SIZE];
+    put_prefix(entry, prefix);
+    return hash_header(prefix, raft_entry_prefix_size(entry), digest);
 }
 
 static uint64_t known_digest(const struct raft_entry *entry)
@@ -104,9 +113,9 @@ void raft_entry_encode(const struct raft_entry *entry, struct buffer *out)
     put_u64(header + AT_CHAIN, entry->chain);
     put_u64(header + AT_CHECKSUM, hash_header(header, AT_CHECKSUM, known_digest(entry)));
     out->size += RAFT_ENTRY_HEADER_SIZE;
-    if (entry->flags & RAFT_ENTRY_PROVENANCE) {
-        put_provenance(&entry->provenance, out->data + out->size);
-        out->size += RAFT_ENTRY_PROVENANCE_SIZE;
+    if (entry->flags & PREFIX_FLAGS) {
+        put_prefix(entry, out->data + out->size);
+        out->size += raft_entry_prefix_size(entry);
     }
     buffer_append_slice(out, entry->payload.bytes);
 }
@@ -143,11 +152,11 @@ enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, 
         .chain = get_u64(at + AT_CHAIN),
         .payload.bytes = slice_of(at + RAFT_ENTRY_HEADER_SIZE, payload_size),
     };
-    if (read.flags & RAFT_ENTRY_PROVENANCE) {
-        if (payload_size < RAFT_ENTRY_PROVENANCE_SIZE)
+    if (read.flags & PREFIX_FLAGS) {
+        if (payload_size < raft_entry_prefix_size(&read))
             return error_set(error, ERROR_CORRUPT, "entry %llu: it is too short for its flags",
                              (unsigned long long)read.index);
-        take_provenance(&read);
+        take_prefix(&read);
     }
     read.digest = digest_of(&read);
     if (get_u64(at + AT_CHECKSUM) != hash_header(at, AT_CHECKSUM, read.digest)) {

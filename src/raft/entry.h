@@ -11,7 +11,8 @@
  *   72  payload
  *
  * With RAFT_ENTRY_PROVENANCE three u64 come before the payload, and count in its size: owner,
- * request_hash and call_hash. The digest of such an entry is XXH3(these 24 bytes, XXH3(payload)).
+ * request_hash and call_hash. With RAFT_ENTRY_EPOCH, so does the u64 epoch_index, after those. The
+ * digest of an entry with such a prefix is XXH3(the prefix, XXH3(payload)).
  *
  * digest = XXH3(payload); chain = XXH3(previous chain, bytes 0..55, digest); checksum = XXH3(bytes
  * 0..63, digest). So the payload is hashed once, the checksum covers every byte, and the chain
@@ -25,6 +26,7 @@
 
 #define RAFT_ENTRY_HEADER_SIZE     72
 #define RAFT_ENTRY_PROVENANCE_SIZE 24
+#define RAFT_ENTRY_EPOCH_SIZE      8
 
 /* Returns the chain value of `entry` after an entry with chain `previous` (0 before the first entry
  * of a log). */
@@ -35,11 +37,16 @@ void raft_entry_link(struct raft_entry *entry, uint64_t previous);
  * digest if there is one, whereas raft_entry_chain always hashes the payload. */
 bool raft_entry_follows(const struct raft_entry *entry, uint64_t previous);
 
+/* Returns the number of bytes between the header and the payload. */
+static inline size_t raft_entry_prefix_size(const struct raft_entry *entry)
+{
+    size_t provenance = entry->flags & RAFT_ENTRY_PROVENANCE ? RAFT_ENTRY_PROVENANCE_SIZE : 0;
+    return provenance + (entry->flags & RAFT_ENTRY_EPOCH ? RAFT_ENTRY_EPOCH_SIZE : 0);
+}
 /* the encoded size, in bytes */
 static inline size_t raft_entry_size(const struct raft_entry *entry)
 {
-    size_t provenance = entry->flags & RAFT_ENTRY_PROVENANCE ? RAFT_ENTRY_PROVENANCE_SIZE : 0;
-    return RAFT_ENTRY_HEADER_SIZE + provenance + entry->payload.bytes.size;
+    return RAFT_ENTRY_HEADER_SIZE + raft_entry_prefix_size(entry) + entry->payload.bytes.size;
 }
 /* Appends the encoded entry to `out`. */
 void raft_entry_encode(const struct raft_entry *entry, struct buffer *out);

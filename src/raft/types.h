@@ -66,6 +66,8 @@ enum raft_entry_type {
 #define RAFT_ENTRY_RECOVERY 4
 /* disk space is short: neither this entry nor its timers may make the state larger */
 #define RAFT_ENTRY_NO_GROWTH 8
+/* COMMAND: `epoch_index` is stored. Without this flag it is 0 */
+#define RAFT_ENTRY_EPOCH 16
 
 /* A payload: bytes within a blob that keeps them alive. Copying the struct does not take a
  * reference. */
@@ -87,9 +89,10 @@ struct raft_entry {
     uint64_t session;  /* 0: none */
     uint64_t sequence; /* without a session: 0, or the id of a request (host/requests/forward.c) */
     struct provenance provenance;
-    uint64_t chain; /* hash(previous entry's chain, this): entry.h */
+    raft_index epoch_index; /* as in struct request (protocol/request.h) */
+    uint64_t chain;         /* hash(previous entry's chain, this): entry.h */
     struct raft_payload payload;
-    uint64_t digest; /* the hash of provenance and payload, cached by entry.c; 0 if unknown */
+    uint64_t digest; /* the hash of all that follows the header, cached by entry.c; 0 if unknown */
 };
 
 /* Takes a reference to the entry's payload. raft_entry_drop releases it. */

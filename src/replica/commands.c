@@ -11,6 +11,10 @@ enum error_code apply_command(struct replica *replica)
 {
     enum error_code code;
     if (!replica->app_loaded) return reject_without_app(replica, ERROR_SCRIPT);
+    /* The restore may have undone the sender's earlier commands. The idempotency key is neither
+     * read nor used, so that the sender cannot continue, and a new attempt can. */
+    if (system_epoch_has_ended(&replica->system, replica->entry.epoch_index))
+        return reject(replica, ERROR_EPOCH_ENDED, "%s", error_help(ERROR_EPOCH_ENDED));
     if (!sessions_admit(&replica->system.sessions, &replica->settings, &replica->entry, &code,
                         &replica->reply))
         return code;

@@ -125,6 +125,19 @@ static inline uint64_t system_now_ms(const struct system *system)
 {
     return system_time_ms(system, system->clock_ms);
 }
+/* Returns the first log index after the last restore, or 1 if there was none. It identifies the
+ * epoch for the commands of api.lua. Unlike ctx.epoch it stays the same in an import, which undoes
+ * nothing. A recovery need not change it either: the recovered node is stopped for that, and then
+ * ignores the other nodes, so no code that began earlier can reach the log. */
+static inline raft_index system_epoch_index(const struct system *system)
+{
+    return system->restored_index + 1;
+}
+/* Returns true if a restore has ended the epoch that a command carries. 0 stands for no epoch. */
+static inline bool system_epoch_has_ended(const struct system *system, raft_index epoch_index)
+{
+    return epoch_index != 0 && epoch_index < system_epoch_index(system);
+}
 void system_rewind(struct system *system, uint64_t rewind_ms);
 void system_purge(struct system *system, raft_index index);      /* Sets purge_index. */
 void system_set_import(struct system *system, raft_index index); /* Sets import_index. */

@@ -419,6 +419,8 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
         request.provenance.owner != job->owner)
         return false;
     if (job != NULL) request.client = job->client;
+    if (api_is_command(&request) && !api_is_spawned(head->exchange))
+        request.epoch_index = worker->epoch_index;
     if (head->type == LINK_RELAY) {
         if (request.kind != REQUEST_QUERY) return false;
         if (job == NULL || job_drop_orphan(job)) return true;

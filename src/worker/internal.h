@@ -36,6 +36,7 @@ struct worker {
     struct net_stream *stream;
     struct link_page *page;
     struct app_version version;
+    uint64_t epoch_index; /* which its commands carry: the pool's when it or its parent started */
     struct jobs jobs;
     struct pending_list pending;       /* its requests to the host */
     uint64_t messages_sent, jobs_sent; /* how many the node has sent to the worker */
@@ -66,6 +67,7 @@ struct workers {
      * be empty. */
     struct buffer newest, good;
     struct app_version newest_version, good_version;
+    uint64_t epoch_index; /* as given to workers_load */
     struct jobs waiting;
     struct shares job_count, job_bytes; /* of all jobs */
     size_t must_finish;                 /* the number of jobs whose handlers have sent a command */

@@ -260,6 +260,7 @@ static void receive_send(struct worker *worker, const struct link_head *head, st
         }
         child->state = WORKER_ISOLATED;
         child->parent = worker;
+        child->epoch_index = worker->epoch_index;
         child->number = head->number;
     }
     if (child != NULL)
@@ -351,6 +352,7 @@ static struct worker *start(struct workers *pool, const struct buffer *load)
         return NULL;
     }
     worker->version = load == &pool->newest ? pool->newest_version : pool->good_version;
+    worker->epoch_index = pool->epoch_index;
     return worker;
 }
 
@@ -415,7 +417,10 @@ static void maintain(void *context)
     uint64_t count = 0;
     bool paused = uv_is_active((uv_handle_t *)&pool->pause);
     for (struct worker *at = pool->all; at != NULL; at = at->next) {
-        if (pool->stopped) retire(at);
+        /* A worker from before a restore is replaced even if the restored api.lua does not load,
+         * because all its commands would be rejected. */
+        const bool is_outdated = at->epoch_index < pool->epoch_index && !pool->app->api_loading;
+        if (pool->stopped || is_outdated) retire(at);
         count += at->state <= WORKER_SERVING && at != pool->candidate;
         bool is_busy = at->jobs.count > 0 || at->has_attempts;
         if (at->state == WORKER_RETIRED && (!is_busy || (pool->stopped && !paused))) stop(at);
@@ -434,9 +439,10 @@ static void maintain(void *context)
     events_wake(pool->server);
 }
 
-void workers_load(struct workers *pool, struct slice names)
+void workers_load(struct workers *pool, struct slice names, uint64_t epoch_index)
 {
     const struct slice bundle = buffer_slice(&pool->app->bundle);
+    pool->epoch_index = epoch_index;
     if (pool->candidate != NULL) terminate(pool->candidate);
     buffer_clear(&pool->newest);
     pool->needs_candidate = false;

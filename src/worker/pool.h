@@ -26,8 +26,8 @@ struct workers_options {
 
 struct workers *workers_new(const struct workers_options *options);
 /* Loads the api.lua of server_app in a new worker, and tells the server the outcome. `names` is
- * from fsm_names. */
-void workers_load(struct workers *pool, struct slice names);
+ * from fsm_names, and `epoch_index` from host_epoch_index. */
+void workers_load(struct workers *pool, struct slice names, uint64_t epoch_index);
 /* Loads the api.lua of an app that is not deployed in a temporary worker, and calls options.tried,
  * perhaps before it returns. The next call and workers_stop cancel the trial without a report. The
  * arguments are copied. */

@@ -47,14 +47,17 @@ local function protected(body, ...)
 end
 
 ---Runs a function in its own coroutine, which starts after the caller waits or ends, and is not
----cancelled with the caller. An error is logged.
+---cancelled with the caller. An error is logged. Its commands carry no epoch, so they are applied
+---even after a restore, and must themselves check that their work is still current.
 function M.spawn(body)
   native.spawn(function() protected(body) end)
 end
 
--- Returns the outcome of a defined function, and its value.
+-- Returns the outcome of a defined function, and its value. If a restore has kept its commands from
+-- being applied, its work is not done, even if it has caught that error.
 local function call(name, argument)
   local fine, value = pcall(function() return functions[name](argument) end)
+  if native.has_epoch_ended() then return "released" end
   if fine then return "returned", value end
   return "failed", tostring(value)
 end
@@ -130,7 +133,8 @@ function Attempt:cannot_start() return isolated and isolated.cannot_start(self) 
 ---              process meanwhile, so a failure may not be this attempt's fault
 ---  "failed"    with a text: it has raised an error, timed out or crashed its process
 ---  "stopped"   after Attempt:stop
----  "released"  through no fault of its own: its worker drains, or its process has ended
+---  "released"  through no fault of its own: its worker drains, its process has ended, or one of
+---              its commands was rejected because of a restore
 ---@param given table has name, argument and on_end, and optionally key, timeout_ms and is_urgent
 function M.start(given)
   started = started + 1

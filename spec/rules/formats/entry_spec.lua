@@ -190,6 +190,29 @@ describe("an entry with a provenance", function()
   end)
 end)
 
+describe("an entry with an epoch", function()
+  it("stores it after any provenance, and includes it in the digest", function()
+    local plain, keyed = entry_of(4, "put"), entry_of(4, "put", 7, 9)
+    plain.flags, plain.epoch_index = 16, 8
+    keyed.flags, keyed.epoch_index = 19, 8
+    keyed.owner, keyed.request_hash, keyed.call_hash = -2, 5, 6
+    for entry, prefix in pairs {
+      [plain] = string.pack("<i8", 8),
+      [keyed] = string.pack("<i8i8i8i8", -2, 5, 6, 8),
+    } do
+      local encoded = formats.entry_encode(entry)
+      local digest =
+        string.pack("<i8", base.hash(prefix .. string.pack("<i8", base.hash "put")))
+      assert.equal(#prefix + 3, string.unpack("<I4", encoded, 5))
+      assert.equal(
+        string.pack("<i8", base.hash(encoded:sub(1, 64) .. digest)) .. prefix .. "put",
+        encoded:sub(65)
+      )
+      assert.same({ entry, #encoded }, { formats.entry_decode(encoded) })
+    end
+  end)
+end)
+
 describe("a damaged entry", function()
   it("is rejected if it is truncated anywhere", function()
     for _, row in ipairs(golden) do

@@ -515,6 +515,7 @@ static struct request check_request(lua_State *L, int table)
         .timeout_ms = (uint32_t)field_u64(L, table, "timeout_ms"),
         .client = field_u64(L, table, "client"),
         .term = field_u64(L, table, "term"),
+        .epoch_index = field_u64(L, table, "epoch_index"),
         .body = field_slice(L, table, "body"),
     };
 }

@@ -186,6 +186,7 @@ static inline void port_forward(void *context, const struct raft_id *to, uint64_
     set_u64(L, "session", request->session);
     set_u64(L, "sequence", request->sequence);
     set_u64(L, "term", request->term);
+    set_u64(L, "epoch_index", request->epoch_index);
     set_u64(L, "timeout_ms", request->timeout_ms);
     set_slice(L, "body", request->body);
     call(context, 3, 0);

@@ -49,6 +49,7 @@ describe("the table of errors", function()
       "19 wiped 503 definite",
       "21 usage 400 definite",
       "26 removed 503 definite",
+      "34 epoch_ended 504 unknown",
     }, seen)
   end)
 
@@ -66,6 +67,7 @@ describe("the table of errors", function()
       usage = "bad_request",
       wiped = "unavailable",
       removed = "unavailable",
+      epoch_ended = "timeout",
     }, replaced)
   end)
 

@@ -68,6 +68,7 @@ struct waiter {
     uint64_t session, sequence;
     struct provenance provenance;
     raft_term fence;         /* request.term */
+    raft_index epoch_index;  /* request.epoch_index */
     raft_index min_index;    /* a backup must hold the log up to here; 0: not decided yet */
     uint64_t again_until_us; /* a command may be sent again until this time; 0: never */
     uint8_t attempts;        /* number of forwards */

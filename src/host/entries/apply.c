@@ -48,6 +48,11 @@ uint64_t host_fence_term(const struct host *host)
     return leads ? host->replica.system.fence_offset + host->term : 0;
 }
 
+uint64_t host_epoch_index(const struct host *host)
+{
+    return system_epoch_index(&host->replica.system);
+}
+
 struct host_applied host_applied(const struct host *host)
 {
     return (struct host_applied){

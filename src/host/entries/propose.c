@@ -26,12 +26,15 @@ static void describe(struct raft_entry *entry, const struct waiter *waiter)
     if (waiter_is_deduplicated(waiter)) entry->provenance = waiter->provenance;
     if (entry->provenance.owner != 0 || entry->provenance.call_hash != 0)
         entry->flags |= RAFT_ENTRY_PROVENANCE;
+    entry->epoch_index = waiter->epoch_index;
+    if (entry->epoch_index != 0) entry->flags |= RAFT_ENTRY_EPOCH;
     entry->payload = waiter->body;
 }
 
 /* Returns true if a command's arguments are checked before it is proposed, as well as when it is
  * applied. Small calls of tokens are spared that cost. The check needs the app that will apply the
- * command, so no entry that could replace the app may be waiting. */
+ * command, so no entry that could replace the app may be waiting. If the command's epoch has ended,
+ * that is the error to report, and not that the restored app declares other arguments. */
 static bool checks_early(const struct host *host, const struct waiter *waiter)
 {
     uint64_t owner = waiter->provenance.owner;
@@ -40,7 +43,8 @@ static bool checks_early(const struct host *host, const struct waiter *waiter)
     return (!of_token || waiter->size > SMALL_COMMAND_BYTES) && waiter->kind != REQUEST_SESSION &&
            host->machine.rejects != NULL && !host->replica.is_loading &&
            host->replica.applied_term == host->term &&
-           host->replica.applied >= host->batch->app_index;
+           host->replica.applied >= host->batch->app_index &&
+           !system_epoch_has_ended(&host->replica.system, waiter->epoch_index);
 }
 
 void propose_add(struct host *host, struct waiter *waiter)

@@ -66,6 +66,7 @@ static void send_request(struct host *host, struct waiter *waiter)
         .term = waiter->tracked ? waiter->term : 0,
         .timeout_ms = remaining_ms(host, waiter),
         .body = waiter->body.bytes,
+        .epoch_index = waiter->epoch_index,
         .provenance = waiter->provenance,
         .client = waiter->client,
     };
@@ -126,10 +127,11 @@ static void doubt(struct host *host, struct waiter *waiter)
 }
 
 /* Returns true if the reply leaves a command's outcome unknown: the leader could not tell the
- * outcome, or it had no capacity for a command that an earlier attempt may have executed. */
+ * outcome, or it had no capacity for a command that an earlier attempt may have executed. After
+ * EPOCH_ENDED, every further attempt would get the same reply. */
 static bool lost(const struct reply *reply, const struct waiter *waiter)
 {
-    if (waiter->kind == REQUEST_QUERY) return false;
+    if (waiter->kind == REQUEST_QUERY || reply->code == ERROR_EPOCH_ENDED) return false;
     bool full = reply->code == ERROR_OVERLOADED || reply->code == ERROR_DISK_FULL;
     return !error_is_definite(reply->code) || (waiter->uncertain && full);
 }

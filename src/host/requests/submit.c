@@ -149,6 +149,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
         waiter->provenance.owner = OWNER_ADDRESSES + request->client % OWNER_ADDRESSES;
     waiter->again_until_us = ask_again_until(host, waiter);
     waiter->fence = request->term;
+    waiter->epoch_index = request->epoch_index;
     if (from != NULL) {
         waiter->remote = true;
         waiter->peer = *from;

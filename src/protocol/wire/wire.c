@@ -88,6 +88,7 @@ static const struct field own_fields[][20] = {
         {.name = "call_hash", PLAIN(forward.request.provenance.call_hash)},
         {.name = "client", PLAIN(forward.request.client)},
         {.name = "term", PLAIN(forward.request.term)},
+        {.name = "epoch_index", PLAIN(forward.request.epoch_index)},
         {.name = "body", AT(forward.request.body), .kind = FIELD_REST},
     },
     [WIRE_FORWARD_REPLY - WIRE_HELLO] = {

@@ -111,6 +111,11 @@ bool api_is_request(uint64_t id)
     return (id >> 32) % 2 == 1 && id >> 32 != UINT32_MAX;
 }
 
+bool api_is_spawned(uint64_t id)
+{
+    return (id >> 32) % 2 == 0 && (id & SPAWNED) != 0;
+}
+
 /* ---- running a handler ---- */
 
 /* The exchange ends before its response is given, because the response may lead to the next
@@ -480,6 +485,7 @@ void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
     if (slot >= api->slot_count || api->slots[slot]->request_id != request_id) return;
     struct exchange *exchange = api->slots[slot];
     exchange->request_id = 0;
+    if (reply->code == ERROR_EPOCH_ENDED) exchange->has_epoch_ended = true;
     retries_reply(exchange, reply);
     run(api, exchange, push_reply(exchange, reply));
 }

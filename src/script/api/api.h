@@ -129,6 +129,9 @@ void api_cancel(struct api *api, uint64_t exchange);
 /* Returns true if the id is that of api_serve or api_authenticate, and not of a task or a spawned
  * function. */
 bool api_is_request(uint64_t exchange);
+/* Returns true if the id is that of a spawned function, such as the one that sends the runner's
+ * commands. */
+bool api_is_spawned(uint64_t exchange);
 /* Returns true for a command, with or without an idempotency key. */
 bool api_is_command(const struct request *request);
 

@@ -124,6 +124,7 @@ struct exchange {
     bool is_input_declared;   /* No name in its calls can have come from the client. */
     bool relayed;             /* The node answers the client, so the exchange sends no response. */
     bool awaits_callback;     /* The handler has yielded, and a callback of luv resumes it. */
+    bool has_epoch_ended;     /* One of its commands was rejected because of a restore. */
     uint64_t term;            /* For a task, the fence of its commands. 0 for a handler. */
     uint64_t client;          /* as in http_request; 0 for a task */
     int64_t deadline_ms;      /* when an action times out, by native.now_ms; 0: it is no action */

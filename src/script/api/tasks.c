@@ -62,6 +62,13 @@ static int client(lua_State *L)
     return 1;
 }
 
+/* has_epoch_ended() -> true if a command of the caller was rejected because of a restore */
+static int has_epoch_ended(lua_State *L)
+{
+    lua_pushboolean(L, vm_of(L)->api->running->has_epoch_ended);
+    return 1;
+}
+
 static int wake(lua_State *L)
 {
     const struct api_ports *ports = &vm_of(L)->api->ports;
@@ -152,6 +159,7 @@ const luaL_Reg tasks_functions[] = {{"report_tasks", report_tasks},
                                     {"suspend", suspend},
                                     {"wake", wake},
                                     {"client", client},
+                                    {"has_epoch_ended", has_epoch_ended},
                                     {"spawn", spawn},
                                     {"cancel", cancel},
                                     {"post", post},

@@ -22,7 +22,7 @@
 #include "raft/snapshot_meta.h"
 
 _Static_assert(sizeof(void *) != 8 ||
-                   (sizeof(struct raft) == 2160 && sizeof(struct raft_peer) == 368),
+                   (sizeof(struct raft) == 2168 && sizeof(struct raft_peer) == 368),
                "the core has other fields now: save them in this file, and correct these sizes");
 
 #define GARBAGE 77

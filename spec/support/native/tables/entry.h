@@ -31,6 +31,9 @@ static const struct field provenance_fields[] = {
     {0},
 };
 
+/* Only entries with RAFT_ENTRY_EPOCH have this field. */
+static const struct field epoch_fields[] = {ENTRY_FIELD(epoch_index), {0}};
+
 /* The payload is borrowed from the table's string. */
 static inline struct raft_entry check_entry(lua_State *L, int table)
 {
@@ -39,6 +42,7 @@ static inline struct raft_entry check_entry(lua_State *L, int table)
     check_fields(L, table, entry_fields, &entry);
     if (entry.flags & RAFT_ENTRY_PROVENANCE)
         check_fields(L, table, provenance_fields, &entry.provenance);
+    if (entry.flags & RAFT_ENTRY_EPOCH) check_fields(L, table, epoch_fields, &entry);
     return entry;
 }
 
@@ -47,6 +51,7 @@ static inline void push_entry(lua_State *L, const struct raft_entry *entry)
     lua_createtable(L, 0, 10);
     push_fields(L, entry_fields, entry);
     if (entry->flags & RAFT_ENTRY_PROVENANCE) push_fields(L, provenance_fields, &entry->provenance);
+    if (entry->flags & RAFT_ENTRY_EPOCH) push_fields(L, epoch_fields, entry);
 }
 
 #endif

@@ -590,6 +590,47 @@ describe("a restored backup", function()
   end)
 end)
 
+describe("a command with an epoch", function()
+  local function keyed(epoch_index)
+    return { kind = "keyed", session = 1, sequence = 2, epoch_index = epoch_index }
+  end
+
+  it("is rejected if it follows a restore in the log that was not yet applied", function()
+    local w <close> = cluster()
+    local backup = backup_of(w)
+    local id = begin(w, backup)
+    send(w, backup, id)
+    assert.matches("^ok", w.n1:request("put 1", { epoch_index = 1 }))
+    w.n1:submit(base.pack { "restore", { "commit", id } }, { kind = "admin" })
+    local with_epoch, without = w.n1:submit("put 2", { epoch_index = 1 }), w.n1:submit "put 3"
+    w:settle()
+    all_agree(w)
+    assert.equal("epoch_ended", w.n1:answer(with_epoch))
+    assert.matches("^ok", w.n1:answer(without))
+    assert.equal("put 3", bodies(w.n3))
+  end)
+
+  it("is rejected at once through a follower, and leaves its idempotency key unused", function()
+    local w <close> = cluster()
+    local index = restore(w, backup_of(w))
+    assert.equal("epoch_ended", w.n2:request("put 1", { epoch_index = index }))
+    assert.equal("epoch_ended", w.n2:request("put 2", keyed(1)))
+    assert.matches("^ok", w.n2:request("put 2", keyed(index + 1)))
+    assert.equal("epoch_ended", w.n2:request("put 2", keyed(1)))
+    assert.equal("put 2", bodies(w.n1))
+  end)
+
+  it("is still rejected after a restart from a snapshot", function()
+    local w <close> = lone()
+    local index = restore(w, backup_of(w))
+    w.n1:run_admin "snapshot"
+    w.n1:restart()
+    w:elect "n1"
+    assert.equal("epoch_ended", w.n1:request("put 1", { epoch_index = 1 }))
+    assert.matches("^ok", w.n1:request("put 2", { epoch_index = index + 1 }))
+  end)
+end)
+
 describe("the fences after a restore", function()
   local YEAR_MS = 365 * 86400000
   local IN_2030 = (2030 - 1970) * YEAR_MS

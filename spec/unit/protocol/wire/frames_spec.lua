@@ -141,10 +141,11 @@ local golden = {
       call_hash = 5,
       client = 6,
       term = 7,
+      epoch_index = 10,
       body = "\x92\xa3put\x92\x01\x02",
     },
-    [[16000000 42 00 0000 cceb399d17952766
-      9b4d00000809cd1388030405060792a3707574920102]],
+    [[17000000 42 00 0000 655a6de59ca9d6c7
+      9c4d00000809cd138803040506070a92a3707574920102]],
   },
   {
     "forward of a query",
@@ -161,10 +162,11 @@ local golden = {
       call_hash = 0,
       client = 0,
       term = 0,
+      epoch_index = 0,
       body = "\x92\xa3get\x90",
     },
-    [[1a000000 42 00 0000 5f0bc9e9f7a1f7cd
-      9bcfffffffffffffffff0102000000000000000092a367657490]],
+    [[1b000000 42 00 0000 14a4f2ce17ceb01f
+      9ccfffffffffffffffff010200000000000000000092a367657490]],
   },
   {
     "forward_reply",
@@ -567,7 +569,7 @@ describe("a frame's body", function()
 
   it("from an older program has 0, false or empty for its missing elements", function()
     for name, case in pairs {
-      ["forward of a command"] = { 8, { call_hash = 0, client = 0, term = 0 } },
+      ["forward of a command"] = { 8, { call_hash = 0, client = 0, term = 0, epoch_index = 0 } },
       append_result = { 15, { eager = false, fitness = 0, longest_write_us = 0 } },
       forward_reply = { 2, { index = 0 } },
       hello_rejected = { 1, { text = "" } },
