@@ -85,6 +85,14 @@ describe("a timer", function()
     assert.equal(3, #notes(9999))
   end)
 
+  it("that a late timer sets with ctx.at takes its place among the overdue timers", function()
+    run [[ctx.at(1030, "note", "c") ctx.at(1010, "run", [=[
+      ctx.after(0, "note", "after") ctx.at(1009, "note", "earlier")
+      ctx.at(1040, "note", "d") ctx.at(1011, "note", "a") ctx.at(1010, "note", "b")]=])]]
+    assert.same({ "a 1011 2000", "b 1010 2000", "c 1030 2000", "d 1040 2000" }, notes(2000))
+    assert.same({ "after 2000 2001", "earlier 1009 2001" }, { table.unpack(notes(2001), 5) })
+  end)
+
   it("can be cancelled once, which frees its bytes", function()
     run "ctx.cancel(ctx.after(1, 'note'))"
     local bytes = machine:bytes()

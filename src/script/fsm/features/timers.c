@@ -149,9 +149,16 @@ static struct slice check_arguments(lua_State *L)
     return timer;
 }
 
-/* The command's name is at 2, and its argument at 3. A timer that is set by a timer waits for a
- * later millisecond, so that every entry comes to an end. */
-static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
+/* Returns the earliest time for which a new timer is queued. A timer that is set by a timer waits
+ * for a later millisecond, so that every entry comes to an end. */
+static uint64_t earliest_ms(const struct fsm *fsm)
+{
+    return fsm->entry.time_ms + (fsm->timer != NULL);
+}
+
+/* The command's name is at 2, and its argument at 3. The timer is queued for `due_ms`, or for
+ * `from_ms` if that is later. */
+static int set_timer(lua_State *L, uint64_t due_ms, uint64_t from_ms, uint64_t period_ms)
 {
     struct fsm *fsm = check_changing(L);
     struct buffer *timer = &fsm->scratch;
@@ -173,31 +180,40 @@ static int set_timer(lua_State *L, uint64_t due_ms, uint64_t period_ms)
     const bool is_checked = command->rule && !(fsm_is_deploying(fsm) && fsm->entry.is_rollback);
     const struct slice bytes = is_checked ? check_arguments(L) : buffer_slice(timer);
 
-    uint64_t before = state_written(fsm->state),
-             earliest_ms = fsm->entry.time_ms + (fsm->timer != NULL);
+    uint64_t before = state_written(fsm->state);
     int64_t id = take_id(fsm);
-    if (due_ms < earliest_ms) due_ms = earliest_ms;
-    store(fsm, (uint64_t)id, system_root_stored_ms(fsm, due_ms), state_string(bytes));
+    const uint64_t queued_ms = due_ms > from_ms ? due_ms : from_ms;
+    store(fsm, (uint64_t)id, system_root_stored_ms(fsm, queued_ms), state_string(bytes));
     fsm_charge_written(L, before);
     lua_pushinteger(L, id);
     return 1;
 }
 
+/* A late timer may set another for a time that has passed too. That timer takes its place among the
+ * overdue ones, so that they run in the order of their times. This does not apply to a time before
+ * the late timer's own place: a timer that kept setting itself for the same time would advance by
+ * a millisecond in each run, and starve all later ones. */
 int timers_at(lua_State *L)
 {
-    return set_timer(L, fsm_check_time_ms(L, 1, "ctx.at"), 0);
+    const struct fsm *fsm = fsm_of(L);
+    const uint64_t due_ms = fsm_check_time_ms(L, 1, "ctx.at");
+    const bool keeps_order = fsm->timer && due_ms >= fsm->fired->queued_ms;
+    return set_timer(L, due_ms, keeps_order ? fsm->fired->queued_ms + 1 : earliest_ms(fsm), 0);
 }
 
 int timers_after(lua_State *L)
 {
-    return set_timer(L, fsm_of(L)->entry.time_ms + fsm_check_duration_ms(L, 1, "ctx.after"), 0);
+    const struct fsm *fsm = fsm_of(L);
+    const uint64_t delay_ms = fsm_check_duration_ms(L, 1, "ctx.after");
+    return set_timer(L, fsm->entry.time_ms + delay_ms, earliest_ms(fsm), 0);
 }
 
 int timers_every(lua_State *L)
 {
+    const struct fsm *fsm = fsm_of(L);
     uint64_t period_ms = fsm_check_duration_ms(L, 1, "ctx.every");
     luaL_argcheck(L, period_ms > 0, 1, "a period is at least 1 ms");
-    return set_timer(L, fsm_of(L)->entry.time_ms + period_ms, period_ms);
+    return set_timer(L, fsm->entry.time_ms + period_ms, earliest_ms(fsm), period_ms);
 }
 
 int timers_cancel(lua_State *L)
@@ -290,6 +306,7 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     uint32_t count;
     buffer_clear(&fsm->fired->stored);
     buffer_append_slice(&fsm->fired->stored, value);
+    fsm->fired->queued_ms = system_root_replicated_ms(fsm, get_big_endian(key.data));
     *timer = (struct machine_timer){
         .id = get_big_endian(key.data + 9),
         .due_ms = system_root_replicated_ms(fsm, get_big_endian(value.data)),

@@ -8,6 +8,7 @@
 /* The timer that was last taken from the queue. */
 struct fired_timer {
     struct buffer stored; /* its bytes, as the queue had them */
+    uint64_t queued_ms;   /* its time in the queue, which may be later than its due time */
     uint64_t state_bytes; /* the size of the state before that, if it is postponed */
     bool is_postponed;    /* Its command was too long for the foreground, and will be repeated. */
 };
