@@ -244,6 +244,107 @@ describe("an accepted input", function()
   end)
 end)
 
+local function assert_kept(app, id, pattern)
+  app:pass(2 * 86400000)
+  assert.same({ 1, id }, { #listed(app), listed(app)[1].id })
+  assert.matches(pattern, listed(app)[1].error)
+  assert.equal("conflict", app:rejection("$failures.retry", { kind = "flows", id = id }))
+  operate(app, "dismiss", id)
+  app:pass(2 * 86400000)
+  assert.same({ {} }, { listed(app), (app:query("flows.get", { id = id })) })
+end
+
+describe("a workflow that background work cancels", function()
+  local APP = [[
+    fsm.use("cron", require "moonclave.scheduler", { commands = { "flows.start" } })
+    function flows.define.main(flow, input)
+      if input.due > 1700000040000 then return end
+      flow:add_compensation("note", { text = "refund" })
+      %s
+    end
+    function flows.define.stop(flow, id) flow:command("flows.cancel", { id = id }) end
+    function fsm.commands.stop_later(_, args, ctx) ctx.after(0, "flows.cancel", args) end]]
+  local ID = "report-2023-11-14T22:14:00Z"
+
+  -- Returns an app in which the first run of a schedule has taken this step a second ago.
+  local function scheduled(step)
+    local app = workflows.new(APP:format(step))
+    app:must("cron.set", {
+      name = "report",
+      cron = "* * * * *",
+      command = "flows.start",
+      arguments = { name = "main" },
+      overlap = "replace",
+    })
+    app:pass(40000)
+    app:pass(1000)
+    return app
+  end
+
+  local function assert_refunded_and_kept(app, pattern)
+    settle(app)
+    assert.equal("refund", app:notes())
+    assert_kept(app, ID, pattern)
+  end
+
+  for canceller, cancel in pairs {
+    ['overlap = "replace"'] = function(app) app:pass(60000) end,
+    ["a timer"] = function(app)
+      app:must("stop_later", { id = ID })
+      app:pass()
+    end,
+    ["another workflow"] = function(app)
+      app:must("flows.start", { id = "other", name = "stop", input = ID })
+      app:pass()
+    end,
+  } do
+    it("stays listed if it was suspended: " .. canceller, function()
+      local app = scheduled 'flow:command "typo"'
+      assert.equal("suspended", app:get(ID).status)
+      cancel(app)
+      assert_refunded_and_kept(app, "typo")
+    end)
+
+    it("stays listed if its running action then reports a bug: " .. canceller, function()
+      local app = scheduled 'flow:call("act", 1, { attempts = 1 })'
+      local call = app:must("flows.work", { actions = { "act" }, lease_ms = 120000 }).calls[1]
+      cancel(app)
+      app:answer(call, bug_answer())
+      assert_refunded_and_kept(app, "typo")
+    end)
+
+    it("is listed if no worker has ever served its action: " .. canceller, function()
+      local app = scheduled 'flow:call "shipp"'
+      cancel(app)
+      assert_refunded_and_kept(app, "no worker has ever taken the action shipp")
+    end)
+
+    it("is not listed if it has met no bug: " .. canceller, function()
+      local app = scheduled 'flow:wait "approved"'
+      cancel(app)
+      settle(app)
+      assert.same({ "cancelled", {} }, { app:get(ID).status, listed(app) })
+    end)
+  end
+
+  it("stays listed if a timer forces a cancel that a bug has stopped", function()
+    local app = scheduled 'flow:call "act" typo()'
+    local call = app:take("act")[1]
+    app:must("flows.cancel", { id = ID })
+    app:answer(call, {})
+    assert.equal("suspended", app:get(ID).status)
+    app:must("stop_later", { id = ID, force = true })
+    assert_refunded_and_kept(app, "typo")
+  end)
+
+  it("is not listed if a client has cancelled it instead", function()
+    local app = scheduled 'flow:command "typo"'
+    app:must("flows.cancel", { id = ID })
+    settle(app)
+    assert.same({ "cancelled", {} }, { app:get(ID).status, listed(app) })
+  end)
+end)
+
 describe("a bug that a timeout or a parent's cancel has overtaken", function()
   local ORDER = [[
     function flows.define.ship(flow) flow:sleep(1) %s flow:command("note", { text = "ship" }) end
@@ -255,16 +356,6 @@ describe("a bug that a timeout or a parent's cancel has overtaken", function()
       }
       if first == 2 then error { code = "late" } end
     end]]
-
-  local function assert_kept(app, id, pattern)
-    app:pass(2 * 86400000)
-    assert.same({ 1, id }, { #listed(app), listed(app)[1].id })
-    assert.matches(pattern, listed(app)[1].error)
-    assert.equal("conflict", app:rejection("$failures.retry", { kind = "flows", id = id }))
-    operate(app, "dismiss", id)
-    app:pass(2 * 86400000)
-    assert.same({ {} }, { listed(app), (app:query("flows.get", { id = id })) })
-  end
 
   it("passes to the parent if that reuses the id of the child", function()
     local app = workflows.new [[

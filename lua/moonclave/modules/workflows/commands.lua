@@ -122,7 +122,14 @@ function clients.cancel(world, command)
   local run = find_open(world, command.id)
   world.ctx.exceed_limit(runs.EXCESS_PERCENT.cancel)
   runs.exceed_limit_if_ending(world, run)
-  local must_wake = runs.note_cancel(run, command.force and "force" or "wait")
+  local how = command.force and "force" or "wait"
+  local must_wake
+  if world.ctx.timer or world.state.busy then
+    must_wake = runs.note_unattended_cancel(world, run, how)
+    if run.cancel then run.is_unattended = true end
+  else
+    must_wake = runs.note_cancel(run, how)
+  end
   return reply(must_wake and runs.wake(world, run) or run)
 end
 
@@ -360,7 +367,7 @@ local function on_calls_ended(world, endings, careful)
     end
     local event = calls.event_of(ending)
     local run = event.call and runs.find(world.state, id)
-    if run and run.parent and run.cancel then
+    if run and kept.lists_late_bugs(run) then
       kept.note_overtaken(world.state, run, values.text_of(values.decode(event.error)))
     end
     runs.post(world.state, id, event)

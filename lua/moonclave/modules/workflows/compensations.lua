@@ -80,7 +80,8 @@ end
 function M.abandon_call(world, run, steps, step)
   local call_key = calls.key(run, step)
   local group = run.group and world.state.groups[run.group]
-  local is_overtaken = not run.cancel or group and group.cancel -- No client has given up.
+  -- A bug is listed unless a client has given up.
+  local is_overtaken = not run.cancel or run.is_unattended or group and group.cancel
   if is_overtaken then
     local text = bug_of_call(world, run, step, world.state.calls[call_key])
     if text then kept_runs.note_overtaken(world.state, run, text) end

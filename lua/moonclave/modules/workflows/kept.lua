@@ -1,12 +1,14 @@
 -- The workflows that `moonclave failures` lists: the suspended ones, those that are retrying a
 -- call after a bug, and the *kept* ones, which have failed although the app has not rejected them,
--- and do not expire. A workflow is also listed, and kept when it ends, if a timeout or its parent
--- has given up work that had met a bug, or a call of an action that no worker has ever served.
+-- and do not expire. A workflow is also listed, and kept when it ends, if other background work,
+-- such as a timeout, its parent or a schedule, has given up work that had met a bug, or a call of
+-- an action that no worker has ever served.
 --
---   state.kept[id]    the time at which a kept workflow has ended
---   state.listed[id]  true for each listed workflow
---   run.retries_bug   true from a bug in an attempt until the workflow has no failing call
---   run.overtaken     the text of the first bug whose work was given up, until it is dismissed
+--   state.kept[id]     the time at which a kept workflow has ended
+--   state.listed[id]   true for each listed workflow
+--   run.retries_bug    true from a bug in an attempt until the workflow has no failing call
+--   run.overtaken      the text of the first bug whose work was given up, until it is dismissed
+--   run.is_unattended  true while a cancel from a timer or from a step of a workflow is under way
 --
 -- Both tables are created when the first workflow is listed.
 local values = require "moonclave.runner.values"
@@ -30,6 +32,10 @@ end
 function M.is_stuck(run)
   return run.status == "suspended" or run.failing_calls and run.retries_bug
 end
+
+---Returns true if a workflow is being cancelled, and a bug that its running call still reports must
+---be listed.
+function M.lists_late_bugs(run) return run.cancel and (run.parent or run.is_unattended) end
 
 local function is_listed(run) return M.is_stuck(run) or run.overtaken ~= nil end
 

@@ -126,7 +126,7 @@ end
 function M.on_bug(state, call)
   local run = M.find(state, call.id)
   run.retries_bug = true
-  if run.parent and run.cancel then kept_runs.note_overtaken(state, run, call.failure) end
+  if kept_runs.lists_late_bugs(run) then kept_runs.note_overtaken(state, run, call.failure) end
   kept_runs.update(state, run)
 end
 
@@ -357,10 +357,11 @@ function M.is_call_of_ending(state, call)
   return run and is_ending(run)
 end
 
----Like M.note_cancel, for a cancel that comes from the parent. The parent goes on without a child
----that is stuck at a bug, so that bug stays listed.
-function M.cancel_child(world, run, how)
-  if not (run.cancel or run.error) and kept_runs.is_stuck(run) then
+---Like M.note_cancel, for a cancel that comes from the parent, a timer or another workflow. Nobody
+---has seen a bug at which the workflow is stuck, so that bug stays listed.
+function M.note_unattended_cancel(world, run, how)
+  local gives_up = not run.cancel or how == "force" and run.status == "suspended"
+  if gives_up and not run.error and kept_runs.is_stuck(run) then
     local text = run.problem or calls.describe_failing(world, run, history.decode(run.steps))
     if text then kept_runs.note_overtaken(world.state, run, text) end
   end
@@ -477,6 +478,7 @@ local function end_run(world, run, steps, status, result)
   run = move(state, run, status)
   local is_listed = kept_runs.needs_operator(run)
   run.ended, run.cancel, run.is_interrupted, run.result = ctx.time, nil, nil, result
+  if run.is_unattended then run.is_unattended = nil end
   for position, event in M.events(state, run.id) do
     if event.signal then run.unread = (run.unread or 0) + 1 end
     state.events[position] = nil
@@ -781,7 +783,7 @@ function M.wake_now(world, run)
   end
   -- A child may wake before supervisor.lua has told it that its parent has gone on.
   local group = run.group and not run.cancel and state.groups[run.group]
-  if group and group.cancel then M.cancel_child(world, run, group.cancel) end
+  if group and group.cancel then M.note_unattended_cancel(world, run, group.cancel) end
   if run.status == "suspended" then mark_retried(world, id) end
   if run.batch_size then close_batch(world, run) end
   -- A repeated pass may have needed its whole budget to reach the cut, and must still be stored.

@@ -78,7 +78,9 @@ local function cancel(world, group)
   local told = 0
   for item, id in range(group.open, { after = group.cancelled, limit = BATCH }) do
     local run = runs.find(world.state, id)
-    if runs.cancel_child(world, run, group.cancel) then runs.wake_later(world, run) end
+    if runs.note_unattended_cancel(world, run, group.cancel) then
+      runs.wake_later(world, run)
+    end
     group.cancelled, told = item, told + 1
   end
   return told == BATCH
