@@ -296,9 +296,9 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
 
   cluster.it("is not imported into another version of its module", function()
     local file, lines = path "jobs.jsonl", must("export", "--table=jobs")
-    shell.write(file, (lines:gsub('"jobs":1', '"jobs":0', 1)))
+    shell.write(file, (lines:gsub('"jobs":2', '"jobs":1', 1)))
     local text = expect.exit(1, online("import", file, "--mode=replace", "--yes"))
-    assert_has(text, "the data of version 0 of the module jobs, the cluster runs version 1")
+    assert_has(text, "the data of version 1 of the module jobs, the cluster runs version 2")
   end)
 
   cluster.it(

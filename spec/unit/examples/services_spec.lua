@@ -161,14 +161,17 @@ describe("the queue example", function()
     function()
       local c <close> = sim.cluster { app = "examples/queue" }
       local id = c:command("queue.push", { body = "x", delay_ms = 10000, retry_ms = 10000 })
-      local tokens = {}
+      local key, tokens = c:state(c:leader()).queue.salt .. "-" .. id, {}
       local function comes_after(seconds, jitter, attempt)
         c:run(seconds - 1)
         assert.equal(sim.null, c:command("queue.take", {}))
         c:run(1.1 + jitter)
         local job = c:command("queue.take", {})
         tokens[attempt] = job.token
-        assert.same({ id = id, token = job.token, attempt = attempt, body = "x" }, job)
+        assert.same(
+          { id = id, key = key, token = job.token, attempt = attempt, body = "x" },
+          job
+        )
       end
       c:crash(c:leader())
       comes_after(10, 0, 1)
@@ -177,7 +180,7 @@ describe("the queue example", function()
         "not_taken",
         rejection(c:command("queue.fail", { id = id, token = tokens[1] }))
       )
-      assert.equal("bad_request", rejection(c:command("queue.end_lease", tostring(id))))
+      assert.equal("bad_request", rejection(c:command("queue.end_lease", key)))
       assert.equal("delayed", c:command("queue.fail", { id = id, token = tokens[2] }))
       comes_after(20, 5, 3)
       assert.equal(

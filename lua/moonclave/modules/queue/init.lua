@@ -2,8 +2,8 @@
 -- its attempts. Outside workers run jobs with `work`, as the client libraries do, or one at a time
 -- with `take` and `ack`. With the option `action`, that function of api.actions runs them.
 --
---   state.calls[tostring(id)]  a job that is delayed, ready or taken
---   state.dead[id]             a dead letter: the job's last record, with the `failure`
+--   state.calls[key_of(id)]  a job that is delayed, ready or taken
+--   state.dead[id]           a dead letter: the job's last record, with the `failure`
 local calls = require "moonclave.runner.calls"
 local claims = require "moonclave.runner.claims"
 local failures = require "moonclave.failures"
@@ -19,6 +19,17 @@ local EXCESS_PERCENT = 10
 local YEAR_MS = 365 * 24 * 60 * 60 * 1000
 
 local function init() return calls.init { dead = {}, pushed = 0, done = 0 } end
+
+-- Returns the key of a job's call, which workers send to other services as an idempotency key.
+local function key_of(state, id) return state.salt and state.salt .. "-" .. id or tostring(id) end
+
+-- Version 1 looks for a job under its id alone, so it can only take over a state without a salt.
+local function roll_back_to_1(state, ctx)
+  if not state.salt then return state end
+  local text = "the queue %s has keys with a salt, which version 1 of the module cannot use: "
+    .. "deploy the older app with the current modules instead"
+  error(text:format(ctx.name), 0)
+end
 
 local function optional(min, max) return { type = "integer?", min = min, max = max } end
 local ATTEMPT = { arguments = { id = "integer", token = "integer" } }
@@ -83,9 +94,10 @@ end
 -- A dead letter is done if one of its attempts succeeds after all.
 local function on_late_success(world, call_key, token)
   local state = world.state
-  local dead = state.dead[math.tointeger(tonumber(call_key)) or 0]
+  local dead = state.dead[math.tointeger(tonumber(call_key:match "%d*$")) or 0]
   if
     not dead
+    or key_of(state, dead.id) ~= call_key
     or not (claims.is_newest(world, dead, token) or claims.is_earlier(world, dead, token))
   then
     return false
@@ -96,13 +108,13 @@ end
 
 -- Returns the job on which a worker reports, unless it is done or was deleted.
 local function open_job(state, id)
-  local job = state.calls[tostring(id)]
+  local job = state.calls[key_of(state, id)]
   return job and not job.dropped and job or nil
 end
 
 -- Passes a worker's report to the runner, and rejects the command if the report does not count.
 local function report(world, command, answer)
-  answer.key, answer.token = tostring(command.id), command.token
+  answer.key, answer.token = key_of(world.state, command.id), command.token
   world.ctx.exceed_limit(runner.EXCESS_PERCENT.outcomes)
   local ending, code, message = calls.answer(world, answer)
   if code == "timed_out" then reject(code, message) end
@@ -136,8 +148,9 @@ return function(name, given)
 
   local M = {
     kind = "queue",
-    version = 1,
+    version = 2,
     init = init,
+    rollback = { [2] = roll_back_to_1 },
     health = health,
     review = review,
     declare = copy(DECLARE),
@@ -163,7 +176,7 @@ return function(name, given)
     local id = ctx.new_id()
     calls.add(
       world(state, ctx),
-      tostring(id),
+      key_of(state, id),
       ACTION,
       { id = id, input = command.body },
       command
@@ -177,7 +190,13 @@ return function(name, given)
   function M.commands.take(state, command, ctx)
     local call = calls.take_one(worker_world(state, ctx), ACTION, command)
     return call
-      and { id = call.id, token = call.token, attempt = call.attempt, body = call.input }
+      and {
+        id = call.id,
+        key = call.key,
+        token = call.token,
+        attempt = call.attempt,
+        body = call.input,
+      }
   end
 
   -- Starts the lease of an attempt again. If this is rejected, the worker should stop the job.
@@ -213,7 +232,7 @@ return function(name, given)
     local own =
       { attempts = 1, timeout_ms = dead.timeout_ms, group = select(2, unkey(dead.lane)) }
     state.dead[id] = nil
-    calls.add(world(state, ctx), tostring(id), ACTION, job, own)
+    calls.add(world(state, ctx), key_of(state, id), ACTION, job, own)
     return true
   end
 
@@ -223,7 +242,7 @@ return function(name, given)
     if not state.dead[id] and not open_job(state, id) then
       reject("not_found", "there is no such job")
     end
-    calls.drop(world(state, ctx), tostring(id))
+    calls.drop(world(state, ctx), key_of(state, id))
     state.dead[id], state.done = nil, state.done + 1
     return true
   end

@@ -9,6 +9,8 @@
 --   state.waiting[what][key]          the ids of the calls whose attempt waits for a "process" to
 --                                     run in, or for "space" to store its outcome
 --   state.served[action]              the time at which a worker last took a call of the action
+--   state.salt                        16 random hexadecimal digits, which the module includes in
+--                                     its keys. State that 1.0.0-rc1 has created has none
 --
 -- The lane with the fewest leased calls is served first, so a group whose calls are slow does not
 -- collect the slots of the others. Ticket numbers only increase, and a lane gets a new ticket with
@@ -35,6 +37,7 @@
 local claims = require "moonclave.runner.claims"
 local failures = require "moonclave.failures"
 local options = require "moonclave.runner.options"
+local sha256 = require "moonclave.sha256"
 local values = require "moonclave.runner.values"
 
 local M = {}
@@ -58,6 +61,8 @@ function M.init(state)
   state.calls, state.lanes, state.queue, state.ready = {}, {}, {}, {}
   state.retrying, state.renewed, state.served, state.tickets = {}, {}, {}, 0
   state.waiting = { process = {}, space = {} }
+  -- Other services see the salt. The hash keeps them from computing the entry's other numbers.
+  state.salt = sha256.hex(key(math.random(math.mininteger, math.maxinteger))):sub(1, 16)
   return state
 end
 

@@ -20,9 +20,11 @@ local M = {
 }
 
 ---Returns the `origin` of a new workflow: 16 bytes that identify its work. `input` is JSON text.
----It depends only on the request, so a start that is repeated after a restore has the same origin.
+---It depends only on the request and the salt, so a start that is repeated after a restore has the
+---same origin, and the same start in an unrelated cluster has another.
 function M.origin(world, id, name, input)
-  return sha256.digest(key(world.ctx.name, id, name) .. (input or "")):sub(1, 16)
+  local request = key(world.ctx.name, id, name) .. (input or "")
+  return sha256.digest((world.state.salt or "") .. request):sub(1, 16)
 end
 
 ---Returns the key of a step's call. The key stays the same if the call is repeated after a backup

@@ -61,7 +61,7 @@ end
 
 -- ---- for the parent ----
 
--- The id depends only on the parent's request and round, and on the step.
+-- The id depends only on the parent's origin and round, and on the step.
 -- It is therefore the same after a restore, and differs after flow:restart and flows.retry.
 local function default_id(run, step, seed)
   local hash = sha256.hex(seed)

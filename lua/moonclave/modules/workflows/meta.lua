@@ -102,7 +102,8 @@ as JSON, and are limited to 256 KiB each.
 ---function in `api.actions` receives it as its second argument.
 ---@class moonclave.workflows.call
 ---@field key string An idempotency key to send to other services. It is the same in every attempt:
----  32 hexadecimal digits in a workflow, and the id of the job in a queue.
+---  32 hexadecimal digits in a workflow. In a queue it ends with the id of the job, and has at most
+---  33 characters.
 ---@field attempt integer The number of this attempt, starting at 1. Attempts that were released or
 ---  lost are also counted.
 ---@field failures integer Unstable. The number of earlier attempts that count towards the

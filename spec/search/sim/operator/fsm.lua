@@ -213,7 +213,7 @@ local function run_jobs(state, ctx)
   if not problem or problem == "busy" then
     module[problem and "fail" or "ack"] { id = job.id, token = job.token }
   elseif problem ~= "bug" then
-    local answer = { key = tostring(job.id), token = job.token, error = ERRORS[problem] }
+    local answer = { key = job.key, token = job.token, error = ERRORS[problem] }
     module.work { answers = { answer }, take = 0 }
   end
   return run_jobs(state, ctx)
