@@ -63,6 +63,9 @@ return function(folder)
       end
     end
   end
+  -- The state shows a schedule between its two timers only if the first of them is on time.
+  local _, schedule = next(machine:state().cron.schedules)
+  pass(schedule.time - time)
   pass(DAY_MS)
   pass(DAY_MS)
 
