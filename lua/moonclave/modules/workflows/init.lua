@@ -66,8 +66,10 @@ local function init()
   return state
 end
 
--- A backup of 1.0.0-rc1 may have dormant data of version 1, which only that release can convert.
-local function migrate(_, from, ctx)
+-- Version 3 has only added optional fields. A backup of 1.0.0-rc1 may have dormant data of version
+-- 1, which only that release can convert.
+local function migrate(state, from, ctx)
+  if from > 1 then return state end
   local text = "the data of the module %s has version %d, which is too old: revive it with release "
     .. "1.0.0-rc1 and take a new backup there, or drop it with `moonclave dormant --drop %s`"
   error(text:format(ctx.name, from, ctx.name), 0)
@@ -98,7 +100,7 @@ return function(name, given)
 
   local module = {
     kind = "workflows",
-    version = 2,
+    version = 3,
     init = init,
     migrate = migrate,
     health = health,
