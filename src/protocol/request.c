@@ -105,6 +105,27 @@ void reply_with_message(struct slice body, struct slice message, struct buffer *
     buffer_append_slice(out, slice_from(body, field_at + field.size));
 }
 
+void reply_write_uncertain(struct buffer *out, struct slice body)
+{
+    struct buffer text = {0}, copy = {0};
+    struct slice message, status;
+    if (mp_get_string(body, "message", &message)) {
+        buffer_append_text(&text, "the request may have taken effect before this error: ");
+        buffer_append_slice(&text, message);
+        reply_with_message(body, buffer_slice(&text), &copy);
+        body = buffer_slice(&copy);
+    }
+    if (mp_map_get(body, "status", &status)) {
+        const size_t status_at = (size_t)(status.data - body.data);
+        buffer_append(out, body.data, status_at);
+        mp_write_integer(out, 504);
+        body = slice_from(body, status_at + status.size);
+    }
+    buffer_append_slice(out, body);
+    buffer_deinit(&text);
+    buffer_deinit(&copy);
+}
+
 struct slice reply_with_advice(const struct reply *reply, struct buffer *scratch)
 {
     struct slice message;
@@ -142,6 +163,11 @@ int reply_http_status(const struct reply *reply)
         return (int)status;
     (void)mp_get_string(reply->body, "code", &code);
     return request_rejection_status(code);
+}
+
+bool request_status_denies_effect(int status)
+{
+    return status == 429 || status == 503 || status == 507;
 }
 
 /* ---- exactly once ---- */

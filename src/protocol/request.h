@@ -87,6 +87,8 @@ bool request_is_error_status(int64_t status);
  * same name and a status below 500: "bad_request" gives 400. */
 int request_rejection_status(struct slice code);
 int reply_http_status(const struct reply *reply);
+/* Returns true for the HTTP statuses that tell a client that its request has had no effect. */
+bool request_status_denies_effect(int status);
 /* Writes the body of an error reply: {"code": ..., "message": ...}. The code is the one for clients
  * (error_for_client). A null message means the default message of `code`. */
 void reply_write_error(struct buffer *out, enum error_code code, const char *message);
@@ -96,6 +98,9 @@ void reply_write_logged(struct buffer *out, enum error_code code, const char *id
 /* Replaces the contents of `out` with the body of an error, in which `message` replaces the old
  * one. */
 void reply_with_message(struct slice body, struct slice message, struct buffer *out);
+/* Appends the body of an error for a request that may have had an effect before that error. The
+ * message then says so, and a field `status` becomes 504. The code and the other fields stay. */
+void reply_write_uncertain(struct buffer *out, struct slice body);
 /* Returns the body of a command's reply as its caller gets it: the message of a failure ends with
  * its advice (base/advice.h). The result borrows from the reply or from `scratch`. */
 struct slice reply_with_advice(const struct reply *reply, struct buffer *scratch);
@@ -210,6 +215,12 @@ struct http_response {
     /* whole lines of headers that let a page of another origin read the response, or null */
     const char *cors;
     enum http_caching caching;
+    /* For a 504 that replaces a status which denies any effect: that status, under which the
+     * statistics count the response. Otherwise 0. */
+    int original_status;
+    /* For the head of a handler's stream, which the node may still replace by an error: true if
+     * the handler may have had an effect. */
+    bool may_have_effect;
 };
 
 #endif

@@ -407,8 +407,9 @@ return {
     responses = {
       Failure = {
         content = json { ["$ref"] = "#/components/schemas/Failure" },
-        description = "429, 503: not applied; retry. 504: perhaps applied; retry with the same "
-          .. "Idempotency-Key.",
+        description = "429, 503: this attempt was not applied; retry. 504: perhaps applied, "
+          .. "whatever the code; retry with the same Idempotency-Key. Once a route's command may "
+          .. "have been applied, an error with the status 429, 503 or 507 becomes a 504.",
       },
     },
     securitySchemes = {

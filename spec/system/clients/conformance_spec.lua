@@ -268,6 +268,13 @@ describe("every client library #extra", function()
     assert.same({ "unavailable" }, { err.code, err.outcome_unknown })
   end)
 
+  scenario("reports an unknown outcome if a rate limit follows a timeout", function(t)
+    local responses = { error_response(429, "exhausted"), error_response(504, "timeout") }
+    local proxy <close> = support.proxy(c, function() return table.remove(responses) end)
+    local err = t.start("command", "add", { name = t.name }, nil, proxy.url):await "error"
+    assert.same({ "timeout", true, 2 }, { err.code, err.outcome_unknown, #proxy.requests })
+  end)
+
   scenario("does not retry a command after the computer has slept for a day", function(t)
     local driver
     local proxy <close> = support.proxy(c, function()

@@ -128,6 +128,10 @@ static void finish(struct api *api, struct exchange *exchange)
     api->scratch = (struct buffer){0};
     const struct exchange ended = exchange_remove(api, exchange);
     response_read(ended.thread.L, &body, headers, &response);
+    response.original_status = ended.original_status;
+    /* api.format_error may have chosen the status by the error's code. */
+    if (ended.original_status != 0 && request_status_denies_effect(response.status))
+        response.status = 504;
     if (!ended.relayed) api->ports.respond(api->ports.context, ended.id, &response);
     vm_give_thread(ended.vm, ended.thread);
     leave(ended.vm);
@@ -185,9 +189,26 @@ static struct exchange *add_formatter(const struct exchange *failed,
     struct exchange *exchange = exchange_add(failed->vm, failed->id, failed->vm->format_error.list);
     exchange->client = failed->client;
     exchange->is_head = failed->is_head;
+    exchange->original_status = failure->original_status;
+    exchange->retries.effect_count = failed->retries.effect_count;
     memcpy(exchange->log_id, failed->log_id, LOG_ID_SIZE);
     failure_push(exchange->thread.L, failure, is_ours);
     return exchange;
+}
+
+/* Turns an error response, which borrows from `body`, into a 504 that names the same error. */
+static void make_uncertain(struct http_response *response, struct buffer *body)
+{
+    struct buffer uncertain = {0};
+    struct slice error = {0};
+    (void)mp_map_get(response->body, "error", &error);
+    struct mp_map map = mp_map_begin(&uncertain);
+    reply_write_uncertain(mp_put(&map, "error"), error);
+    buffer_deinit(body);
+    *body = uncertain;
+    response->body = buffer_slice(body);
+    response->original_status = response->status;
+    response->status = 504;
 }
 
 /* Answers a handler that has raised an error. A rejection, which is error{ code = ..., status =
@@ -208,6 +229,8 @@ static void fail(struct api *api, struct exchange *exchange, bool interrupted)
         response = error_response(&body, ERROR_INTERNAL, log_id,
                                   "the handler failed: find this id in the node's log");
     }
+    if (exchange->retries.effect_count > 0 && request_status_denies_effect(response.status))
+        make_uncertain(&response, &body);
     struct exchange *formatter = NULL;
     if (exchange->may_format &&
         (exchange->vm->formats_errors || (from_cluster && exchange->client != 0)))

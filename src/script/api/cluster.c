@@ -140,6 +140,14 @@ static int result_or_raise(lua_State *L, int status, lua_KContext top)
     return lua_error(L);
 }
 
+/* Returns true if a request is an effect (see struct retries). Its options are at the index 3. */
+static bool is_effect(lua_State *L, const struct request *request)
+{
+    if (request->kind != REQUEST_COMMAND)
+        return request->kind == REQUEST_KEYED || request->kind == REQUEST_ADMIN;
+    return lua_isnil(L, 3) || lua_getfield(L, 3, "key") == LUA_TNIL;
+}
+
 /* Passes the request to the host and yields. The function then returns the result, or raises. */
 static int submit(lua_State *L, struct request *request, const char *name)
 {
@@ -147,7 +155,7 @@ static int submit(lua_State *L, struct request *request, const char *name)
     check_waiting(L, name);
     bool reads = request->kind == REQUEST_QUERY || request->kind == REQUEST_LIVE;
     if (request->term == 0 && !reads) request->term = api->running->term;
-    retries_await(&api->running->retries, request);
+    retries_await(&api->running->retries, request, is_effect(L, request));
     const uint64_t request_id = exchange_wait(api);
     api->ports.submit(api->ports.context, request_id, request);
     return vm_wait_then(L, result_or_raise, lua_gettop(L));

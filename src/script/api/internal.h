@@ -107,6 +107,10 @@ struct retries {
     uint64_t invalid_count; /* of the commands with this number that had wrong arguments */
     bool awaits_numbered;   /* The next reply is that of a command with this number. */
     bool has_conflict;      /* A command has met a conflict, under this key or under its own. */
+    /* The number of the attempt's effects that are not known to have failed. An effect is a call of
+     * cluster.admin, or a command without `key = false`. */
+    uint64_t effect_count;
+    bool awaits_effect; /* The next reply is that of an effect. */
 };
 
 /* One run of a handler or of a task. */
@@ -125,6 +129,7 @@ struct exchange {
     bool relayed;             /* The node answers the client, so the exchange sends no response. */
     bool awaits_callback;     /* The handler has yielded, and a callback of luv resumes it. */
     bool has_epoch_ended;     /* One of its commands was rejected because of a restore. */
+    int original_status;      /* as in http_response, if it formats another exchange's error */
     uint64_t term;            /* For a task, the fence of its commands. 0 for a handler. */
     uint64_t client;          /* as in http_request; 0 for a task */
     int64_t deadline_ms;      /* when an action times out, by native.now_ms; 0: it is no action */
@@ -237,7 +242,7 @@ void retries_number(const struct retries *retries, struct request *command);
 void retries_check_paths(lua_State *L);
 void retries_describe(lua_State *L, struct request *command);
 /* Records that the handler begins to wait for the cluster's reply to this request. */
-void retries_await(struct retries *retries, const struct request *request);
+void retries_await(struct retries *retries, const struct request *request, bool is_effect);
 /* Records that the handler is resumed with this reply, from the cluster or from elsewhere. */
 void retries_reply(struct exchange *exchange, const struct reply *reply);
 

@@ -166,8 +166,11 @@ struct http_response response_check_head(lua_State *L, struct http_header header
 {
     lua_settop(L, 3);
     flatten_headers(L);
-    return (struct http_response){
-        .status = 200, .headers = headers, .header_count = read_headers(L, headers)};
+    return (struct http_response){.status = 200,
+                                  .headers = headers,
+                                  .header_count = read_headers(L, headers),
+                                  .may_have_effect =
+                                      vm_of(L)->api->running->retries.effect_count > 0};
 }
 
 void response_read(lua_State *L, const struct buffer *body,
@@ -199,6 +202,7 @@ int response_write(lua_State *L)
     struct http_header headers[API_HEADERS_MAX];
     struct http_response piece;
     response_read(L, &api->scratch, headers, &piece);
+    piece.may_have_effect = api->running->retries.effect_count > 0;
     api->running->may_format = false;
     api->ports.write(api->ports.context, exchange_wait(api), &piece, is_events);
     return vm_wait(L);

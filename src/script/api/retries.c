@@ -12,6 +12,9 @@
  * A kept reply answers only a command with the same request, name and arguments, apart from the
  * arguments that the call lists in `may_differ`. So every attempt repeats a prefix of one sequence
  * of commands. After a conflict the attempt has left that sequence, and may send no more commands.
+ *
+ * With or without a key, this file also counts the effects that an attempt may have had. After one,
+ * the handler's error must not have a status that tells the client that nothing has happened.
  */
 #include "script/api/internal.h"
 
@@ -175,8 +178,10 @@ void retries_describe(lua_State *L, struct request *command)
         hash_call(&(struct retries){0}, command, &paths);
 }
 
-void retries_await(struct retries *retries, const struct request *request)
+void retries_await(struct retries *retries, const struct request *request, bool is_effect)
 {
+    retries->awaits_effect = is_effect;
+    retries->effect_count += is_effect;
     retries->awaits_numbered = request->provenance.request_hash != 0;
 }
 
@@ -209,7 +214,9 @@ void retries_reply(struct exchange *exchange, const struct reply *reply)
             retries->invalid_count++;
         }
     }
-    retries->awaits_numbered = false;
+    if (retries->awaits_effect && reply->code != ERROR_OK && error_is_definite(reply->code))
+        retries->effect_count--;
+    retries->awaits_numbered = retries->awaits_effect = false;
     /* A task runs for the whole term, and its commands do not form one attempt. */
     if (reply->code != ERROR_IDEMPOTENCY_CONFLICT || exchange->term != 0) return;
     retries->has_conflict = true;

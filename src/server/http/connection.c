@@ -361,11 +361,13 @@ static void log_if_slow(const struct web_connection *connection, uint64_t took_u
     log_write_fields(LOG_LEVEL_WARN, "http", connection->id, text, "");
 }
 
-/* Records that the head of a response has been written. */
-static void count_response(struct web_connection *connection, int status)
+/* Records that the head of a response has been written. `original_status` is as in
+ * http_response. */
+static void count_response(struct web_connection *connection, int status, int original_status)
 {
-    connection->on_route = connection->denied_by_app = false;
+    connection->on_route = connection->denied_by_app = connection->may_have_effect = false;
     access_log_write(connection, status);
+    if (original_status != 0) status = original_status;
     struct server_metrics *metrics = &connection->base.server->metrics;
     metrics->responses[status >= 100 && status < 600 ? status / 100 : 0]++;
     uint64_t took_us = net_now_us() - connection->began_us;
@@ -468,7 +470,7 @@ void web_send(struct web_connection *connection, const struct http_response *res
     else if (http_write_head(out, stamp_headers(connection), &sent, net_shared_bytes(body).size,
                              keep_alive, head_only))
         net_stream_send_shared(connection->base.stream, body);
-    count_response(connection, response->status);
+    count_response(connection, response->status, response->original_status);
     answered(connection);
 }
 
@@ -477,7 +479,16 @@ void web_send_error(struct web_connection *connection, int status, const char *a
 {
     struct error_response response;
     connection_note_error(&connection->base, error->body);
-    errors_present(connection, status, allowed, error, &response);
+    if (connection->may_have_effect && request_status_denies_effect(status)) {
+        struct buffer body = {0};
+        reply_write_uncertain(&body, error->body);
+        errors_present(connection, 504, allowed,
+                       &(struct reply){error->code, .body = buffer_slice(&body)}, &response);
+        response.http.original_status = status;
+        buffer_deinit(&body);
+    } else {
+        errors_present(connection, status, allowed, error, &response);
+    }
     connection->on_route = false; /* in case this response cannot be sent either */
     web_send(connection, &response.http);
     buffer_deinit(&response.body);
@@ -635,7 +646,7 @@ void web_begin_body(struct web_connection *connection, const char *headers, uint
     if (size != WEB_ENDLESS) buffer_append_format(out, "content-length: %" PRIu64 "\r\n", size);
     buffer_append_text(out, "\r\n");
     net_stream_want_drained(connection->base.stream);
-    count_response(connection, 200);
+    count_response(connection, 200, 0);
 }
 
 void web_begin_events(struct web_connection *connection)
@@ -663,7 +674,7 @@ void web_send_stream_head(struct web_connection *connection, const struct http_r
     const struct http_response sent = for_client(connection, head);
     http_write_stream_head(net_stream_output(connection->base.stream), stamp_headers(connection),
                            &sent, http_accepts_chunks(connection->parser));
-    count_response(connection, head->status);
+    count_response(connection, head->status, 0);
 }
 
 void web_write(struct web_connection *connection, struct slice bytes, bool last)

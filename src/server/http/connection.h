@@ -32,6 +32,8 @@ struct web_connection {
     bool pumping;  /* input is being served, so the connection must not be freed yet */
     /* api.authenticate has rejected the request, so the message is meant for its client */
     bool denied_by_app;
+    /* The handler may have had an effect, and the stream that it has returned has not begun. */
+    bool may_have_effect;
     /* what a handler is writing as the response (stream.c) */
     enum web_streaming streaming;
     struct web_source source;  /* zero unless the response comes in pieces */
@@ -66,7 +68,8 @@ void web_close(void *connection); /* closes at once: the rest of the response is
 enum error_code web_identify(struct web_connection *connection, const struct http_request *http,
                              bool for_app, struct error *error);
 void web_send(struct web_connection *connection, const struct http_response *response);
-/* Answers with an error and this status. `allowed` is the value of an Allow header, or null. */
+/* Answers with an error and this status. `allowed` is the value of an Allow header, or null. A
+ * status that denies any effect becomes 504 if the request's handler may have had one. */
 void web_send_error(struct web_connection *connection, int status, const char *allowed,
                     const struct reply *error);
 

@@ -30,7 +30,8 @@ void web_reject(struct web_connection *connection, const struct http_request *ht
 void web_send_routed(struct web_connection *connection, const struct http_response *response);
 /* Submits a request, and answers with its reply. Only operators see the text of a failure. */
 void web_submit(struct web_connection *connection, const struct request *request);
-/* Adds the headers of `head` to the response that the node will make for the current request. */
+/* Applies the headers of `head`, and its may_have_effect, to the response that the node will make
+ * for the current request. */
 void web_add_headers(struct web_connection *connection, const struct http_response *head);
 /* Answers with the live query that a handler has returned. `query` is its body. */
 void web_relay_live(struct web_connection *connection, const struct http_request *http,

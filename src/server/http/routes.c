@@ -252,8 +252,7 @@ static void report(const struct call *call)
                                            is_text,
                                            is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE,
                                            buffer_slice(&out),
-                                           NULL,
-                                           HTTP_CACHE_ANY};
+                                           .caching = HTTP_CACHE_ANY};
     web_send(call->connection, &response);
     buffer_deinit(&out);
 }

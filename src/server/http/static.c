@@ -98,8 +98,8 @@ static void send_text(struct web_connection *connection, const char *type, struc
         {slice_text("x-content-type-options"), slice_text("nosniff")},
         {slice_text("cache-control"), slice_text("no-cache")},
     };
-    web_send(connection,
-             &(struct http_response){200, headers, 4, HTTP_BODY_BYTES, text, NULL, HTTP_CACHE_ANY});
+    web_send(connection, &(struct http_response){200, headers, 4, HTTP_BODY_BYTES, text,
+                                                 .caching = HTTP_CACHE_ANY});
 }
 
 /* ---- topics of the guide ---- */
@@ -180,8 +180,8 @@ static void send_public(struct web_connection *connection, const struct http_req
     };
     web_send(connection,
              &(struct http_response){unchanged ? 304 : 200, headers, type != NULL ? 4 : 3,
-                                     unchanged ? HTTP_BODY_NONE : HTTP_BODY_BYTES, contents, NULL,
-                                     HTTP_CACHE_ANY});
+                                     unchanged ? HTTP_BODY_NONE : HTTP_BODY_BYTES, contents,
+                                     .caching = HTTP_CACHE_ANY});
 }
 
 /* Finds the file whose name is the decoded path followed by `ending`. Leaves that name in
@@ -296,7 +296,7 @@ static bool send_client(struct web_connection *connection, const struct http_req
                  &text);
     size_t count = cors_allows(connection, http) ? 2 : 3; /* browsers reject two origins */
     web_send(connection, &(struct http_response){200, headers, count, HTTP_BODY_BYTES,
-                                                 buffer_slice(&text), NULL, HTTP_CACHE_ANY});
+                                                 buffer_slice(&text), .caching = HTTP_CACHE_ANY});
     buffer_deinit(&text);
     return true;
 }

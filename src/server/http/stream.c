@@ -25,6 +25,8 @@ enum error_code web_write_stream(struct web_connection *connection,
                                  const struct http_response *piece, bool is_events,
                                  void (*wanted)(void *context), void *context, struct error *error)
 {
+    if (connection->streaming == STREAMING_NONE)
+        connection->may_have_effect = piece->may_have_effect;
     if (web_still_valid(connection, error) != ERROR_OK) return error->code;
     if (connection->streaming == STREAMING_NONE) {
         if (!is_events && !http_accepts_chunks(connection->parser))
@@ -85,4 +87,5 @@ void web_add_headers(struct web_connection *connection, const struct http_respon
     buffer_append_byte(&lines, 0);
     memory_free(connection->cors);
     connection->cors = (char *)lines.data;
+    connection->may_have_effect = head->may_have_effect;
 }

@@ -137,7 +137,8 @@ function cluster.admin(action, arguments, options) end
 ---Returns the HTTP status that corresponds to an error. For an app's rejection, this is the error's
 ---own `status` if it has one. Otherwise it is 409, except for well-known codes such as "not_found"
 ---(404). For errors from the cluster, 429 and 503 mean that the command was not applied, and 504
----means that its outcome is unknown.
+---means that its outcome is unknown. The status says nothing about a handler's earlier commands, so
+---[raise the error again](routes.md#errors-after-a-command) instead of returning its status.
 ---@param err moonclave.error|string An error, or only its code.
 ---@return integer status
 function cluster.http_status(err) end

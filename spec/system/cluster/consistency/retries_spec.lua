@@ -220,7 +220,7 @@ describe("with tokens and three nodes", function()
     cluster.it("resumes at the command that was rejected with 429", function()
       local before = tonumber(count "first")
       reject("second", LIMITED)
-      assert.equal("429 rate_limited", ask("ann", "POST /both", "", key "both"))
+      assert.equal("504 rate_limited", ask("ann", "POST /both", "", key "both"))
       allow "second"
       local sums = ("[%d,%d]"):format(before + 1, before + 1)
       for _ = 1, 2 do

@@ -7,7 +7,7 @@ local streams = require "support.streams"
 
 local FSM = [[
 return {
-  commands = { crash = function() error "a bug" end },
+  commands = { crash = function() error "a bug" end, pay = function() end },
   queries = { one = function() return 1 end },
   declare = { crash = { access = "public" }, one = { access = "public" } },
 }]]
@@ -32,6 +32,14 @@ local function ok() return 200 end
 route("POST /upload", ok, { body_bytes = 8e6 })
 route("POST /hook", ok, { rate_per_node = 1000 })
 api.routes["POST /closed"] = { limits = { rate_per_node = 1000 }, handler = ok }
+
+local cluster = require "moonclave.cluster"
+route("POST /pay", function(request)
+  if request.query.pay then cluster.command "pay" end
+  if request.body == "live" then return 200, cluster.live "one" end
+  if request.body == "events" then return 200, function() end end
+  error { code = "exhausted", status = 429 }
+end)
 
 local function check(log_n)
   local hash = ("$scrypt$ln=%d,r=8,p=1$$%s"):format(log_n, ("A"):rep(43))
@@ -242,6 +250,22 @@ describe("a node that serves strangers", function()
     second:sees "user_streams_max"
     local other <close> = open "10.0.5.2"
     other:sees "data: 1"
+  end)
+
+  cluster.it("sends a 429 that follows a command as 504, and counts it as 429", function()
+    local open <close> =
+      streams.open(c, "n1", "/v1/query/one?live", "x-forwarded-for: 10.0.8.1")
+    open:sees "data: 1"
+    local codes = { raise = "exhausted", live = "overloaded", events = "overloaded" }
+    for body, code in pairs(codes) do
+      for path, status in pairs { ["/pay?pay=1"] = 504, ["/pay"] = 429 } do
+        local response = post("10.0.8.1", nil, path, body)
+        assert.same({ status, code }, { response.status, response.body:match '"code":"(.-)"' })
+      end
+    end
+    local metrics = c:http("n1", "GET", "/metrics").body
+    local function count(name) return metrics:match(name .. '_total{[^}]*"POST /pay"} (%d+)') end
+    assert.same({ "6", "0" }, { count "rejections", count "errors" or "0" })
   end)
 
   cluster.it("checks a password while another address keeps the queue full", function()

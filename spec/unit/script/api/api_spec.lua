@@ -307,6 +307,15 @@ describe("cluster.command and cluster.query", function()
     assert.equal("overloaded", failed("overloaded", "not a table").value.err.code)
   end)
 
+  it("turn a later 503 into 504 if cluster.admin may have had an effect", function()
+    local node = handling 'pcall(cluster.admin, "drain") error { status = 503 }'
+    for code, status in pairs { ok = 504, timeout = 504, forbidden = 503 } do
+      local exchange = node:request "POST /x"
+      node:reply({ code = code, message = "m" }, code)
+      assert.equal(status, node.answers[exchange].status)
+    end
+  end)
+
   it("raise the errors of the cluster through moonclave.try, with their status", function()
     local node = handling 'moonclave.try(cluster.command, "pay") return 204'
     for code, status in pairs {
