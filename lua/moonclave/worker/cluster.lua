@@ -69,8 +69,13 @@ local function is_rejection(err)
   return err.code == "bad_request" or err.code == "unauthorized"
 end
 
+-- The rejections of a handler's commands that the cluster does not store, such as a limiter's 429.
+-- src/script/api/retries.c adds them.
+local unstored = setmetatable({}, { __mode = "k" })
+registry["moonclave.unstored"] = unstored
+
 local function results_of_try(is_done, ...)
-  if is_done or is_rejection((...)) then return is_done, ... end
+  if is_done or is_rejection((...)) and not unstored[...] then return is_done, ... end
   error((...), 0)
 end
 

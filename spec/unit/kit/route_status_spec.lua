@@ -132,3 +132,47 @@ describe("an uncaught error of a handler", function()
     assert.equal(429, run(c, LIMITED).status)
   end)
 end)
+
+describe("moonclave.try", function()
+  local function try(call, status, options)
+    local code = "return 200, { (moonclave.try(%s, { status = %d }, %s)) }"
+    return code:format(call, status, options)
+  end
+  local COMMAND, QUERY = 'cluster.command, "reject"', 'cluster.query, "refuse"'
+
+  it("catches only the rejections of a handler's commands that the cluster stores", function()
+    local c <close> = start()
+    local expected = { [409] = 200, [500] = 200, [408] = 408, [429] = 429, [503] = 503 }
+    for status, sent in pairs(expected) do
+      assert.equal(sent, run(c, try(COMMAND, status)).status)
+      assert.equal(sent, run(c, try(COMMAND, status), status).status)
+      assert.equal(sent, run(c, try(COMMAND, status, ('{ key = "%d" }'):format(status))).status)
+    end
+  end)
+
+  it("catches a 429 of a query, of the handler itself, or with key = false", function()
+    local c <close> = start()
+    assert.same({ false }, run(c, try(COMMAND, 429, "{ key = false }"), "k"):json())
+    assert.equal(200, run(c, try(QUERY, 429), "k").status)
+    assert.equal(200, run(c, try("error", 429), "k").status)
+  end)
+
+  it("lets a rate-limited request succeed when it is retried with its key", function()
+    local c <close> = start()
+    local code = 'moonclave.try(cluster.command, "quota.take", { name = "a" }) '
+      .. PAY
+      .. "return 204"
+    assert.same({ 204, 429 }, { run(c, code, "first").status, run(c, code, "second").status })
+    c:run(3600)
+    assert.same({ 204, 2 }, { run(c, code, "second").status, c:query "paid" })
+  end)
+
+  it("catches a command's 429 in a task", function()
+    local c <close> = start [[
+      api.tasks = { a = function()
+        print("caught:", (moonclave.try(cluster.command, "reject", { status = 429 })))
+      end }]]
+    c:run(1)
+    assert.matches("caught: false", table.concat(c:log()))
+  end)
+end)

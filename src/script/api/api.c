@@ -116,6 +116,11 @@ bool api_is_spawned(uint64_t id)
     return (id >> 32) % 2 == 0 && (id & SPAWNED) != 0;
 }
 
+bool exchange_handles_route(const struct exchange *exchange)
+{
+    return api_is_request(exchange->id) && exchange->route != exchange->vm->authenticate.list;
+}
+
 /* ---- running a handler ---- */
 
 /* The exchange ends before its response is given, because the response may lead to the next
@@ -485,8 +490,7 @@ static int push_reply(const struct exchange *exchange, const struct reply *reply
     const bool is_mistake = is_unknown || reply->code == ERROR_NO_SUCH_COMMAND ||
                             (exchange->is_input_declared && breaks_rule(reply, "required, type"));
     struct slice message;
-    if (!is_mistake || !api_is_request(exchange->id) ||
-        exchange->route == exchange->vm->authenticate.list ||
+    if (!is_mistake || !exchange_handles_route(exchange) ||
         !mp_get_string(reply->body, "message", &message))
         return cluster_push_reply(thread, reply);
     if (is_unknown && exchange->is_input_declared) {
@@ -509,8 +513,9 @@ void api_reply(struct api *api, uint64_t request_id, const struct reply *reply)
     struct exchange *exchange = api->slots[slot];
     exchange->request_id = 0;
     if (reply->code == ERROR_EPOCH_ENDED) exchange->has_epoch_ended = true;
+    const int values = push_reply(exchange, reply);
     retries_reply(exchange, reply);
-    run(api, exchange, push_reply(exchange, reply));
+    run(api, exchange, values);
 }
 
 /* Searches all slots, since few exchanges are cancelled. */

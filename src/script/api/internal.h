@@ -28,6 +28,8 @@
 #define TO_TEXT "moonclave.to_text"
 /* sends the function that a handler has returned as its body */
 #define STREAM "moonclave.stream"
+/* the set of rejections that moonclave.try must raise again; see retries.c */
+#define UNSTORED "moonclave.unstored"
 /* handles the messages of api_receive */
 #define RECEIVE             "moonclave.receive"
 #define REQUEST_METATABLE   "moonclave.request"
@@ -166,6 +168,8 @@ uint64_t exchange_spawn(lua_State *L);
 /* Returns true if this thread can wait for a reply. Only a handler or a task can, and only where
  * Lua can yield. */
 bool exchange_can_wait(lua_State *L);
+/* Returns false for a task, an action, a spawned function and api.authenticate. */
+bool exchange_handles_route(const struct exchange *exchange);
 /* Gives the running exchange a new request id to wait for, and returns it. */
 uint64_t exchange_wait(struct api *api);
 /* resume_handler(thread, ...) resumes a handler that awaits a callback of luv, like
@@ -243,7 +247,8 @@ void retries_check_paths(lua_State *L);
 void retries_describe(lua_State *L, struct request *command);
 /* Records that the handler begins to wait for the cluster's reply to this request. */
 void retries_await(struct retries *retries, const struct request *request, bool is_effect);
-/* Records that the handler is resumed with this reply, from the cluster or from elsewhere. */
+/* Records that the handler is resumed with this reply, from the cluster or from elsewhere. The
+ * reply's value must be on top of the exchange's thread. */
 void retries_reply(struct exchange *exchange, const struct reply *reply);
 
 /* ---- pairs.c ---- */

@@ -202,6 +202,17 @@ static void report_conflict(const struct exchange *exchange, struct slice body)
     lua_settop(L, top);
 }
 
+/* The cluster does not store a rejection that means "try again", so the command may succeed in a
+ * retry. A handler that had caught the rejection would then send other commands than before. */
+static void mark_unstored(lua_State *thread)
+{
+    lua_getfield(thread, LUA_REGISTRYINDEX, UNSTORED);
+    lua_pushvalue(thread, -2);
+    lua_pushboolean(thread, true);
+    lua_rawset(thread, -3);
+    lua_pop(thread, 1);
+}
+
 void retries_reply(struct exchange *exchange, const struct reply *reply)
 {
     struct retries *retries = &exchange->retries;
@@ -214,8 +225,12 @@ void retries_reply(struct exchange *exchange, const struct reply *reply)
             retries->invalid_count++;
         }
     }
-    if (retries->awaits_effect && reply->code != ERROR_OK && error_is_definite(reply->code))
+    if (retries->awaits_effect && reply->code != ERROR_OK && error_is_definite(reply->code)) {
         retries->effect_count--;
+        if (reply->code == ERROR_REJECTED && !reply_is_final(reply) &&
+            exchange_handles_route(exchange))
+            mark_unstored(exchange->thread.L);
+    }
     retries->awaits_numbered = retries->awaits_effect = false;
     /* A task runs for the whole term, and its commands do not form one attempt. */
     if (reply->code != ERROR_IDEMPOTENCY_CONFLICT || exchange->term != 0) return;

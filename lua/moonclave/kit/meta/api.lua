@@ -281,7 +281,9 @@ function moonclave.array(table) end
 
 ---Calls a function as `pcall` does, but catches only [rejections](routes.md#errors-in-handlers),
 ---after which the rejected command has changed nothing. Bugs, arguments that do not match their
----declaration, and errors of the cluster, such as `timeout`, are raised again.
+---declaration, and errors of the cluster, such as `timeout`, are raised again. In a route's
+---handler, so is a command's rejection with the status 408, 429 or above 500, unless the command
+---has `key = false`.
 ---@param f function The function to call, such as `cluster.command`.
 ---@param ... any The arguments to pass to `f`.
 ---@return boolean ok True if `f` returned, and false if it raised a rejection.

@@ -38,10 +38,10 @@ api.routes["POST /login"] = function(request)
 end
 api.routes["POST /both"] = function() return 200, { add "first", add "second" } end
 api.routes["POST /either"] = function()
-  return 200, { moonclave.try(add, "cheap") and "cheap" or add "dear" and "dear" }
+  return 200, { pcall(add, "cheap") and "cheap" or add "dear" and "dear" }
 end
 api.routes["POST /insist"] = function()
-  local is_done, sum = moonclave.try(add, "handler")
+  local is_done, sum = pcall(add, "handler")
   if is_done then return 200, sum end
   cluster.command("reject", { name = "handler" }, { key = false })
   return 200, add "handler"
