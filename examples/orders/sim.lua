@@ -5,8 +5,11 @@ local replies, charges, paid = {}, {}, {}
 
 local function serve(path, body)
   if path == "/refunds" then
-    local order = charges[body.receipt]
-    paid[order.id] = paid[order.id] - 1
+    -- A refund by key also declines that charge, in case it has yet to arrive.
+    if body.key then replies[body.key] = replies[body.key] or { status = 402 } end
+    local payment = body.key and replies[body.key].json or body
+    local order = charges[payment.receipt]
+    if order then paid[order.id] = paid[order.id] - 1 end
     return { status = 204 }
   end
   if body.cents % 10 == 0 then return { status = 402 } end

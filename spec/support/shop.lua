@@ -27,6 +27,7 @@ local EXPECTED =
 local MISHAPS = {
   [1] = { "503 X" },
   [2] = { "409 X" },
+  [3] = { "503 X" },
   [4] = { "429 X\r\nretry-after: 1" },
   [5] = { "303 X\r\nlocation: /elsewhere" },
   [6] = { "200 X", "<html>We will be back soon.</html>" },
@@ -58,6 +59,8 @@ end
 -- Books a charge or refund that has a new idempotency key. Returns the status and the body of the
 -- response, and the order's number.
 function shop:book(path, body)
+  -- A charge that is declined in a later attempt is refunded by its key, which moves no money.
+  if body.key and self.replies[body.key]:find "^HTTP/1.1 402" then return 204, "", 0 end
   local number = tonumber((body.id or body.receipt):match "%d+")
   local keys = self.keys[path]
   keys[number] = (keys[number] or 0) + 1

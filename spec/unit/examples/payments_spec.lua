@@ -106,6 +106,23 @@ describe("examples/orders", function()
     )
   end)
 
+  it("fails orders that the service of sim.lua declines in a later attempt", function()
+    math.randomseed(1)
+    local respond, refunds = dofile("examples/orders/sim.lua").modules.flows.http, 0
+    local function http(call)
+      if call:json().key then refunds = refunds + 1 end
+      return respond(call)
+    end
+    local cluster <close> = sim.cluster { app = "examples/orders", nodes = 1, http = http }
+    cluster:command("stock", { item = "tea", count = 30 })
+    for i = 1, 30 do
+      assert(cluster:command("order", { id = "o" .. i, item = "tea", cents = 450 }))
+    end
+    cluster:run(120)
+    assert.equal(30, cluster:query("flows.counts").failed)
+    assert.is_true(refunds > 0)
+  end)
+
   it("waits as long as the Retry-After of a 429 says", function()
     local busy = { status = 429, headers = { ["retry-after"] = "20" } }
     local workflow, books = checkout({ ["/charges"] = { busy } }, 450)
