@@ -37,6 +37,10 @@ function actions.raising_again()
   send "transfer"
   error(select(2, moonclave.try(cluster.query, "approval")))
 end
+function actions.notifying()
+  send "transfer"
+  assert(http.request { url = "http://customer.example/private", public_only = true })
+end
 return { actions = actions }]]
 
 -- Returns a cluster whose workflow "w" has sent its first request, and the list of all requests.
@@ -47,6 +51,7 @@ local function start(action)
   local c = sim.cluster {
     app = folder.path,
     http = function(request)
+      if request.url:find "private$" then return { is_private = true } end
       table.insert(requests, request.url:match "[^/]+$")
       return { seconds = 5 }
     end,
@@ -94,4 +99,12 @@ describe("an action suspends its workflow, and is compensated by a cancel, after
       )
     end)
   end
+end)
+
+describe("an action whose second request is rejected by public_only", function()
+  it("is compensated, although it was in its first attempt", function()
+    local c, requests = start "notifying"
+    assert.same({ "failed", { "transfer", "reverse_if_sent" } }, { status_later(c), requests })
+    assert.equal("http_not_public", c:query("flows.get", { id = "w" }).error.code)
+  end)
 end)

@@ -62,8 +62,12 @@ return function(action, call)
       return answer, #answer.failure, class == "failed_call"
     end
     field, result = "error", rejection_of(err)
-    -- The action may have had its effect before it sent the command or query.
-    if class == "rejection" and not is_select then result.from_cluster = true end
+    -- The action may have had its effect before it sent the rejected command, query or request.
+    if class == "rejection" and not is_select then
+      result.from_cluster = true
+    elseif class ~= "other" and result.code == "http_not_public" then
+      result.outcome_unknown = true
+    end
   end
   local text, wrong = values.encode(result)
   answer[field] = values.decode(text)
