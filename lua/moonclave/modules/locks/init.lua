@@ -14,8 +14,7 @@ local M = {
 function M.init() return { leases = {} } end
 
 -- A lease of version 1 has no `ttl_ms`. Each version accepts the leases of the other.
-local function unchanged(state) return state end
-M.migrate, M.rollback = unchanged, { [2] = unchanged }
+M.rollback = { [2] = function(state) return state end }
 
 M.declare = {
   acquire = {
