@@ -20,13 +20,8 @@ void http_write_error(struct buffer *out, const char *defaults, enum error_code 
     reply_write_error(mp_put(&map, "error"), code, message);
     /* A 415 names the encodings that are accepted (RFC 9110, section 12.5.3) */
     const struct http_header accepted = {slice_text("accept-encoding"), slice_text("gzip")};
-    const struct http_response response = {status,
-                                           &accepted,
-                                           status == 415,
-                                           HTTP_BODY_VALUE,
-                                           buffer_slice(&value),
-                                           cors,
-                                           .caching = HTTP_CACHE_ANY};
+    const struct http_response response = {
+        status, &accepted, status == 415, HTTP_BODY_VALUE, buffer_slice(&value), .cors = cors};
     http_write_response(out, defaults, &response, keep_alive, head_only);
     buffer_deinit(&value);
 }

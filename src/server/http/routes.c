@@ -247,12 +247,9 @@ static void report(const struct call *call)
     const enum role role = call->http->access->role;
     int status =
         operation_write_report(call->server, call->operation->report, role, &out) ? 200 : 503;
-    const struct http_response response = {status,
-                                           &type,
-                                           is_text,
+    const struct http_response response = {status, &type, is_text,
                                            is_text ? HTTP_BODY_BYTES : HTTP_BODY_VALUE,
-                                           buffer_slice(&out),
-                                           .caching = HTTP_CACHE_ANY};
+                                           .body = buffer_slice(&out)};
     web_send(call->connection, &response);
     buffer_deinit(&out);
 }
