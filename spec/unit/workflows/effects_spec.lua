@@ -1,6 +1,7 @@
 -- Actions whose effect outside the cluster must be neither repeated nor forgotten.
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
+local workflows = require "support.workflows"
 
 local FSM = [[
 local fsm = require "moonclave.fsm" { version = 1 }
@@ -81,6 +82,51 @@ describe("an action with attempts = 1, whose node is killed,", function()
     assert(c:retry "flows")
     assert.same({ "suspended", { "transfer" } }, { status_later(c), requests })
   end)
+end)
+
+describe("a workflow that fails because the second attempt of its call is rejected", function()
+  -- Returns the error of each listed workflow, by the workflow's name.
+  local function listed(body, expected)
+    local app = workflows.new(
+      ([[fsm.expected_errors = { %q }
+      function fsm.commands.undo() end
+      function flows.define.main(flow) %s end
+      function flows.define.pay(flow) flow:call "charge" end]]):format(
+        expected or "other",
+        body
+      )
+    )
+    app:start "w"
+    for _, answer in ipairs { { failure = "timeout" }, { error = { code = "denied" } } } do
+      app:pass(1000)
+      app:answer(app:take "charge"[1], answer)
+    end
+    app:pass(1000)
+    assert.equal("failed", app:get "w".status)
+    local errors = {}
+    for _, item in ipairs(app:query("$failures", { kind = "flows" }).items) do
+      errors[item.arguments.name] = item.error
+    end
+    return errors
+  end
+  local LEFT = "a call without a compensation may have had its effect before denied"
+
+  it("is listed if the call has no compensation, even as a child", function()
+    assert.same({ main = LEFT }, listed 'flow:call "charge"')
+    assert.same({ pay = LEFT }, listed 'flow:child "pay"')
+  end)
+
+  it(
+    "is not listed if the call is compensated, or the app expects or replaces the error",
+    function()
+      assert.same({}, listed 'flow:call("charge", nil, { compensation = "undo" })')
+      assert.same({}, listed('flow:call "charge"', "denied"))
+      assert.same(
+        {},
+        listed 'moonclave.try(flow.call, flow, "charge") error { code = "unpaid" }'
+      )
+    end
+  )
 end)
 
 describe("an action suspends its workflow, and is compensated by a cancel, after", function()

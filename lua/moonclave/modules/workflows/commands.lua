@@ -260,7 +260,12 @@ function listed.describe(world, id)
   if is_only_overtaken(run) then
     item.error, item.failed = "given up after a bug: " .. run.overtaken, run.ended
   elseif run.ended then
-    item.error = "compensated after " .. values.text_of(values.decode(run.error))
+    local err = values.decode(run.error)
+    local is_rejected_call = err.outcome_unknown and err.code ~= "call_failed"
+    local how = is_rejected_call
+        and "a call without a compensation may have had its effect before "
+      or "compensated after "
+    item.error = how .. values.text_of(err)
     item.failed = run.ended
   elseif run.status == "suspended" then
     item.error = run.problem

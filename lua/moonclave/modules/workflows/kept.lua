@@ -18,11 +18,24 @@ local M = {}
 ---Returns the table whose keys are the ids of the listed workflows.
 function M.items(state) return state.listed or state.runs.suspended end
 
----Returns true if a workflow that is ending must be kept. A child passes its error to its parent.
-function M.needs_operator(run)
+-- Returns true if a rejection is that of a call which may have had its effect, and which declares
+-- no compensation.
+local function leaves_effect(steps, err)
+  for _, step in ipairs(err.outcome_unknown and err.code ~= "call_failed" and steps or {}) do
+    local own = step.kind == "call" and not step.compensation and values.decode(step.error)
+    if own and own.outcome_unknown and own.code == err.code then return true end
+  end
+  return false
+end
+
+---Returns true if a workflow that is ending must be kept. A child passes its error to its parent,
+---which does not know whether the child has left an effect.
+function M.needs_operator(ctx, run, steps)
   if run.overtaken then return true end
-  if run.status ~= "failed" or run.parent or run.cancel then return false end
+  if run.status ~= "failed" or run.cancel then return false end
   local err = values.decode(run.error)
+  if leaves_effect(steps, err) then return not ctx.is_expected(err) end
+  if run.parent then return false end
   return err.code == "call_failed"
     or err.raised_by == "flow:child"
     or err.raised_by == "flow:map"

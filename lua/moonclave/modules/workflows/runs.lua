@@ -476,7 +476,7 @@ local function as_bug(err) return type(err) == "table" and err or { message = to
 local function end_run(world, run, steps, status, result)
   local state, ctx, hook = world.state, world.ctx, world.options.on_end
   run = move(state, run, status)
-  local is_listed = kept_runs.needs_operator(run)
+  local is_listed = kept_runs.needs_operator(ctx, run, steps)
   run.ended, run.cancel, run.is_interrupted, run.result = ctx.time, nil, nil, result
   if run.is_unattended then run.is_unattended = nil end
   for position, event in M.events(state, run.id) do
