@@ -29,6 +29,7 @@ struct transfer {
     struct buffer sent;
     struct received head, body;
     bool saw_public, saw_private; /* with public_only: the addresses that libcurl has tried */
+    bool was_sent;                /* only for a method that is not idempotent */
     char problem[CURL_ERROR_SIZE];
 };
 
@@ -76,6 +77,9 @@ static void finish(struct transfer *transfer, CURLcode result)
         mp_put_u64(&map, "status", (uint64_t)status);
     } else if (transfer->saw_private && !transfer->saw_public) {
         mp_put_text(&map, "code", "http_not_public");
+    } else if (result == CURLE_ABORTED_BY_CALLBACK) { /* by allow_first_send */
+        mp_put_text(&map, "code", "http_failed");
+        mp_put_text(&map, "message", "the connection was closed before a response arrived");
     } else {
         mp_put_text(&map, "code",
                     result == CURLE_OPERATION_TIMEDOUT ? "http_timeout"
@@ -174,6 +178,36 @@ static const char *terminated(struct slice text)
     return (const char *)client.text.data;
 }
 
+#if LIBCURL_VERSION_NUM >= 0x075000
+static int allow_first_send(void *context, char *peer, char *local, int peer_port, int local_port)
+{
+    (void)peer, (void)local, (void)peer_port, (void)local_port;
+    struct transfer *transfer = context;
+    if (transfer->was_sent) return CURL_PREREQFUNC_ABORT;
+    transfer->was_sent = true;
+    return CURL_PREREQFUNC_OK;
+}
+#endif
+
+/* If a reused connection closes without a response, libcurl sends the request again, whatever its
+ * method. The server may already have executed it. */
+static void send_at_most_once(struct transfer *transfer)
+{
+#if LIBCURL_VERSION_NUM >= 0x075000
+    curl_easy_setopt(transfer->easy, CURLOPT_PREREQFUNCTION, allow_first_send);
+    curl_easy_setopt(transfer->easy, CURLOPT_PREREQDATA, transfer);
+#else
+    curl_easy_setopt(transfer->easy, CURLOPT_FRESH_CONNECT, 1L);
+    curl_easy_setopt(transfer->easy, CURLOPT_FORBID_REUSE, 1L);
+#endif
+}
+
+static bool is_idempotent(struct slice method)
+{
+    return slice_is(method, "GET") || slice_is(method, "HEAD") || slice_is(method, "OPTIONS") ||
+           slice_is(method, "PUT") || slice_is(method, "DELETE");
+}
+
 static void set_request(struct transfer *transfer, struct slice options)
 {
     CURL *easy = transfer->easy;
@@ -199,6 +233,7 @@ static void set_request(struct transfer *transfer, struct slice options)
     mp_get_string(options, "method", &value);
     curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(value));
     if (slice_is(value, "HEAD")) curl_easy_setopt(easy, CURLOPT_NOBODY, 1L);
+    if (!is_idempotent(value)) send_at_most_once(transfer);
 }
 
 static void set_response(struct transfer *transfer, struct slice options)

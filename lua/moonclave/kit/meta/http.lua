@@ -40,6 +40,10 @@ local http = {}
 ---Sends an HTTP request, and waits for the response while other handlers keep running. The request
 ---is aborted if its caller is cancelled.
 ---
+---If a connection that an earlier request has left open closes without a response, a GET, HEAD,
+---OPTIONS, PUT or DELETE is sent again. Any other request fails with "http_failed", because the
+---other service may have executed it.
+---
 ---An HTTP request can reach every address that the node can reach, including the node itself.
 ---Always set `public_only` for a URL that comes from a client.
 ---@param options moonclave.http.options The URL, method, headers, body and limits of the request.

@@ -147,6 +147,50 @@ describe("moonclave.http", function()
     end
   )
 
+  describe("with a connection that an earlier request has left open", function()
+    local function send(method)
+      return run(([[
+        local got, err = http.request { url = url, method = %q }
+        return got and got.body or tostring(err)]]):format(method))
+    end
+
+    -- Returns the server's end of the connection.
+    local function leave_open()
+      answer = response(200, "first"):gsub("Connection: close\r\n", "")
+      assert.equal("first", send "POST")
+      answer = response(200, "second")
+      return peers[1].socket
+    end
+
+    local function close_at_next_request(socket)
+      socket:read_stop()
+      socket:read_start(function() socket:close() end)
+    end
+
+    cluster.it("does not repeat a POST or a PATCH that gets no response", function()
+      for _, method in ipairs { "POST", "PATCH" } do
+        peers = {}
+        close_at_next_request(leave_open())
+        assert.matches("^http_failed: the connection was closed", send(method))
+        cluster.eventually(
+          "the next connection is closed",
+          function() return peers[2] and peers[2].socket:is_closing() end
+        )
+        assert.equal("", peers[2].got)
+      end
+    end)
+
+    cluster.it("repeats a PUT that gets no response", function()
+      close_at_next_request(leave_open())
+      assert.equal("second", send "PUT")
+    end)
+
+    cluster.it("sends a POST if the server has closed that connection before", function()
+      leave_open():close()
+      assert.equal("second", send "POST")
+    end)
+  end)
+
   describe("with public_only", function()
     local LIMITED = "return http.request { url = %s, public_only = true }"
 
