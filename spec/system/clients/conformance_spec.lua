@@ -587,6 +587,13 @@ describe("every client library #extra", function()
     )
   end)
 
+  cluster.it("releases a lock if Ctrl-C arrives as its renewals begin, in Python", function()
+    local order = { verb = "interrupt", name = unique(), addresses = addresses() }
+    local driver <close> = support.driver("python", folder, order)
+    driver:join()
+    assert.same({ false }, driver:events "held")
+  end)
+
   -- ---- leases ----
 
   local function leased_value(name)

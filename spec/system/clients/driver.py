@@ -139,6 +139,18 @@ try:
                         say("entered")
             except moonclave.MoonclaveError as error:
                 say("lost", error.code)
+    elif verb == "interrupt":
+        start_thread = moonclave._lock.start_thread
+
+        def start_and_interrupt(*arguments):
+            start_thread(*arguments)
+            raise KeyboardInterrupt
+
+        moonclave._lock.start_thread = start_and_interrupt
+        try:
+            client.lock(name)
+        except KeyboardInterrupt:
+            say("held", bool(client.query("locks.holder", {"name": name})))
     elif verb == "worker":
         worker = client.worker({name: action}, **options)
         worker.run()

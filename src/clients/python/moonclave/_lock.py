@@ -60,9 +60,13 @@ class Lock(Renewed):
             transport, "lock", args["name"], ttl=args["ttl_ms"] / 1000, age=age, on_lost=on_lost,
             send_release=lambda: unlock(transport, module, args),
         )
-        start_thread(self._renew, module + ".acquire", {**args, "token": self.token})
-        if on_lost:  # This has its own thread, because a name lookup can delay a renewal for long.
-            start_thread(self.sleep, float("inf"))
+        try:
+            start_thread(self._renew, module + ".acquire", {**args, "token": self.token})
+            if on_lost:  # This has its own thread, because a name lookup can delay a renewal.
+                start_thread(self.sleep, float("inf"))
+        except BaseException:  # The caller will not get the lock, so nobody else could release it.
+            self.release()
+            raise
 
     def _renew(self, command: str, args: dict[str, Any]) -> None:
         while self.sleep(self._ttl * RENEW_SHARE - self._age()):
