@@ -123,6 +123,7 @@ function M.new(now_ms, files, loaded)
     cancel = function(thread) self:cancel(thread) end,
     now_ms = function() return self.now_ms end,
     begin_action = function() end,
+    has_epoch_ended = function() return false end,
     report_error = function() end,
     log = function(level, text) assert(level ~= "error", text) end,
   }
