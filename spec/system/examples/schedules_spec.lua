@@ -314,6 +314,12 @@ end]]
     local app = new({ cron = "@daily" }, ZONED)
     for schedule, reason in pairs {
       [{ timezone = "Europe/Berlim" }] = 'has no time zone "Europe/Berlim"',
+      [{
+        command = "flows.start",
+        arguments = { name = "main" },
+        overlap = "replace",
+        missed = "all",
+      }] = "would cancel each other",
       [{ overlap = "allow" }] = "only a schedule that starts a workflow",
       [{ missed = "none" }] = "missed",
       [{ command = "flows.start" }] = "with arguments such as",

@@ -211,6 +211,9 @@ function commands.set(state, command, ctx)
   if command.overlap and not starts_workflow then
     reject "only a schedule that starts a workflow has `overlap`: other runs never overlap"
   end
+  if command.overlap == "replace" and command.missed == "all" then
+    reject 'with overlap = "replace", missed runs would cancel each other: leave out missed = "all"'
+  end
   local objection = objection_to_zone(command.timezone, ctx)
     or objection_to(command.name, command, ctx)
   if objection then reject(objection) end
