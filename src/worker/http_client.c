@@ -12,6 +12,7 @@
 #endif
 #include <curl/curl.h>
 #include <pthread.h>
+#include <strings.h>
 
 #define HEAD_BYTES_MAX     262144
 #define THREAD_STACK_BYTES 524288
@@ -29,7 +30,7 @@ struct transfer {
     struct buffer sent;
     struct received head, body;
     bool saw_public, saw_private; /* with public_only: the addresses that libcurl has tried */
-    bool was_sent;                /* only for a method that is not idempotent */
+    bool was_sent;                /* only for a request that is not idempotent */
     char problem[CURL_ERROR_SIZE];
 };
 
@@ -208,6 +209,14 @@ static bool is_idempotent(struct slice method)
            slice_is(method, "PUT") || slice_is(method, "DELETE");
 }
 
+static bool has_idempotency_key(const struct curl_slist *header)
+{
+    static const char name[] = "idempotency-key:";
+    while (header != NULL && strncasecmp(header->data, name, sizeof name - 1) != 0)
+        header = header->next;
+    return header != NULL;
+}
+
 static void set_request(struct transfer *transfer, struct slice options)
 {
     CURL *easy = transfer->easy;
@@ -233,7 +242,8 @@ static void set_request(struct transfer *transfer, struct slice options)
     mp_get_string(options, "method", &value);
     curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(value));
     if (slice_is(value, "HEAD")) curl_easy_setopt(easy, CURLOPT_NOBODY, 1L);
-    if (!is_idempotent(value)) send_at_most_once(transfer);
+    if (!is_idempotent(value) && !has_idempotency_key(transfer->headers))
+        send_at_most_once(transfer);
 }
 
 static void set_response(struct transfer *transfer, struct slice options)

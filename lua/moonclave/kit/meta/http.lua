@@ -41,8 +41,8 @@ local http = {}
 ---is aborted if its caller is cancelled.
 ---
 ---If a connection that an earlier request has left open closes without a response, a GET, HEAD,
----OPTIONS, PUT or DELETE is sent again. Any other request fails with "http_failed", because the
----other service may have executed it.
+---OPTIONS, PUT or DELETE is sent again, and so is a request with an Idempotency-Key header. Any
+---other request fails with "http_failed", because the other service may have executed it.
 ---
 ---An HTTP request can reach every address that the node can reach, including the node itself.
 ---Always set `public_only` for a URL that comes from a client.

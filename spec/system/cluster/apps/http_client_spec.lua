@@ -147,11 +147,12 @@ describe("moonclave.http", function()
     end
   )
 
+  -- libcurl 7.88.1 would send any request again there (https://github.com/curl/curl/pull/18417).
   describe("with a connection that an earlier request has left open", function()
-    local function send(method)
+    local function send(method, headers)
       return run(([[
-        local got, err = http.request { url = url, method = %q }
-        return got and got.body or tostring(err)]]):format(method))
+        local got, err = http.request { url = url, method = %q, headers = %s }
+        return got and got.body or tostring(err)]]):format(method, headers))
     end
 
     -- Returns the server's end of the connection.
@@ -183,6 +184,11 @@ describe("moonclave.http", function()
     cluster.it("repeats a PUT that gets no response", function()
       close_at_next_request(leave_open())
       assert.equal("second", send "PUT")
+    end)
+
+    cluster.it("repeats a POST with an idempotency key that gets no response", function()
+      close_at_next_request(leave_open())
+      assert.equal("second", send("POST", '{ ["Idempotency-Key"] = "k" }'))
     end)
 
     cluster.it("sends a POST if the server has closed that connection before", function()
