@@ -254,6 +254,46 @@ local function assert_kept(app, id, pattern)
   assert.same({ {} }, { listed(app), (app:query("flows.get", { id = id })) })
 end
 
+describe("a workflow that has returned, but cannot compensate an abandoned call,", function()
+  local ID, app = "s-2023-11-14T22:14:00Z", nil
+
+  before_each(function()
+    app = workflows.new [[
+      fsm.use("cron", require "moonclave.scheduler", { commands = { "flows.start" } })
+      function fsm.commands.refund(state) table.insert(state.notes, "refunded") end
+      function flows.define.main(flow)
+        moonclave.try(flow.call, flow, "charge", nil, { attempts = 1, compensation = "void" })
+        flow:command("note", { text = "paid" }, { compensation = "refund" })
+      end]]
+    app:must("cron.set", {
+      name = "s",
+      cron = "* * * * *",
+      command = "flows.start",
+      arguments = { name = "main" },
+      overlap = "replace",
+    })
+    app:pass(41000)
+    app:answer(app:take "charge"[1], { failure = "timeout" })
+    app:answer(app:take "void"[1], { error = { code = "denied" } })
+    assert.same({ "suspended", "paid" }, { app:get(ID).status, app:notes() })
+  end)
+
+  it("keeps its work after a cancel, a dismissal and the next run of its schedule", function()
+    assert.equal("ended", select(2, app:command("flows.cancel", { id = ID })).code)
+    app:command("$dismiss", { kind = "flows", ids = { ID } })
+    app:pass(61000)
+    assert.equal("running", app:get "s-2023-11-14T22:15:00Z".status)
+    app:must("flows.retry", { id = ID })
+    app:answer(app:take "void"[1], {})
+    assert.same({ "done", "paid" }, { app:get(ID).status, app:notes() })
+  end)
+
+  it("compensates all steps after a cancel with force", function()
+    app:must("flows.cancel", { id = ID, force = true })
+    assert.equal("paid refunded", app:notes())
+  end)
+end)
+
 describe("a workflow that background work cancels", function()
   local APP = [[
     fsm.use("cron", require "moonclave.scheduler", { commands = { "flows.start" } })

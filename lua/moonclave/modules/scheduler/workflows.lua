@@ -93,7 +93,7 @@ function M.start(name, schedule, ctx)
   local arguments, last = M.arguments_of(name, schedule, ctx.due), schedule.workflow
   if schedule.overlap == "replace" and is_open(last, ctx) then
     local _, err = ctx._attempt("command", last.module .. ".cancel", { id = last.id })
-    if err then return nil, err end
+    if err and err.code ~= "ended" then return nil, err end -- It may have finished its work.
   end
   local result, err = ctx._attempt("command", schedule.command, arguments)
   if not err then schedule.workflow = follow(name, schedule, arguments.id, ctx) end

@@ -120,6 +120,15 @@ end
 
 function clients.cancel(world, command)
   local run = find_open(world, command.id)
+  if run.has_returned and not (command.force or run.cancel) then
+    reject(
+      "ended",
+      "the workflow %s has finished its work, and waits only for the compensation of an abandoned "
+        .. "call: retry or skip that with %s.retry, or cancel with force to compensate all steps",
+      run.id,
+      world.ctx.name
+    )
+  end
   world.ctx.exceed_limit(runs.EXCESS_PERCENT.cancel)
   runs.exceed_limit_if_ending(world, run)
   local how = command.force and "force" or "wait"
@@ -343,7 +352,7 @@ function listed.dismiss(world, id)
       world.ctx.name,
       run.error and "retry and skip" or "cancel"
     )
-  elseif run.error or run.cancel then
+  elseif run.error or run.cancel or run.has_returned then
     reject(
       "conflict",
       "the workflow %s is suspended while it ends: correct the cause and retry it, or leave out "

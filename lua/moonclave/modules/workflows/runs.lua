@@ -478,7 +478,9 @@ local function end_run(world, run, steps, status, result)
   run = move(state, run, status)
   local is_listed = kept_runs.needs_operator(ctx, run, steps)
   run.ended, run.cancel, run.is_interrupted, run.result = ctx.time, nil, nil, result
-  if run.is_unattended then run.is_unattended = nil end
+  if run.is_unattended or run.has_returned then
+    run.is_unattended, run.has_returned = nil, nil
+  end
   for position, event in M.events(state, run.id) do
     if event.signal then run.unread = (run.unread or 0) + 1 end
     state.events[position] = nil
@@ -666,6 +668,8 @@ local function advance(world, run)
   local unfit = was_suspended and not cancel and compensations.objection(world, steps)
   if unfit then return interrupt(world, run, steps, pass, { message = unfit }) end
   M.save(run, steps)
+  -- A workflow that `has_returned` waits only for the compensation of an abandoned call.
+  if run.has_returned ~= pass.ended then run.has_returned = pass.ended end
   if bug then return M.suspend(world, run, bug) end
   if next_event(world.state, run.id, history.index(steps)) then
     return M.wake_later(world, run)
