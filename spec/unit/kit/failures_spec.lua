@@ -276,7 +276,8 @@ describe("failed background work", function()
     local c <close> = start { code = "broken", status = 500 }
     assert(c:command("flows.start", { id = "a", name = "once" }))
     assert(c:command("flows.start", { id = "b", name = "once" }))
-    local warning = "dismissing a suspended workflow cancels it, and runs its compensations"
+    local warning = "dismissing a suspended workflow cancels it, and runs its compensations. "
+      .. "It stays listed if its bug also stops the cancel"
     assert.same({ warning }, c:preview_dismissal("flows", "b"))
     assert.same({ warning }, c:preview_dismissal "flows")
     assert.equal("flows 2", kinds(c))

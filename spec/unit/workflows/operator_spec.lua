@@ -254,6 +254,24 @@ local function assert_kept(app, id, pattern)
   assert.same({ {} }, { listed(app), (app:query("flows.get", { id = id })) })
 end
 
+describe("dismissing a workflow whose bug directly follows a call", function()
+  it("leaves it listed, and then advises a cancel with force, which compensates", function()
+    local app = workflows.new [[
+      function fsm.commands.refund(state) table.insert(state.notes, "refunded") end
+      function flows.define.main(flow)
+        return flow:call("charge", nil, { compensation = "refund" }).data.id
+      end]]
+    app:start "w"
+    app:answer(app:take "charge"[1], { result = { id = 1 } })
+    local function dismiss() return app:command("$dismiss", { kind = "flows", ids = { "w" } }) end
+    assert.matches("stays listed if its bug also stops the cancel", dismiss().warnings[1])
+    app:pass(1)
+    assert.matches("flows.cancel with force", select(2, dismiss()).message)
+    app:must("flows.cancel", { id = "w", force = true })
+    assert.same({ "cancelled", "refunded" }, { app:get "w".status, app:notes() })
+  end)
+end)
+
 describe("a workflow that has returned, but cannot compensate an abandoned call,", function()
   local ID, app = "s-2023-11-14T22:14:00Z", nil
 

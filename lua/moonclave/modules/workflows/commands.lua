@@ -327,7 +327,8 @@ local function dismissal_warning(state, run)
     run = parent and runs.find(state, parent)
   end
   if not families[1] then
-    return "dismissing a suspended workflow cancels it, and runs its compensations"
+    return "dismissing a suspended workflow cancels it, and runs its compensations. "
+      .. "It stays listed if its bug also stops the cancel"
   end
   local text = "dismissing a suspended workflow cancels it, and its parent fails too unless it "
     .. "catches that. This can run the compensations of %s, and of any descendants"
@@ -352,7 +353,15 @@ function listed.dismiss(world, id)
       world.ctx.name,
       run.error and "retry and skip" or "cancel"
     )
-  elseif run.error or run.cancel or run.has_returned then
+  elseif run.cancel and not run.error then
+    reject(
+      "conflict",
+      "the bug of the workflow %s also stops its cancel: deploy a correction, after which it is "
+        .. "cancelled, or use %s.cancel with force, which runs only the compensations so far",
+      id,
+      world.ctx.name
+    )
+  elseif run.error or run.has_returned then
     reject(
       "conflict",
       "the workflow %s is suspended while it ends: correct the cause and retry it, or leave out "

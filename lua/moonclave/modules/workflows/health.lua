@@ -6,7 +6,7 @@ local listing = require "moonclave.workflows.listing"
 local NAMES_MAX = 10 -- the suspended workflows of further names are reported together
 
 local REMEDY = "%s.get shows why. Deploy a correction, or use %s.retry (with `skip` for a "
-  .. "compensation that cannot succeed) or %s.cancel"
+  .. "compensation that cannot succeed) or %s.cancel (with `force` if the bug stops that too)"
 local KEPT = "workflows have ended after a step could not succeed: `moonclave failures %s` shows "
   .. "why. Correct the cause, and dismiss each there. One that has failed and is not a child can "
   .. "instead be started again with %s.retry, which uses new idempotency keys, and so repeats any "
