@@ -60,14 +60,13 @@ function M.describe_bug(err)
   local text = tostring(err.message or err.code)
   local is_passed_on = err.from_module or err.from_cluster
   if not is_passed_on or M.kind_of(err) ~= "rejection" then return text end
-  if err.from_cluster then
-    text = (
-      "the action has not caught the rejection %s of its command or query (%s), and may "
-      .. "have had its effect"
-    ):format(M.full_name(err), text)
-  end
   local advice = "%s. To go on, catch this rejection with moonclave.try. If you add "
     .. '"%s" to fsm.expected_errors, it ends the work, and a workflow runs its compensations'
+  if err.from_cluster then
+    advice = "%s. A command or query of the action was rejected with %s, and the action may "
+      .. "already have had its effect: check that first. To go on without repeating the action, "
+      .. "catch the rejection in the workflow, with moonclave.try around flow:call"
+  end
   return advice:format(text, M.full_name(err))
 end
 
