@@ -272,6 +272,39 @@ describe("dismissing a workflow whose bug directly follows a call", function()
   end)
 end)
 
+describe("a schedule whose runs replace each other", function()
+  -- Returns the errors of the listed runs after some minutes. Every `nth` run finishes.
+  local function failed_runs(minutes, nth, expected)
+    local app = workflows.new(([[fsm.expected_errors = { %q }
+      fsm.use("cron", require "moonclave.scheduler", { commands = { "flows.start" } })
+      function flows.define.main(flow, input)
+        if input.due // 60000 %% %d > 0 then flow:wait "never" end
+      end]]):format(expected or "other", nth))
+    app:must("cron.set", {
+      name = "s",
+      cron = "* * * * *",
+      command = "flows.start",
+      arguments = { name = "main" },
+      overlap = "replace",
+    })
+    for _ = 1, minutes * 6 do
+      app:pass(10000)
+    end
+    local item = app:query("$failures", { kind = "cron" }).items[1]
+    return item and item.error
+  end
+
+  it("fails when three in a row have not finished", function()
+    assert.is_nil(failed_runs(3, 1000))
+    assert.matches("^3 runs in a row were cancelled", failed_runs(4, 1000))
+  end)
+
+  it("does not fail if every third run finishes, or the app expects the cancels", function()
+    assert.is_nil(failed_runs(10, 3))
+    assert.is_nil(failed_runs(10, 1000, "cancelled"))
+  end)
+end)
+
 describe("a workflow that has returned, but cannot compensate an abandoned call,", function()
   local ID, app = "s-2023-11-14T22:14:00Z", nil
 

@@ -431,8 +431,9 @@ return function(name, options)
   end
   return {
     kind = "scheduler",
-    version = 1,
+    version = 2, -- This has only added the optional field `replaced` (workflows.lua).
     init = init,
+    rollback = { [2] = function(state) return state end },
     health = health,
     review = review,
     failures = failed_runs,

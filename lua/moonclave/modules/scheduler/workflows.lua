@@ -1,9 +1,12 @@
 -- Schedules whose command starts a workflow. Each run gets its own id, and the time for which it
--- is due. `schedule.workflow` is { module, id, started } for the workflow of the last run.
+-- is due. `schedule.workflow` is { module, id, started } for the workflow of the last run. It
+-- also has `replaced`, if it has replaced another: the number of such runs in a row.
 local M = {}
 
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
 local CHECK_PAUSE_MAX_MS = 600000
+-- A schedule whose runs all replace each other does no work. This many cancels in a row fail a run.
+local CANCELS_REPORTED = 3
 
 ---Returns the name of the workflows module if `command` is the `start` of one, or nil.
 function M.module_of(command, ctx)
@@ -77,12 +80,17 @@ function M.check(run, ctx)
     ctx.after(pause_for(workflow, ctx, CHECK_PAUSE_MAX_MS), "check", run)
   elseif outcome.status == "failed" and not ctx.is_expected(outcome.error) then
     return ("the workflow %s has failed: %s"):format(workflow.id, outcome.error.code)
+  elseif outcome.status == "cancelled" and not ctx.is_expected(outcome.error) then
+    local cancels = (workflow.replaced or 0) + 1
+    local text = "%d runs in a row were cancelled before they had finished, up to %s"
+    return cancels >= CANCELS_REPORTED and text:format(cancels, workflow.id) or nil
   end
 end
 
 -- Sets the first timer that checks the workflow of the current run, and returns that workflow.
-local function follow(name, schedule, id, ctx)
-  local workflow = { module = M.module_of(schedule.command, ctx), id = id, started = ctx.time }
+local function follow(name, schedule, id, ctx, replaced)
+  local module = M.module_of(schedule.command, ctx)
+  local workflow = { module = module, id = id, started = ctx.time, replaced = replaced }
   ctx.after(PAUSE_MIN_MS, "check", { name = name, due = ctx.due, workflow = workflow })
   return workflow
 end
@@ -91,12 +99,14 @@ end
 ---error.
 function M.start(name, schedule, ctx)
   local arguments, last = M.arguments_of(name, schedule, ctx.due), schedule.workflow
+  local replaced
   if schedule.overlap == "replace" and is_open(last, ctx) then
     local _, err = ctx._attempt("command", last.module .. ".cancel", { id = last.id })
     if err and err.code ~= "ended" then return nil, err end -- It may have finished its work.
+    replaced = not err and (last.replaced or 0) + 1 or nil
   end
   local result, err = ctx._attempt("command", schedule.command, arguments)
-  if not err then schedule.workflow = follow(name, schedule, arguments.id, ctx) end
+  if not err then schedule.workflow = follow(name, schedule, arguments.id, ctx, replaced) end
   return result, err
 end
 
