@@ -263,7 +263,9 @@ describe("dismissing a workflow whose bug directly follows a call", function()
       end]]
     app:start "w"
     app:answer(app:take "charge"[1], { result = { id = 1 } })
-    local function dismiss() return app:command("$dismiss", { kind = "flows", ids = { "w" } }) end
+    local function dismiss()
+      return app:command("$failures.dismiss", { kind = "flows", id = "w" })
+    end
     assert.matches("stays listed if its bug also stops the cancel", dismiss().warnings[1])
     app:pass(1)
     assert.matches("flows.cancel with force", select(2, dismiss()).message)
@@ -331,7 +333,10 @@ describe("a workflow that has returned, but cannot compensate an abandoned call,
 
   it("keeps its work after a cancel, a dismissal and the next run of its schedule", function()
     assert.equal("ended", select(2, app:command("flows.cancel", { id = ID })).code)
-    app:command("$dismiss", { kind = "flows", ids = { ID } })
+    assert.equal(
+      "conflict",
+      select(2, app:command("$failures.dismiss", { kind = "flows", id = ID })).code
+    )
     app:pass(61000)
     assert.equal("running", app:get "s-2023-11-14T22:15:00Z".status)
     app:must("flows.retry", { id = ID })

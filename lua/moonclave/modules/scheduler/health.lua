@@ -34,7 +34,8 @@ local function failing(state, ctx)
     function(name) return is_failing(state, name, ctx) end
   )
   local message = "the last run of a schedule has failed, or has not ended, as in a full state: "
-    .. "`moonclave failures` or %s.get shows why. Correct the cause, and retry a run that has failed"
+    .. "`moonclave failures` or %s.get shows why. Correct the cause, and retry a run that "
+    .. "has failed"
   return {
     code = "schedule_failed",
     count = total,
