@@ -19,7 +19,8 @@ function M.poll(client, call, tag, deadline)
     local wait_ms = math.ceil(poll.wait_s * 1000)
     poll.parameters = ("%s&wait=%dms&after=%s"):format(call.parameters, wait_ms, tag or "")
     local response, err = retry.ask(client, poll, client.timeout)
-    if response and response.error then response.error.status = response.error.status or 409 end
+    local own = response and response.error -- the query's own error, which may lack a status
+    if own then own.status = own.status or own.code == "command_failed" and 500 or 409 end
     if response or err.status or client.closed or now() >= deadline then
       return response, err
     end
