@@ -218,7 +218,8 @@ describe("the kv example", function()
       } do
         kv:fail_next(code)
         local status, body = kv:request(line, "v")
-        assert.equal(expected, status, line)
+        local may_be_applied = code == "commit_unknown" and not line:find "^GET"
+        assert.equal(may_be_applied and 504 or expected, status, line)
         assert.truthy(body:find('"code":"' .. code .. '"', 1, true), body)
       end
     end

@@ -164,7 +164,7 @@ describe("under disk and clock faults", function()
     end
   )
 
-  cluster.it("writes fail at once with 507 when every disk is full #extra", function()
+  cluster.it("writes fail at once when every disk is full #extra", function()
     local c <close> =
       cluster.started { wrap = shim.wrap, flags = { "--request-timeout-ms=600000" } }
     warm(c)
@@ -178,7 +178,7 @@ describe("under disk and clock faults", function()
     end
     local follower = c.names[1] == leader and c.names[2] or c.names[1]
     -- The other nodes received the entry, and may store it once there is space.
-    assert.same({ 507, "commit_unknown" }, { put(follower) })
+    assert.same({ 504, "commit_unknown" }, { put(follower) })
     for _, name in ipairs(c.names) do
       assert.same({ 507, "disk_full" }, { put(name) })
     end
@@ -195,6 +195,7 @@ describe("under disk and clock faults", function()
       return (c:http("n1", "PUT", "/kv/a", "1") or {}).status
     end
     shim.set(c, "n1", { over_quota = true })
+    assert.equal(504, put(), c:log "n1") -- The outcome of the first write is unknown.
     assert.equal(507, put(), c:log "n1")
     assert.matches("has a full disk", c:http("n1", "GET", "/v1/health").body)
     shim.set(c, "n1", {})
