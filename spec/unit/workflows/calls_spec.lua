@@ -195,14 +195,11 @@ describe("a workflow's call", function()
     app:answer(app:take "x"[1], { failure = "busy" })
     app:must("flows.retry", { id = "w" })
     app:answer(app:take "x"[1], { failure = "down" })
-    assert.same(
-      {
-        code = "call_failed",
-        outcome_unknown = true,
-        message = "the last of 4 attempts of x failed: down",
-      },
-      app:get "w".error
-    )
+    assert.same({
+      code = "call_failed",
+      outcome_unknown = true,
+      message = "the last of 4 attempts of x failed: down",
+    }, app:get "w".error)
   end)
 
   it("keeps its only attempt if its worker answers with `refused`", function()
