@@ -57,10 +57,8 @@ describe("api.actions", function()
     end
     assert.equal("the last of 2 attempts of act failed: busy", get "busy".error.message)
     assert.matches("the last of 1 attempts of act failed: .*300002", get "large".problem)
-    assert.same(
-      { "no", 1, 20 },
-      { get "rejects".error.code, get "long".result, get "slow1".result }
-    )
+    assert.matches("was rejected with no,", get "rejects".problem)
+    assert.same({ 1, 20 }, { get "long".result, get "slow1".result })
   end)
 end)
 
@@ -203,7 +201,7 @@ describe("examples/orders", function()
       "api.lua",
       "= call.key",
       "= call.key .. call.attempt",
-      "paid %d times",
+      "paid %-?%d times", -- The refund is not idempotent either.
     },
     {
       "a missing compensation",
