@@ -387,12 +387,14 @@ static int machine_follow_rows(lua_State *L)
     return 0;
 }
 
-/* machine:first_row(low, high): the key of the row that fsm_first_row finds, and its values by the
- * positions of their columns; or nothing. Raises an error if the table cannot be read. */
+/* machine:first_row(low, high, reverse): the key of the row that fsm_first_row finds, and its
+ * values by the positions of their columns; or nothing. Raises an error if the table cannot be
+ * read. */
 static int machine_first_row(lua_State *L)
 {
+    struct fsm *fsm = check_machine(L, 1)->fsm;
     struct slice key, row;
-    if (!fsm_first_row(check_machine(L, 1)->fsm, check_slice(L, 2), check_slice(L, 3), &key, &row))
+    if (!fsm_first_row(fsm, check_slice(L, 2), check_slice(L, 3), lua_toboolean(L, 4), &key, &row))
         return luaL_error(L, "a row cannot be read");
     if (row.size == 0) return 0;
     struct mp_reader values = mp_reader_of(row);
@@ -412,7 +414,7 @@ static int machine_call_fill(lua_State *L)
     struct fsm *fsm = check_machine(L, 1)->fsm;
     struct slice name = check_slice(L, 2), key, row;
     struct buffer out = {0};
-    if (!fsm_first_row(fsm, check_slice(L, 3), check_slice(L, 4), &key, &row))
+    if (!fsm_first_row(fsm, check_slice(L, 3), check_slice(L, 4), false, &key, &row))
         return luaL_error(L, "a row cannot be read");
     const enum error_code code = row.size ? fsm_call_fill(fsm, name, row, &out) : ERROR_BAD_REQUEST;
     push_buffer(L, &out);

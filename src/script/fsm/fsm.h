@@ -55,10 +55,11 @@ void fsm_machine(struct fsm *fsm, struct machine *machine);
 enum error_code fsm_try_timer(struct fsm *fsm, const struct machine_entry *entry, struct slice key,
                               struct buffer *reply);
 /* For the dry run of a deploy: finds the first row from the key `low` on and below `high`
- * (rows/keys.h). Sets *key and *row, which are empty if there is none, and are borrowed until the
- * next call of the machine. Returns false if the table does not exist or cannot be read. */
-bool fsm_first_row(struct fsm *fsm, struct slice low, struct slice high, struct slice *key,
-                   struct slice *row);
+ * (rows/keys.h), or with `reverse` the last. Sets *key and *row, which are empty if there is none,
+ * and are borrowed until the next call of the machine. Returns false if the table does not exist or
+ * cannot be read. */
+bool fsm_first_row(struct fsm *fsm, struct slice low, struct slice high, bool reverse,
+                   struct slice *key, struct slice *row);
 
 void fsm_end_thread(void); /* A thread that has run calls of a machine calls this before it ends. */
 

@@ -79,17 +79,25 @@ local function sample_row(sample, job, key, row)
   end
 end
 
--- Returns { rows, is_whole, differing, error, row } for the first rows of a table.
+-- Returns { rows, is_whole, differing, error, row } for rows from both ends of a table, because
+-- its oldest rows are often unlike its newest. The ends take turns, so that each has half of the
+-- sample at whichever limit it stops.
 local function take_sample(job, cache)
   local sample, name = { rows = 0, differing = 0 }, job.new.table
   local low = row_formats.key(name, {})
   local high, deadline = low .. ABOVE, channel.clock() + samples.TOTAL_S
   local bytes_max = cache.bytes + BYTES_MAX
   repeat
-    local key, row = job.new.machine:first_row(low, high)
+    local is_from_end = sample.rows % 2 == 1
+    local key, row = job.new.machine:first_row(low, high, is_from_end)
     sample.is_whole = not key
     if not key or sample.rows == ROWS_MAX then break end
-    sample.rows, low = sample.rows + 1, key .. ABOVE
+    sample.rows = sample.rows + 1
+    if is_from_end then
+      high = key
+    else
+      low = key .. ABOVE
+    end
     sample_row(sample, job, key:sub(#name + 1), row)
   until sample.error or cache.bytes > bytes_max or channel.clock() > deadline
   return sample

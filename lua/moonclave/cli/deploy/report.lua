@@ -25,6 +25,8 @@ local M = {}
 
 local LONG_MS = 100 -- from this duration on, the report warns that requests will wait
 local NOT_MEASURED = "busy or slower nodes can take several times as long"
+local SAMPLE_MAY_MISS = "a sample can miss a change: if the function has changed, put it in a new "
+  .. "column"
 local MODULE_COMMANDS_MAX = 5 -- more untested commands of one module are only counted
 local UNIQUE_UNCHECKED = "the unique index %s works at once, except for a `get` of a value with "
   .. "duplicates: the existing rows will be checked after the deploy"
@@ -437,6 +439,9 @@ local function add_fills(lines, fills)
       rest
     )
     differences.add_lines(lines, fill.first)
+    if fill.computed == "again" and not (sample.is_whole or sample.error) then
+      add(lines, "          %s", SAMPLE_MAY_MISS)
+    end
   end
 end
 

@@ -9,10 +9,10 @@ local columns = { id = "integer", text = "string" }
 fsm.sql = { tables = { t = { key = { "id" }, columns = columns, keep_ms = 86400000 } } }
 function fsm.commands.add(_, _, ctx)
   for id = 1, 3000 do
-    ctx.sql.put("t", { id = id, text = id == 1700 and "x" or tostring(id) })
+    ctx.sql.put("t", { id = id, text = id == 2700 and "x" or tostring(id) })
   end
 end
-function fsm.commands.repair(_, _, ctx) ctx.sql.delete("t", { id = 1700 }) end
+function fsm.commands.repair(_, _, ctx) ctx.sql.delete("t", { id = 2700 }) end
 %s
 return fsm]]
 local FILLED = [[
@@ -22,7 +22,7 @@ fsm.sql.tables.t.indexes = { by_n = { "n", unique = true } }]]
 local MARKED = [[
 columns.mark = { type = "string?", fill = function(row) return "<" .. row.id .. ">" end }]]
 local SWITCHED = "columns.n, columns.text, fsm.commands.add = 'integer', nil, nil"
-local POSITIONS = "SELECT max(_index), sum(_number) FROM t WHERE id != 1700"
+local POSITIONS = "SELECT max(_index), sum(_number) FROM t WHERE id != 2700"
 
 describe("a declared backfill", function()
   cluster.it("reports the row that stops it, and ends after a crash and a restore", function()
@@ -41,9 +41,9 @@ describe("a declared backfill", function()
     local function await_failure()
       cluster.eventually("the row in the health report", function()
         local _, text = cluster.moonclave("health", "--addr=" .. c:address "n1")
-        return text:find "the fill of t.n has stopped" and text:find "it is { id = 1700 }"
+        return text:find "the fill of t.n has stopped" and text:find "it is { id = 2700 }"
       end)
-      assert.matches('"n":1699', run("sql", "SELECT count(n) AS n FROM t", "--json"))
+      assert.matches('"n":2699', run("sql", "SELECT count(n) AS n FROM t", "--json"))
     end
     c.app = c.folder .. "/fsm.lua"
     cluster.write_file(c.app, APP:format "")
@@ -51,16 +51,16 @@ describe("a declared backfill", function()
     call "command.add {}"
     local positions = run("sql", POSITIONS, "--json")
     local report = deploy(0, FILLED)
-    assert.matches("fills     t.n after the deploy; tried on 1700 sampled rows, and", report)
+    assert.matches("fills     t.n after the deploy; tried on 602 sampled rows, and", report)
     assert.matches(
-      "forced    the function of t.n fails for the row { id = 1700 }: .*no number",
+      "forced    the function of t.n fails for the row { id = 2700 }: .*no number",
       report
     )
     assert.matches("the index t.by_n is not ready", report)
     assert.matches("~ t[1].n  nil -> 1", report, 1, true)
     await_failure()
-    assert.matches("fills: 0 running, 1 failed; 1699 rows done", run "status")
-    assert.matches("id = 1700.*no number", run("failures", "fill:t.n"))
+    assert.matches("fills: 0 running, 1 failed; 2699 rows done", run "status")
+    assert.matches("id = 2700.*no number", run("failures", "fill:t.n"))
     assert.matches("before its fill has finished", deploy(1, SWITCHED))
     local scan = "\nfsm.sql.queries = { texts = 'SELECT text FROM t' }"
     assert.matches("sql.queries.texts: it reads all of t", deploy(0, FILLED .. scan))
@@ -116,13 +116,27 @@ describe("a declared backfill", function()
     expect.exit(0, cluster.moonclave("repl", c:address "n1", "-e", "command.add {}"))
     cluster.write_file(c.app, APP:format "columns.n = 'integer?'")
     assert.matches("NOT possible.*cannot become computed", run("deploy", c.app, "--dry-run"))
+    -- The sample has the first 1,000 and the last 1,000 rows, and so misses this change.
+    local in_middle = computed:format "row.id > 1000 and row.id <= 2000 and 0 or row.id"
+    cluster.write_file(c.app, APP:format(in_middle))
+    assert.matches(
+      "changes 0 of 2000 sampled rows\n.*a sample can miss a change: .* in a new column",
+      run("deploy", c.app, "--dry-run")
+    )
+    local in_newer = computed:format "row.id > 2000 and -row.id or row.id"
+    local index = " fsm.sql.tables.t.indexes = { by_n = { 'n', unique = true } }"
+    cluster.write_file(c.app, APP:format(in_newer .. index))
+    assert.matches(
+      "nothing was sent: the computed column t.n changes in 1000 of 2000 sampled rows",
+      expect.exit(1, cluster.moonclave("deploy", "--addr=" .. c:address "n1", c.app, "--yes"))
+    )
     cluster.write_file(c.app, APP:format(computed:format "row.text * 2"))
     assert.matches(
-      "nothing was sent: the function of t.n fails for the row { id = 1700 }",
+      "nothing was sent: the function of t.n fails for the row { id = 2700 }",
       expect.exit(1, cluster.moonclave("deploy", "--addr=" .. c:address "n1", c.app, "--yes"))
     )
     assert.matches(
-      "t.n is computed again.* changes 1699 of 1700 sampled rows",
+      "t.n is computed again.* changes 601 of 602 sampled rows",
       deploy(computed:format "row.text * 2", "--force")
     )
     await "t.n cannot be computed for a row"

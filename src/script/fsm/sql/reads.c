@@ -176,8 +176,8 @@ static void ignore_steps(void *context, uint64_t steps)
     (void)steps;
 }
 
-bool fsm_first_row(struct fsm *fsm, struct slice low, struct slice high, struct slice *key,
-                   struct slice *row)
+bool fsm_first_row(struct fsm *fsm, struct slice low, struct slice high, bool reverse,
+                   struct slice *key, struct slice *row)
 {
     struct sql_buffers *sql = fsm->sql;
     struct key_parts parts;
@@ -189,6 +189,7 @@ bool fsm_first_row(struct fsm *fsm, struct slice low, struct slice high, struct 
         .table = rows_find_table(&fsm->app->tables, parts.table),
         .low = &sql->low,
         .high = &sql->high,
+        .reverse = reverse,
         .page = &(struct row_page){.size = 2}, /* the smallest page of a range */
         .may_block = true,
         .expect = ignore_steps,
