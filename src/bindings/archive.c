@@ -52,9 +52,9 @@
  *       Must follow the last byte. `app` is a hash in 16 hexadecimal digits, `items`, `keys` and
  *       `sessions` are counts, and common/trees.h describes `servers` and `outgoing`. `version` is
  *       the app's.
- *   contents:system() -> { bundle, config, error, fence_offset, init, last, rewind_ms }
+ *   contents:system() -> { bundle, config, error, fence_offset, inexact, init, last, rewind_ms }
  *       Returns the app. `init` is the entry that loaded it, `last` is the last entry, and `error`
- *       says why the app does not load, or is nil.
+ *       says why the app does not load, or is nil. `inexact` is as in replica/app.c.
  *   contents:state(take) -> hash
  *       Calls take(bytes) for each piece of the app's state, as in a snapshot.
  *   contents:give_state(machine, entry)
@@ -185,6 +185,7 @@ static int get_system(lua_State *L)
     set_slice(L, "bundle", system_bundle(&trees->system));
     if (config.size > 0) set_data(L, "config", config);
     set_u64(L, "fence_offset", trees->system.fence_offset);
+    set_slice(L, "inexact", system_inexact(&trees->system));
     set_u64(L, "rewind_ms", trees->system.rewind_ms);
     set_entry(L, "init", &trees->restored.init);
     set_entry(L, "last", &trees->system.entry);

@@ -5,8 +5,8 @@
  *
  * DEPLOY replaces the app with another version. Its payload is a canonical msgpack map:
  *
- *   {"bundle": bytes, "drop_dormant"?: true, "keep_data"?: true, "replaces": hash,
- *    "rollback"?: true, "shorten_retention"?: true}
+ *   {"bundle": bytes, "drop_dormant"?: true, "inexact"?: text, "keep_data"?: true,
+ *    "replaces": hash, "rollback"?: true, "shorten_retention"?: true}
  *
  * `replaces` is the hash of the bundle that this one follows, as a signed 64-bit integer; null:
  * any. `shorten_retention` allows a new or shorter keep_ms, which deletes rows.
@@ -20,6 +20,9 @@
  * that the new app does not know. So does `rollback`, which also forgets the previous bundle, so
  * that a second rollback cannot undo the first. `drop_dormant` deploys the running bundle again,
  * and deletes what is dormant. It may be a string with the names.
+ *
+ * `inexact` replaces the record of inexact rollbacks, which the system tree only stores for
+ * `moonclave deploy` (lua/moonclave/cli/deploy/inexact.lua).
  *
  * LEVEL raises the compatibility level (base/level.h) by one. Its payload is {"level": n}. It loads
  * the app again, so that the app behaves as on a node that has started from a later snapshot. If
@@ -94,6 +97,7 @@ void deploy_payload_encode(const struct deploy_payload *deploy, struct buffer *o
         mp_write_string(mp_put(&map, "drop_dormant"), deploy->dropped_names);
     else if (deploy->drop_dormant)
         mp_put_boolean(&map, "drop_dormant", true);
+    if (deploy->has_inexact) mp_write_string(mp_put(&map, "inexact"), deploy->inexact);
     if (deploy->keep_data) mp_put_boolean(&map, "keep_data", true);
     if (deploy->any)
         mp_write_nil(mp_put(&map, "replaces"));
@@ -108,6 +112,7 @@ void deploy_read_flags(struct slice map, struct deploy_payload *deploy)
     if (!mp_get_string(map, "drop_dormant", &deploy->dropped_names))
         deploy->dropped_names = (struct slice){0};
     deploy->drop_dormant = mp_is_true(map, "drop_dormant") || deploy->dropped_names.size > 0;
+    deploy->has_inexact = mp_get_string(map, "inexact", &deploy->inexact);
     deploy->keep_data = mp_is_true(map, "keep_data");
     deploy->rollback = mp_is_true(map, "rollback");
     deploy->shorten_retention = mp_is_true(map, "shorten_retention");
@@ -115,7 +120,7 @@ void deploy_read_flags(struct slice map, struct deploy_payload *deploy)
 
 static bool deploy_payload_decode(struct slice payload, struct deploy_payload *deploy)
 {
-    static const struct mp_limits limits = {.depth = 1, .elements = 13, .bytes = SIZE_MAX};
+    static const struct mp_limits limits = {.depth = 1, .elements = 15, .bytes = SIZE_MAX};
     struct slice replaces;
     struct mp_item item;
     if (mp_check(payload, &limits, NULL) != ERROR_OK ||
@@ -212,6 +217,7 @@ enum error_code deploy_returned(struct replica *replica, enum error_code code)
     deploy_read_flags(replica->entry.payload.bytes, &deploy);
     if (replica->app_loaded && !deploy.drop_dormant)
         system_set_previous(&replica->system, !deploy.rollback);
+    if (deploy.has_inexact) system_set_inexact(&replica->system, deploy.inexact);
     system_deploy(&replica->system, &stamps, call->bundle);
     replica_log(replica, LOG_LEVEL_INFO,
                 "the app is %016" PRIx64 " from index %" PRIu64 " on (its version %" PRId64

@@ -239,10 +239,12 @@ struct deploy_payload {
     struct slice dropped_names; /* as in struct machine_entry */
     bool any;                   /* it replaces any app, and `replaces` has no meaning */
     uint64_t replaces;
+    bool has_inexact; /* false: the record stays as it is, and `inexact` has no meaning */
+    struct slice inexact;
 };
 
 void deploy_payload_encode(const struct deploy_payload *deploy, struct buffer *out);
-/* Reads the four flags from a payload, or from the arguments of a request. */
+/* Reads the optional fields from a payload, or from the arguments of a request. */
 void deploy_read_flags(struct slice map, struct deploy_payload *deploy);
 /* Appends the reply to a LEVEL entry, {index, level, previous_level}. */
 void level_reply_encode(const struct system *system, uint64_t previous, struct buffer *out);

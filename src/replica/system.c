@@ -272,6 +272,14 @@ void system_set_previous(struct system *system, bool keeps)
     buffer_deinit(&bundle);
 }
 
+void system_set_inexact(struct system *system, struct slice record)
+{
+    state_begin(system->tree);
+    put(system, find_table(system, "app"), "inexact",
+        record.size > 0 ? state_string(record) : state_nil());
+    state_commit(system->tree);
+}
+
 void system_set_version(struct system *system, int64_t version)
 {
     state_begin(system->tree);
@@ -296,11 +304,21 @@ void system_substitute_app(struct system *system, struct slice bundle)
     state_commit(system->tree);
 }
 
-struct slice system_previous(const struct system *system)
+static struct slice optional_app_string(const struct system *system, const char *key)
 {
     const struct state_table *app = find_table(system, "app");
-    const struct state_value value = app ? state_get(app, state_key_text("previous")) : state_nil();
+    const struct state_value value = app ? state_get(app, state_key_text(key)) : state_nil();
     return value.type == STATE_STRING ? value.string : (struct slice){0};
+}
+
+struct slice system_previous(const struct system *system)
+{
+    return optional_app_string(system, "previous");
+}
+
+struct slice system_inexact(const struct system *system)
+{
+    return optional_app_string(system, "inexact");
 }
 
 static void revoke(struct system *system, struct state_key name, raft_index index)

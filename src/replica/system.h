@@ -39,8 +39,8 @@ enum error_code settings_payload_decode(struct slice bytes, struct settings_chan
                                         struct error *error);
 
 struct system {
-    /* The tree has app {bundle, config, hash, index, failed?, entry, previous?, version?},
-     * settings, changed? (the index of the last SETTINGS entry of each setting), level,
+    /* The tree has app {bundle, config, hash, index, failed?, entry, inexact?, previous?,
+     * version?}, settings, changed? (the index of the last SETTINGS entry of each setting), level,
      * level_index, learners?, purge_index?, revoked?, rewind_ms?, import_index?, skipped? and
      * restored?. system_seal adds the rest. */
     struct state *tree;
@@ -79,6 +79,9 @@ bool system_apply_init(struct system *system, const struct machine_entry *entry,
 void system_deploy(struct system *system, const struct machine_entry *entry, struct slice bundle);
 /* Makes the present bundle the previous one, or with `keeps` false forgets the previous one. */
 void system_set_previous(struct system *system, bool keeps);
+/* These two store and return (borrowed) the record of inexact rollbacks (app.c). Empty: none. */
+void system_set_inexact(struct system *system, struct slice record);
+struct slice system_inexact(const struct system *system);
 /* These two record and return the app's `version`, so that a tool can tell the form of a backup's
  * data without running its app. 0: the app has none. */
 void system_set_version(struct system *system, int64_t version);

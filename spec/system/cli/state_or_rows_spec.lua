@@ -79,6 +79,7 @@ local CONVERT = [[fsm.sql.tables.t.columns.vat = "integer?"
     ctx.after(0, "convert", { after = row.id })
   end]]
 local INEXACT = "\nwarning   the rollback does not undo the migration"
+local RECORDS = "\nwarning   the cluster will record that this rollback is inexact"
 local LIMIT_MS = 600000 -- The largest dry run takes over ten seconds on an idle machine.
 
 local function has(text, part) assert.matches(part, text, 1, true) end
@@ -160,11 +161,11 @@ local function sequence(node)
     { 0, "deployed", 5, "deploy", first, "-y" },
     { 0, "deployed", 500, "deploy", app(2, UP), "-y" },
     { 0, INEXACT, 500, "deploy", first, "-y" },
-    { 0, "convert data twice: it changes 3 ", 500, "deploy", app(2, UP), "--dry-run" },
-    { 0, "convert data twice: it changes 3 ", 500, "deploy", app(2, FILL_UP), "--dry-run" },
+    { 1, "convert data twice: it changes 3 ", 500, "deploy", app(2, UP), "--dry-run" },
+    { 1, "convert data twice: it changes 3 ", 500, "deploy", app(2, FILL_UP), "--dry-run" },
     { 0, "imported", 500, "import", export, "--mode=missing", "-y" },
     { 0, "imported", 5, "import", export, "--mode=replace", "-y" },
-    { 0, "deployed", 500, "deploy", app(2, UP), "-y" },
+    { 0, "deployed", 500, "deploy", app(2, UP), "-y", "--force" },
     { 0, "restored", 5, "restore", backup, "-y" },
     { 0, "version 1 -> 2", 500, "deploy", app(2, UP), "-y" },
     { 0, INEXACT, 500, "deploy", first, "--dry-run" },
@@ -218,7 +219,9 @@ describe("the dry run of a deploy", function()
       node.deploy(0, node.app(2, backfill, cancel))
       assert.not_matches("%.price", node.deploy(0, node.first))
       node.deploy(0, node.app(2, job, "state.job = nil"))
-      has(node.deploy(0, node.first, "--dry-run"), "; timers of tick, 1 -> 2")
+      local text = node.deploy(0, node.first, "--dry-run")
+      has(text, "; timers of tick, 1 -> 2")
+      has(text, RECORDS)
       node.deploy(0, node.app(2, job, cancel))
       has(node.deploy(0, node.first), "leaves out the distant or endless timers of tick")
     end
@@ -250,6 +253,7 @@ describe("the dry run of a deploy", function()
         assert.equal("500 5 5", node.prices())
         local text = node.deploy(1, node.first)
         has(text, "the migration's timers have not finished")
+        has(text, RECORDS)
         assert.matches("have not reached %(2 %a+, first t%[2%]", text)
         -- This rollback converts only the first record, which the migration has reached.
         node.deploy(0, node.app(2, half .. "state.job = " .. rest, cancel .. UNDO_REACHED))

@@ -117,6 +117,8 @@ void host_bundles(const struct host *host, struct buffer *out)
     const struct system *system = &host->replica.system;
     struct mp_map map = mp_map_begin(out);
     mp_put_hex(&map, "hash", system->app_hash);
+    if (system_inexact(system).size > 0)
+        mp_write_string(mp_put(&map, "inexact"), system_inexact(system));
     if (system_previous(system).size > 0)
         mp_write_string(mp_put(&map, "previous"), system_previous(system));
     mp_write_string(mp_put(&map, "running"), system_bundle(system));

@@ -481,7 +481,7 @@ static const struct {
     {"skip", NULL, run_skip, NULL, false, "index"},
     {"restore", NULL, NULL, restore_propose, false, NULL},
     {"deploy", NULL, NULL, deploy_propose, false,
-     "bundle, config, drop_dormant, keep_data, replaces, replaces_index, rollback, "
+     "bundle, config, drop_dormant, inexact, keep_data, replaces, replaces_index, rollback, "
      "shorten_retention, trial_only"},
 };
 

@@ -17,6 +17,7 @@ local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsmcore"
+local inexact = require "moonclave.cli.deploy.inexact"
 local level = require "moonclave.cli.deploy.level"
 local lookups = require "moonclave.cli.rows.lookups"
 local modules = require "moonclave.cli.stored.modules"
@@ -250,18 +251,36 @@ local function check_without_state(options, cluster, found)
   check_source(found)
 end
 
--- Compares the kinds of the new app's modules with those of the running and the dormant ones. This
--- does not depend on the dry run, which another module's data may well break.
-local function check_kinds(cluster, found)
-  local machine, stored = fsm.new((found.about or {}).settings, found.status.level), {}
-  if machine:restore_begin(found.bundle) ~= "ok" then return end
-  local running = found.status.app.loaded and cluster:rpc "app" or {}
+-- Compares the kinds of the new app's modules with those of the running and the dormant ones.
+local function check_kinds(found, machine, running)
+  local stored = {}
   for _, owner in ipairs { running, found.status.dormant } do
     for name in pairs(owner.modules or {}) do
       stored[name] = owner.kinds[name] or modules.NO_KIND
     end
   end
   found.changed_kinds = modules.changed_kinds(stored, machine)
+end
+
+-- Objects to the migrations whose rollback was inexact, and prepares the next record of them.
+local function check_inexact(cluster, found, machine, running)
+  local record = cluster:rpc("app/bundles").inexact or ""
+  local from, to =
+    inexact.stored_versions(running, found.status.dormant), inexact.versions(machine)
+  local trip = found.trial and found.trial.round_trip
+  local next_record = inexact.next_record(record, from, to, trip and trip.is_inexact)
+  found.repeats_inexact = inexact.objections(record, from, to)
+  found.inexact = next_record ~= record and next_record or nil
+end
+
+-- These checks do not depend on the dry run, which may be skipped, and which another module's data
+-- may well break.
+local function check_stored_data(cluster, found)
+  local machine = fsm.new((found.about or {}).settings, found.status.level)
+  if machine:restore_begin(found.bundle) ~= "ok" then return end
+  local running = found.status.app.loaded and cluster:rpc "app" or {}
+  check_kinds(found, machine, running)
+  check_inexact(cluster, found, machine, running)
 end
 
 -- Prints the report. Raises an error if the app must not be sent.
@@ -330,6 +349,7 @@ local function send(options, cluster, found, trial_only)
     replaces_index = found.replaces_index,
     shorten_retention = options.shorten_retention,
     drop_dormant = options.dropped_names or options.drop_dormant,
+    inexact = found.inexact,
     keep_data = options.keep_data,
     rollback = options.rollback,
     trial_only = trial_only,
@@ -454,6 +474,7 @@ Those findings are only reported for `moonclave rollback`, and if the app or a m
 `version`. The following ones need --force even then:
 
   - A rollback would convert data that the timers of an unfinished migration have not reached.
+  - A migration would run again after an inexact rollback. First repair the data with `exec`.
   - A module would get the data of another kind of module, which had the same name.
   - A node lacks the disk space to change the SQL tables, for example to add an index.
   - The files have other built-in modules, and this program's release differs from the leader's.
@@ -514,7 +535,7 @@ is never applied twice.
       local _, statuses = node:await_applied(found.status.app.index)
       return check_nodes(statuses, found.report, text)
     end
-    check_kinds(node, found)
+    check_stored_data(node, found)
     previous.check(options, node, found)
     review(options, found)
     -- The deploy has a trial of its own, so this one is only for a user who has yet to decide.
@@ -522,8 +543,8 @@ is never applied twice.
     if options.dry_run then return found.report, "dry run: nothing has changed" end
     local effect = options.drop_dormant and "it deletes the dormant data for good"
       or "it changes the app of the whole cluster"
-    local inexact = found.report.round_trip_changes
-    if inexact then effect = effect .. ", and upgrading again would change " .. inexact end
+    local changes = found.report.round_trip_changes
+    if changes then effect = effect .. ", and upgrading again would change " .. changes end
     if not options.yes then cluster:confirm(effect) end
     local response = send(options, cluster, found)
     local unconfirmed, statuses = cluster:await_applied(response.index)

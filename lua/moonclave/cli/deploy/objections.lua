@@ -94,6 +94,7 @@ function M.list(found)
       report.rollback_damages
     )
   end
+  collections.append(list, found.repeats_inexact or {})
   collections.append(list, M.to_kinds(found))
   -- A rollback is deliberate, and the report still shows these problems.
   for _, problem in ipairs(not is_rollback and report.critical or {}) do

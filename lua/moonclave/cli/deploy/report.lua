@@ -5,7 +5,8 @@
 -- description of the backup) and `trial` (the result of trial.lua). `shortage` is the result of
 -- space.check. `is_from_cluster` says that the cluster has kept the bundle, and `is_rollback` that
 -- it is the previous one. `is_pinned` says that the app has its own copy of the shipped modules.
--- `changed_kinds` is as in ../stored/modules.lua.
+-- `changed_kinds` is as in ../stored/modules.lua. `repeats_inexact` has the objections of
+-- inexact.lua, and `inexact` is its next record, if that differs from the cluster's.
 local access = require "moonclave.cli.check.access"
 local collections = require "moonclave.base.collections"
 local differences = require "moonclave.cli.differences"
@@ -27,6 +28,8 @@ local LONG_MS = 100 -- from this duration on, the report warns that requests wil
 local NOT_MEASURED = "busy or slower nodes can take several times as long"
 local SAMPLE_MAY_MISS = "a sample can miss a change: if the function has changed, put it in a new "
   .. "column"
+local RECORDS_INEXACT = "the cluster will record that this rollback is inexact: running the "
+  .. "migration again will need --force, after you have repaired the data with `moonclave exec`"
 local MODULE_COMMANDS_MAX = 5 -- more untested commands of one module are only counted
 local UNIQUE_UNCHECKED = "the unique index %s works at once, except for a `get` of a value with "
   .. "duplicates: the existing rows will be checked after the deploy"
@@ -82,6 +85,7 @@ local function add_round_trip(report, trip)
     "the rollback does not undo the migration exactly: upgrading again would change %s",
     report.round_trip_changes
   )
+  if trip.is_inexact then table.insert(report.warnings, RECORDS_INEXACT) end
   warn(
     "the migration may be unfinished, because timers of %s are pending, and the rollback changes "
       .. "data: make sure that it converts only the data that those timers have reached",

@@ -6,6 +6,11 @@
 -- machine first runs the timers of every command for which one of the deploys, or such a timer, has
 -- set a timer. That includes the copy of the present data.
 --
+-- A correct rollback also fails that comparison if clients have written values that the older
+-- version cannot hold. So a rollback is *inexact* only if a second round trip changes the data once
+-- more, both in its newer and in its older form. One form would not be enough: a migration may
+-- assign new ids in each run, and may overwrite dormant columns that the older version ignores.
+--
 -- If such timers are pending in the cluster, the migration may be unfinished. The rollback now is
 -- then compared with a rollback after those timers. A value is *damaged* if the rollback now
 -- changes it, although the later one returns it to its present value: it was still in the old form,
@@ -124,6 +129,19 @@ local function is_pending(trip, commands)
   return timers.due(trip.old, commands, trip.entry.time + DELAY_MS_MAX)[1] ~= nil
 end
 
+-- Makes `count` deploys in turn of the older and the running version, by default in a new run.
+-- Returns the machine, or nil and the reason for a rejection.
+local function alternate(trip, count, run)
+  run = run or begin_run(trip)
+  for step = 1, count do
+    local is_back = step % 2 == 1
+    run.entry.is_rollback = is_back and trip.entry.is_rollback
+    local rejected = deploy(trip, run, is_back and trip.bundle or trip.running)
+    if rejected then return nil, rejected end
+  end
+  return run.machine
+end
+
 -- Returns a run in which the cluster's pending timers of the followed commands have run.
 local function finished(trip)
   local run = begin_run(trip)
@@ -137,6 +155,15 @@ end
 local function compare(trip, ...)
   local state, tables = changes.between(...), rows.between(trip.written, trip.cache, ...)
   return (state.first[1] or tables[1]) and { state = state, rows = tables } or nil
+end
+
+-- A result of `compare` lacks an example if it only lists tables that were too large to compare.
+local function has_example(differences)
+  if not differences then return false end
+  for _, one in ipairs { differences.state, table.unpack(differences.rows) } do
+    if one.first[1] then return true end
+  end
+  return false
 end
 
 local function loses_values(differences)
@@ -156,6 +183,13 @@ local function added_timers(trip, present, again)
     end
   end
   return next(added) and added
+end
+
+-- Returns true if a round trip has changed data or added timers. A machine is nil if one of its
+-- deploys was rejected, which also counts as a change.
+local function has_changed(trip, before, after)
+  if not (before and after) or added_timers(trip, before, after) then return true end
+  return has_example(compare(trip, before, after))
 end
 
 -- Returns the commands of the cluster's pending timers that may belong to a migration: a deploy has
@@ -194,16 +228,18 @@ local function check_unfinished(trip, found)
 end
 
 local function test_rollback(trip)
-  local found, again = { skipped = trip.skipped }, begin_run(trip)
-  found.rejected = deploy(trip, again, trip.bundle)
-  again.entry.is_rollback = false
-  found.rejected = found.rejected or deploy(trip, again, trip.running)
-  if not (found.rejected or trip.unfinished) then
+  local again, rejected = alternate(trip, 2)
+  local found = { skipped = trip.skipped, rejected = rejected }
+  if again and not trip.unfinished then
     local present = is_pending(trip, trip.followed) and finished(trip).machine or trip.old
-    found.differs = not trip.unfinished and compare(trip, present, again.machine) or nil
-    found.added_timers = added_timers(trip, present, again.machine)
+    found.differs = not trip.unfinished and compare(trip, present, again) or nil
+    found.added_timers = added_timers(trip, present, again)
+    found.is_inexact = (has_example(found.differs) or found.added_timers)
+      and has_changed(trip, again, alternate(trip, 4))
+      and has_changed(trip, alternate(trip, 1, finished(trip)), alternate(trip, 3))
   end
   check_unfinished(trip, found)
+  if found.damaged then found.is_inexact = true end
   return found
 end
 
@@ -259,6 +295,7 @@ end
 --   differs       { state, rows }: what the round trip changes (../stored/changes.lua, rows.lua)
 --   added_timers  { before, after } by command: the timers that the round trip would multiply
 --   damaged       { state, rows }: how the rollback changes the values that it damages
+--   is_inexact    true if the rollback is inexact as described above, or damages values
 --   suspects      the commands of pending timers that may be an unfinished migration, if the
 --                 rollback changes data, and damage was neither shown nor ruled out
 --   skipped       the set of the commands whose timers were not run

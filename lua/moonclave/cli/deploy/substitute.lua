@@ -10,6 +10,7 @@ local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
+local inexact = require "moonclave.cli.deploy.inexact"
 local is_retired = require "moonclave.sandbox.index_changes".is_retired
 local lookups = require "moonclave.cli.rows.lookups"
 local modules = require "moonclave.cli.stored.modules"
@@ -92,6 +93,15 @@ local function check_modules(terminal, job, machine)
   local text = "warning:  the backup does not tell the kinds of %s: make sure that each of these "
     .. "names is the same module as before"
   terminal:print(text:format(table.concat(unknown, ", ")))
+end
+
+-- Returns a list of objections to the newer modules whose migration has had an inexact rollback.
+local function check_inexact(job, machine)
+  local stored = {}
+  for name, version in tree.entries(machine, (job.reader:roots()), "_modules") do
+    stored[name] = version
+  end
+  return inexact.objections(job.reader:system().inexact, stored, modules.versions(machine))
 end
 
 local function decode_schema(bytes) return bytes ~= "" and channel.unpack(bytes)[1] or {} end
@@ -250,9 +260,10 @@ function M.make_backup(terminal, backup, bundle, level, folder)
         .. "it, and back up that cluster"
     )
   end
-  local machine, objections = load_app(job), {}
+  local machine = load_app(job)
   check_version(job, machine:version())
   check_modules(terminal, job, machine)
+  local objections = check_inexact(job, machine)
   job.reader:close()
   local path = folder .. "/backup"
   program.protect_output(table.unpack(backups.temporary_paths(folder)))
