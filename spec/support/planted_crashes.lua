@@ -8,7 +8,36 @@ local M = {}
 
 local ROUNDS = 100 -- The dry run sees only the last 200 commands, as in a cluster with a past.
 
--- The apps, each with its file and a function that sends the i-th round of its traffic.
+-- The timers of this app are pending during the dry run. `close` ends the voting for good, and each
+-- vote replaces the timer of `remind`.
+local POLLS = [[
+local fsm = require "moonclave.fsm" {}
+local DAY_MS = 86400 * 1000
+function fsm.init() return { polls = {} } end
+function fsm.commands.open(state, args, ctx)
+  if state.polls[args.poll] then error { code = "exists" } end
+  state.polls[args.poll] = { votes = {}, total = 0 }
+  ctx.after(DAY_MS, "close", args.poll)
+end
+function fsm.commands.vote(state, args, ctx)
+  local poll = state.polls[args.poll]
+  if not poll or poll.is_closed then error { code = "closed" } end
+  if poll.votes[args.voter] then error { code = "voted" } end
+  poll.votes[args.voter], poll.total = args.choice, poll.total + 1
+  if poll.reminder then ctx.cancel(poll.reminder) end
+  poll.reminder = ctx.after(DAY_MS // 2, "remind", args.poll)
+end
+function fsm.commands.remind(state, name)
+  state.polls[name].is_quiet = true
+end
+function fsm.commands.close(state, name)
+  state.polls[name].is_closed = true
+end
+return fsm
+]]
+
+-- The apps, each with its file or its text, and a function that sends the i-th round of its
+-- traffic. `timers` is the set of the commands with pending timers, whose first lines count as run.
 M.APPS = {
   {
     path = "README.md",
@@ -17,6 +46,16 @@ M.APPS = {
       send("hold", booking(i))
       if i % 7 == 0 then send("hold", booking(i, "late")) end
       if i > 3 and i % 5 > 0 then send("pay", booking(i - 3)) end
+    end,
+  },
+  {
+    text = POLLS,
+    timers = { remind = true, close = true },
+    traffic = function(send, i)
+      if i % 40 == 1 then send("open", { poll = "poll" .. i }) end
+      for n = 1, 3 do
+        send("vote", { poll = "poll1", voter = ("voter%d-%d"):format(i, n), choice = n })
+      end
     end,
   },
   {
@@ -137,15 +176,15 @@ local function admits(tried, command)
   return false
 end
 
--- Measures cluster.program with one of M.APPS, whose file has this text. Call it within
--- cluster.run. Returns a table with these fields:
+-- Measures cluster.program with one of M.APPS. Call it within cluster.run. Returns a table with
+-- these fields:
 --   planted   the number of lines that got a crash
 --   ran       the number of those that the traffic ran
 --   missed    the text of each line that ran, and whose crash did not stop the deploy
 --   commands  the number of commands, each of which got a crash on its first line
 --   claimed   those of the commands that the report then did not show as untested
-function M.measure(app, text)
-  local lines = {}
+function M.measure(app)
+  local text, lines = app.text or shell.read(app.path), {}
   for line in ((text:match "```lua\n(.-)```" or text)):gmatch "(.-)\n" do
     lines[#lines + 1] = line
   end
@@ -162,7 +201,7 @@ function M.measure(app, text)
   local result = { planted = #places, ran = 0, missed = {}, commands = 0, claimed = {} }
   for _, place in ipairs(places) do
     local is_stopped, tried = dry_run(c, with_statements(lines, { place }, crash))
-    if ran[place.line] then
+    if ran[place.line] or (app.timers or {})[place.command] then
       result.ran = result.ran + 1
       if not is_stopped then table.insert(result.missed, lines[place.line]) end
     end

@@ -22,7 +22,7 @@ function commands.pay(state, args)
   --[=[ pay ]=]
   state[args.id] = "paid"
 end
-function commands.visit(state, page)
+function commands.visit(state, page, ctx)
   --[=[ visit ]=]
   if not state[page] then --[=[ first visit ]=] end
   state[page] = true
@@ -77,7 +77,6 @@ local function try(before, after)
     new = new,
     cache = { lookups = 0 },
     check_outcome = function() end,
-    succeeded = {},
   })
   local findings, blocking = {}, {}
   for i, one in ipairs(result.findings) do
@@ -159,5 +158,18 @@ describe("the dry run of a deploy", function()
       local failing = timers.try(old, new, LAST, { lookups = 0 }).failing[1]
       assert.same({ "ring", is_allowed }, { failing.name, failing.is_allowed })
     end
+  end)
+
+  it("lists a timer as skipped if a command has cancelled it, and has set no other", function()
+    local cancels = { visit = "ctx.cancel(page)" }
+    local old, new = machines(cancels, cancels)
+    local chosen = timers.choose(old, new)
+    assert.equal("ok", (new:apply(LAST, "visit", chosen.earliest[1].id)))
+    local found = timers.try(old, new, LAST, { lookups = 0 }, chosen)
+    assert.same({ 1, 0 }, { found.after, found.tried })
+    assert.same(
+      { { name = "ring", count = 1, why = "cancelled by a command that was tried" } },
+      found.skipped
+    )
   end)
 end)

@@ -144,7 +144,7 @@ end
 
 -- Tries `calls`, a list of { name, entry, arguments, user, caller }, on the machines `job.old` and
 -- `job.new`, which read from `job.cache`. job.check_outcome(code) raises if a call has no outcome.
--- `job.succeeded` is the set of the commands that have already succeeded as timers. Returns:
+-- Returns:
 --   commands   the number of calls that were tried
 --   succeeded  the number of those that have succeeded with the new version, without a finding
 --   skipped    nil, or the calls that were not tried (sample.lua)
@@ -153,7 +153,8 @@ end
 --              first error, and `is_varied` says that none of those calls had its real arguments
 --   untested   the names of the new version's commands that have never succeeded
 function M.try(calls, job)
-  local replay = collections.merge({ variants = variants.new(), searches = {} }, job)
+  local replay =
+    collections.merge({ variants = variants.new(), searches = {}, succeeded = {} }, job)
   replay.new_sample, replay.old_sample = samples.pair(job.cache)
   local names = job.new:names().commands
   local is_removed = collections.set(job.old:names().commands)
@@ -169,11 +170,18 @@ function M.try(calls, job)
   end
   try_unused(replay, calls)
   local result = summarize(calls)
-  result.untested = {}
-  for _, name in ipairs(names) do
-    result.untested[#result.untested + 1] = not replay.succeeded[name] and name or nil
-  end
+  result.untested = names
+  M.note_tested(result, replay.succeeded)
   return result
+end
+
+-- Removes a set of commands that have succeeded from `untested` in a result of M.try.
+function M.note_tested(result, succeeded)
+  local untested = {}
+  for _, name in ipairs(result.untested) do
+    untested[#untested + 1] = not succeeded[name] and name or nil
+  end
+  result.untested = untested
 end
 
 -- Returns the findings that need --force: the commands that break or, if there are none, those

@@ -9,6 +9,7 @@ local system_root = require "moonclave.cli.stored.system_root"
 local M = {}
 
 local TRIED_MAX = 10 -- for each command
+local CANCELLED = "cancelled by a command that was tried"
 
 -- Returns the number of pending timers by command, a list of the earliest timers of each, and the
 -- total number. ../stored/system_root.lua describes a timer.
@@ -67,10 +68,54 @@ end
 
 local function is_failure(code) return code and code ~= "ok" and code ~= "skipped" end
 
+-- Chooses the timers for M.try, if commands are to run on the machines before it.
+function M.choose(old, new)
+  local _, earliest, total = M.pending(new)
+  return {
+    earliest = earliest,
+    before = old and select(3, M.pending(old)),
+    after = total,
+    last_id = system_root.last_id(new),
+  }
+end
+
+-- Returns a list of timers for each command: those that both machines have set since M.choose.
+local function set_since(old, new, chosen)
+  local in_old, by_command = {}, {}
+  for _, timer in ipairs(old and system_root.timers_since(old, chosen.last_id) or {}) do
+    in_old[timer.key] = timer.command
+  end
+  for _, timer in ipairs(system_root.timers_since(new, chosen.last_id)) do
+    if in_old[timer.key] == timer.command then
+      by_command[timer.command] = by_command[timer.command] or {}
+      table.insert(by_command[timer.command], timer)
+    end
+  end
+  return by_command
+end
+
+-- Returns the timers to run, the earliest first. A command that renews a lease cancels a chosen
+-- timer and sets another, which then takes its place. Otherwise the timer counts as skipped.
+local function remaining(old, new, chosen, found)
+  local list, substitutes = {}, set_since(old, new, chosen)
+  for _, timer in ipairs(chosen.earliest) do
+    local runs = system_root.is_pending(new, timer) and timer
+      or table.remove(substitutes[timer.command] or {})
+    list[#list + 1] = runs
+    if not runs then samples.note_skipped(found, timer.command, CANCELLED) end
+  end
+  table.sort(
+    list,
+    function(a, b) return a.time < b.time or a.time == b.time and a.id < b.id end
+  )
+  return list
+end
+
 -- Runs the earliest timers of each command on both machines, each at its own time, within the
--- limits of sample.lua. `last` is the entry of the deploy. `old` is nil if the old version cannot
--- run, and a rejection then does not count as a failure. Returns a table with these fields,
--- and the set of the commands that have succeeded with the new version:
+-- limits of sample.lua. `chosen` is nil, or an earlier result of M.choose. `last` is the entry of
+-- the deploy. `old` is nil if the old version cannot run, and a rejection then does not count as a
+-- failure. Returns a table with these fields, and the set of the commands that have succeeded with
+-- the new version:
 --   before, after  the number of pending timers with each version
 --   tried          the number of timers that were run
 --   skipped        nil, or those of the earliest timers that were not run (sample.lua)
@@ -78,12 +123,11 @@ local function is_failure(code) return code and code ~= "ok" and code ~= "skippe
 --                  timers fail with the new version. `is_allowed` is true if the running version
 --                  succeeds with none of those timers, or if the new version only lacks the command
 --                  or rejects the arguments, which the deploy's options have allowed
-function M.try(old, new, last, cache)
-  local _, earliest, total = M.pending(new)
-  local found =
-    { before = old and select(3, M.pending(old)), after = total, tried = 0, failing = {} }
+function M.try(old, new, last, cache, chosen)
+  chosen = chosen or M.choose(old, new)
+  local found = { before = chosen.before, after = chosen.after, tried = 0, failing = {} }
   local commands, succeeded, new_sample, old_sample = {}, {}, samples.pair(cache)
-  for i, timer in ipairs(earliest) do
+  for i, timer in ipairs(remaining(old, new, chosen, found)) do
     local entry = {
       index = last.index + i,
       term = last.term,

@@ -1,6 +1,6 @@
 -- Tries the new version of an app on a copy of the cluster's state, in this process: with the same
--- code as on the nodes, and with the cluster's settings. Then it tries the pending timers
--- (timers.lua) and the last commands of the log (commands.lua).
+-- code as on the nodes, and with the cluster's settings. Then it tries the last commands of the log
+-- (commands.lua), and the pending timers (timers.lua).
 local backfills = require "moonclave.cli.deploy.backfills"
 local changes = require "moonclave.cli.stored.changes"
 local channel = require "moonclave.channel"
@@ -204,15 +204,13 @@ local function run(reader, about, bundle, log, options, cache)
   trial.fills = backfills.try_fills(old, new, entry, cache, sampled)
   trial.pass_risks = pass_risks.list(sampled, trial.fills, options.rollback or trial.round_trip)
   trial.retryable = timers.retryable(new)
+  -- The commands come first, because a timer that is due tomorrow may close what they work on.
+  local calls, chosen = trial.had_app and calls_of(log, entry) or {}, timers.choose(old, new)
+  trial.commands =
+    commands.try(calls, { old = old, new = new, cache = cache, check_outcome = check_outcome })
   local succeeded
-  trial.timers, succeeded = timers.try(old, new, entry, cache)
-  trial.commands = commands.try(trial.had_app and calls_of(log, entry) or {}, {
-    old = old,
-    new = new,
-    cache = cache,
-    check_outcome = check_outcome,
-    succeeded = succeeded,
-  })
+  trial.timers, succeeded = timers.try(old, new, entry, cache, chosen)
+  commands.note_tested(trial.commands, succeeded)
   trial.worse_health = trial.had_app
       and reviews.worse_health(old, new, entry.time, trial.reviews)
     or {}
@@ -232,7 +230,7 @@ end
 --   timers                     the result of timers.try
 --   retryable                  the result of timers.retryable
 --   reviews                    the results of reviews.run, for the new and the removed modules
---   worse_health               the result of reviews.worse_health, after the timers and commands
+--   worse_health               the result of reviews.worse_health, after the commands and timers
 --   sql                        the result of schema.compare
 --   unchecked                  the result of rows.unchecked
 --   builds                     the indexes and references that would not be ready, by name

@@ -43,6 +43,9 @@ function M.timers(machine)
   end
 end
 
+-- Returns true unless a timer of this machine has run or has been cancelled.
+function M.is_pending(machine, timer) return tree.get(at(machine, QUEUE, timer.key)) ~= nil end
+
 -- Returns the msgpack of a pending timer's [command, argument].
 function M.timer_body(machine, timer)
   return tree.get(at(machine, QUEUE, timer.key)):sub(COMMAND_AT - 1)
