@@ -182,7 +182,8 @@ local function check_calls(file, app, report)
     if is_own and not collections.set(list)[name.value] then
       local kind = target.key == "command" and "command" or "query"
       local hint = names.hint(name.value, list)
-      report(name, ("the app has no %s `%s`%s"):format(kind, name.value, hint))
+      local unknown = ("%s `%s`"):format(kind, name.value)
+      report(name, "the app has no " .. unknown .. hint, "name", unknown)
     end
   end
 end
@@ -230,7 +231,7 @@ local function check_signals(file, waits, report)
   end
 end
 
----Returns the findings in an app whose files compile.
+---Returns the findings in those of an app's files that compile.
 ---@param served table machine:names(), or an empty table if fsm.lua does not load
 ---@param routes table the declared types of the routes, by pattern
 ---@return moonclave.cli.check.finding[]
@@ -240,7 +241,7 @@ return function(files, served, routes)
   local own, parsed, findings = source.own_files(files), {}, {}
   for _, first in ipairs { "fsm.lua", "api.lua" } do
     for path in pairs(source.reached(own, first)) do
-      if not parsed[path] then
+      if not parsed[path] and load(own[path], "=", "t") then
         parsed[path] = read(own[path])
         parsed[path].is_api = first == "api.lua"
       end
@@ -249,11 +250,11 @@ return function(files, served, routes)
   local waits = waits_of(parsed)
   for _, path in ipairs(names.of(parsed)) do
     local file = parsed[path]
-    local function report(node, text, rule)
+    local function report(node, text, rule, unknown)
       local comment = file.comments[node.line] or ""
       if own[path]:find "check: ignore file" or comment:find "check: ignore" then return end
       findings[#findings + 1] =
-        { file = path, line = node.line, rule = rule or "name", text = text }
+        { file = path, line = node.line, rule = rule or "name", text = text, unknown = unknown }
     end
     check_fields(file, app, report)
     check_calls(file, app, report)

@@ -16,6 +16,7 @@ local M = {}
 ---@field line integer
 ---@field rule string
 ---@field text string
+---@field unknown? string the global, command or query that does not exist, if that is the finding
 
 -- The functions for which table.NAME(t, ...) modifies t.
 local WRITERS = { insert = true, remove = true, sort = true, move = true }
@@ -88,6 +89,11 @@ listener.__index = listener
 local function find(self, line, rule, format, ...)
   self.findings[#self.findings + 1] =
     { file = self.file, line = line, rule = rule, text = format:format(...) }
+end
+
+local function find_unknown(self, line, name, format, ...)
+  find(self, line, "not there", format, ...)
+  self.findings[#self.findings].unknown = name
 end
 
 -- Returns true if a function uses a variable that is declared outside all functions. Such a
@@ -406,16 +412,18 @@ local function check_globals(self, sandbox)
     if problem and one.node.fallback_for and exists(one.node.fallback_for) then
       problem = nil
     end
-    if problem then find(self, one.node.line, "not there", "%s", problem) end
+    if problem then
+      find_unknown(self, one.node.line, sandbox(name) and name or one.path, "%s", problem)
+    end
     if
       NOUNS[name]
       and one.nested
       and not (problem or written[name] or one.node.is_function)
     then
-      find(
+      find_unknown(
         self,
         one.node.line,
-        "not there",
+        name,
         "there is no variable %s here, only the function %s(...): declare it `local`",
         name,
         name
@@ -495,7 +503,7 @@ local function note_missing_globals(self)
       not (API_GLOBALS[name] or self.shared[name] or self.assigned[name] or one.node.is_tested)
     then
       local text = "there is no variable %s here: correct the name, or `require` its module"
-      find(self, one.node.line, "not there", text, name)
+      find_unknown(self, one.node.line, name, text, name)
       self.findings[#self.findings].note = true
     end
   end

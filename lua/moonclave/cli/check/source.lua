@@ -297,19 +297,6 @@ function M.left_out(path)
   return texts[1] and table.concat(texts, "; ")
 end
 
----Returns a line like "fsm.lua:3: what is wrong [rule]" for each finding.
----@param files table<string, string>
----@return string[]
-function M.lines(files)
-  local findings, lines = {}, {}
-  M.check(files, findings)
-  for i, one in ipairs(findings) do
-    local position = one.line > 0 and ("%s:%d"):format(one.file, one.line) or one.file
-    lines[i] = ("%s: %s [%s]"):format(position, one.text:gsub("\n", " "), one.rule)
-  end
-  return lines
-end
-
 ---Returns the names that api.lua and its modules spell out in a list `secrets = { ... }`. None of
 ---their code runs.
 ---@param bundle string

@@ -9,12 +9,14 @@
 -- `moonclave rollback` and `moonclave dormant --drop` call `run` with a `bundle` from the cluster,
 -- the hash that it `replaces`, `replaces_index`, and the option `rollback` or `drop_dormant`.
 -- With the latter, `drops` describes the data, `dropped_names` is as in src/replica/machine.h, and
--- `previous` is the bundle of the previous app, if there is one.
+-- `previous` is the bundle of the previous app, if there is one. `moonclave dev` passes
+-- `skips_source`, because it shows the findings of `moonclave check` itself.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.base.errors".fail
+local findings = require "moonclave.cli.deploy.findings"
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsmcore"
 local inexact = require "moonclave.cli.deploy.inexact"
@@ -98,10 +100,9 @@ end
 
 -- ---- the dry run ----
 
-local function check_source(found)
-  local fine, lines = pcall(source.lines, found.contents)
-  if not fine then lines = { "the source cannot be checked: " .. tostring(lines) } end
-  collections.append(found.report.warnings, lines)
+local function check_source(options, cluster, found, machine)
+  if options.replaces or options.skips_source then return end
+  findings.check(found, cluster, machine)
 end
 
 -- The leader would reject an invalid SELECT, so even --force does not send it. A note that also
@@ -202,7 +203,7 @@ local function dry_run(options, cluster, found)
     if found.contents["policy.lua"] or running["policy.lua"] then try_policy(cluster, found) end
     if not options.replaces then found.report.rollback = found.trial.try_rollback() end
   end
-  if not options.replaces then check_source(found) end
+  check_source(options, cluster, found, found.trial.machine)
 end
 
 -- Checks the app without the state, and so without the cluster's budgets and config. Problems are
@@ -248,7 +249,7 @@ local function check_without_state(options, cluster, found)
         .. "the nodes. Changes to its access rules are not shown"
     )
   end
-  check_source(found)
+  check_source(options, cluster, found, machine)
 end
 
 -- Compares the kinds of the new app's modules with those of the running and the dormant ones.
@@ -453,7 +454,7 @@ process. If that fails on any node, nothing changes, even with --force.
 
 Every deploy begins with a dry run, which fetches a copy of the state and tests the new version on
 it, within the cluster's limits. The dry run shows what would change, how long the switch takes
-here, and the findings of `moonclave check`. In its output, `opens` lists everything that becomes
+here, and new findings of `moonclave check`. In its output, `opens` lists everything that becomes
 available to more callers, `closes` everything that fewer callers may use, `narrows` the
 declarations that accept or return less, and `untested` the commands that never succeeded in the dry
 run. You are then asked to confirm. If the cluster would reject the app, nothing is sent and the
@@ -461,6 +462,8 @@ exit code is 1.
 
 The deploy needs --force in these cases, and then lists them as `forced`:
 
+  - `moonclave check` finds an unknown global, command or query, unless the running version has
+    the same finding. To accept a line, end it with `-- check: ignore`.
   - A recent command works with the running version, but the new one fails or always rejects it.
   - A pending timer fails only with the new version. The ten earliest of each command are tested.
   - The function of a `fill` or a `computed` column fails only with the new version.

@@ -8,6 +8,9 @@ local reviews = require "moonclave.cli.deploy.reviews"
 
 local M = {}
 
+local UNKNOWN_ADVICE = ". If `moonclave check` is wrong about a name, end its line with "
+  .. "`-- check: ignore`"
+
 local function add(list, text, ...) list[#list + 1] = text:format(...) end
 
 -- The previous app is expected to fail on commands and timers that use the newer one's features.
@@ -82,6 +85,9 @@ function M.list(found)
   for _, problem in ipairs(report.problems) do
     add(doubts, "%s: the file does not load on this machine", problem)
   end
+  local unknown = found.unknown_names or {}
+  collections.append(doubts, unknown)
+  if unknown[1] and not is_rollback then list[#list] = list[#list] .. UNKNOWN_ADVICE end
   if report.policy and report.policy.error then
     add(doubts, "the membership policy fails: %s", report.policy.error)
   end

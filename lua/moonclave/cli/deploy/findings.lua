@@ -1,0 +1,73 @@
+-- Applies the source rules of `moonclave check` to the new version of an app, and keeps the
+-- findings that the running version lacks. report.lua describes `found`.
+local collections = require "moonclave.base.collections"
+local fsm = require "moonclave.fsmcore"
+local misspellings = require "moonclave.cli.check.misspellings"
+local scripts = require "moonclave.cli.deploy.scripts"
+local source = require "moonclave.cli.check.source"
+
+local M = {}
+
+-- `served` has the app's `commands`, `queries` and `declare`, as far as they are known.
+local function findings_of(files, served, route_types)
+  local findings = {}
+  source.check(files, findings)
+  return collections.append(findings, misspellings(files, served, route_types or {}))
+end
+
+-- The position does not count, because lines move and files are renamed. Neither does the text
+-- about an unknown name, because it lists the names that exist.
+local function identity_of(finding)
+  return finding.rule .. " " .. (finding.unknown or finding.text)
+end
+
+-- Returns the elements of `findings` that occur more often there than in `known`.
+local function without(findings, known)
+  local excess, list = {}, {}
+  for step, side in pairs { [1] = findings, [-1] = known } do
+    for _, one in ipairs(side) do
+      excess[identity_of(one)] = (excess[identity_of(one)] or 0) + step
+    end
+  end
+  for _, one in ipairs(findings) do
+    list[#list + 1] = excess[identity_of(one)] > 0 and one or nil
+  end
+  return list
+end
+
+local function running_findings(found, cluster)
+  local bundle = found.app and found.app.bundle
+    or found.report.replaces and cluster:rpc("app/bundles").running
+  if not bundle then return {} end -- No version is running.
+  local app = cluster.client:rpc("app", nil, { again = true })
+  local settings = found.about and found.about.settings
+  local served =
+    scripts.running_declarations(cluster, app, settings, found.status.level, bundle)
+  local fine, findings = pcall(findings_of, fsm.files(bundle), served, served.route_types)
+  return fine and findings or {}
+end
+
+local function text_of(one)
+  local position = one.line > 0 and ("%s:%d"):format(one.file, one.line) or one.file
+  return ("%s: %s [%s]"):format(position, one.text:gsub("\n", " "), one.rule)
+end
+
+-- Sets found.unknown_names to the texts of the new findings about unknown globals, commands and
+-- queries, and adds the other new findings to the report's warnings. `machine` has loaded the new
+-- version. It is nil if that has failed. For a rejected version, all findings are warnings.
+function M.check(found, cluster, machine)
+  local report, served = found.report, machine and machine:names() or {}
+  local fine, findings = pcall(findings_of, found.contents, served, found.route_types)
+  if not fine then
+    return table.insert(report.warnings, "the source cannot be checked: " .. tostring(findings))
+  end
+  found.unknown_names = {}
+  for _, one in
+    ipairs(findings[1] and without(findings, running_findings(found, cluster)) or {})
+  do
+    local stops = one.unknown and not report.rejected
+    table.insert(stops and found.unknown_names or report.warnings, text_of(one))
+  end
+end
+
+return M

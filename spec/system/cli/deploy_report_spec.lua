@@ -1,0 +1,115 @@
+-- The findings of `moonclave check` in a deploy, and what its report says about the tried calls.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local shell = require "support.shell"
+
+local FSM = [[
+local fsm = require "moonclave.fsm" { version = $version }
+fsm.rollback = { [2] = function(state) return state end }
+function fsm.init() return { done = 0 } end
+function fsm.commands.finish(state) state.done = state.done + 1 end
+function fsm.queries.done(state) return $done end
+$fsm
+return fsm]]
+local API = [[
+local cluster = require "moonclave.cluster"
+local api = { routes = {} }
+api.routes["GET /done"] = function() return 200, cluster.query "$query" end
+$api
+return api]]
+local USUAL = { version = 1, done = "state.done", query = "done", fsm = "", api = "" }
+local FINSH = 'api.routes["POST /finish"] = function() return 200, cluster.command("finsh") end'
+
+local function has(text, ...)
+  for _, part in ipairs { ... } do
+    assert.matches(part, text, 1, true)
+  end
+end
+
+describe("moonclave deploy", function()
+  local folder, c
+
+  -- `parts` replaces some of USUAL, and may have the text of the file `more`.
+  local function write(parts)
+    local function part(name) return parts[name] or USUAL[name] end
+    shell.write_files(folder.path, {
+      ["fsm.lua"] = FSM:gsub("%$(%l+)", part),
+      ["api.lua"] = API:gsub("%$(%l+)", part),
+      ["more.lua"] = parts.more or "",
+    })
+  end
+
+  local function start(parts)
+    write(parts)
+    c = cluster.started { nodes = 1, app = folder.path }
+    return c
+  end
+
+  local function tool(code, command, ...)
+    return expect.exit(code, cluster.moonclave(command, "--addr=" .. c:address "n1", "-y", ...))
+  end
+
+  local function deploy(code, parts, ...)
+    write(parts)
+    return tool(code, "deploy", folder.path, ...)
+  end
+
+  before_each(function() folder = shell.folder() end)
+  after_each(function() folder.remove() end)
+
+  cluster.it(
+    "stops at an unknown global, command or query, and warns of other findings",
+    function()
+      local _ <close> = start {}
+      for finding, parts in pairs {
+        ["fsm.lua:5: stat does not exist"] = { done = "stat.done" },
+        ["fsm.lua:5: math.flor "] = { done = "math.flor(state.done)" },
+        ["api.lua:3: the app has no query `don`"] = { query = "don" },
+        ["api.lua:4: the app has no command `finsh`"] = { api = FINSH, more = "not Lua" },
+        ["api.lua:4: there is no variable clustr"] = {
+          api = "function api.stop() return api.x and clustr end",
+        },
+      } do
+        has(
+          deploy(1, parts),
+          "nothing was sent: " .. finding,
+          "`-- check: ignore`; --force sends"
+        )
+      end
+      has(deploy(1, { api = FINSH }, "--skip-dry-run"), "nothing was sent: api.lua:4")
+      deploy(0, { api = FINSH .. " -- check: ignore" })
+      local clock = { done = "os.time()" }
+      has(deploy(0, clock), "\nwarning   fsm.lua:5: os.time() is not available")
+      clock.fsm = "-- changed"
+      assert.not_matches("os.time", deploy(0, clock))
+    end
+  )
+
+  cluster.it("accepts an unknown name only as long as the running version has it", function()
+    local _ <close> = start { api = FINSH }
+    local moved = {
+      fsm = "function fsm.commands.finsha() end", -- This changes the finding's suggestion.
+      api = 'require "more"(api)',
+      more = 'local cluster = require "moonclave.cluster"\nreturn function(api) '
+        .. FINSH
+        .. " end",
+    }
+    deploy(0, moved)
+    deploy(0, { api = FINSH }, "--skip-dry-run")
+    has(
+      deploy(1, { api = FINSH .. "\n" .. FINSH:gsub("POST", "PUT") }),
+      "api.lua:5: the app has no"
+    )
+    deploy(0, {})
+    deploy(1, { api = FINSH })
+    has(deploy(0, { api = FINSH }, "--force"), "\nforced    api.lua:4: the app has no command")
+  end)
+
+  cluster.it("does not stop a rollback to a version with an unknown name", function()
+    local _ <close> = start { api = FINSH }
+    deploy(0, {})
+    tool(0, "rollback")
+    deploy(0, { version = 2 })
+    has(deploy(0, { api = FINSH }), "\nwarning   api.lua:4: the app has no command")
+  end)
+end)
