@@ -271,6 +271,16 @@ local function access_text(part)
   return table.concat(lines, "\n")
 end
 
+-- Returns the string keys of a table in sorted order, or an empty list for any other value.
+local function names_of(map)
+  local names = {}
+  for name in pairs(type(map) == "table" and map or {}) do
+    names[#names + 1] = type(name) == "string" and name or nil
+  end
+  table.sort(names)
+  return names
+end
+
 -- Runs api.lua and its start(config). `names` has the app's commands, queries and modules, or is
 -- nil if they are not known. Returns the report for the node, and the API's functions `stop` and
 -- `on_event`.
@@ -309,6 +319,7 @@ return function(config, names)
   report.keyed = keyed
   report.limits = limits_of(routes)
   report.operations = operations.read(routes)
+  report.actions = read.actions and names_of(api.actions) or nil
   report.has_tasks = next(api.tasks or {}) ~= nil
   -- If one of the app's modules reads this field, the field belongs to that module.
   if not read.token_header then report.token_header = token_header_of(api.token_header) end

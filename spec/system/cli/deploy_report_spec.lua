@@ -1,6 +1,7 @@
 -- The findings of `moonclave check` in a deploy, and what its report says about the tried calls.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local json = require "moonclave.json"
 local shell = require "support.shell"
 
 local FSM = [[
@@ -111,5 +112,24 @@ describe("moonclave deploy", function()
     tool(0, "rollback")
     deploy(0, { version = 2 })
     has(deploy(0, { api = FINSH }), "\nwarning   api.lua:4: the app has no command")
+  end)
+
+  cluster.it("lists the queries, routes and actions as untested", function()
+    local _ <close> = start {}
+    local parts = {
+      fsm = 'fsm.use("flows", require "moonclave.workflows")',
+      api = "local function send() end api.actions = { ship = send, mail = send }",
+    }
+    has(
+      deploy(0, parts, "--dry-run"),
+      "\nuntested  no call has succeeded here: finish\n",
+      "\n          queries were not run: done, ",
+      "\n          routes were not run: GET /done\n",
+      "\n          actions were not run: mail, ship\n"
+    )
+    assert.same(
+      { queries = { "done" }, routes = { "GET /done" }, actions = {} },
+      json.decode(deploy(0, { fsm = "-- changed" }, "--dry-run", "--json")).untested
+    )
   end)
 end)

@@ -325,7 +325,7 @@ describe("moonclave deploy", function()
       assert.is_truthy(printed:find(line, 1, true), line .. "in:\n" .. printed)
     end
     assert.is_nil(printed:find "items%.k11")
-    assert.is_nil(printed:find "queries ")
+    assert.is_nil(printed:find "\nqueries ")
 
     printed = expect.exit(0, deploy(next_version, "--dry-run", "--json"))
     for _, field in ipairs {

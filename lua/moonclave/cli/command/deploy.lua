@@ -199,6 +199,7 @@ local function dry_run(options, cluster, found)
     check_selects(found, found.trial.machine, found.trial.old_machine)
     check_space(options, cluster, found, (found.trial.machine:sql() or {}).tables)
     scripts.check(found, cluster, found.app.config, found.trial.machine, found.report.problems)
+    reports.note_untested(found)
     local running = fsm.files(found.app.bundle)
     if found.contents["policy.lua"] or running["policy.lua"] then try_policy(cluster, found) end
     if not options.replaces then found.report.rollback = found.trial.try_rollback() end
@@ -457,8 +458,8 @@ it, within the cluster's limits. The dry run shows what would change, how long t
 here, and new findings of `moonclave check`. In its output, `opens` lists everything that becomes
 available to more callers, `closes` everything that fewer callers may use, `narrows` the
 declarations that accept or return less, and `untested` the commands that never succeeded in the dry
-run. You are then asked to confirm. If the cluster would reject the app, nothing is sent and the
-exit code is 1.
+run, and the queries, routes and actions, which it does not run. You are then asked to confirm. If
+the cluster would reject the app, nothing is sent and the exit code is 1.
 
 The deploy needs --force in these cases, and then lists them as `forced`:
 

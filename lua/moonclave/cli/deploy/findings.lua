@@ -57,7 +57,8 @@ end
 -- version. It is nil if that has failed. For a rejected version, all findings are warnings.
 function M.check(found, cluster, machine)
   local report, served = found.report, machine and machine:names() or {}
-  local fine, findings = pcall(findings_of, found.contents, served, found.route_types)
+  local fine, findings =
+    pcall(findings_of, found.contents, served, (found.api or {}).route_types)
   if not fine then
     return table.insert(report.warnings, "the source cannot be checked: " .. tostring(findings))
   end

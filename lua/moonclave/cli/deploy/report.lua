@@ -31,7 +31,7 @@ local SAMPLE_MAY_MISS = "a sample can miss a change: if the function has changed
   .. "column"
 local RECORDS_INEXACT = "the cluster will record that this rollback is inexact: running the "
   .. "migration again will need --force, after you have repaired the data with `moonclave exec`"
-local MODULE_COMMANDS_MAX = 5 -- more untested commands of one module are only counted
+local MODULE_NAMES_MAX = 5 -- more untested commands or queries of one module are only counted
 local UNIQUE_UNCHECKED = "the unique index %s works at once, except for a `get` of a value with "
   .. "duplicates: the existing rows will be checked after the deploy"
 local UNTIL_CORRECTED = ", first %s: `moonclave health` lists them until you correct them"
@@ -245,6 +245,15 @@ function M.complete(found)
   report.tried = trial.commands
 end
 
+-- Adds the code that a dry run never calls. `found.api` is as in scripts.lua.
+function M.note_untested(found)
+  found.report.untested = {
+    queries = missing(found.trial.after.queries, {}),
+    routes = printer.sorted_keys((found.report.access or {}).routes or {}),
+    actions = (found.api or {}).actions or {},
+  }
+end
+
 -- ---- the lines ----
 
 local function add(lines, text, ...) lines[#lines + 1] = text:format(...) end
@@ -345,22 +354,32 @@ local COMPARISONS = {
   fails_in_both = "the running version fails too",
 }
 
--- Lists the app's own commands by name, and then those of each module.
-local function add_untested(lines, names)
+-- Returns a text for the app's own commands or queries, and then one for those of each module.
+local function by_owner(names, plural)
   local own, by_module = {}, {}
   for _, name in ipairs(names) do
-    local module, command = name:match "^(.-)%.(.*)$"
+    local module, short = name:match "^(.-)%.(.*)$"
     if module then by_module[module] = by_module[module] or {} end
-    table.insert(module and by_module[module] or own, command or name)
+    table.insert(module and by_module[module] or own, short or name)
   end
   local texts = { own[1] and table.concat(own, ", ") }
   for _, module in ipairs(collections.keys(by_module)) do
-    local commands = by_module[module]
-    texts[#texts + 1] = #commands > MODULE_COMMANDS_MAX
-        and ("%d commands of the module %s"):format(#commands, module)
-      or ("%s.{%s}"):format(module, table.concat(commands, ", "))
+    local list = by_module[module]
+    texts[#texts + 1] = #list > MODULE_NAMES_MAX
+        and ("%d %s of the module %s"):format(#list, plural, module)
+      or ("%s.{%s}"):format(module, table.concat(list, ", "))
   end
+  return texts
+end
+
+local function add_untested(lines, commands, others)
+  local texts = by_owner(commands, "commands")
   if texts[1] then texts[1] = "no call has succeeded here: " .. texts[1] end
+  for _, kind in ipairs { "queries", "routes", "actions" } do
+    local names = kind == "queries" and by_owner(others[kind], kind) or others[kind]
+    texts[#texts + 1] = names[1]
+      and ("%s were not run: %s"):format(kind, table.concat(names, ", "))
+  end
   add_all(lines, "untested", texts)
 end
 
@@ -387,7 +406,6 @@ local function add_commands(lines, tried)
     add(lines, "            %s%s", COMPARISONS[one.kind], varied)
   end
   add_skipped(lines, tried.skipped, "call")
-  add_untested(lines, tried.untested)
 end
 
 local function add_timers(lines, timers)
@@ -528,6 +546,7 @@ function M.text(found)
     )
     if report.takes_ms >= LONG_MS then add(lines, "          %s", NOT_MEASURED) end
     if version then add_commands(lines, report.tried) end
+    add_untested(lines, report.tried.untested, report.untested)
     if report.timers then add_timers(lines, report.timers) end
     for _, problem in ipairs(report.critical or {}) do
       add(lines, "critical  %s", reviews.text(problem))

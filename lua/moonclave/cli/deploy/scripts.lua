@@ -80,7 +80,8 @@ end
 -- Checks that the scripts of found.bundle load, and adds the reason for each failure to `list`.
 -- Adds to found.report.warnings, and sets the report's `access`, `opens`, `reveals`, `closes` and
 -- `narrows`. Sets its `rejected` if a node lacks a secret, because the trial would fail there.
--- Sets found.route_types if api.lua loads. `machine` has loaded the new version.
+-- Sets found.api to the report of worker/load.lua, if api.lua loads. `machine` has loaded the new
+-- version.
 function M.check(found, cluster, config, machine, list)
   local function packed(method)
     return function() return channel.pack(cluster:rpc(method)) end
@@ -105,7 +106,7 @@ function M.check(found, cluster, config, machine, list)
     table.insert(found.report.warnings, text:format(app.token_header))
   end
   warn_of_hidden_routes(found.report.warnings, running.routes, rules.routes)
-  found.report.access, found.route_types = rules, api.route_types
+  found.report.access, found.api = rules, api
   found.report.opens = access.opened(running, rules)
   found.report.closes = access.closed(running, rules)
   local before = M.running_declarations(
