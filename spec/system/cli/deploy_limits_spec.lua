@@ -89,7 +89,12 @@ describe("the dry run of a deploy", function()
   cluster.it("does not count a rejection that the running version may share", function()
     local rejects = "function fsm.commands.bulk(_, from) "
       .. "if from < 1000 then error { code = 'no', message = 'no' } end end"
-    check(0, "CALL_S = -1", rejects, { "1 succeeded, 3 did not get past a check" })
+    check(
+      0,
+      "CALL_S = -1",
+      rejects,
+      { "1 succeeded, 3 rejected\nrejected  3 calls of bulk: no\n" }
+    )
   end)
 
   cluster.it(

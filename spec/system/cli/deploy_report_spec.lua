@@ -132,4 +132,21 @@ describe("moonclave deploy", function()
       json.decode(deploy(0, { fsm = "-- changed" }, "--dry-run", "--json")).untested
     )
   end)
+
+  cluster.it("says which checks have rejected the repeated calls", function()
+    local close = [[function fsm.commands.close(state, args)
+      if args.early then error { code = "early" } end
+      if state.is_closed then error { code = "closed", message = "it is over" } end
+      state.is_closed = true
+    end]]
+    local _ <close> = start { fsm = close }
+    for _, body in ipairs { "{}", "{}", '{"early":true}' } do
+      c:http("n1", "POST", "/v1/command/close", body)
+    end
+    has(
+      deploy(0, { fsm = close .. " -- changed" }),
+      "0 succeeded, 3 rejected\nrejected  2 calls of close: closed: it is over\n"
+        .. "          1 call of close: early: "
+    )
+  end)
 end)

@@ -12,20 +12,21 @@ local SEARCHES_MAX = 10 -- A command is no longer varied after this many calls i
 
 local function is_rejection(code) return code == "rejected" or code == "bad_request" end
 
--- Runs a variant of a call on both machines. Returns { code, reply, old_code, is_varied }, whose
--- fields are as from sample:try. `old_code` is nil if the new version has skipped the call.
+-- Runs a variant of a call on both machines. Returns { code, reply, error_code, old_code,
+-- is_varied }, as from sample:try. `old_code` is nil if the new version has skipped the call.
 local function attempt(replay, call, variant)
   local arguments = variants.apply(call.arguments, variant)
   local function try(sample, machine)
-    local code, reply = sample:try(
+    local code, reply, error_code = sample:try(
       call.name,
       function() return machine:apply(call.entry, call.name, arguments, call.user, call.caller) end
     )
     replay.check_outcome(code)
-    return code, reply
+    return code, reply, error_code
   end
-  local code, reply = try(replay.new_sample, replay.new)
-  local outcome = { code = code, reply = reply, is_varied = next(variant) ~= nil }
+  local code, reply, error_code = try(replay.new_sample, replay.new)
+  local outcome =
+    { code = code, reply = reply, error_code = error_code, is_varied = next(variant) ~= nil }
   if code == "skipped" then return outcome end
   local old_code, old_reply = try(replay.old_sample, replay.old)
   outcome.old_code = old_code
@@ -115,7 +116,26 @@ local function try_unused(replay, calls)
   end
 end
 
--- Returns the result of M.try, without `untested`.
+-- Returns the field `rejections` of the result of M.try.
+local function rejections(calls)
+  local groups, list = {}, {}
+  for _, call in ipairs(calls) do
+    local outcome = call.outcome
+    if outcome.verdict == "is_rejected" then
+      local code = tostring(outcome.error_code or outcome.code)
+      local key = call.name .. " " .. code
+      groups[key] = groups[key]
+        or { name = call.name, code = code, count = 0, error = tostring(outcome.reply or code) }
+      groups[key].count = groups[key].count + 1
+    end
+  end
+  for i, key in ipairs(collections.keys(groups)) do
+    list[i] = groups[key]
+  end
+  return list
+end
+
+-- Returns the result of M.try, without `rejections` and `untested`.
 local function summarize(calls)
   local result, tried, findings = { commands = 0, succeeded = 0, findings = {} }, {}, {}
   for _, call in ipairs(calls) do
@@ -151,6 +171,8 @@ end
 --   findings   a list of { name, kind, count, tried, error, is_varied }, the most serious first.
 --              `count` of the `tried` calls of a command have the verdict `kind`. `error` is the
 --              first error, and `is_varied` says that none of those calls had its real arguments
+--   rejections a list of { name, code, count, error }, by command and error code, for the calls
+--              that the new version rejects, and that the running version does not accept either
 --   untested   the names of the new version's commands that have never succeeded
 function M.try(calls, job)
   local replay =
@@ -170,7 +192,7 @@ function M.try(calls, job)
   end
   try_unused(replay, calls)
   local result = summarize(calls)
-  result.untested = names
+  result.rejections, result.untested = rejections(calls), names
   M.note_tested(result, replay.succeeded)
   return result
 end

@@ -386,7 +386,7 @@ end
 local function add_commands(lines, tried)
   local total = tried.commands + collections.sum(tried.skipped or {}, "count")
   local failed = collections.sum(tried.findings, "count")
-  local rejected = tried.commands - tried.succeeded - failed
+  local rejected = collections.sum(tried.rejections, "count")
   if total == 0 then
     add(lines, "tried     no commands: the node has none in memory that can be repeated")
   else
@@ -397,7 +397,7 @@ local function add_commands(lines, tried)
       format.plural(total, "command"),
       tried.succeeded,
       failed > 0 and (", %d failed"):format(failed) or "",
-      rejected > 0 and (", %d did not get past a check"):format(rejected) or ""
+      rejected > 0 and (", %d rejected"):format(rejected) or ""
     )
   end
   for _, one in ipairs(tried.findings) do
@@ -405,6 +405,12 @@ local function add_commands(lines, tried)
     local varied = one.is_varied and " (some arguments were replaced by made-up values)" or ""
     add(lines, "            %s%s", COMPARISONS[one.kind], varied)
   end
+  local texts = {}
+  for i, one in ipairs(tried.rejections) do
+    local why = one.error == one.code and one.code or one.code .. ": " .. one.error
+    texts[i] = ("%s of %s: %s"):format(format.plural(one.count, "call"), one.name, cut(why))
+  end
+  add_all(lines, "rejected", texts)
   add_skipped(lines, tried.skipped, "call")
 end
 

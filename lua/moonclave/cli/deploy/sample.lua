@@ -21,9 +21,9 @@ function M.pair(cache) return new(cache, M.TOTAL_S), new(cache, math.huge) end
 -- Returns true during the first half of the time. Optional calls must leave the rest to the others.
 function M:has_spare_time() return channel.clock() + M.TOTAL_S / 2 <= self.deadline end
 
--- Calls call(), which runs the command `name` on a machine. Returns its code, and its result or
--- the message of its error. If a limit prevents or ends the call, or if it needs an index that a
--- dry run does not build, returns "skipped" and the reason.
+-- Calls call(), which runs the command `name` on a machine. Returns its code, and then its result,
+-- or the message and the code of its error. If a limit prevents or ends the call, or if it needs an
+-- index that a dry run does not build, returns "skipped" and the reason.
 function M:try(name, call)
   local cache, used, now = self.cache, self.lookups[name] or 0, channel.clock()
   if used >= M.LOOKUPS_MAX then return "skipped", "reads many rows, and has already worked" end
@@ -41,7 +41,7 @@ function M:try(name, call)
   if code == "rejected" and reply.code == "index_not_ready" then
     return "skipped", "needs an index that is not ready"
   end
-  return code, reply.message or reply.code
+  return code, reply.message or reply.code, reply.code
 end
 
 -- Counts a skipped call in result.skipped, which is nil or a list of { name, why, count }.
