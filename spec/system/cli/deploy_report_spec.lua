@@ -149,4 +149,23 @@ describe("moonclave deploy", function()
         .. "          1 call of close: early: "
     )
   end)
+
+  cluster.it("names the users of the old api.lua as a possible cause of a failure", function()
+    local function version(user, field)
+      return {
+        api = ("function api.authenticate() return %s end"):format(user),
+        fsm = ([[fsm.declare.greet = { access = "user" }
+          function fsm.commands.greet(_, _, ctx) return ctx.user.%s:upper() end]]):format(
+          field
+        ),
+      }
+    end
+    local _ <close> = start(version('{ id = "ann" }', "id"))
+    local as_ann = { headers = { authorization = "Bearer ann" } }
+    assert.equal('"ANN"', c:http("n1", "POST", "/v1/command/greet", "{}", as_ann).body)
+    local with_team = version('{ id = "ann", team = "red" }', "team")
+    has(deploy(1, with_team), "the ctx.user that the old api.lua made", "adds, use --force")
+    deploy(0, with_team, "--force")
+    assert.equal('"RED"', c:http("n1", "POST", "/v1/command/greet", "{}", as_ann).body)
+  end)
 end)

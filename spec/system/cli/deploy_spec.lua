@@ -441,6 +441,7 @@ describe("moonclave deploy", function()
       ),
       complaint
     )
+    assert.not_matches("ctx.user", complaint)
     assert.matches(
       '"tried":{"commands":12,"findings":%[{"count":12,"error":"fsm.lua:6: .-"untested":%["put"%]',
       select(2, deploy(forgotten, "--dry-run", "--json"))

@@ -151,9 +151,17 @@ local function summarize(calls)
     elseif verdict ~= "skipped" and verdict ~= "is_rejected" then
       local key = RANKS[verdict] .. name
       findings[key] = findings[key]
-        or { name = name, kind = verdict, count = 0, error = outcome.reply, is_varied = true }
+        or {
+          name = name,
+          kind = verdict,
+          count = 0,
+          error = outcome.reply,
+          is_varied = true,
+          has_users = true,
+        }
       findings[key].count = findings[key].count + 1
       findings[key].is_varied = findings[key].is_varied and outcome.is_varied
+      findings[key].has_users = findings[key].has_users and call.user ~= nil
     end
   end
   for i, key in ipairs(collections.keys(findings)) do
@@ -168,9 +176,10 @@ end
 --   commands   the number of calls that were tried
 --   succeeded  the number of those that have succeeded with the new version, without a finding
 --   skipped    nil, or the calls that were not tried (sample.lua)
---   findings   a list of { name, kind, count, tried, error, is_varied }, the most serious first.
---              `count` of the `tried` calls of a command have the verdict `kind`. `error` is the
---              first error, and `is_varied` says that none of those calls had its real arguments
+--   findings   a list of { name, kind, count, tried, error, is_varied, has_users }, the most
+--              serious first. `count` of the `tried` calls of a command have the verdict `kind`.
+--              `error` is the first error. `is_varied` says that none of those calls had its real
+--              arguments, and `has_users` that each had a ctx.user
 --   rejections a list of { name, code, count, error }, by command and error code, for the calls
 --              that the new version rejects, and that the running version does not accept either
 --   untested   the names of the new version's commands that have never succeeded

@@ -8,6 +8,9 @@ local reviews = require "moonclave.cli.deploy.reviews"
 
 local M = {}
 
+local CORRECT = "correct the code, or add a migration if the state lacks something"
+local OLD_USERS = "these calls have the ctx.user that the old api.lua made. If they only lack a "
+  .. "field that the new api.authenticate adds, use --force. Otherwise "
 local UNKNOWN_ADVICE = ". If `moonclave check` is wrong about a name, end its line with "
   .. "`-- check: ignore`"
 
@@ -19,12 +22,13 @@ local function add_trial(list, trial, is_rollback)
     add(
       list,
       "%s %s with the new version, in %d of %d calls that were tried, where the running version "
-        .. "succeeds: %s: correct the code, or add a migration if the state lacks something",
+        .. "succeeds: %s: %s",
       one.name,
       one.kind == "breaks" and "fails" or "never succeeds, and is rejected",
       one.count,
       one.tried,
-      one.error
+      one.error,
+      one.has_users and OLD_USERS .. CORRECT or CORRECT
     )
   end
   for _, timers in ipairs(is_rollback and {} or trial.timers.failing) do
