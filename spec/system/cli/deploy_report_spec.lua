@@ -168,4 +168,21 @@ describe("moonclave deploy", function()
     deploy(0, with_team, "--force")
     assert.equal('"RED"', c:http("n1", "POST", "/v1/command/greet", "{}", as_ann).body)
   end)
+
+  cluster.it("does not show a new {} in place of an emptied object as a change", function()
+    local empty = [[function fsm.commands.empty(state)
+      state.map, state.list = { key = 1 }, { 1 }
+      state.map.key, state.list[1] = nil, nil
+    end]]
+    local _ <close> = start { fsm = empty }
+    assert.equal(200, c:http("n1", "POST", "/v1/command/empty", "{}").status)
+    has(
+      deploy(
+        0,
+        { fsm = empty .. " function fsm.on_deploy(state) state.map, state.list = {}, {} end" }
+      ),
+      "0 added, 0 removed, 1 changed",
+      "~ list  [] -> {}\n"
+    )
+  end)
 end)

@@ -140,6 +140,12 @@ local function note(found, path, change, old, new)
   return difference
 end
 
+-- A new {} and an object that has lost its keys have different hashes, because only the former can
+-- still become an array. They look the same to the app and its clients.
+local function are_empty_alike(old, new)
+  return old.count == 0 and new.count == 0 and old.is_object == new.is_object
+end
+
 -- Notes a difference, or returns true if its two tables must be compared key by key. They are
 -- compared as items only if both are items: one may have just become too large for a record.
 local function visit_item(found, path, old, new)
@@ -150,7 +156,7 @@ local function visit_item(found, path, old, new)
     local difference = old.is_object ~= new.is_object and note(found, path, "changed")
     if difference then difference.becomes = new.is_object and "object" or "array" end
     return true
-  else
+  elseif not are_empty_alike(old, new) then
     note(found, path, "changed", old, new)
   end
 end
