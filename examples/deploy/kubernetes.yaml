@@ -1,13 +1,14 @@
 # Three nodes or more, in any namespace. They know each other by name, so all pods may be replaced at once.
 # The members follow `replicas`, from three upwards. A pod that has lost its volume joins again by itself.
 # Set `image`, and create the secret first: `moonclave help containers` has the commands.
+# The pods name no app, and are not ready until `moonclave deploy --first` or `moonclave restore` gives them one.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: moonclave }
 spec:
   serviceName: moonclave-nodes
   replicas: 3
-  podManagementPolicy: Parallel # no pod is ready until a majority runs
+  podManagementPolicy: Parallel # no pod is ready until a majority runs, and has an app
   minReadySeconds: 30 # a rollout goes on when DNS caches have forgotten the address of the last pod
   selector:
     matchLabels: { app: moonclave }

@@ -66,7 +66,7 @@ local HTTP_PUTS, VALUE = 300, ("0123456789abcdef"):rep(16)
 local function http_cost(build)
   local c <close> = callgrind.attach(cluster.new {
     nodes = 1,
-    app = false,
+    app = "examples/kv",
     flags = { "--api-workers=1" },
     wrap = function(_, _, _, arguments) return build.program, arguments end,
   })

@@ -16,9 +16,9 @@ local function under_callgrind(c, name, program, arguments)
     end
     program = table.remove(arguments, 1)
   end
-  -- In the repository, a node would take its default app from the folder examples/kv, which an
+  -- In the repository, a node would take its built-in app from the folder examples/kv, which an
   -- older program may be unable to load.
-  if c.options.app == false and arguments[1] == "start" then
+  if c.app == "examples/kv" and arguments[1] == "start" then
     table.insert(words, 1, "--chdir=" .. c.folder)
     program = uv.fs_realpath(program) or program
   end
@@ -56,7 +56,7 @@ end
 -- build.
 function M.cluster(program)
   return M.attach(cluster.new {
-    app = false,
+    app = "examples/kv",
     wrap = function(_, _, own, arguments) return program or own, arguments end,
   })
 end

@@ -224,6 +224,7 @@ void host_hello(struct host *host, struct hello *hello)
         .boot_id = host->boot_id,
         .platform = host->platform,
         .memory_bytes = host->memory_bytes,
+        .lacks_app = host->bundle.size == 0,
     };
     memcpy(hello->address, host->address, sizeof hello->address);
     if (host->identity.cluster != 0)

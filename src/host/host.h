@@ -445,6 +445,12 @@ bool host_was_removed(const struct host *host);
 /* Returns whether this node is a member, knows the leader, has loaded the app, and has applied all
  * entries that were committed when it first knew the leader and the app. */
 bool host_ready(const struct host *host);
+/* Returns whether the cluster has no app, and waits for an operator to restore a backup or to
+ * deploy the first app. A node that has not caught up since its start cannot tell, and says no. */
+bool host_awaits_app(const struct host *host);
+#define HOST_AWAITS_APP \
+    "the cluster is waiting for its first app, from `moonclave restore` or `moonclave deploy " \
+    "--first`"
 /* Reports whether this node cannot run the app's api.lua, which makes it less fit to lead. */
 void host_set_lacks_api(struct host *host, bool lacks_api);
 /* Returns the current replicated time if the caller may run a short read-only call of the machine

@@ -43,6 +43,7 @@ static void write_app(const struct host *host, struct buffer *out)
     mp_put_hex(&map, "hash", host->replica.system.app_hash);
     mp_put_u64(&map, "index", host->replica.system.app_index);
     mp_put_boolean(&map, "loaded", host->replica.app_loaded);
+    if (host_awaits_app(host)) mp_put_boolean(&map, "waiting", true);
 }
 
 static void write_clock(const struct host *host, const char *id, struct buffer *out)

@@ -71,6 +71,7 @@ void app_open(struct node *node)
     node->policy = policy_vm_new(log_script_line, "policy");
     const struct node_options *options = node->options;
     policy_vm_choose(node->policy, options->policy);
+    policy_vm_load(node->policy, (struct slice){0}, NULL); /* for a cluster without an app */
     const struct server_options server = {
         .loop = &node->loop,
         .net = node->net,

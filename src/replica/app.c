@@ -1,7 +1,8 @@
 /*
  * The entries that load an app: INIT, DEPLOY and LEVEL.
  *
- * INIT brings the first app and the cluster's settings. system.h describes its payload.
+ * INIT brings the first app and the cluster's settings. system.h describes its payload. If an
+ * operator has requested it, it takes effect only if the app loads, and has the reply of a DEPLOY.
  *
  * DEPLOY replaces the app with another version. Its payload is a canonical msgpack map:
  *
@@ -47,18 +48,68 @@ static void new_app_runs(struct replica *replica)
     app_runs(replica);
 }
 
+/* Writes {from, hash, index, to}. `versions` is null if the app is the first, or was running
+ * already. */
+static enum error_code reply_deployed(struct replica *replica,
+                                      const struct machine_versions *versions)
+{
+    struct mp_map map = mp_map_begin(&replica->reply);
+    if (versions != NULL) mp_write_integer(mp_put(&map, "from"), versions->from);
+    mp_put_hex(&map, "hash", replica->system.app_hash);
+    mp_put_u64(&map, "index", replica->system.app_index);
+    if (versions != NULL) mp_write_integer(mp_put(&map, "to"), versions->to);
+    return ERROR_OK;
+}
+
+static enum error_code reject_during_restore(struct replica *replica)
+{
+    return reject(replica, ERROR_CONFLICT,
+                  "a backup is being restored: wait until it is done, or give it up with "
+                  "`moonclave restore --abort`");
+}
+
+static enum error_code reject_app(struct replica *replica, enum error_code code)
+{
+    const struct pending_call *call = &replica->call;
+    replica_log(replica, LOG_LEVEL_INFO,
+                "the app %016" PRIx64 " is rejected at index %" PRIu64 ", nothing has changed: %s",
+                bundle_name(call->bundle), replica->entry.index, call->error.text);
+    return reject(replica, code, "the app is rejected, nothing has changed: %.400s",
+                  call->error.text);
+}
+
 /* ---- INIT ---- */
 
-/* Two leaders may each have proposed an INIT. Only the first one takes effect. */
+static enum error_code decode_init(struct replica *replica, struct init_payload *init)
+{
+    return init_payload_decode(replica->entry.payload.bytes, replica->level_min, replica->level_max,
+                               init, &replica->failure);
+}
+
+/* Returns false if the cluster has an app already. */
+static bool adopt_init(struct replica *replica, const struct init_payload *init)
+{
+    const struct machine_entry stamps = entry_stamps(replica);
+    if (!system_apply_init(&replica->system, &stamps, init)) return false;
+    adopt_settings(replica, &init->settings);
+    return true;
+}
+
+/* Two leaders may each have proposed an INIT. Only the first one takes effect. The settings of a
+ * requested INIT apply only to the machine until the app has loaded. */
 enum error_code apply_init(struct replica *replica)
 {
     struct init_payload init;
-    if (init_payload_decode(replica->entry.payload.bytes, replica->level_min, replica->level_max,
-                            &init, &replica->failure) != ERROR_OK)
-        return replica->failure.code;
-    const struct machine_entry stamps = entry_stamps(replica);
-    if (!system_apply_init(&replica->system, &stamps, &init)) return replica->app_error.code;
-    adopt_settings(replica, &init.settings);
+    if (decode_init(replica, &init) != ERROR_OK) return replica->failure.code;
+    if (init.is_requested) {
+        if (replica->system.initialised)
+            return reject(replica, ERROR_CONFLICT, "the cluster has an app already");
+        if (replica->staged.id != 0) return reject_during_restore(replica);
+        if (replica->machine.configure != NULL)
+            replica->machine.configure(replica->machine.context, &init.settings);
+    } else if (!adopt_init(replica, &init)) {
+        return replica->app_error.code;
+    }
     replica->call.bundle = init.bundle;
     replica->call.config = init.config;
     return call_machine(replica, REPLICA_CALL_INIT);
@@ -71,10 +122,21 @@ enum error_code call_init(struct replica *replica)
                                  call->config, &call->error);
 }
 
+static enum error_code requested_init_returned(struct replica *replica, enum error_code code)
+{
+    struct init_payload init;
+    if (code != ERROR_OK) return reject_app(replica, code);
+    if (decode_init(replica, &init) != ERROR_OK) return replica->failure.code;
+    adopt_init(replica, &init);
+    new_app_runs(replica);
+    return reply_deployed(replica, NULL);
+}
+
 /* An app that does not load fails in the same way on every node. The nodes keep running and report
  * the reason. */
 enum error_code init_returned(struct replica *replica, enum error_code code)
 {
+    if (!replica->system.initialised) return requested_init_returned(replica, code);
     if (code == ERROR_OK) {
         new_app_runs(replica);
         return code;
@@ -134,18 +196,6 @@ static bool deploy_payload_decode(struct slice payload, struct deploy_payload *d
     return deploy->any || item.type == MP_INTEGER;
 }
 
-/* Writes {from, hash, index, to}. `versions` is null if the app was running already. */
-static enum error_code reply_deployed(struct replica *replica,
-                                      const struct machine_versions *versions)
-{
-    struct mp_map map = mp_map_begin(&replica->reply);
-    if (versions != NULL) mp_write_integer(mp_put(&map, "from"), versions->from);
-    mp_put_hex(&map, "hash", replica->system.app_hash);
-    mp_put_u64(&map, "index", replica->system.app_index);
-    if (versions != NULL) mp_write_integer(mp_put(&map, "to"), versions->to);
-    return ERROR_OK;
-}
-
 static enum error_code begin_deploy(struct replica *replica, const struct deploy_payload *deploy)
 {
     struct pending_call *call = &replica->call;
@@ -172,9 +222,7 @@ enum error_code apply_deploy(struct replica *replica)
     struct deploy_payload deploy;
     if (!deploy_payload_decode(replica->entry.payload.bytes, &deploy)) return fail_unknown(replica);
     if (entry_is_skipped(replica)) return reject_skipped(replica);
-    if (!system->initialised)
-        return reject(replica, ERROR_CONFLICT,
-                      "the cluster has no app yet: its first one comes with the nodes' start");
+    if (!system->initialised) return reject(replica, ERROR_CONFLICT, "the cluster has no app yet");
     const bool is_same = replica->app_loaded && slice_equal(deploy.bundle, system_bundle(system));
     if (is_same && !deploy.drop_dormant) return reply_deployed(replica, NULL);
     if (!is_same && deploy.drop_dormant)
@@ -185,10 +233,7 @@ enum error_code apply_deploy(struct replica *replica)
                       ", and the cluster's is %016" PRIx64
                       ": look at what that changed, and deploy again",
                       deploy.replaces, system->app_hash);
-    if (replica->staged.id != 0)
-        return reject(replica, ERROR_CONFLICT,
-                      "a backup is being restored: wait until it is done, or give it up with "
-                      "`moonclave restore --abort`");
+    if (replica->staged.id != 0) return reject_during_restore(replica);
     return begin_deploy(replica, &deploy);
 }
 
@@ -204,14 +249,7 @@ enum error_code deploy_returned(struct replica *replica, enum error_code code)
 {
     const struct pending_call *call = &replica->call;
     const raft_index index = replica->entry.index;
-    if (code != ERROR_OK) {
-        replica_log(replica, LOG_LEVEL_INFO,
-                    "the app %016" PRIx64 " is rejected at index %" PRIu64
-                    ", nothing has changed: %s",
-                    bundle_name(call->bundle), index, call->error.text);
-        return reject(replica, code, "the app is rejected, nothing has changed: %.400s",
-                      call->error.text);
-    }
+    if (code != ERROR_OK) return reject_app(replica, code);
     const struct machine_entry stamps = entry_stamps(replica);
     struct deploy_payload deploy = {0};
     deploy_read_flags(replica->entry.payload.bytes, &deploy);

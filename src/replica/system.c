@@ -40,6 +40,7 @@ void init_payload_encode(const struct init_payload *init, struct buffer *out)
     else
         mp_write_nil(mp_put(&map, "config"));
     mp_put_u64(&map, "level", init->settings.level);
+    if (init->is_requested) mp_put_boolean(&map, "requested", true);
     settings_payload_encode(&written, mp_put(&map, "settings"));
 }
 
@@ -110,6 +111,7 @@ enum error_code init_payload_decode(struct slice bytes, uint32_t level_min, uint
         return error_set(error, ERROR_CORRUPT, "the app's first entry lacks a part");
     if (settings_payload_decode(settings, &given, error) != ERROR_OK) return error->code;
     take_settings(&init->settings, &given, level);
+    init->is_requested = mp_is_true(bytes, "requested");
     return ERROR_OK;
 }
 

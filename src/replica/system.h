@@ -4,7 +4,8 @@
  * (replica/sessions/sessions.h) are next to it. All of it depends only on the entries applied.
  *
  * Payload of INIT, canonical msgpack: {"bundle": bytes, "config": value, "level": n,
- * "settings": {name: n}} with the REPLICATED settings that differ from their defaults.
+ * "requested"?: true, "settings": {name: n}} with the REPLICATED settings that differ from their
+ * defaults.
  *
  * Payload of SETTINGS, canonical msgpack: {name: n}, the REPLICATED settings to change. Payload of
  * DEPLOY: app.c.
@@ -25,6 +26,7 @@ struct init_payload {
     struct slice config; /* one msgpack value */
     /* the level, and the replicated settings from the INIT or their defaults */
     struct settings settings;
+    bool is_requested; /* by an operator, rather than proposed at the nodes' start (app.c) */
 };
 
 void init_payload_encode(const struct init_payload *init, struct buffer *out);

@@ -428,7 +428,10 @@ enum error_code connection_admit(struct connection *connection, const struct ope
     auth_recheck(server, &connection->principal);
     if (check_role(connection, needed, asked, error) != ERROR_OK) return error->code;
     bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0;
-    if (!server->caught_up && !has_secret && (audience == ACCESS_CLIENTS || needed > ROLE_READ))
+    if (server->awaits_app && audience == ACCESS_CLIENTS && !has_secret)
+        return error_set(error, ERROR_UNAVAILABLE, HOST_AWAITS_APP);
+    if (!server->caught_up && !server->awaits_app && !has_secret &&
+        (audience == ACCESS_CLIENTS || needed > ROLE_READ))
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node has not caught up since its start, and cannot tell yet "
                          "what a token allows: try again, or use the cluster's secret");

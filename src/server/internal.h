@@ -76,6 +76,8 @@ struct server {
     /* the node has at some time applied all committed entries, so it knows the roles and revoked
      * names */
     bool caught_up;
+    /* the node has caught up with a cluster that has no app, and so no revoked names either */
+    bool awaits_app;
     /* HTTP requests wait for the start until this time (http/startup.c); 0: the wait is over */
     uint64_t startup_until_ms;
     uv_timer_t startup_timer; /* for the earliest time at which one of them stops waiting */
@@ -131,6 +133,12 @@ struct server {
     struct buffer error_body;  /* the body of that reply */
     struct buffer scratch;     /* for use within one call */
 };
+
+/* Returns the message for a request that needs the app, while no app is loaded. */
+static inline const char *server_why_no_app(const struct server *server)
+{
+    return server->awaits_app ? HOST_AWAITS_APP : "this node does not have the app yet: try again";
+}
 
 /* Returns the time for measuring durations: net_loop_ms, or the virtual time in the test kit. */
 static inline uint64_t server_now_ms(const struct server *server)

@@ -134,8 +134,7 @@ static enum error_code find_function(const struct server *server, struct slice n
                                      enum request_kind *kind, struct error *error)
 {
     if (!server->app.loaded)
-        return error_set(error, ERROR_UNAVAILABLE,
-                         "this node does not have the app yet: try again");
+        return error_set(error, ERROR_UNAVAILABLE, "%s", server_why_no_app(server));
     *kind = fsm_has_command(server->fsm, name) ? REQUEST_COMMAND : REQUEST_QUERY;
     if (*kind == REQUEST_COMMAND || fsm_has_query(server->fsm, name)) return ERROR_OK;
     return error_set(error, ERROR_NO_SUCH_COMMAND, "the app has no command or query \"%.*s\"",

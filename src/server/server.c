@@ -83,12 +83,22 @@ static void check_caught_up(struct server *server, uint64_t leader_commit)
     if (server->caught_up) connections_recheck(server, false);
 }
 
+static void check_awaits_app(struct server *server, uint64_t leader_commit)
+{
+    struct raft_status status;
+    server->awaits_app = false;
+    if (!host_awaits_app(server->host) || host_raft(server->host) == NULL) return;
+    raft_status(host_raft(server->host), &status);
+    server->awaits_app = status.applied_index >= leader_commit;
+}
+
 void server_poll(struct server *server, uint64_t leader_commit)
 {
     client_memory_poll(server);
     bool lacks_actions = net_loop_ms(server->net) < server->app.actions_down_ms;
     host_set_lacks_api(server->host, server_lacks_api(server) || lacks_actions);
     check_caught_up(server, leader_commit);
+    check_awaits_app(server, leader_commit);
     startup_poll(server);
 }
 

@@ -147,6 +147,16 @@ function cluster:current_status()
   return (self:ask_leader "status")
 end
 
+-- Raises an error if the status is that of a cluster that waits for its first app.
+function cluster.require_app(status)
+  if not (status.app or {}).waiting then return end
+  fail(
+    "conflict",
+    "the cluster has no app and no data. If it has lost its data, use `moonclave restore`. If the "
+      .. "service is new, use `moonclave deploy --first`"
+  )
+end
+
 -- Raises the error of a command that cannot go on, because current_status has found no node.
 function cluster.fail_unconfirmed()
   fail(

@@ -39,7 +39,7 @@ end
 function M.moonclave(options)
   local c = cluster.new {
     nodes = options.nodes,
-    app = options.app or false,
+    app = options.app or "examples/kv",
     patient = true,
     stable = true,
     flags = { table.unpack(options.flags) },

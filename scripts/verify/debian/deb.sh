@@ -42,7 +42,6 @@ return {
   addr = "127.0.0.$n:5001",
   http_port = 9091,
   peers = { "n1=127.0.0.1:5001", "n2=127.0.0.2:5001", "n3=127.0.0.3:5001" },
-  app = "/usr/share/moonclave/examples/kv",
   secret_file = secrets .. "/cluster.secret",
   tls_cert = "/etc/moonclave/tls/tls.crt",
   tls_key = "/etc/moonclave/tls/tls.key",
@@ -67,6 +66,7 @@ request() {
         "https://shop.example.com:9091$path"
 }
 
+eventually moonclave deploy /usr/share/moonclave/examples/kv --first --yes --config /etc/moonclave/n1.lua
 eventually healthy
 token=$(moonclave token --name check --role write --config /etc/moonclave/n1.lua)
 request 1 /v1/command/put -d '{"key":"a","value":"kept"}' >/dev/null

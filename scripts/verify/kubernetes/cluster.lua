@@ -4,7 +4,8 @@
 local json = require "moonclave_client.json"
 local tasks = require "tasks"
 
-local M = { PROXY_PORT = 8001, HTTP_PORT = 9091, SECRET = "/tmp/cluster.secret" }
+local M =
+  { PROXY_PORT = 8001, HTTP_PORT = 9091, SECRET = "/tmp/cluster.secret", APP = "/tmp/shop" }
 M.__index = M
 
 local function name(ordinal) return "moonclave-" .. ordinal end
@@ -88,6 +89,16 @@ function M:await_voters(count)
   end)
 end
 
+-- Waits until three pods have formed a cluster that has no app.
+function M:await_waiting()
+  for ordinal = 0, 2 do
+    tasks.await(name(ordinal) .. " waits for an app", function()
+      local status, text = self:ask(ordinal, "/v1/status")
+      return status and status.app.waiting, text
+    end)
+  end
+end
+
 -- Waits until another pod than `old` has that ordinal.
 function M:await_successor(ordinal, old)
   tasks.await(
@@ -166,6 +177,9 @@ function M.install(namespace)
     2,
     assert(tasks.shell("moonclave token --name verify --role write --secret-file " .. M.SECRET))
   ):match "%S+"
+  self:await_waiting()
+  self:kubectl("cp %s moonclave-0:/data/shop", M.APP)
+  self:kubectl "exec moonclave-0 -- moonclave deploy /data/shop --first --yes"
   self:await_voters(3)
   tasks.await(
     "the Service answers",

@@ -10,6 +10,10 @@ local uv = require "luv"
 local writers = require "writers"
 
 local GAP_S_MAX = 2
+-- The app is the key-value example with locks.
+local MAKE_APP = [[app=%s && cp -r examples/kv $app &&
+  sed -i '$i fsm.use("locks", require "moonclave.locks")' $app/fsm.lua &&
+  sed -i '$i api.access = { ["locks.acquire"] = "write" }' $app/api.lua]]
 
 local failures, installed = 0, 0
 
@@ -37,7 +41,7 @@ end
 -- Runs one scenario under writes. Returns the cluster for the next scenario.
 local function run(scenario, cluster, neighbour)
   local start, load = tasks.now(), writers.start(cluster, scenario.name)
-  local finished, text = pcall(scenario.run, cluster, neighbour)
+  local finished, text = pcall(scenario.run, cluster, neighbour, load)
   tasks.sleep(1)
   load:stop()
   local counted, lost = pcall(load.lost, load)
@@ -82,6 +86,7 @@ local function main(queue)
         .. Cluster.SECRET
     )
   )
+  assert(tasks.shell(MAKE_APP:format(Cluster.APP)))
   tasks.await(
     "the proxy answers",
     function()

@@ -1,6 +1,6 @@
 -- What operators do. A scenario gets a cluster of three voters that is being written to, and leaves
--- it so. It raises an error, or returns its own figures. main.lua judges the writes: none may be
--- lost, and no gap may be long.
+-- it so. Its third argument is the writers. It raises an error, or returns its own figures.
+-- main.lua judges the writes: none may be lost, and no gap may be long.
 --   neighbour   the scenario also gets the cluster of another namespace
 --   flawless    no write may fail
 --   outage      the gap may be long
@@ -11,6 +11,7 @@ local tasks = require "tasks"
 
 local FOLLOW_S_MAX = 2
 local ROLLOUT_WAIT_S = 16 -- much longer than a pod takes to stop
+local WAITING_S = 10 -- several periods of the readiness probe
 
 local function check(fine, format, ...)
   if not fine then error(format:format(...), 0) end
@@ -289,5 +290,65 @@ scenario("outage", "all pods are deleted at once", { outage = true }, function(c
   cluster:await_voters(3)
   return "they came back with new addresses"
 end)
+
+-- Asks the Service for a lock until it is granted, and returns the fencing token.
+local function acquire(cluster, name)
+  return tasks.await("the lock is granted", function()
+    local status, body = tasks.http {
+      ip = cluster.ip,
+      port = Cluster.HTTP_PORT,
+      token = cluster.token,
+      method = "POST",
+      path = "/v1/command/locks.acquire",
+      body = json.encode({ name = name, owner = "verify", ttl_ms = 60000 }, "lock"),
+    }
+    return status == 200 and json.decode(body).token, body
+  end)
+end
+
+scenario(
+  "disks",
+  "all volumes are lost, and restored",
+  { outage = true },
+  function(cluster, _, load)
+    tasks.await("there are writes to back up", function() return #load.keys >= 50 end)
+    local saved = #load.keys
+    cluster:kubectl "exec moonclave-0 -- moonclave backup - >/tmp/shop.backup"
+    local old_token = acquire(cluster, "after the backup")
+    local old = { [0] = cluster:pod(0), cluster:pod(1), (cluster:pod(2)) }
+    cluster:kubectl "delete pvc --all --wait=false"
+    cluster:kubectl "delete pods -l app=moonclave --wait=false"
+    for ordinal = 0, 2 do
+      cluster:await_successor(ordinal, old[ordinal])
+    end
+    load.keys = table.move(load.keys, 1, saved, 1, {}) -- The backup need not have later writes.
+    cluster:await_waiting()
+    local new_token
+    local join = tasks.start(function() new_token = acquire(cluster, "after the loss") end)
+    tasks.sleep(WAITING_S)
+    for ordinal = 0, 2 do
+      local pod = cluster:pod(ordinal)
+      local request =
+        { ip = pod.ip, port = Cluster.HTTP_PORT, token = cluster.token, path = "/kv/a" }
+      check(not pod.ready and tasks.http(request) == 503, "pod %d does not wait", ordinal)
+    end
+    check_no_crash(cluster, 3)
+    cluster:kubectl "cp /tmp/shop.backup moonclave-0:/data/shop.backup"
+    check(
+      #load.keys == saved and not new_token,
+      "a request was acknowledged before the restore"
+    )
+    cluster:kubectl "exec moonclave-0 -- moonclave restore /data/shop.backup --yes"
+    cluster:kubectl "exec moonclave-0 -- rm /data/shop.backup"
+    join()
+    cluster:await_voters(3)
+    tasks.await("the writers succeed again", function() return #load.keys > saved end)
+    check(new_token > old_token, "the fencing token %d follows %d", new_token, old_token)
+    return ("nothing was acknowledged before the restore; fencing token %d, then %d"):format(
+      old_token,
+      new_token
+    )
+  end
+)
 
 return scenarios

@@ -424,6 +424,7 @@ static int hello(lua_State *L)
     set_u64(L, "committed", greeting.committed);
     set_u64(L, "committed_term", greeting.committed_term);
     set_u64(L, "leads_until", greeting.leads_until);
+    set_boolean(L, "lacks_app", greeting.lacks_app);
     set_slice(L, "configuration", greeting.configuration);
     return finish(world, 1);
 }
@@ -459,6 +460,7 @@ static int receive_hello(lua_State *L)
         .committed = field_u64(L, 2, "committed"),
         .committed_term = field_u64(L, 2, "committed_term"),
         .leads_until = field_u64(L, 2, "leads_until"),
+        .lacks_app = field_boolean(L, 2, "lacks_app"),
         .configuration = field_slice(L, 2, "configuration"),
     };
     field_copy_text(L, 2, "address", greeting.address, sizeof greeting.address);

@@ -162,7 +162,7 @@ describe("make install", function()
     )
   end)
 
-  it("produces a tree that can be moved: sim, env and the default app still work", function()
+  it("produces a tree that can be moved: sim, env and the built-in app still work", function()
     local tree = moved.path
     local program = tree .. "/bin/moonclave"
     local clean = "cd / && LUA_PATH= LUA_CPATH= "
@@ -175,7 +175,7 @@ describe("make install", function()
     text = shell.must(clean .. "'%s' env", program)
     assert.matches(("'%s/share/lua/5.4/?.lua;"):format(tree), text, 1, true)
     cluster.run(function()
-      local one <close> = cluster.new { nodes = 1, app = false }
+      local one <close> = cluster.new { nodes = 1, app = "examples/kv" }
       local spec_program = cluster.program
       cluster.program = program
       local launched, problem = pcall(one.start, one)

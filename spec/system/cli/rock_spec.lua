@@ -237,8 +237,8 @@ describe("the rock #deep #plain", function()
     )
   end)
 
-  cluster.it("runs the key-value example if no app is named", function()
-    local one <close> = cluster.new { nodes = 1, app = false }
+  cluster.it("runs the key-value example", function()
+    local one <close> = cluster.new { nodes = 1, app = "examples/kv" }
     local spec_program = cluster.program
     cluster.program = tree .. "/bin/moonclave"
     local fine, problem = pcall(one.start, one)

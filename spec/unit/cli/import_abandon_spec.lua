@@ -6,6 +6,7 @@ local function abandon_at(level)
   local cluster = {
     client = { rpc = function() return { index = 2 } end },
     current_status = function() return { level = level, applied_index = 1 } end,
+    require_app = function() end,
   }
   return (select(2, import.run({ abandon = true, yes = true }, cluster)))
 end

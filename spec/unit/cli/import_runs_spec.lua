@@ -23,6 +23,7 @@ local CLUSTER = {
   current_status = function(self)
     return { level = 5, time_ms = 5, wall_ms = 5, timers = {} }, self
   end,
+  require_app = function() end,
   rpc = function(_, name) return REPLIES[name] end,
   client = { rpc = function() return { items = { { key = "old" } } } end },
 }

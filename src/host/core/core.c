@@ -30,6 +30,11 @@ bool host_ready(const struct host *host)
     return host->ready && host->stop.stage == STOP_NONE && !host->dead;
 }
 
+bool host_awaits_app(const struct host *host)
+{
+    return host->awaits_app && !host->replica.system.initialised && !host->replica.is_loading;
+}
+
 uint64_t retry_at(const struct host *host)
 {
     return host->now_us + host->settings.heartbeat_ms * 1000;

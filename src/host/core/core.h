@@ -139,6 +139,7 @@ struct host {
     struct platform platform;
     uint64_t memory_bytes;             /* the memory that this node may use; 0: not known */
     struct buffer bundle, config;      /* the local app */
+    bool awaits_app;                   /* see host_awaits_app */
     struct buffer first_configuration; /* the configuration at index 0, encoded */
     struct settings settings;          /* this node's own, and the cluster's once they are known */
     struct settings started;           /* the settings that this node was started with */

@@ -19,6 +19,7 @@ struct clock_reading {
 /* The machine of a node, as described in its last hello. All zero before a hello has arrived. */
 struct peer_info {
     uint64_t memory_bytes; /* 0: not known */
+    bool lacks_app;
     struct platform platform;
 };
 

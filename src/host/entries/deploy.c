@@ -1,5 +1,6 @@
 /*
- * Proposes DEPLOY entries, which replace the app at the same index on all nodes (replica/app.c).
+ * Proposes DEPLOY entries, which replace the app at the same index on all nodes (replica/app.c). A
+ * request with `first` gives a waiting cluster its first app, and becomes an INIT entry instead.
  *
  * Releases of SQLite could disagree about the app's SELECTs, and releases of Moonclave about why
  * an app does not load. So the leader checks both before it proposes. It also lets the members try
@@ -7,11 +8,41 @@
  */
 #include "host/entries/internal.h"
 
+#include "host/core/peers.h"
+
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
 #define LAST_COMMANDS_BYTES (4u << 20)
+
+/* ---- the first app ---- */
+
+/* Returns the memory of the node that has the least, or 0 if none is known. Every node holds all
+ * data in memory, so that node decides the limits of a new cluster. */
+static uint64_t smallest_memory(const struct host *host)
+{
+    uint64_t smallest = host->memory_bytes;
+    for (size_t i = 0; i < host->member_count; i++) {
+        uint64_t bytes = host->members[i].info.memory_bytes;
+        if (bytes != 0 && (smallest == 0 || bytes < smallest)) smallest = bytes;
+    }
+    return smallest;
+}
+
+void deploy_write_init(struct host *host, struct slice bundle, bool is_requested,
+                       struct buffer *out)
+{
+    struct init_payload init = {
+        .bundle = bundle,
+        .config = buffer_slice(&host->config),
+        .settings = host->settings,
+        .is_requested = is_requested,
+    };
+    init.settings.level = level_initial(host);
+    settings_fit_cluster(&init.settings, &host->sources, smallest_memory(host));
+    init_payload_encode(&init, out);
+}
 
 /* ---- the request ---- */
 
@@ -43,8 +74,8 @@ bool await_app_check(struct host *host, struct waiter *waiter)
     struct slice action, arguments = {0}, config;
     (void)admin_request_read(waiter, &action, &arguments);
     /* A backup's app is also tried by a cluster that has no app yet. */
-    const bool may_check =
-        host->replica.system.initialised || mp_get_string(arguments, "config", &config);
+    const bool may_check = host->replica.system.initialised || host_awaits_app(host) ||
+                           mp_get_string(arguments, "config", &config);
     if (!may_check || host->replica.applied_term != host->term) {
         suspend(host, waiter, retry_at(host)); /* The level and the settings may be outdated. */
     } else {
@@ -82,6 +113,15 @@ static bool check_replaced_index(struct host *host, struct waiter *waiter, struc
     return false;
 }
 
+/* Returns why the request does not fit the cluster's having an app or not, or null. The replica
+ * decides again, because another entry may come first. */
+static const char *find_conflict(const struct host *host, struct slice arguments)
+{
+    if (mp_is_true(arguments, "first"))
+        return host->replica.system.initialised ? "the cluster has an app already" : NULL;
+    return host_awaits_app(host) && !mp_is_true(arguments, "trial_only") ? HOST_AWAITS_APP : NULL;
+}
+
 void deploy_propose(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     struct deploy_payload deploy;
@@ -99,6 +139,11 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
                      "`config` is the app's config as bytes of msgpack, and needs `trial_only`");
         return;
     }
+    const char *conflict = find_conflict(host, arguments);
+    if (conflict != NULL) {
+        answer_error(host, waiter, ERROR_CONFLICT, conflict);
+        return;
+    }
     /* A repeated request must get the reply of the first, whatever a check would find now. */
     const bool repeats = host->replica.app_loaded && !mp_is_true(arguments, "trial_only") &&
                          slice_equal(deploy.bundle, system_bundle(&host->replica.system));
@@ -108,8 +153,12 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
         answer_error(host, waiter, ERROR_BAD_REQUEST, "a simulated node cannot try an app");
         return;
     }
-    deploy_payload_encode(&deploy, scratch_clear(host));
-    propose_for(host, waiter, RAFT_DEPLOY, buffer_slice(&host->scratch));
+    const bool is_first = mp_is_true(arguments, "first");
+    if (is_first)
+        deploy_write_init(host, deploy.bundle, true, scratch_clear(host));
+    else
+        deploy_payload_encode(&deploy, scratch_clear(host));
+    propose_for(host, waiter, is_first ? RAFT_INIT : RAFT_DEPLOY, buffer_slice(&host->scratch));
 }
 
 void host_bundles(const struct host *host, struct buffer *out)

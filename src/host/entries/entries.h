@@ -73,6 +73,9 @@ void rewind_propose(struct host *host, struct waiter *waiter, struct slice argum
 void settings_change_own(struct host *host, const struct settings_change *change);
 
 /* ---- deploy.c ---- */
+/* Appends the payload of an INIT with this node's config and settings (replica/system.h). */
+void deploy_write_init(struct host *host, struct slice bundle, bool is_requested,
+                       struct buffer *out);
 void deploy_propose(struct host *host, struct waiter *waiter, struct slice arguments);
 
 /* Returns false if the request may be proposed. Otherwise it is queued for ports.check_app

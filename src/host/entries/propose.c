@@ -307,7 +307,8 @@ void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type 
     enum error_code code = propose_one(host, type, payload);
     if (host->dead) return;
     if (code == ERROR_OK) {
-        if (type == RAFT_DEPLOY || type == RAFT_RESTORE || type == RAFT_LEVEL) {
+        if (type == RAFT_INIT || type == RAFT_DEPLOY || type == RAFT_RESTORE ||
+            type == RAFT_LEVEL) {
             host->batch->app_index = host->batch->last;
             host->batch->app_term = host->term;
         }

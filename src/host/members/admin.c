@@ -481,8 +481,8 @@ static const struct {
     {"skip", NULL, run_skip, NULL, false, "index"},
     {"restore", NULL, NULL, restore_propose, false, NULL},
     {"deploy", NULL, NULL, deploy_propose, false,
-     "bundle, config, drop_dormant, inexact, keep_data, replaces, replaces_index, rollback, "
-     "shorten_retention, trial_only"},
+     "bundle, config, drop_dormant, first, inexact, keep_data, replaces, replaces_index, "
+     "rollback, shorten_retention, trial_only"},
 };
 
 /* Reads the id and checks the types of the arguments, so that an argument of the wrong type does
@@ -496,6 +496,7 @@ static const char *wrong_argument(struct task *task, bool names_server)
     } rows[] = {
         {"expected", true, "`expected` is the index of a configuration: a number from 0 on"},
         {"incarnation", true, "`incarnation` is a number from 1 on"},
+        {"first", false, "`first` is true or false"},
         {"force", false, "`force` is true or false"},
         {"forward", false, "`forward` is true or false"},
         {"learner", false, "`learner` is true or false"},

@@ -629,35 +629,37 @@ enum error_code bootstrap_hello(struct host *host, const struct hello *hello, st
 
 /* ---- the app ---- */
 
-/* Returns the memory of the node that has the least, or 0 if none is known. Every node holds all
- * data in memory, so that node decides the limits of a new cluster. */
-static uint64_t smallest_memory(const struct host *host)
+/* Returns the id of a node that keeps the cluster from starting with the nodes' own app, or null.
+ * Every voter counts, so that the outcome does not depend on which of them is elected. */
+static const char *find_node_without_app(const struct host *host)
 {
-    uint64_t smallest = host->memory_bytes;
+    if (host->bundle.size == 0) return host->identity.id;
     for (size_t i = 0; i < host->member_count; i++) {
-        uint64_t bytes = host->members[i].info.memory_bytes;
-        if (bytes != 0 && (smallest == 0 || bytes < smallest)) smallest = bytes;
+        const struct member *member = &host->members[i];
+        if (member->votes && member->info.lacks_app) return member->id.text;
     }
-    return smallest;
+    return NULL;
 }
 
-/* A new leader tries this once per term. A leader that was started without an app cannot propose
- * one, so all nodes of a new cluster must be started with the app. */
+/* A new leader proposes its own app once per term. */
 void bootstrap_app(struct host *host)
 {
-    bool own_term_applied = host->role == RAFT_LEADER && host->replica.applied_term == host->term;
-    bool has_none = !host->replica.system.initialised && host->bootstrap->init_term != host->term;
-    if (!own_term_applied || !has_none || host->bundle.size == 0 || host->stop.stage != STOP_NONE ||
-        !host_runs(host))
+    if (host->replica.system.initialised || host->replica.is_loading || !host_runs(host) ||
+        raft_id_none(&host->leader) || host->replica.applied_term != host->term)
         return;
-    struct init_payload init = {
-        .bundle = buffer_slice(&host->bundle),
-        .config = buffer_slice(&host->config),
-        .settings = host->settings,
-    };
-    init.settings.level = level_initial(host);
-    settings_fit_cluster(&init.settings, &host->sources, smallest_memory(host));
-    init_payload_encode(&init, scratch_clear(host));
+    const char *without = find_node_without_app(host);
+    if (without != NULL) {
+        if (host->awaits_app || host->replica.applied < host->committed) return;
+        host->awaits_app = true;
+        host_log(host, LOG_LEVEL_WARN, "%s was started without an app: " HOST_AWAITS_APP, without);
+        resume_requests(host);
+        return;
+    }
+    host->awaits_app = false;
+    if (host->role != RAFT_LEADER || host->bootstrap->init_term == host->term ||
+        host->stop.stage != STOP_NONE)
+        return;
+    deploy_write_init(host, buffer_slice(&host->bundle), false, scratch_clear(host));
     if (propose_one(host, RAFT_INIT, buffer_slice(&host->scratch)) == ERROR_OK)
         host->bootstrap->init_term = host->term;
 }

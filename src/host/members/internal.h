@@ -241,7 +241,8 @@ enum error_code bootstrap_hello(struct host *host, const struct hello *hello, st
 void bootstrap_on_wiped(struct host *host, const char *by);
 void bootstrap_stored(struct host *host);
 void core_start(struct host *host, const struct raft_durable *durable);
-void bootstrap_app(struct host *host); /* Proposes INIT on the leader of a new cluster. */
+/* Proposes INIT on the leader of a new cluster, or notes that the cluster waits for an app. */
+void bootstrap_app(struct host *host);
 void bootstrap_timer(struct host *host);
 /* Returns when bootstrap needs its next iteration. */
 uint64_t bootstrap_wakes_us(const struct host *host);

@@ -397,6 +397,7 @@ void members_store_info(struct host *host, const struct hello *hello)
 {
     const char *id = hello->identity.id;
     const struct peer_info info = {.memory_bytes = hello->memory_bytes,
+                                   .lacks_app = hello->lacks_app,
                                    .platform = hello->platform};
     struct member *member = member_find(host, id);
     struct contact *contact = contact_find(host, id);

@@ -60,10 +60,12 @@ static void observe(struct host *host)
     survey_note_circumstances(host);
 }
 
-/* The policy is part of the app. If the app does not load, the default policy is used. */
+/* The policy is part of the app. The default policy is used if the app does not load, and while
+ * the cluster waits for one. */
 static bool can_ask(const struct host *host)
 {
-    return host->replica.app_loaded || host->replica.app_error.code != ERROR_OK;
+    return host->replica.app_loaded || host->replica.app_error.code != ERROR_OK ||
+           host_awaits_app(host);
 }
 
 static void ask(struct host *host, uint64_t request_id, const struct raft_server *candidate)

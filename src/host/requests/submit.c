@@ -10,6 +10,7 @@
  *
  *   the command                                       the error        applied?
  *   found no leader or no app until its deadline      unavailable      no
+ *   met a cluster that waits for its first app        unavailable      no
  *   exceeded a limit of this node or of the core      overloaded,      no
  *                                                     too_large
  *   was held back for too long (entries/fair_queue.c)       overloaded       no
@@ -278,6 +279,8 @@ static void route(struct host *host, struct waiter *waiter)
     } else if (fenced_off(host, waiter)) {
         answer_later(host, waiter, ERROR_NOT_LEADER,
                      "this node does not lead in the request's term: it was not applied");
+    } else if (host_awaits_app(host) && waiter->kind != REQUEST_ADMIN && !waiter->inspects) {
+        answer_later(host, waiter, ERROR_UNAVAILABLE, HOST_AWAITS_APP);
     } else if (waiter->live) {
         live_route(host, waiter);
     } else if (waiter->uncertain && !may_ask_again(host, waiter)) {

@@ -171,7 +171,8 @@ static void start(struct host *host, struct waiter *waiter, struct slice bundle,
     };
     struct slice config; /* A restore tries its app with the backup's config. */
     if (!mp_get_string(arguments_of(waiter), "config", &config))
-        config = system_config(&host->replica.system);
+        config = host->replica.system.initialised ? system_config(&host->replica.system)
+                                                  : buffer_slice(&host->config);
     struct mp_map app = mp_map_begin(&trial->app);
     mp_write_string(mp_put(&app, "bundle"), bundle);
     mp_write_string(mp_put(&app, "config"), config);
@@ -190,7 +191,7 @@ void trial_begin(struct host *host, struct waiter *waiter, struct slice declared
 {
     struct slice bundle = {0};
     (void)mp_get_string(arguments_of(waiter), "bundle", &bundle);
-    const bool knows_config = host->replica.system.initialised ||
+    const bool knows_config = host->replica.system.initialised || host_awaits_app(host) ||
                               mp_get_string(arguments_of(waiter), "config", &(struct slice){0});
     if (!may_lead_trial(host)) {
         arrive_again(host, waiter);

@@ -50,7 +50,7 @@ static uint64_t checksum_of(const uint8_t *header, size_t covered)
 
 /* The fields of the frames that are not Raft's messages. New fields go to the end of an array. */
 /* clang-format off */
-static const struct field own_fields[][20] = {
+static const struct field own_fields[][21] = {
     [WIRE_HELLO - WIRE_HELLO] = {
         {.name = "id", AT(hello.identity.id), .kind = FIELD_ID},
         {.name = "incarnation", PLAIN(hello.identity.incarnation)},
@@ -70,6 +70,7 @@ static const struct field own_fields[][20] = {
         {.name = "leads_until", PLAIN(hello.leads_until)},
         {.name = "version", PLAIN(hello.platform.version)},
         {.name = "sqlite_release", PLAIN(hello.platform.sqlite)},
+        {.name = "lacks_app", PLAIN(hello.lacks_app)},
         {.name = "configuration", AT(hello.configuration), .kind = FIELD_REST},
     },
     [WIRE_HELLO_REJECTED - WIRE_HELLO] = {

@@ -258,8 +258,7 @@ static enum error_code describe_app(const struct call *call, struct error *error
 {
     struct server *server = call->server;
     if (!server->app.loaded || server->app.load_due)
-        return error_set(error, ERROR_UNAVAILABLE,
-                         "this node does not have the app yet: try again");
+        return error_set(error, ERROR_UNAVAILABLE, "%s", server_why_no_app(server));
     if (server->app.api_failed) return error_set(error, ERROR_UNAVAILABLE, ROUTES_UNKNOWN);
     enum error_code code = ERROR_OK;
     if (server->openapi.size == 0)
@@ -398,7 +397,7 @@ static void route(struct web_connection *connection, const struct http_request *
     } else if (operation != NULL) {
         reject_verb(connection, http->path, operation);
     } else if (!server->app.loaded) {
-        web_fail(connection, ERROR_UNAVAILABLE, "this node does not have the app yet: try again");
+        web_fail(connection, ERROR_UNAVAILABLE, server_why_no_app(server));
     } else if (server->app.api_failed && server->settings->api_workers > 0) {
         web_fail(connection, ERROR_UNAVAILABLE, ROUTES_UNKNOWN);
     } else if (path_known) {
@@ -469,6 +468,7 @@ static enum error_code admit(struct web_connection *connection, const struct htt
  * another node, where api.lua may load. */
 static enum error_code check_app_known(const struct server *server, struct error *error)
 {
+    if (server->awaits_app) return error_set(error, ERROR_UNAVAILABLE, HOST_AWAITS_APP);
     if (!server->caught_up)
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node has not caught up since its start: try again");

@@ -32,7 +32,7 @@ static void wake_all(uv_timer_t *timer)
 void startup_poll(struct server *server)
 {
     if (server->startup_until_ms == 0) return;
-    bool has_started = server->caught_up && !server->app.api_loading;
+    bool has_started = (server->caught_up && !server->app.api_loading) || server->awaits_app;
     if (!has_started && !server->stopping && net_now_us() / 1000 < server->startup_until_ms) return;
     server->startup_until_ms = 0;
     wake_all(&server->startup_timer);

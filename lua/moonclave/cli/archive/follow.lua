@@ -461,16 +461,18 @@ local function persist(options, action)
   end
 end
 
--- Returns a terminal whose client knows the cluster's id and its members.
+-- Returns a terminal whose client knows the cluster's id and its members. A cluster without an app
+-- must not claim an archive.
 local function connect(options)
   local cluster = terminal.connect(options)
-  if cluster.client:members { timeout = READ_S } and cluster.client.cluster then
-    return cluster
-  end
+  local status = cluster.client:members { timeout = READ_S }
+    and cluster.client:rpc("status", nil, { timeout = READ_S })
+  if status and status.level > 0 and cluster.client.cluster then return cluster end
   cluster.client:close()
+  cluster.require_app(status or {})
   fail(
     "unavailable",
-    "%s does not belong to a cluster yet, or does not respond",
+    "%s does not belong to a cluster with an app yet, or does not respond",
     cluster.address
   )
 end

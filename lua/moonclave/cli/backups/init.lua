@@ -149,7 +149,9 @@ end
 --   rows(bytes)    receives the pieces of the file of SQL tables
 function M.fetch(cluster, options)
   local node = M.one_node(cluster)
-  local lacks_rows = node:rpc("status", nil, options.timeout or 60).tables == "lacking"
+  local status = node:rpc("status", nil, options.timeout or 60)
+  node.require_app(status)
+  local lacks_rows = status.tables == "lacking"
   if lacks_rows and options.tables then
     fail(
       "unavailable",

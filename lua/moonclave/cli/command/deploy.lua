@@ -88,9 +88,12 @@ local function begin_report(options, cluster)
     replaces_index = options.replaces_index or (status.app or {}).index,
   }
   local runs = (found.status.app or {}).hash or ""
-  if runs:find "^0*$" then
-    fail("conflict", "the cluster has no app yet: its first one comes with the nodes' start")
+  if options.first then
+    if runs:find "^0*$" then return found, cluster end
+    fail("conflict", "nothing was sent: the cluster has an app already: deploy without --first")
   end
+  cluster.require_app(status)
+  if runs:find "^0*$" then cluster.fail_unconfirmed() end
   if (is_same(options, found, runs) or status.level < channel.level_max) and not node then
     cluster.fail_unconfirmed()
   end
@@ -347,8 +350,9 @@ end
 local function send(options, cluster, found, trial_only)
   local body = {
     bundle = found.bundle,
+    first = options.first,
     replaces = found.report.replaces,
-    replaces_index = found.replaces_index,
+    replaces_index = not options.first and found.replaces_index or nil,
     shorten_retention = options.shorten_retention,
     drop_dormant = options.dropped_names or options.drop_dormant,
     inexact = found.inexact,
@@ -432,6 +436,25 @@ local function check_nodes(statuses, report, text)
   return report, text .. "\nSuch a node rejects its clients. " .. cure, 1
 end
 
+-- Implements --first. There is no state for a dry run, and only the leader knows the app's config.
+local function deploy_first(options, cluster, found)
+  local report, machine = found.report, fsm.new()
+  local code, text = machine:restore_begin(found.bundle)
+  if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
+  check_selects(found, machine)
+  check_source(options, cluster, found, machine)
+  review(options, found)
+  if options.dry_run or not options.yes then try_on_members(options, cluster, found) end
+  if options.dry_run then return report, "dry run: nothing has changed" end
+  if not options.yes then
+    cluster:confirm "it starts a new service, without any earlier data"
+  end
+  local response = send(options, cluster, found)
+  local unconfirmed, statuses = cluster:await_applied(response.index)
+  report.version = { from = machine:version(), to = machine:version() }
+  return check_nodes(statuses, describe_result(found, response, unconfirmed))
+end
+
 local function check_flags(options)
   if options.dry_run and options.skip_dry_run then
     flags.usage "--dry-run and --skip-dry-run: give one of them"
@@ -444,7 +467,7 @@ end
 return {
   check_flags = check_flags,
   summary = "deploy a new version of the app",
-  usage = "APP [--dry-run] [-y] [flags]",
+  usage = "APP [--first] [--dry-run] [-y] [flags]",
   help = [[
 Replaces the app of a running cluster. All nodes switch to the new files at the same log index. If
 the new `version` is higher, fsm.migrate(state, from_version) converts the state at that point. If
@@ -490,10 +513,16 @@ If a node lacks one of the secrets in api.secrets, nothing is sent.
 
 The line `rollback` of the report says whether `moonclave rollback` could undo the deploy.
 
+Nodes that were started without an app wait for `moonclave restore`, or for a deploy with --first.
+That deploy calls fsm.init with the leader's app_config, and makes the leader's settings those of
+the cluster. If fsm.init fails, the cluster goes on waiting. Its dry run does not call fsm.init.
+Never let a script fall back to --first: a cluster that has lost its data would serve empty data.
+
 If somebody else deploys at the same time, the command reports a conflict, and you should review
 their change before you retry. After a timeout you can safely repeat the command, because a deploy
 is never applied twice.
 
+  moonclave deploy examples/kv --first
   moonclave deploy examples/kv --dry-run
   moonclave deploy examples/kv --addr 127.0.0.1:5002 -y
 ]],
@@ -501,6 +530,7 @@ is never applied twice.
   arguments = { "APP" },
   flags = {
     { "dry-run", "only show what would change" },
+    { "first", "give a new cluster its first app; rejected if the cluster has one" },
     { "force", "even if the dry run finds likely problems" },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },
     { "keep-data", "keep the tables, columns and modules that the app lacks as dormant data" },
@@ -526,6 +556,7 @@ is never applied twice.
   end,
   run = function(options, cluster)
     local found, node = begin_report(options, cluster)
+    if options.first then return deploy_first(options, cluster, found) end
     level.check(found.bundle, found.status)
     if not found.report.same and not options.skip_dry_run then dry_run(options, node, found) end
     if not found.report.same and not found.trial then

@@ -37,6 +37,7 @@ It warns you if a rollback to the previous app would need the data.
   end,
   run = function(options, cluster)
     local status, node = cluster:current_status()
+    cluster.require_app(status)
     if not node then cluster.fail_unconfirmed() end
     if options[1] then options.dropped_names = table.concat(options, " ") end
     local texts = options[1] and dormant.find(status.dormant, options)

@@ -93,5 +93,8 @@ position. After an interruption or an error, no other run can start until you ch
       or without_header(read_code(options[1]))
     if not options.code:find "%S" then flags.usage "the code is empty" end
   end,
-  run = function(options, cluster) return exec.run(cluster, options.code, options) end,
+  run = function(options, cluster)
+    cluster.require_app(cluster:rpc "status")
+    return exec.run(cluster, options.code, options)
+  end,
 }

@@ -47,8 +47,10 @@ local function read_cluster(cluster, options, tables, begin, feed)
       kinds = app.kinds,
     }
   end
+  local status = node:rpc "status"
+  node.require_app(status)
   local app = describe_app()
-  local selected, status = app.selected, node:rpc "status"
+  local selected = app.selected
   if selected[1] and status.tables_indexes and status.tables_indexes.failed > 0 then
     cluster:print(
       "warning: rows of the cluster break a unique index or a reference, so an app with that rule "

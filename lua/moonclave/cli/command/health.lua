@@ -173,8 +173,8 @@ The exit code describes the result. During a rolling restart, it is safe to stop
   0  The cluster is healthy.
   1  The cluster is degraded: it serves requests, but needs attention.
   2  The command line is invalid.
-  3  The cluster is unavailable: no node responds, there is no leader, no healthy voter runs
-     api.lua, or the leader has stopped applying entries or has a wrong or disputed state.
+  3  The cluster is unavailable: no node responds, there is no leader or no app, no healthy voter
+     runs api.lua, or the leader has stopped applying entries or has a wrong or disputed state.
   4  The cluster is healthy, but the app reports a problem, such as suspended workflows.
 
   moonclave health --addr 10.0.0.1:5001,10.0.0.2:5001 || page-somebody

@@ -335,6 +335,7 @@ local function abandon(options, cluster)
     cluster:confirm "this ends all unfinished imports, and lets commands use their partial data"
   end
   local job, status = new_job(cluster, options), cluster:current_status()
+  cluster.require_app(status)
   level.check_supported(status)
   local header = { fence = 0, since = status.applied_index, abandons = true }
   local reply, err = submit(job, channel.pack { header })

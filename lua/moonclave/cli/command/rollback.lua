@@ -38,6 +38,7 @@ safely repeat the command after a timeout.
   check = deploy.check_flags,
   run = function(options, cluster)
     local status, node = cluster:current_status()
+    cluster.require_app(status)
     local bundles = (node or cluster):rpc "app/bundles"
     if not (bundles.previous or node) then cluster.fail_unconfirmed() end
     if not bundles.previous then fail("not_found", NO_PREVIOUS) end

@@ -181,7 +181,9 @@ local start = {
   usage = "[APP] --id ID --addr HOST:PORT (--peers A,B,C | --join A,B,C) [flags]",
   help = [[
 Runs one node of a cluster until SIGTERM or Ctrl-C. APP is a folder with fsm.lua, or a single .lua
-file. The default app is the key-value example.
+file. A new cluster begins with APP if all its nodes name one. Otherwise it waits, and answers 503,
+until `moonclave deploy --first` or `moonclave restore` gives it an app. In production, name no APP:
+nodes that have all lost their data would start it again, and serve empty data.
 
 To create a cluster, start every node with the same --peers. Later starts need only --id and --addr,
 because the members are stored in the data folder. However, if most nodes have new addresses, give
@@ -356,7 +358,7 @@ function start.run(options)
         app_secrets = options.app_secrets,
         insecure = options.insecure and not options.secret_file,
         data = options.data or "./data/" .. options.id,
-        app = options[1] or (options.peers or not options.join) and "examples/kv" or nil,
+        app = options[1],
         origins = read_origins(options),
         proxies = read_proxies(options),
         config = options.app_config,

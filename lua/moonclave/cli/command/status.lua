@@ -96,6 +96,7 @@ local function add_warnings(lines, status)
     status.role == "uninitialized",
     " waits until every node of its --peers has answered, or one of --join lets it in: start them"
   )
+  warn(app.waiting, " is waiting for the cluster's first app (`%s health`)", arg[0])
   warn((app.error or "") ~= "", " cannot run the app: %s", app.error)
   warn(
     (status.consistency or "consistent") ~= "consistent",

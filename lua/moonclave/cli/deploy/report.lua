@@ -507,7 +507,9 @@ function M.text(found)
     report.hash,
     report.app,
     format.bytes(#found.bundle),
-    report.replaces == report.hash and "" or (" follows %s"):format(report.replaces)
+    not report.replaces and " is the first"
+      or report.replaces == report.hash and ""
+      or (" follows %s"):format(report.replaces)
   )
   -- Version 0 may mean that the app failed before its version was known.
   if version and not (report.rejected and version.to == 0) then

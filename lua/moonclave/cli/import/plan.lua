@@ -78,6 +78,7 @@ end
 -- without_expiries and without_modules. Errors call the file `file_name`.
 function M.new(cluster, options, file_name)
   local status, node = cluster:current_status()
+  cluster.require_app(status)
   level.check_supported(status)
   cluster = node or cluster.fail_unconfirmed()
   local app, settings = cluster:rpc "app", cluster:rpc "config".settings

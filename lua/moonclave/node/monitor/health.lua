@@ -96,7 +96,7 @@ local SEVERITIES = { warning = 2, critical = 3 }
 local function importance(problem)
   if problem.note then return 1 end
   if problem.disables then return SYMPTOMS[problem.code] or 8 end
-  if problem.code == "no_api" then return 5 end
+  if problem.code == "no_api" or problem.code == "no_app" then return 5 end
   return SEVERITIES[problem.severity] or 4
 end
 
@@ -156,6 +156,7 @@ local function why_unavailable(report)
     local seconds = report.leaderless_ms / 1000
     return seconds > 0 and ("no leader for %.1f s"):format(seconds) or "no leader"
   end
+  if report.level == 0 then return "no app yet" end -- The level comes with the first app.
   local leader_has = {}
   for _, problem in ipairs(report.problems) do
     if problem.id == report.leader then leader_has[problem.code] = true end

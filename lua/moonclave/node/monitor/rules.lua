@@ -299,6 +299,10 @@ return {
   { "app", "cluster", "degrades", function(s)
     return when((s.app.error or "") ~= "", "the app does not load: %s", s.app.error)
   end },
+  { "no_app", "cluster", "degrades", function(s)
+    return s.app.waiting and "the cluster is waiting for `moonclave restore`, or for `moonclave "
+      .. "deploy --first` if the service is new"
+  end },
   { "no_api", "node", "degrades", function(s)
     return when(lacks_api(s), "cannot load api.lua: %s. It keeps trying: remove the cause, or "
       .. "deploy another version", s.workers.load_error or worker_fault(s) or "see its log")

@@ -3,7 +3,7 @@ local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 
 describe("three minimal `start` command lines", function()
-  cluster.it("form a cluster with only addresses in --peers and the default app", function()
+  cluster.it("form a cluster with only addresses in --peers and the built-in app", function()
     local c <close> = cluster.new { app = false }
     local ids = { n1 = "node-aws-0", n2 = "node-aws-1", n3 = "node-aws-2" }
     function c:arguments(name)
@@ -13,6 +13,7 @@ describe("three minimal `start` command lines", function()
       end
       return {
         "start",
+        "examples/kv",
         "--addr=127.0.0.1:" .. node.port,
         "--peers=" .. table.concat(peers, ","),
         "--id=" .. ids[name],

@@ -13,7 +13,7 @@ end
 
 -- nodes: { name (in DNS), image, line (its command), secret (a path), volume (a path) }
 -- typed: how the guide's commands for this cluster begin. They run without `docker compose exec`
--- and `kubectl exec`.
+-- and `kubectl exec`. `typed.first` deploys the first app.
 local function survives(nodes, make_secret, typed)
   local c <close> = cluster.new()
   local port, http_port, starts = c.nodes.n1.port, c.nodes.n1.http_port, 0
@@ -74,8 +74,6 @@ local function survives(nodes, make_secret, typed)
     end
   end
 
-  c:launch()
-  serves(1)
   local function here(line)
     line = line
       :gsub("^token=%$%(docker compose exec %-T n1 (.*)%)$", "%1 >token")
@@ -84,6 +82,7 @@ local function survives(nodes, make_secret, typed)
         "127%.0%.0%.1:909(%d)",
         function(i) return nodes[tonumber(i)].ip .. ":" .. http_port end
       )
+      :gsub("^docker compose exec n1 ", "kubectl exec moonclave-0 -- ")
       :gsub("^kubectl exec moonclave%-0 %-%- (.*)", "%1 --addr " .. nodes[1].ip .. ":" .. port)
     if line:find "curl" then return script(line) end
     -- The command needs the shim in order to resolve the nodes' names.
@@ -93,11 +92,17 @@ local function survives(nodes, make_secret, typed)
     end
     return program .. " " .. table.concat(words, " ")
   end
-  for _, start in ipairs(typed) do
+  local function type_command(start)
     cluster.eventually(start, function()
       local code, text = reader.command("containers", start, here)
       return code == 0, text
     end)
+  end
+  c:launch()
+  type_command(typed.first)
+  serves(1)
+  for _, start in ipairs(typed) do
+    type_command(start)
   end
   c:kill("n1", "n2", "n3")
   shell.must("rm '%s'/*", c.options.hosts)
@@ -137,10 +142,11 @@ describe("a cluster keeps its data when all nodes get new addresses", function()
         volume = container.volumeMounts[1].mountPath,
       }
     end
+    local exec = "kubectl exec moonclave-0 -- moonclave "
     survives(
       nodes,
       "moonclave secret >/secret/cluster.secret",
-      { "moonclave secret", "kubectl exec" }
+      { first = exec .. "deploy", "moonclave secret", exec .. "health" }
     )
   end)
 
@@ -162,7 +168,7 @@ describe("a cluster keeps its data when all nodes get new addresses", function()
     survives(
       nodes,
       services.secret.entrypoint[3],
-      { "token=", curl .. "-X PUT", curl .. "http" }
+      { first = "docker compose exec", "token=", curl .. "-X PUT", curl .. "http" }
     )
   end)
 end)

@@ -126,12 +126,7 @@ describe("the app", function()
 
   it("is awaited by earlier commands, which are applied once it is installed", function()
     local w <close> = world.new { nodes = 3 }
-    for i, node in ipairs(w.nodes) do
-      node.options.bundle = i == 2 and "BUNDLE" or ""
-    end
     w:bootstrap()
-    w:elect "n1" -- n1 has no app to install.
-    w:advance(150)
     local t = w.n1:submit("x", { timeout_ms = 60000 })
     local u = w.n3:submit("y", { timeout_ms = 60000 })
     local short = w.n1:submit("z", { timeout_ms = 100 })
@@ -798,10 +793,12 @@ describe("the state machine", function()
     "causes no warning about a different app on a node that was started without one",
     function()
       local w <close> = world.new { nodes = 2 }
-      w.n2.options.bundle = ""
       w:bootstrap()
       w:elect "n1"
       w:advance(150)
+      w.n2:restart { bundle = "" }
+      w:connect_all()
+      w:advance(300)
       assert.is_true(w.n2.host:status().app.loaded)
       assert.equal(0, w.n2:logged "differs")
     end

@@ -227,7 +227,7 @@ describe("a deploy", function()
     w:settle()
     local code, body = deploy(w, w.n1, "version 2")
     assert.equal("conflict", code)
-    assert.is_truthy(body.message:find("no app yet", 1, true), body.message)
+    assert.is_truthy(body.message:find("deploy --first", 1, true), body.message)
     assert.is_false(app(w.n1).loaded)
   end)
 
@@ -649,4 +649,76 @@ describe("a deploy that names the index of the app that it replaces", function()
     assert.equal("conflict", outcome(send()))
     assert.equal(hash_of(FIRST), app(w.n1).hash)
   end)
+end)
+
+describe("a first deploy", function()
+  local function ask(node, bundle)
+    return node:admin("deploy", { bundle = bundle, first = true })
+  end
+
+  local function deploy_first(w, bundle)
+    local request_id = ask(w.n1, bundle)
+    w:settle()
+    w:advance(300)
+    return w.n1:reply_to(request_id)
+  end
+
+  it("succeeds only once if two are in the log", function()
+    local w <close> = cluster(3, { bundle = "" })
+    local one, other = ask(w.n1, "version 1"), ask(w.n1, "version 2")
+    w:settle()
+    w:advance(300)
+    assert.same({ "ok", "conflict" }, { (w.n1:reply_to(one)), (w.n1:reply_to(other)) })
+    assert.equal(hash_of "version 1", app(w.n3).hash)
+    assert.equal("conflict", (deploy_first(w, "version 1")))
+    assert.equal("ok done 1 a", write(w, w.n2, "a"))
+    same_everywhere(w)
+  end)
+
+  it("leaves the cluster waiting if the app does not load", function()
+    local w <close> = cluster(3, { bundle = "" })
+    assert.equal("script_error", (deploy_first(w, "BROKEN")))
+    for _, node in ipairs(w.nodes) do
+      assert.same({ true, 0 }, { app(node).waiting, node.host:status().level })
+    end
+    assert.equal("ok", (deploy_first(w, "version 1")))
+    same_everywhere(w)
+  end)
+
+  it("is rejected while a backup is being restored", function()
+    local source <close> = cluster(1)
+    source.n1:run_admin "snapshot"
+    local meta = source.n1.disk.snapshots[source.n1.disk.snapshot.index].meta
+    local w <close> = cluster(1, { bundle = "" })
+    local begin = { "begin", 7, source.n1.disk.cluster, formats.meta_encode(meta) }
+    w.n1:submit(base.pack { "restore", begin }, { kind = "admin" })
+    w:settle()
+    local code, body = deploy_first(w, "version 1")
+    assert.equal("conflict", code)
+    assert.matches("being restored", body.message)
+    w.n1:submit(base.pack { "restore", { "abort", 0 } }, { kind = "admin" })
+    w:settle()
+    assert.equal("ok", (deploy_first(w, "version 1")))
+  end)
+end)
+
+describe("a new cluster in which one voter was started without an app", function()
+  for _, leader in ipairs { "n1", "n3" } do
+    it("waits until that voter is restarted with one, if " .. leader .. " leads", function()
+      local w <close> = world.new { nodes = 3 }
+      w.n3.options.bundle = ""
+      w:bootstrap()
+      w:elect(leader)
+      w:settle()
+      w:advance(300)
+      for _, node in ipairs(w.nodes) do
+        assert.is_true(app(node).waiting)
+      end
+      assert.equal("unavailable", write(w, w.n2, "a"))
+      w.n3:restart { bundle = FIRST }
+      w:connect_all()
+      w:advance(3000)
+      assert.is_true(app(w.n2).loaded)
+    end)
+  end
 end)

@@ -97,6 +97,7 @@ describe("a command with an idempotency key", function()
     local w <close> = world.new { nodes = 3 }
     w.n1.options.bundle = "" -- n1 is the leader, and has no app to deploy.
     w:bootstrap()
+    assert(w:hello("n1", "n2", { lacks_app = false })) -- n2 expects the app at any moment.
     w:elect "n1"
     w:advance(150)
     w.n2:submit("x", keyed "key")
@@ -104,6 +105,7 @@ describe("a command with an idempotency key", function()
     assert.equal(1, w.n2:counters().forwards)
     w:lose("n1", "n2")
     assert(w:connect("n1", "n2"))
+    assert(w:hello("n1", "n2", { lacks_app = false }))
     w.n2:iterate()
     w.now = w.now + 5000000
     w.n2:iterate()

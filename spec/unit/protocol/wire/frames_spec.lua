@@ -87,11 +87,12 @@ local golden = {
       leads_until = 71000,
       version = "1.0",
       sqlite_release = "3.40.1",
+      lacks_app = false,
       configuration = "CONFIG",
     },
-    [[53000000 40 00 0000 2ec62b185f6239e9
-      dc0012a26e31cfffffffffffffffffcf1122334455667788ae3132372e302e302e313a353030310102a5352e342e3407c20ccd012c
-      0509ce0001117008ce00011558a3312e30a6332e34302e31434f4e464947]],
+    [[54000000 40 00 0000 05cc698627a7af9a
+      dc0013a26e31cfffffffffffffffffcf1122334455667788ae3132372e302e302e313a353030310102a5352e342e3407c20ccd012c
+      0509ce0001117008ce00011558a3312e30a6332e34302e31c2434f4e464947]],
   },
   {
     "hello of an uninitialized node",
@@ -115,10 +116,11 @@ local golden = {
       leads_until = 0,
       version = "",
       sqlite_release = "",
+      lacks_app = true,
       configuration = "",
     },
-    [[23000000 40 00 0000 a62f399c3230f727
-      dc0012a26e310100a75b3a3a315d3a310202a5352e342e3600c300010000000000a0a0]],
+    [[24000000 40 00 0000 05900950e9f2cde6
+      dc0013a26e310100a75b3a3a315d3a310202a5352e342e3600c300010000000000a0a0c3]],
   },
   {
     "hello_rejected",

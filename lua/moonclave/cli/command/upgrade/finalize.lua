@@ -22,6 +22,7 @@ not load at the new level. If the level is already the newest, nothing changes.
   flags = { { "yes", "do not ask for confirmation; --json needs it" } },
   run = function(_, cluster)
     local status = cluster:ask_leader "status"
+    cluster.require_app(status)
     if status.level_max > status.level then
       cluster:confirm(NO_WAY_BACK:format(status.level, status.level + 1))
     end

@@ -1,0 +1,156 @@
+-- Nodes that are started without an app wait for `deploy --first` or `restore`.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local shell = require "support.shell"
+local uv = require "luv"
+
+local FAST = { "--heartbeat-ms=30", "--election-timeout-ms=400", "--policy-interval-ms=50" }
+local APP = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+function fsm.init(config) return { greeting = assert(config.%s, "a setting is missing") } end
+function fsm.queries.greeting(state) return state.greeting end
+return fsm
+]]
+
+local function await_waiting(c, ...)
+  for _, name in ipairs(select("#", ...) > 0 and { ... } or c.names) do
+    cluster.eventually(
+      name .. " waits",
+      function() return (c:status(name) or ""):find '"waiting":true', c:log(name) end
+    )
+  end
+end
+
+-- Runs a command against n1, checks its exit code, and returns its output.
+local function run(c, code, ...)
+  local words = { ... }
+  table.insert(words, "--addr=" .. c:address "n1")
+  return (expect.exit(code, cluster.moonclave(table.unpack(words))))
+end
+
+describe("a cluster without an app", function()
+  cluster.it("answers 503, and every command that needs data fails", function()
+    local c <close> = cluster.new { nodes = 1, app = false, flags = FAST }
+    c:launch()
+    await_waiting(c)
+    assert.equal(200, c:http("n1", "GET", "/healthz").status)
+    for _, path in ipairs { "/readyz", "/readyz/voter", "/v1/health" } do
+      assert.equal(503, c:http("n1", "GET", path).status, path)
+    end
+    for _, path in ipairs { "/kv/a", "/v1/command/put", "/v1/query/get" } do
+      local response = c:http("n1", "POST", path, "{}")
+      assert.equal(503, response.status, path)
+      assert.matches("waiting for its first app", response.body)
+    end
+    assert.matches("^unavailable: no app yet: .*restore.*deploy %-%-first", run(c, 3, "health"))
+    local output = c.folder .. "/output"
+    for _, words in ipairs {
+      { "deploy", "examples/kv", "--yes" },
+      { "rollback", "--yes" },
+      { "exec", "-e", "return 1", "--yes" },
+      { "export", output },
+      { "import", "/dev/null", "--yes" },
+      { "backup", output },
+      { "backup", "--follow", c.folder .. "/archive" },
+    } do
+      assert.matches("no app.*restore.*deploy %-%-first", run(c, 1, table.unpack(words)))
+    end
+    assert.is_nil(uv.fs_stat(output))
+    assert.equal("lock\n", shell.must("ls '%s/archive'", c.folder))
+  end)
+
+  cluster.it("waits after a failed init, and takes the config of the next leader", function()
+    local c <close> = cluster.new { nodes = 1, app = false, flags = { table.unpack(FAST) } }
+    local app, config = c.folder .. "/app.lua", c.folder .. "/node.lua"
+    cluster.write_file(app, APP:format "greeting")
+    cluster.write_file(config, "return { session_timeout_ms = 50000 }")
+    table.insert(c.flags, "--config=" .. config)
+    c:launch()
+    await_waiting(c)
+    assert.matches("a setting is missing", run(c, 1, "deploy", app, "--first", "--yes"))
+    c:kill "n1"
+    cluster.write_file(
+      config,
+      'return { session_timeout_ms = 70000, app_config = { greeting = "hi" } }'
+    )
+    c:launch()
+    await_waiting(c)
+    run(c, 0, "deploy", app, "--first", "--dry-run")
+    local misspelt = c.folder .. "/misspelt.lua"
+    cluster.write_file(misspelt, (APP:format("greeting"):gsub("return state", "return stat")))
+    assert.matches("nothing was sent.*stat", run(c, 1, "deploy", misspelt, "--first", "--yes"))
+    assert.matches("deployed at index", run(c, 0, "deploy", app, "--first", "--yes"))
+    assert.matches("has an app already", run(c, 1, "deploy", app, "--first", "--yes"))
+    for _, has_snapshot in ipairs { false, true } do
+      if has_snapshot then run(c, 0, "snapshot") end
+      c:kill "n1"
+      cluster.write_file(config, "return {}")
+      c:start()
+      assert.equal('"hi"', c:http("n1", "GET", "/v1/query/greeting").body)
+      assert.matches("70s", run(c, 0, "config", "get", "session_timeout_ms"))
+    end
+  end)
+
+  cluster.it("accepts an operator's token", function()
+    local c <close> = cluster.new { nodes = 1, app = false }
+    local secret = c.folder .. "/secret"
+    shell.must("umask 077 && '%s' secret >'%s'", cluster.program, secret)
+    c.flags = { "--secret-file=" .. secret, table.unpack(FAST) }
+    local _, token = cluster.moonclave("token", "--name=me", "--role=admin", c.flags[1])
+    token = token:match "%S+"
+    c.headers = { authorization = "Bearer " .. token }
+    c:launch()
+    await_waiting(c)
+    assert.equal(503, c:http("n1", "PUT", "/kv/a", "1").status)
+    local words = { "MOONCLAVE_TOKEN=" .. token, cluster.program, "deploy", "examples/kv" }
+    table.move({ "--first", "--yes", "--addr", c:address "n1" }, 1, 4, #words + 1, words)
+    expect.exit(0, cluster.execute("env", words))
+    cluster.eventually("n1 is ready", function() return c:ready "n1" end)
+    assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
+  end)
+
+  cluster.it("admits nodes, and a restore brings its own policy", function()
+    local old <close> = cluster.new { nodes = 1, flags = FAST }
+    old.app = old.folder .. "/app"
+    shell.write_files(old.app, {
+      ["fsm.lua"] = 'return require "moonclave.fsm" { version = 1 }',
+      ["policy.lua"] = 'return require "moonclave.policy" { voters = 3 }',
+    })
+    local backup = old.folder .. "/backup"
+    run(old:start(), 0, "backup", backup)
+    old:stop "n1"
+
+    local c <close> = cluster.new { app = false, flags = FAST }
+    c:launch()
+    await_waiting(c)
+    c:join("n4", "n1")
+    c:join("n5", "n1")
+    c:wait_for_members("n1", "n1 voter, n2 voter, n3 voter, n4 voter, n5 voter")
+    run(c, 0, "restore", backup, "--yes")
+    cluster.eventually(
+      "three voters are left",
+      function() return select(2, (c:members "n1" or ""):gsub("voter", "")) == 3 end
+    )
+  end)
+end)
+
+cluster.it(
+  "a node that has lost its disk does not wait, and takes no first app #extra",
+  function()
+    local c <close> = cluster.new { app = false, flags = { "--auto-join", table.unpack(FAST) } }
+    c:launch()
+    await_waiting(c)
+    run(c, 0, "deploy", uv.cwd() .. "/examples/kv", "--first", "--yes")
+    c:kill("n1", "n2", "n3")
+    cluster.remove(c.nodes.n1.data)
+    c:launch "n1"
+    assert.not_matches(
+      '"waiting":true',
+      cluster.eventually("n1", function() return c:status "n1" end)
+    )
+    run(c, 1, "deploy", "examples/kv", "--first", "--yes", "--timeout=1")
+    c:start("n2", "n3")
+    expect.exit(0, cluster.moonclave("member", "remove", "n1", "-y", "--addr", c:address "n2"))
+    cluster.eventually("n1 is ready", function() return c:ready "n1", c:log "n1" end)
+  end
+)
