@@ -625,6 +625,20 @@ describe("backup and restore", function()
     end
   )
 
+  cluster.it("try the next address if a node cannot supply the backup", function()
+    if not shim.library() then
+      return pending "no C compiler to make the preloaded library with"
+    end
+    local c <close> = cluster.started { flags = flags(), wrap = shim.wrap }
+    local path, both = c.folder .. "/kv.backup", c:address "n1" .. "," .. c:address "n2"
+    shim.set(c, "n1", { full = true }) -- n1 cannot write the snapshot.
+    local text = expect.exit(0, moonclave("backup", path, "--addr", both, "--timeout=10"))
+    assert.matches("warning: " .. c:address "n1" .. " gave no backup", text, 1, true)
+    expect.exit(0, moonclave("restore", "--verify", path))
+    text = expect.exit(74, moonclave("backup", c.folder .. "/none/kv.backup", "--addr", both))
+    assert.not_matches("trying", text)
+  end)
+
   cluster.it("leave no partial file when the output cannot be written", function()
     local c <close> = cluster.started { nodes = 1, flags = flags() }
     for i = 1, 8 do

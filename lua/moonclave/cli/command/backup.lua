@@ -7,9 +7,12 @@ local format = require "moonclave.base.format"
 local history = require "moonclave.cli.history"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
+local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 
 local RESPONSE_S = 5.0
+-- The errors that every node of the cluster would give.
+local FINAL = { conflict = true, forbidden = true, unauthorized = true }
 
 local function seconds_of(flag, text)
   return flags.seconds(text)
@@ -48,6 +51,76 @@ local function unfollow(cluster)
   return { nodes = #members }, "no node keeps entries for an archiver now"
 end
 
+-- Writes a backup of one node. After an error, `attempt.is_final` says that another node would not
+-- help, because the file cannot be written, or a part of the backup has gone to standard output.
+local function back_up(options, cluster, attempt)
+  local path = options[1]
+  attempt.is_final = true
+  local file <close> = backups.create(path)
+  attempt.is_final = false
+  local function write(bytes)
+    attempt.is_final = true
+    file:write(bytes)
+    attempt.is_final = path == "-"
+  end
+  local node, past = backups.one_node(cluster), nil
+  local reader <close>, about, size = backups.fetch(node, {
+    what = "backup",
+    consistency = options.consistency,
+    timeout = options.timeout,
+    tables = not options.without_rows,
+    keep = write,
+  })
+  if options.history then
+    past = history.fetch(node):fetch_records(node, true)
+    local bytes = past:encode()
+    local head = readers.history_head(bytes)
+    write(head)
+    write(bytes)
+    about.history, size = past:range(about.index), size + #head + #bytes
+  end
+  attempt.is_final = true
+  file:keep()
+  backups.warn_of_import(reader)
+  local text = ("%s: index %d, %s, %s"):format(
+    path == "-" and "backup" or path,
+    about.index,
+    format.plural(about.items, "item"),
+    format.bytes(size)
+  ) .. (past and "; history: " .. about.history or "")
+  if options.without_rows and about.tables then
+    text = text .. ", without the rows of the SQL tables"
+  end
+  if path ~= "-" then return about, text end
+  io.stderr:write(text, "\n") -- stdout is the file
+end
+
+-- Begins with the node that is connected. If a node fails, tries the next address in --addr.
+local function back_up_any(options, cluster)
+  local addresses = { cluster.address }
+  for _, address in ipairs(cluster.addresses) do
+    if address ~= cluster.address then addresses[#addresses + 1] = address end
+  end
+  for i, address in ipairs(addresses) do
+    local attempt = {}
+    local done, result, text = pcall(function()
+      local other <close> = i > 1
+        and terminal.connect { addr = address, json = options.json, timeout = options.timeout }
+      return back_up(options, other or cluster, attempt)
+    end)
+    if done then return result, text end
+    local may_go_on = type(result) == "table" and not (attempt.is_final or FINAL[result.code])
+    if not may_go_on or i == #addresses then error(result, 0) end
+    io.stderr:write(
+      ("warning: %s gave no backup, trying %s: %s\n"):format(
+        address,
+        addresses[i + 1],
+        result.message
+      )
+    )
+  end
+end
+
 return {
   summary = "write the cluster's state to a file, or archive every moment",
   usage = "FILE | --follow DIR [--addr HOST:PORT] [flags]",
@@ -56,7 +129,7 @@ Writes a backup of a running cluster, which `moonclave restore` can restore. The
 state, the SQL tables, the app with its config, the settings and the sessions, all as of one log
 index. Any node can supply it, and keeps serving meanwhile. The data is verified as it arrives, and
 the file is named FILE.partial until it is complete and on disk. If FILE is `-`, the backup goes to
-standard output.
+standard output. If a node cannot supply the backup, the other addresses in --addr are tried.
 
 With --follow, the command keeps running, and copies snapshots and every committed entry to an
 archive. `moonclave restore DIR --to TIME` can then restore any moment. Give the archiver the
@@ -127,36 +200,6 @@ with --unfollow.
       local index = follow(options)
       return { index = index }, ("%s: archived up to index %d"):format(options.follow, index)
     end
-    local path = options[1]
-    local file <close> = backups.create(path)
-    local node, past = backups.one_node(cluster), nil
-    local reader <close>, about, size = backups.fetch(node, {
-      what = "backup",
-      consistency = options.consistency,
-      timeout = options.timeout,
-      tables = not options.without_rows,
-      keep = function(bytes) file:write(bytes) end,
-    })
-    if options.history then
-      past = history.fetch(node):fetch_records(node, true)
-      local bytes = past:encode()
-      local head = readers.history_head(bytes)
-      file:write(head)
-      file:write(bytes)
-      about.history, size = past:range(about.index), size + #head + #bytes
-    end
-    file:keep()
-    backups.warn_of_import(reader)
-    local text = ("%s: index %d, %s, %s"):format(
-      path == "-" and "backup" or path,
-      about.index,
-      format.plural(about.items, "item"),
-      format.bytes(size)
-    ) .. (past and "; history: " .. about.history or "")
-    if options.without_rows and about.tables then
-      text = text .. ", without the rows of the SQL tables"
-    end
-    if path ~= "-" then return about, text end
-    io.stderr:write(text, "\n") -- stdout is the file
+    return back_up_any(options, cluster)
   end,
 }
