@@ -690,6 +690,7 @@ end)
 
 describe("Ctrl-C", function()
   local CHECKS = "members live/$failures status config members members status admin/deploy "
+    .. "members policy/view "
 
   -- Runs the command against a node that answers by `answers[method or step]`. The answer "silence"
   -- interrupts the command there, and any other answer to `at` comes after that. Returns the exit
@@ -724,6 +725,7 @@ describe("Ctrl-C", function()
   local function restore(at, changes)
     local answers = merged({
       ["live/$failures"] = {},
+      ["policy/view"] = { default = "" },
       status = { level = 5, time_ms = 0, wall_ms = 0 },
       config = { settings = {} },
       begin = { id = 7 },

@@ -163,4 +163,30 @@ function M.try(bundle, running, leader)
   return outcome
 end
 
+---Returns the voters that a bundle's policy will choose, once the healthy members count as stable.
+---@param bundle string
+---@param leader { view: table, default: string? }  the response to `policy/view`
+---@return { from: string[], to: string[] }? change  nil if the voters stay, or the policy fails
+---@return string? error  why the policy fails
+function M.change_of_voters(bundle, leader)
+  local view = with(leader.view, { members = {} })
+  for i, member in ipairs(leader.view.members) do
+    local stable_ms = member.healthy and math.max(member.stable_ms, view.settings.stable_ms)
+    view.members[i] = with(member, { stable_ms = stable_ms or nil })
+  end
+  local plan, why = decide(bundle, view, leader.default)
+  if not plan then return nil, why end
+  local from, to = {}, {}
+  for _, row in ipairs(rows_of(plan, view)) do
+    local votes = row.role ~= "learner"
+    local will_vote = row.planned == "voter" or row.planned == "leader"
+    if row.pin or row.drained or row.obstacle and #plan.voters < view.settings.voters_min then
+      will_vote = votes
+    end
+    if votes then from[#from + 1] = row.id end
+    if will_vote then to[#to + 1] = row.id end
+  end
+  return table.concat(from, " ") ~= table.concat(to, " ") and { from = from, to = to } or nil
+end
+
 return M

@@ -12,6 +12,7 @@ local iso8601 = require "moonclave.base.iso8601"
 local missing = require "moonclave.cli.upgrade.missing"
 local moments = require "moonclave.cli.archive.moments"
 local offline = require "moonclave.cli.archive.offline"
+local policy = require "moonclave.cli.check.policy"
 local previews = require "moonclave.cli.archive.preview"
 local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
@@ -269,6 +270,26 @@ local function print_preview(cluster, options, backup, status, api)
   return preview
 end
 
+-- The backup's app brings its membership policy. Prints and returns the change of the voters that
+-- this policy will make, as { from, to }, or returns nil.
+local function print_voters(cluster, app)
+  local answered, leader = pcall(cluster.ask_leader, cluster, "policy/view", true)
+  if not (answered and leader.view) then
+    cluster:print "warning:  the backup's membership policy was not tried: no leader has answered"
+    return nil
+  end
+  local change, why = policy.change_of_voters(app.bundle, leader)
+  if why then cluster:print("warning:  the backup's membership policy fails: " .. why) end
+  if not change then return nil end
+  cluster:print(
+    ("voters:   the backup's membership policy will change them from %s to %s"):format(
+      table.concat(change.from, ", "),
+      table.concat(change.to, ", ")
+    )
+  )
+  return change
+end
+
 -- Reads a backup, and checks that it can be restored. Returns { path, reader, about }.
 local function check_file(cluster, path, name, without_rows)
   local reader, about = backups.read(cluster, path, nil, without_rows)
@@ -458,7 +479,7 @@ return {
   summary = "replace the cluster's state with a backup, or a moment of an archive",
   usage = "FILE | DIR --to MOMENT [--app APP] [--addr HOST:PORT] [--yes] [flags]",
   help = [[
-Replaces the data of a running cluster with a backup. The cluster may be new, and may run any app.
+Replaces the data of a running cluster with a backup. The cluster may run any app, or none yet.
 All nodes switch at the same log index to the backup's state, SQL tables, app, app config and
 idempotency keys. A backup of another cluster also restores its settings, but never raises
 state_bytes_max. The cluster keeps its own members, policy_* settings and log, and ctx.index and
@@ -469,7 +490,7 @@ The command first verifies FILE, shows what will be replaced, and asks for confi
 keeps working until the switch, and nothing changes if the restore fails before then. As in a
 deploy, each node first loads the backup's api.lua in a temporary process, also in a dry run. If
 that fails, or a node lacks one of its api.secrets, the restore needs --force. The command prints
-the access rules that change.
+the access rules that change, and says if the backup's membership policy will change the voters.
 
 Overdue timers, expiries and keep_ms take effect at once, unless the backup is over 30 days old.
 Workflows, jobs and schedules call outside services again, even in a test cluster. The
@@ -605,6 +626,7 @@ The exit code is 70 if a file is damaged.
       items = about.items,
       settings = settings,
       preview = preview,
+      voters = print_voters(cluster, reader:system()),
       forced = forced,
       unchecked_entries = unchecked,
     }

@@ -109,7 +109,7 @@ describe("a cluster without an app", function()
     assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
   end)
 
-  cluster.it("admits nodes, and a restore brings its own policy", function()
+  cluster.it("admits nodes, and a restore says that its policy changes the voters", function()
     local old <close> = cluster.new { nodes = 1, flags = FAST }
     old.app = old.folder .. "/app"
     shell.write_files(old.app, {
@@ -126,7 +126,8 @@ describe("a cluster without an app", function()
     c:join("n4", "n1")
     c:join("n5", "n1")
     c:wait_for_members("n1", "n1 voter, n2 voter, n3 voter, n4 voter, n5 voter")
-    run(c, 0, "restore", backup, "--yes")
+    local text = run(c, 0, "restore", backup, "--yes")
+    assert.matches("voters: .* from n1, n2, n3, n4, n5 to n%d, n%d, n%d\n", text)
     cluster.eventually(
       "three voters are left",
       function() return select(2, (c:members "n1" or ""):gsub("voter", "")) == 3 end
