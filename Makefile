@@ -23,11 +23,11 @@ OPTIMIZE ?= $(if $(RELEASE),-O3,-O2)
 VERSION  ?= 1.0.0-rc1
 COMMIT   ?= $(shell scripts/package/commit)
 
-# ---- what the code needs: found by pkg-config, or in folders that are named here (a rock names them) ----
-INCLUDE_DIRS ?=
-LIBRARY_DIRS ?=
+# ---- what the code needs: scripts/needs has the list ----
 PKG_CONFIG ?= pkg-config
-LUA_PKG    ?= $(shell for p in lua5.4 lua-5.4 lua54 lua; do $(PKG_CONFIG) --exists "$$p" 2>/dev/null && { echo $$p; break; }; done)
+# The folders of Lua's headers and library. They are used only if pkg-config finds no Lua 5.4.
+LUA_INCDIR ?=
+LUA_LIBDIR ?=
 # llhttp or http_parser
 HTTP_PARSER ?= $(shell $(PKG_CONFIG) --exists 'libllhttp >= 9' 2>/dev/null && echo llhttp || echo http_parser)
 ifeq ($(HTTP_PARSER),llhttp)
@@ -36,19 +36,20 @@ HTTP_LIBS   := $(shell $(PKG_CONFIG) --libs libllhttp 2>/dev/null || echo -lllht
 else
 HTTP_LIBS   := -lhttp_parser
 endif
-PKG_CFLAGS := $(shell $(PKG_CONFIG) --cflags $(LUA_PKG) libuv sqlite3 simdjson libxxhash openssl mpfr libcurl 2>/dev/null)
-LUA_LIBS   := $(shell $(PKG_CONFIG) --libs $(LUA_PKG) 2>/dev/null)
+NEEDS = CC='$(CC)' PKG_CONFIG='$(PKG_CONFIG)' LUA_INCDIR='$(LUA_INCDIR)' LUA_LIBDIR='$(LUA_LIBDIR)' \
+        HTTP_PARSER='$(HTTP_PARSER)' CFLAGS='$(subst ','\'',$(CFLAGS))' LDFLAGS='$(subst ','\'',$(LDFLAGS))' scripts/needs
+PKG_CFLAGS := $(shell $(NEEDS) --cflags)
+LUA_LIBS   := $(shell $(NEEDS) --lua-libs)
 LIBS       := $(shell $(PKG_CONFIG) --libs libuv sqlite3 simdjson openssl 2>/dev/null) $(HTTP_LIBS) -lz -lmpfr \
               -lstdc++ -lm -lpthread
-CURL_LIBS  := $(shell $(PKG_CONFIG) --libs libcurl 2>/dev/null || echo -lcurl)
-
-SEARCHED   := $(patsubst %,-isystem %,$(filter-out /usr/include,$(sort $(INCLUDE_DIRS))))
-override LDFLAGS += $(patsubst %,-L%,$(filter-out /usr/lib,$(sort $(LIBRARY_DIRS))))
+CURL_LIBS  := $(shell $(PKG_CONFIG) --libs libcurl 2>/dev/null)
+LIBRARY_FOLDERS := $(shell $(NEEDS) --ldflags)
+override LDFLAGS += $(LIBRARY_FOLDERS)
 
 WARNINGS := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
             -Wvla -Wformat=2 -Wundef
 CFLAGS   ?= -g
-override CFLAGS += -std=c11 -D_GNU_SOURCE -I$(SOURCE) $(PKG_CFLAGS) $(SEARCHED) $(OPTIMIZE) $(WARNINGS) -fPIC -fvisibility=hidden \
+override CFLAGS += -std=c11 -D_GNU_SOURCE -I$(SOURCE) $(PKG_CFLAGS) $(OPTIMIZE) $(WARNINGS) -fPIC -fvisibility=hidden \
             -fno-plt -ffp-contract=off -fsigned-char
 # gcc on x86 clears a struct with `rep stos`, which is slow to start. With memset, seeds run 9% faster.
 CLEARING := $(shell $(CC) -mstringop-strategy=libcall -E - </dev/null >/dev/null 2>&1 && echo -mstringop-strategy=libcall)
@@ -134,19 +135,9 @@ $(BUILD)/protocol/http/parser.o: $(BUILD)/HTTP_PARSER
 $(BUILD)/protocol/http/parser.o: override CFLAGS += $(HTTP_CFLAGS)
 FORCE:
 
-# `needs` stops make before the first file is compiled if a library is missing, if the compiler finds another Lua than
-# 5.4, or if it cannot compile C++. Libraries come first: if one is missing, pkg-config prints no flags for Lua either.
-# $(call last_line,HEADER,TEXT) is TEXT as the preprocessor sees it after that header, or nothing without the header.
-last_line = $(shell echo '$(2)' | $(CC) $(CFLAGS) $(HTTP_CFLAGS) -include $(1) -E -P - 2>/dev/null | tail -n 1)
-LUA_FOUND = $(filter 5%,$(shell echo $$(($(or $(call last_line,lua.h,LUA_VERSION_NUM),0))) | sed 's/0/./'))
-NOT_FOUND = $(shell for p in libuv sqlite3 'simdjson >= 3' openssl; do $(PKG_CONFIG) --exists "$$p" || echo $$p | tr -d ' '; done)
+# Stops make before the first file is compiled, if a library or a tool is missing.
 needs:
-	$(if $(NOT_FOUND),$(error pkg-config does not find $(NOT_FOUND): run scripts/deps, or set PKG_CONFIG_PATH))
-	$(if $(filter 5.4,$(LUA_FOUND)),,$(error Moonclave needs Lua 5.4, but the compiler finds \
-	    $(if $(LUA_FOUND),Lua $(LUA_FOUND),no lua.h): run scripts/deps, or set LUA_PKG to pkg-config's name for Lua 5.4))
-	$(if $(call last_line,$(HTTP_PARSER).h,found),,$(error Moonclave needs llhttp or http-parser: run scripts/deps))
-	$(if $(shell $(CC) -x c++ -E - </dev/null 2>/dev/null),,$(error Moonclave needs a C++ compiler: run scripts/deps))
-	@:
+	@$(NEEDS)
 
 # src/script/library.c reads it, and describes the format.
 $(BUILD)/embedded.s: $(EMBEDDED) Makefile $(BUILD)/COMMIT
@@ -158,7 +149,7 @@ $(BUILD)/embedded.s: $(EMBEDDED) Makefile $(BUILD)/COMMIT
 	done; \
 	echo '.byte 0'; echo '.section .note.GNU-stack,"",%progbits'; } >$@
 
-$(BUILD)/embedded.o: $(BUILD)/embedded.s
+$(BUILD)/embedded.o: $(BUILD)/embedded.s | needs
 	$(CC) -c -o $@ $<
 
 # The modules find Lua in the interpreter that loads them: they are never linked with liblua.

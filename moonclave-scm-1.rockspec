@@ -1,9 +1,12 @@
 rockspec_format = "3.0"
 package = "moonclave"
 version = "scm-1"
--- The checkout that this file lies in; a release has an archive instead (scripts/package/release).
+-- The clone, which must be the current folder. LuaRocks has no URL for a local folder, and would
+-- run git in a temporary one. However, it neither copies nor unpacks a local Lua file, and builds
+-- in `dir`, relative to that file. A release has an archive instead (scripts/package/release).
 source = {
-  url = "git+file://.",
+  url = "file://lua/moonclave/init.lua",
+  dir = "../..",
 }
 description = {
   summary = "A scriptable consensus host: a Lua module becomes a replicated, linearizable service",
@@ -18,30 +21,15 @@ supported_platforms = { "linux" }
 dependencies = {
   "lua >= 5.4, < 5.5",
 }
--- The program also needs llhttp or http-parser. A rockspec cannot say "one of two", so make asks for that.
--- The C compiler must also compile C++17, for simdjson.
-external_dependencies = {
-  UV = { header = "uv.h", library = "uv" },
-  SQLITE = { header = "sqlite3.h", library = "sqlite3" },
-  MSGPACK = { header = "msgpack.h" },
-  SIMDJSON = { header = "simdjson.h", library = "simdjson" },
-  OPENSSL = { header = "openssl/ssl.h", library = "ssl" },
-  CRYPTO = { header = "openssl/crypto.h", library = "crypto" },
-  MPFR = { header = "mpfr.h", library = "mpfr" },
-  ZLIB = { header = "zlib.h", library = "z" },
-  XXHASH = { header = "xxhash.h" },
-  CURL = { library = "curl" }, -- LuaRocks does not search the folder where Debian has curl/curl.h
-}
+-- make checks the C libraries first (scripts/needs). `external_dependencies` would stop at the
+-- first missing one without naming its package, and cannot express a version or an alternative.
 build = {
   type = "make",
   build_target = "program",
-  build_variables = {
+  variables = {
     CFLAGS = "$(CFLAGS)",
-    INCLUDE_DIRS = "$(LUA_INCDIR) $(UV_INCDIR) $(SQLITE_INCDIR) $(MSGPACK_INCDIR) "
-      .. "$(SIMDJSON_INCDIR) $(OPENSSL_INCDIR) $(CRYPTO_INCDIR) $(ZLIB_INCDIR) $(XXHASH_INCDIR) "
-      .. "$(MPFR_INCDIR)",
-    LIBRARY_DIRS = "$(UV_LIBDIR) $(SQLITE_LIBDIR) $(SIMDJSON_LIBDIR) $(OPENSSL_LIBDIR) "
-      .. "$(CRYPTO_LIBDIR) $(ZLIB_LIBDIR) $(MPFR_LIBDIR) $(CURL_LIBDIR)",
+    LUA_INCDIR = "$(LUA_INCDIR)",
+    LUA_LIBDIR = "$(LUA_DIR)/lib", -- LuaRocks does not always define LUA_LIBDIR.
   },
   -- Manual pages, completion and the unit are for systems: `moonclave help --man` and `--completion` print them.
   install_variables = {

@@ -3,7 +3,7 @@ ARG BASE=debian:bookworm-slim
 
 FROM $BASE AS build
 WORKDIR /source
-COPY scripts/deps scripts/
+COPY scripts/deps scripts/needs scripts/
 RUN scripts/deps && apt-get install -y --no-install-recommends dpkg-dev git
 COPY . .
 ENV RELEASE=1

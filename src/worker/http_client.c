@@ -7,9 +7,6 @@
 #include "protocol/http/json.h"
 #include "worker/public_address.h"
 
-#if !__has_include(<curl/curl.h>) /* LuaRocks cannot check this: see the rockspec */
-#error "curl/curl.h is missing: install libcurl4-openssl-dev (Debian) or libcurl-devel (Fedora)"
-#endif
 #include <curl/curl.h>
 #include <pthread.h>
 #include <strings.h>

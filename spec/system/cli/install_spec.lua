@@ -280,46 +280,6 @@ describe("the commit of `moonclave --version`", function()
   )
 end)
 
-describe("make", function()
-  it("reports in one line, before compiling, that the installed Lua is not 5.4", function()
-    local folder <close> = shell.folder()
-    shell.write(
-      folder.path .. "/lua.h",
-      "#define LUA_VERSION_MAJOR_N 5\n#define LUA_VERSION_MINOR_N 5\n"
-        -- as in Lua 5.5.0
-        .. "#define LUA_VERSION_NUM (LUA_VERSION_MAJOR_N * 100 + LUA_VERSION_MINOR_N)\n"
-    )
-    local build = cluster.folder() -- make takes no spaces in its name
-    local text =
-      expect.exit(2, shell.run([[make -s BUILD=%s PKG_CFLAGS="-I'%s'"]], build, folder.path))
-    local made = shell.run("ls %s/*/*.o", build) == 0
-    cluster.remove(build)
-    assert.matches(
-      "^[^\n]*needs Lua 5.4, but the compiler finds Lua 5.5: run scripts/deps[^\n]*\n$",
-      text
-    )
-    assert.is_false(made)
-  end)
-
-  it("names a library that is missing or too old, instead of blaming Lua", function()
-    local folder <close> = shell.folder()
-    shell.write(
-      folder.path .. "/simdjson.pc",
-      "Name: simdjson\nDescription: old\nVersion: 2.2.3\n"
-    )
-    local path = shell.quote(folder.path)
-    local old = expect.exit(2, shell.run("PKG_CONFIG_PATH=%s make -s needs", path))
-    assert.matches("does not find simdjson>=3: run scripts/deps", old, 1, true)
-    local none = "PKG_CONFIG_PATH= PKG_CONFIG_LIBDIR=%s make -s needs"
-    assert.matches(
-      "does not find libuv sqlite3 ",
-      expect.exit(2, shell.run(none, path)),
-      1,
-      true
-    )
-  end)
-end)
-
 describe("scripts/deps", function()
   -- The system has no packages, and its package lists are locked the first two times.
   it(
@@ -327,7 +287,7 @@ describe("scripts/deps", function()
     function()
       local folder = shell.folder()
       local stubs = folder.path
-      for _, tool in ipairs { "sh", "cat", "grep", "mktemp", "rm", "id" } do
+      for _, tool in ipairs { "sh", "cat", "grep", "mktemp", "rm", "id", "dirname" } do
         shell.must("ln -s \"$(command -v %s)\" '%s/%s'", tool, stubs, tool)
       end
       local function stub(name, text)

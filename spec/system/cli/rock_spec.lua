@@ -1,6 +1,6 @@
 -- The rockspec must agree with the source, and the rock must install the same files as
--- `make install`. A full build by luarocks takes minutes, so only `scripts/package/release --check`
--- runs one.
+-- `make install`. A full build by luarocks takes minutes, so only `scripts/verify/luarocks`
+-- and `scripts/package/release` run one.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
@@ -9,35 +9,6 @@ local user = require "support.user"
 local path = "moonclave-scm-1.rockspec"
 local rockspec = {}
 assert(loadfile(path, "t", rockspec))()
-
--- Returns the libraries' headers and folders of headers, from the tables in
--- spec/rules/layers_spec.lua.
-local function library_headers()
-  local text = shell
-    .read("spec/rules/layers_spec.lua")
-    :match "local LIBRARIES = (%b{}.-local LIBRARY_FOLDERS = %b{})"
-  local list = {}
-  for name in text:gmatch '%["([^"]+)"%] = {' do
-    if not name:match "^lua" and not name:match "^lauxlib" then list[#list + 1] = name end
-  end
-  assert.is_true(#list >= 8)
-  return list
-end
-
--- Maps each library's header that the source includes to a file that includes it.
-local function libraries_included()
-  local list = {}
-  for _, file in
-    ipairs(shell.lines(shell.must "find src -name '*.[ch]' -o -name '*.cpp' | sort"))
-  do
-    for header in shell.read(file):gmatch "\n%s*#%s*include%s*<([^>]+)>" do
-      for _, prefix in ipairs(library_headers()) do
-        if header:sub(1, #prefix) == prefix then list[header] = file end
-      end
-    end
-  end
-  return list
-end
 
 describe("the rockspec", function()
   it("is of format 3.0, builds with make and needs no other rock", function()
@@ -60,65 +31,9 @@ describe("the rockspec", function()
     assert.same({ 0, "" }, { shell.run("luarocks --lua-version 5.4 lint %s", path) })
   end)
 
-  it("names the headers of exactly the C libraries that the source includes", function()
-    local files, named = libraries_included(), {}
-    for name, one in pairs(rockspec.external_dependencies) do
-      local header = name == "CURL" and "curl/curl.h" or one.header
-      assert.is_truthy(files[header], ("%s: %s is not included in src"):format(name, header))
-      named[header:match "^[^/]+/" or header] = true
-    end
-    for header, file in pairs(files) do
-      -- make looks for either llhttp or http-parser, and msgpack.h implies the headers in its
-      -- folder.
-      if header == "curl/curl.h" then
-        -- LuaRocks would not find this header on Debian, so the build checks for it itself.
-        assert.matches('#error "curl/curl.h is missing: install', shell.read(file), 1, true)
-      elseif
-        header ~= "llhttp.h"
-        and header ~= "http_parser.h"
-        and not header:match "^msgpack/"
-      then
-        assert.is_true(
-          named[header:match "^[^/]+/" or header] == true,
-          ("%s, which %s includes, is in no external dependency of %s"):format(
-            header,
-            file,
-            path
-          )
-        )
-      end
-    end
-  end)
-
-  it("names every library that the program is linked with", function()
-    local known = { llhttp = true, http_parser = true } -- make asks for one of these
-    for _, one in pairs(rockspec.external_dependencies) do
-      if one.library then known[one.library] = true end
-    end
-    local text = shell.must("readelf -d '%s'", shell.program)
-    local count = 0
-    for name in text:gmatch "%(NEEDED%)[^\n]*%[lib([^%]]+)%.so" do
-      local of_system = name:match "^lua"
-        or ({
-          c = true,
-          m = true,
-          dl = true,
-          pthread = true,
-          rt = true,
-          gcc_s = true,
-          ["stdc++"] = true,
-          asan = true,
-          ubsan = true,
-        })[name]
-      assert.is_true(of_system ~= nil or known[name] == true, "lib" .. name)
-      if known[name] then count = count + 1 end
-    end
-    assert.is_true(count >= 4, text)
-  end)
-
   it("passes only variables that the Makefile defines", function()
     local makefile = shell.read "Makefile"
-    for _, list in ipairs { rockspec.build.build_variables, rockspec.build.install_variables } do
+    for _, list in ipairs { rockspec.build.variables, rockspec.build.install_variables } do
       for name in pairs(list) do
         assert.is_truthy(("\n" .. makefile):find("\n" .. name .. " *%?="), name)
       end

@@ -1,0 +1,143 @@
+-- scripts/needs lists the dependencies of the build, and make checks them first.
+-- scripts/verify/luarocks also removes each of Debian's packages in turn.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local shell = require "support.shell"
+
+local needs = shell.read "scripts/needs"
+
+-- Returns "openssl/" for "openssl/ssl.h", because such headers belong to one library.
+local function library_of(header) return header:match "^[^/]+/" or header end
+
+-- Returns the set of the libraries' headers that src includes, except for those of Lua. The tables
+-- in spec/rules/layers_spec.lua tell them from the system's headers.
+local function libraries_included()
+  local tables = shell
+    .read("spec/rules/layers_spec.lua")
+    :match "local LIBRARIES = (%b{}.-local LIBRARY_FOLDERS = %b{})"
+  local known, included = {}, {}
+  for header in tables:gmatch '%["([^"]+)"%] = {' do
+    known[library_of(header)] = not header:match "^lua" and not header:match "^lauxlib" or nil
+  end
+  for header in shell.must("grep -rhE '^ *# *include *<' src"):gmatch "<([^>]+)>" do
+    included[library_of(header)] = known[library_of(header)]
+  end
+  return included
+end
+
+describe("the list in scripts/needs", function()
+  it("has the headers of exactly the libraries that the source includes", function()
+    local listed = {}
+    for test, header in needs:gmatch " (%l+) ([%w_/]+%.h)%s" do
+      if test == "library" or test == "header" then listed[library_of(header)] = true end
+    end
+    assert.same(libraries_included(), listed)
+  end)
+
+  it("has every library that the program is linked with", function()
+    local options = "-lc -lm -ldl -lpthread -lrt -lgcc_s -lstdc++ -lasan -lubsan "
+      .. "-lllhttp -lhttp_parser "
+      .. shell.must "scripts/needs --lua-libs"
+    for module in needs:gmatch "| library %S+ (%S+)" do
+      options = options .. shell.must("pkg-config --libs %s", module)
+    end
+    local text, count = shell.must("readelf -d '%s'", shell.program), 0
+    for name in text:gmatch "%(NEEDED%)[^\n]*%[lib([^%]]+)%.so" do
+      assert.matches("-l" .. name .. " ", (options:gsub("\n", " ")), 1, true)
+      count = count + 1
+    end
+    assert.is_true(count >= 8, text)
+  end)
+end)
+
+describe("the check of the dependencies", function()
+  local folder
+  -- make takes no spaces in the name of a folder.
+  before_each(function() folder = cluster.folder() end)
+  after_each(function() cluster.remove(folder) end)
+
+  -- Returns the variables with which pkg-config searches only `folder`. That folder gets links to
+  -- the system's files, except for those that match the patterns.
+  local function hiding(patterns)
+    shell.must(
+      [[paths="$PKG_CONFIG_PATH:$(pkg-config --variable pc_path pkg-config)"
+      for path in $(echo "$paths" | tr : ' '); do cp -sn "$path"/*.pc %s || :; done
+      cd %s && rm %s]],
+      folder,
+      folder,
+      patterns
+    )
+    return "PKG_CONFIG_PATH= PKG_CONFIG_LIBDIR=" .. folder
+  end
+
+  local function problems(text)
+    local list = {}
+    for line in text:gmatch "Moonclave needs ([^\n]*)" do
+      list[#list + 1] = line
+    end
+    return list
+  end
+
+  it("stops make before it compiles, and names each missing library and its package", function()
+    local variables = hiding "libcurl.pc mpfr.pc simdjson.pc"
+    shell.write(folder .. "/simdjson.pc", "Name: simdjson\nDescription: old\nVersion: 2.2.3\n")
+    local text = expect.exit(2, shell.run("%s make -s -j2 BUILD=%s/build", variables, folder))
+    assert.same({
+      "simdjson 3+, but pkg-config finds version 2.2.3.",
+      "MPFR, but pkg-config does not find mpfr.",
+      "libcurl, but pkg-config does not find libcurl.",
+    }, problems(text))
+    local command = "apt install libsimdjson-dev libmpfr-dev libcurl4-openssl-dev\n"
+    assert.matches(command, text, 1, true)
+    assert.equal("", shell.must("find %s -name '*.o'", folder))
+  end)
+
+  it("blames no library if the compiler is missing", function()
+    local text = expect.exit(1, shell.run "CC=no-such-cc scripts/needs")
+    assert.same({ "a C compiler, but no-such-cc cannot build a program." }, problems(text))
+  end)
+
+  it("rejects a Lua of another version", function()
+    shell.write(
+      folder .. "/lua.h",
+      "#define LUA_VERSION_MAJOR_N 5\n#define LUA_VERSION_MINOR_N 5\n"
+        -- as in Lua 5.5.0
+        .. "#define LUA_VERSION_NUM (LUA_VERSION_MAJOR_N * 100 + LUA_VERSION_MINOR_N)\n"
+    )
+    local text =
+      expect.exit(1, shell.run("%s LUA_INCDIR=%s scripts/needs", hiding "lua*.pc", folder))
+    assert.same(
+      { "Lua 5.4, but the compiler finds the lua.h of another version." },
+      problems(text)
+    )
+  end)
+
+  it("prefers the library in LUA_LIBDIR to the system's, which has another name", function()
+    shell.write(folder .. "/lua.c", "int lua_resetthread(void *L) { return !L; }\n")
+    shell.must("cd %s && cc -c lua.c && ar rcs liblua.a lua.o", folder)
+    local options =
+      shell.must("%s LUA_LIBDIR=%s scripts/needs --lua-libs", hiding "lua*.pc", folder)
+    assert.matches(" -llua ", options, 1, true)
+  end)
+
+  it("accepts a Lua without a file for pkg-config, with which a program then links", function()
+    local headers = shell.must("scripts/needs --cflags"):match "%-I(%S*lua%S*)"
+      or "/usr/include"
+    shell.write(
+      folder .. "/main.c",
+      "#include <lauxlib.h>\nint main(void) { lua_close(luaL_newstate()); }\n"
+    )
+    shell.write(
+      folder .. "/main.mk",
+      "main: | needs; $(CC) $(CFLAGS) $(LDFLAGS) -o $(BUILD)/main $(BUILD)/main.c $(LUA_LIBS)\n"
+    )
+    shell.must(
+      "%s make -f Makefile -f %s/main.mk BUILD=%s LUA_INCDIR=%s main && %s/main",
+      hiding "lua*.pc",
+      folder,
+      folder,
+      headers,
+      folder
+    )
+  end)
+end)
