@@ -62,10 +62,10 @@ describe("the guide, the examples and the template", function()
 end)
 
 describe("the Lua library", function()
-  it(
-    "has only Lua files and READMEs",
-    function() assert.same({}, find "lua -type f ! -name '*.lua' ! -name README.md") end
-  )
+  it("has only Lua files, READMEs and the client's rockspec", function()
+    local others = find "lua -type f ! -name '*.lua' ! -name README.md"
+    assert.same({ "lua/moonclave_client/moonclave-client-scm-1.rockspec" }, others)
+  end)
 
   it("deploys the files of modules/, except simulator plugins and annotations", function()
     local source, expected = "", { ["fsm.lua"] = true }

@@ -8,8 +8,9 @@ local M = {}
 ---node_modules, python and lua.
 function M.install(folder)
   local rockspec = {}
-  assert(loadfile("moonclave-client-scm-1.rockspec", "t", rockspec))()
-  for _, path in pairs(rockspec.build.install.lua) do
+  assert(loadfile("lua/moonclave_client/moonclave-client-scm-1.rockspec", "t", rockspec))()
+  for _, file in pairs(rockspec.build.modules) do
+    local path = "lua/moonclave_client/" .. file
     shell.must("install -D '%s' '%s/%s'", path, folder, path)
   end
   shell.must(

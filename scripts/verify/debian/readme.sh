@@ -9,6 +9,6 @@ time ./scripts/test
 ! ls /packages/*.deb >/dev/null 2>&1 || exit 0
 apt-get install -y --no-install-recommends dpkg-dev luarocks >/dev/null
 scripts/package/deb /packages
-luarocks make --lua-version 5.4 moonclave-scm-1.rockspec >/dev/null
+luarocks make --lua-version 5.4 >/dev/null
 cd /packages
 luarocks pack --lua-version 5.4 moonclave

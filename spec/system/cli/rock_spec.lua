@@ -31,6 +31,18 @@ describe("the rockspec", function()
     assert.same({ 0, "" }, { shell.run("luarocks --lua-version 5.4 lint %s", path) })
   end)
 
+  -- Nothing is compiled here: the Makefile is replaced by one that only creates a file.
+  for _, command in ipairs { "install " .. path, "make" } do
+    it(("lets `luarocks %s` run make at the top of a clone"):format(command), function()
+      if not shell.has "luarocks" then return pending "luarocks is not installed" end
+      local folder <close> = shell.folder()
+      shell.must("cp --parents *.rockspec lua/moonclave/init.lua '%s'", folder.path)
+      shell.write(folder.path .. "/Makefile", "program:\n\ttouch built\ninstall:\n")
+      shell.must("cd '%s' && luarocks --lua-version 5.4 --tree tree %s", folder.path, command)
+      shell.must("test -f '%s/built'", folder.path)
+    end)
+  end
+
   it("passes only variables that the Makefile defines", function()
     local makefile = shell.read "Makefile"
     for _, list in ipairs { rockspec.build.variables, rockspec.build.install_variables } do
@@ -217,15 +229,15 @@ describe("a user without root who follows the README and the guide #deep #plain"
       rm *.rockspec && luarocks-admin make-manifest .]]
 
     local page = "src/guide/howto/use-a-client.md"
-    someone:run(shell.read(page):match "\n(%(cd ~/moonclave && luarocks [^\n]*)")
+    someone:run(shell.read(page):match "\n(%(cd ~/moonclave%S* && luarocks [^\n]*)")
     local set_paths = shown(page, 'eval "$(luarocks path --lua-version 5.4)"')
     someone:run(set_paths .. " && lua5.4 -l moonclave_client -e ''")
 
     someone:keep "cd ~/moonclave"
     local install = "luarocks install --lua-version 5.4 --local "
-    shown("README.md", guide(install .. binary))
+    guide(install .. binary)
     if not release then
-      someone:run(guide("luarocks make --lua-version 5.4 --local " .. path))
+      someone:run(shown("README.md", guide(install .. path)))
       someone:run "~/.luarocks/bin/moonclave version"
       someone:run "luarocks pack --lua-version 5.4 --local moonclave"
       someone:run "cd ~/.luarocks && rm -r bin lib share"

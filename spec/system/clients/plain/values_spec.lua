@@ -124,13 +124,11 @@ end)
 describe("the rock moonclave-client", function()
   it("lists exactly the files of its folder, under their module names", function()
     local rockspec, modules = {}, {}
-    assert(loadfile("moonclave-client-scm-1.rockspec", "t", rockspec))()
-    for _, path in ipairs(shell.lines(shell.must "ls lua/moonclave_client/*.lua")) do
-      modules[path:match "^lua/(.*)%.lua$":gsub("/init$", ""):gsub("/", ".")] = path
+    assert(loadfile("lua/moonclave_client/moonclave-client-scm-1.rockspec", "t", rockspec))()
+    for _, file in ipairs(shell.lines(shell.must "cd lua/moonclave_client && ls *.lua")) do
+      local name = file == "init.lua" and "" or "." .. file:gsub("%.lua$", "")
+      modules["moonclave_client" .. name] = file
     end
-    assert.same(
-      { type = "none", install = { lua = modules }, copy_directories = {} },
-      rockspec.build
-    )
+    assert.same({ type = "builtin", modules = modules }, rockspec.build)
   end)
 end)
