@@ -128,6 +128,15 @@ describe("rocks", function()
     )
   end)
 
+  it("written in C are not reported if they belong to Moonclave's own rock", function()
+    local lines = check {
+      ["fsm.lua"] = "return { commands = {} }",
+      ["lua_modules/lib/lua/5.4/moonclave/simcore.so"] = "",
+      ["lua_modules/lib/lua/5.4/moonclave_extras.so"] = "",
+    }
+    assert.matches("note: moonclave_extras: modules in C are not", table.concat(lines), 1, true)
+  end)
+
   it("that make the app too large for a deploy are named by check and dev #extra", function()
     local folder <close> = shell.folder()
     write_files(folder.path, {

@@ -276,7 +276,9 @@ function M.left_out(path)
       or top == "lua_modules"
       or file:find "%.rockspec$"
       or file:find "^luacov%.%l+%.out$"
-    in_c[#in_c + 1] = file:match "^lua_modules/lib/lua/5%.4/(.*)%.so$"
+    local module = file:match "^lua_modules/lib/lua/5%.4/(.*)%.so$"
+    -- The modules of Moonclave's own rock are for tests and tools.
+    if module and not module:find "^moonclave/" then in_c[#in_c + 1] = module end
     if not file:find "%.md$" and not of_tool then
       groups[top] = groups[top] or {}
       table.insert(groups[top], file)
