@@ -312,8 +312,8 @@ static void post(void *context, enum api_post kind, uint64_t process, uint64_t a
                  struct slice value)
 {
     (void)context;
-    link_write(&self.out, (struct link_head){LINK_POST + kind, 0, attempt, process}, value,
-               NOTHING);
+    link_write(&self.out, (struct link_head){LINK_POST + (uint64_t)kind, 0, attempt, process},
+               value, NOTHING);
     if (process == 0) flush();
 }
 

@@ -59,7 +59,7 @@ static void read_write(lua_State *L, struct mp_reader *reader, struct slice *wri
     bool is_map;
     check_form(L, mp_try_container(reader, &is_map, &count) && is_map && count <= FIELDS);
     while (count-- > 0) {
-        struct slice name;
+        struct slice name = {0};
         uint32_t field = 0;
         check_form(L, mp_try_string(reader, &name));
         while (field < FIELDS && !slice_equal(name, slice_text(field_names[field])))
