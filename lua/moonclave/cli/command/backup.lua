@@ -12,7 +12,7 @@ local tty = require "moonclave.tty"
 
 local RESPONSE_S = 5.0
 -- The errors that every node of the cluster would give.
-local FINAL = { conflict = true, forbidden = true, unauthorized = true }
+local FINAL = { forbidden = true, unauthorized = true }
 
 local function seconds_of(flag, text)
   return flags.seconds(text)

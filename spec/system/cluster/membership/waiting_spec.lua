@@ -91,6 +91,17 @@ describe("a cluster without an app", function()
     end
   end)
 
+  -- A node that is cut off from the others still waits after they have got their app.
+  cluster.it("does not keep `backup` from trying the next address", function()
+    local c <close> = cluster.new { nodes = 1, app = false, flags = FAST }
+    c:launch()
+    local other <close> = cluster.started { nodes = 1, flags = FAST }
+    await_waiting(c)
+    local both = "--addr=" .. c:address "n1" .. "," .. other:address "n1"
+    local text = expect.exit(0, cluster.moonclave("backup", c.folder .. "/backup", both))
+    assert.matches("warning: " .. c:address "n1" .. " gave no backup", text, 1, true)
+  end)
+
   cluster.it("accepts an operator's token", function()
     local c <close> = cluster.new { nodes = 1, app = false }
     local secret = c.folder .. "/secret"
