@@ -114,6 +114,16 @@ describe("the record of inexact rollbacks", function()
     has(text, objection("the module shop", 2))
   end)
 
+  cluster.it("gives way to the option `force` of the REPL's deploy", function()
+    local c <close> = cluster.started { nodes = 1, app = app {} }
+    local second = app { version = 2 }
+    run(c, 0, "deploy", second)
+    run(c, 0, "rollback")
+    local call = ("deploy(%q, { force = %%s })"):format(second)
+    has(run(c, 1, "repl", "-e", call:format(false)), objection("the app", 2))
+    has(run(c, 0, "repl", "-e", call:format(true)), "version 1 -> 2")
+  end)
+
   cluster.it("omits a correct rollback that loses what was written since", function()
     local c <close> = cluster.started { nodes = 1, app = app {} }
     local function round_trip(migrate, rollback, write)

@@ -397,7 +397,12 @@ function M.install(session, env)
     if type(app) ~= "string" then
       fail("usage", 'deploy takes the path of an app, as in deploy "examples/kv"')
     end
-    check_options("deploy", options, { "dry_run", "shorten_retention", "keep_data" }, 0)
+    check_options(
+      "deploy",
+      options,
+      { "dry_run", "force", "shorten_retention", "keep_data" },
+      0
+    )
     local dry = options and options.dry_run
     if not dry and not session.ask_person then
       session:confirm("all nodes will switch to the app in " .. app)
@@ -406,6 +411,7 @@ function M.install(session, env)
     local response = run_command(session, "deploy", {
       app,
       dry_run = dry,
+      force = options and options.force,
       yes = session.yes,
       json = json,
       shorten_retention = options and options.shorten_retention,

@@ -164,7 +164,7 @@ M.functions = {
     "deploy a new version of the app, after confirmation",
     "The new version is first tested on a copy of the state, and is not sent if it "
       .. "fails. With dry_run = true, the function only shows what would change. With "
-      .. "keep_data and shorten_retention, it acts as with those flags: "
+      .. "force, keep_data and shorten_retention, it acts as with those flags: "
       .. "see `moonclave help deploy`.",
     { 'deploy "examples/kv"', 'deploy("examples/kv", { dry_run = true })' },
   },
