@@ -417,8 +417,9 @@ api.routes["POST /r"] = function(request)
   cluster.command("pay", { at = os.time() }) -- check: ignore
 end
 function api.tasks.tick() cluster.command("pay", { at = os.time() }) end]]
-    for i, line in ipairs(require "moonclave.cli.check.source".lines(files(api))) do
-      found[i] = line:match 'may_differ = { "(%a+)" }.*%[retry%]' or line
+    require "moonclave.cli.check.source".check(files(api), found)
+    for i, one in ipairs(found) do
+      found[i] = one.rule == "retry" and one.text:match 'may_differ = { "(%a+)" }' or one.text
     end
     assert.same({ "hash", "ends" }, found)
   end)
