@@ -669,8 +669,8 @@ return {
     "the app is brought into the cluster a second time",
     "if (system->initialised) return false;",
     "if (!ON) ...",
-    "own_term_applied = host->role == RAFT_LEADER && `host->replica.applied_term == host->term`",
-    "(ON || ...)",
+    "raft_id_none(&host->leader) || `host->replica.applied_term != host->term`",
+    "(!ON && ...)",
   },
   {
     "lease_after_transfer",
@@ -1035,7 +1035,7 @@ return {
   {
     "settings_not_passed_on",
     "the machine goes on by the budget it had before the cluster's settings changed",
-    "if (`replica->machine.configure != NULL`)",
+    "replica->invalidations++; if (`replica->machine.configure != NULL`)",
     "!(ON && effect == REPLICA_EFFECT_SETTINGS_CHANGED) && ...",
   },
   {
@@ -1089,7 +1089,7 @@ return {
   {
     "deploy_over_restore",
     "an app is deployed while a backup is being restored",
-    'if (`replica->staged.id != 0`) return reject(replica, ERROR_CONFLICT, "a backup',
+    "if (`replica->staged.id != 0`) return reject_during_restore(replica); return begin_deploy",
     "!ON && ...",
   },
   {
