@@ -431,7 +431,7 @@ return function(name, options)
   end
   return {
     kind = "scheduler",
-    version = 2, -- This has only added the optional field `replaced` (workflows.lua).
+    version = 2, -- Version 2 adds only the optional field `replaced` (workflows.lua).
     init = init,
     rollback = { [2] = function(state) return state end },
     health = health,

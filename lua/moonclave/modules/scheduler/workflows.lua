@@ -1,6 +1,6 @@
 -- Schedules whose command starts a workflow. Each run gets its own id, and the time for which it
 -- is due. `schedule.workflow` is { module, id, started } for the workflow of the last run. It
--- also has `replaced`, if it has replaced another: the number of such runs in a row.
+-- also has `replaced` if overlap = "replace" has cancelled the runs before it: their number.
 local M = {}
 
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
@@ -102,7 +102,8 @@ function M.start(name, schedule, ctx)
   local replaced
   if schedule.overlap == "replace" and is_open(last, ctx) then
     local _, err = ctx._attempt("command", last.module .. ".cancel", { id = last.id })
-    if err and err.code ~= "ended" then return nil, err end -- It may have finished its work.
+    -- A workflow whose function has returned rejects the cancel with "ended", and keeps its work.
+    if err and err.code ~= "ended" then return nil, err end
     replaced = not err and (last.replaced or 0) + 1 or nil
   end
   local result, err = ctx._attempt("command", schedule.command, arguments)

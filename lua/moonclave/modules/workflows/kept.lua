@@ -2,7 +2,8 @@
 -- call after a bug, and the *kept* ones, which have failed although the app has not rejected them,
 -- and do not expire. A workflow is also listed, and kept when it ends, if other background work,
 -- such as a timeout, its parent or a schedule, has given up work that had met a bug, or a call of
--- an action that no worker has ever served.
+-- an action that no worker has ever served. A workflow that a rejected call has ended is kept if
+-- that call may have had an effect, and declares no compensation.
 --
 --   state.kept[id]     the time at which a kept workflow has ended
 --   state.listed[id]   true for each listed workflow
