@@ -446,7 +446,7 @@ bool host_was_removed(const struct host *host);
  * entries that were committed when it first knew the leader and the app. */
 bool host_ready(const struct host *host);
 /* Returns whether the cluster has no app, and waits for an operator to restore a backup or to
- * deploy the first app. A node that has not caught up since its start cannot tell, and says no. */
+ * deploy the first app. A node that has not caught up with a leader cannot tell, and says no. */
 bool host_awaits_app(const struct host *host);
 #define HOST_AWAITS_APP \
     "the cluster is waiting for its first app, from `moonclave restore` or `moonclave deploy " \

@@ -644,9 +644,11 @@ static const char *find_node_without_app(const struct host *host)
 /* A new leader proposes its own app once per term. */
 void bootstrap_app(struct host *host)
 {
-    if (host->replica.system.initialised || host->replica.is_loading || !host_runs(host) ||
-        raft_id_none(&host->leader) || host->replica.applied_term != host->term)
+    if (host->replica.system.initialised || host->replica.is_loading || !host_runs(host)) return;
+    if (raft_id_none(&host->leader) || host->replica.applied_term != host->term) {
+        host->awaits_app = false; /* The other nodes may get an app without this one. */
         return;
+    }
     const char *without = find_node_without_app(host);
     if (without != NULL) {
         if (host->awaits_app || host->replica.applied < host->committed) return;

@@ -685,6 +685,16 @@ describe("a first deploy", function()
     same_everywhere(w)
   end)
 
+  it("is not advised by a node that is cut off, since the others may have an app", function()
+    local w <close> = cluster(3, { bundle = "" })
+    w:advance(300)
+    assert.is_true(app(w.n3).waiting)
+    w:isolate "n3"
+    assert.equal("ok", (deploy_first(w, "version 1")))
+    w:advance(5000)
+    assert.is_nil(app(w.n3).waiting)
+  end)
+
   it("is rejected while a backup is being restored", function()
     local source <close> = cluster(1)
     source.n1:run_admin "snapshot"
