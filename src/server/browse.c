@@ -111,6 +111,7 @@ enum error_code browse_state(struct server *server, struct slice asked, struct b
     if (host_machine_busy(server->host))
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node is running a long command, query or migration: try again");
+    if (server->awaits_app) return error_set(error, ERROR_UNAVAILABLE, HOST_AWAITS_APP);
     const struct state *state = fsm_state(server->fsm);
     if (!server->app.loaded || host_load(server->host).restoring ||
         host_consistency(server->host) != HOST_CONSISTENT)

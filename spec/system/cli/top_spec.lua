@@ -48,6 +48,17 @@ describe("moonclave top", function()
     )
   end
 
+  cluster.it("says that a cluster is waiting for its first app", function()
+    local waiting <close> = cluster.new { nodes = 1, app = false }
+    waiting:launch()
+    cluster.eventually("n1 answers", function() return waiting:status "n1" end)
+    local command = "\"clear; '%s' top --addr %s; echo ended \\$?\" Enter"
+    keys(command:format(shell.program, waiting:address "n1"))
+    sees "waiting for the cluster's first app"
+    keys "q"
+    sees "ended 0"
+  end)
+
   cluster.it(
     "shows the leader, each member's log, and the details of the selected member",
     function()

@@ -19,6 +19,7 @@ on the nodes too, without the rest of its row. See `moonclave help guide/erasure
 -- files that `repair salvage` has kept as soon as the node starts again.
 local function check_leader(cluster)
   local status = cluster:ask_leader("status", true)
+  cluster.require_app(status)
   if status.tables ~= "lacking" then return end
   fail(
     "unavailable",

@@ -165,6 +165,9 @@ local function draw_chosen(self, node)
   line(self, "0", "")
   line(self, "1", "%s   %s", node.id, view.member_line(node.member))
   if not status then return end
+  if (status.app or {}).waiting then
+    line(self, "33", "  waiting for the cluster's first app: see `moonclave health`")
+  end
   local snapshot = status.snapshot
   line(
     self,

@@ -50,10 +50,14 @@ describe("a cluster without an app", function()
       { "exec", "-e", "return 1", "--yes" },
       { "export", output },
       { "import", "/dev/null", "--yes" },
+      { "purge" },
       { "backup", output },
       { "backup", "--follow", c.folder .. "/archive" },
     } do
       assert.matches("no app.*restore.*deploy %-%-first", run(c, 1, table.unpack(words)))
+    end
+    for _, words in ipairs { { "repl", "-e", "state" }, { "failures", "--timeout=1" } } do
+      assert.matches("waiting for its first app", run(c, 1, table.unpack(words)))
     end
     assert.is_nil(uv.fs_stat(output))
     assert.equal("lock\n", shell.must("ls '%s/archive'", c.folder))
