@@ -84,6 +84,29 @@ describe("a deploy", function()
     assert.matches("would reject this app", deploy(1, wrong, idle .. FORCE))
   end)
 
+  -- The client's row has the key that the first repeated call draws, and a rejected call leaves the
+  -- counter as it was, so all later calls would be rejected too.
+  for counter, client in pairs {
+    ["ctx.new_id()"] = LARGE,
+    ["state.n"] = SMALL,
+  } do
+    cluster.it("finds a crash behind an insert whose key is " .. counter, function()
+      local add = [[function fsm.commands.add(state, _, ctx)
+        state.n = state.n + 1
+        local id = %s
+        ctx.sql.insert("t", { id = id, n = id })
+        return state.%s + 1
+      end]]
+      deploy(0, add:format(counter, "n"), "")
+      assert.equal(200, c:http("n1", "POST", "/v1/command/add", "false").status)
+      local writing = client:gsub("command.add%(false%)", "for _ = 1, 5 do %0 end")
+      assert.matches(
+        "add fails with the new version",
+        deploy(1, add:format(counter, "m"), writing)
+      )
+    end)
+  end
+
   local LOST = "nil, { code = 'timeout', message = '' }"
   for when, case in pairs {
     ["its reply is lost"] = { LOST, "may have been applied" },

@@ -44,8 +44,8 @@ local PAUSE_S = 0.2
 local COPY_BYTES_MAX = 256 << 20 -- the largest file of SQL tables that a dry run copies
 local INDEXES_NOTE = "\nnew indexes are being built or checked%s: "
   .. "`moonclave health` shows the progress"
-local INCONSISTENT_NOTE = "the SQL tables could not be copied, so the test of the rollback "
-  .. "has read rows that are newer than its state: clients' writes may explain its findings"
+local INCONSISTENT_NOTE = "the SQL tables could not be copied, so the dry run has read rows that "
+  .. "are newer than its state: clients' writes may explain its duplicates and other findings"
 local DRY_RUN_FAILED = "the dry run itself has failed, and nothing was sent: %s. Try again, or use "
   .. "--skip-dry-run, which leaves the checks to the cluster"
 local MAY_FAIL = ", and commands that read them can fail until then"
@@ -157,14 +157,14 @@ local function run_trial(options, cluster, found, copy)
   found.trial = trials.run(reader, about, found.bundle, log, options, select)
 end
 
--- Returns true if the trial may have failed, or found that a rollback is wrong, only because its
--- rows were newer than its state. The state's hash covers the rows.
+-- Returns true if the trial may have failed, missed a command, or found that a rollback is wrong,
+-- only because its rows were newer than its state. The state's hash covers the rows.
 local function may_be_mistaken(cluster, found)
-  if found.report.same or not found.trial.has_read_rows then return false end
-  local trip = found.trial.round_trip or {}
-  if not (found.trial.rejected or trip.rejected or trip.differs or trip.damaged) then
-    return false
-  end
+  local trial = found.trial
+  if found.report.same or not trial.has_read_rows then return false end
+  local trip = trial.round_trip or {}
+  local has_finding = trial.rejected or trip.rejected or trip.differs or trip.damaged
+  if not (has_finding or trial.commands.stops_at_duplicate) then return false end
   local status, node = cluster:current_status()
   return not node or status.state_hash ~= found.about.state_hash
 end

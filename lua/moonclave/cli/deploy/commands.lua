@@ -28,8 +28,13 @@ local function attempt(replay, call, variant)
   local outcome =
     { code = code, reply = reply, error_code = error_code, is_varied = next(variant) ~= nil }
   if code == "skipped" then return outcome end
-  local old_code, old_reply = try(replay.old_sample, replay.old)
+  local old_code, old_reply, old_error_code = try(replay.old_sample, replay.old)
   outcome.old_code = old_code
+  if old_code == "ok" then
+    replay.is_always_duplicate[call.name] = false
+  elseif old_error_code == "duplicate" and replay.is_always_duplicate[call.name] == nil then
+    replay.is_always_duplicate[call.name] = true
+  end
   if code == "ok" or old_code == "ok" then
     -- An id that differs between the versions would lead later calls to different data.
     local is_shared = code == old_code and collections.equal(reply, old_reply)
@@ -183,9 +188,13 @@ end
 --   rejections a list of { name, code, count, error }, by command and error code, for the calls
 --              that the new version rejects, and that the running version does not accept either
 --   untested   the names of the new version's commands that have never succeeded
+--   stops_at_duplicate  true if the running version has rejected a command with `duplicate`, and
+--              has never succeeded with it. Rows that are newer than the state may be the cause
 function M.try(calls, job)
-  local replay =
-    collections.merge({ variants = variants.new(), searches = {}, succeeded = {} }, job)
+  local replay = collections.merge(
+    { variants = variants.new(), searches = {}, succeeded = {}, is_always_duplicate = {} },
+    job
+  )
   replay.new_sample, replay.old_sample = samples.pair(job.cache)
   local names = job.new:names().commands
   local is_removed = collections.set(job.old:names().commands)
@@ -203,6 +212,9 @@ function M.try(calls, job)
   local result = summarize(calls)
   result.rejections, result.untested = rejections(calls), names
   M.note_tested(result, replay.succeeded)
+  for _, is_always in pairs(replay.is_always_duplicate) do
+    result.stops_at_duplicate = result.stops_at_duplicate or is_always
+  end
   return result
 end
 

@@ -16,11 +16,13 @@ local round_trip = require "moonclave.cli.deploy.round_trip"
 local row_caches = require "moonclave.cli.rows.cache"
 local rows = require "moonclave.cli.deploy.rows"
 local schema = require "moonclave.sandbox.schema"
+local system_root = require "moonclave.cli.stored.system_root"
 local timers = require "moonclave.cli.deploy.timers"
 
 local M = {}
 
 local TRIED_ENTRIES_MAX = 1000000 -- more than the commands and timers that are tried
+local CLIENT_IDS_MAX = 1000000 -- more than the ids and entries that clients use during a dry run
 -- An operator's one-off repairs are not tried, because no client will send them again.
 local REPAIRS = collections.set { "$exec", "$failures.dismiss", "$failures.retry" }
 
@@ -204,6 +206,8 @@ local function run(reader, about, bundle, log, options, cache)
   trial.fills = backfills.try_fills(old, new, entry, cache, sampled)
   trial.pass_risks = pass_risks.list(sampled, trial.fills, options.rollback or trial.round_trip)
   trial.retryable = timers.retryable(new)
+  -- Clients may have inserted rows under the next ids and indexes since the state was copied.
+  entry.fence_offset = math.max(entry.fence_offset, system_root.last_id(new)) + CLIENT_IDS_MAX
   -- The commands come first, because a timer that is due tomorrow may close what they work on.
   local calls, chosen = trial.had_app and calls_of(log, entry) or {}, timers.choose(old, new)
   trial.commands =
