@@ -167,6 +167,8 @@ describe("moonclave deploy", function()
     has(deploy(1, with_team), "the ctx.user that the old api.lua made", "adds, use --force")
     deploy(0, with_team, "--force")
     assert.equal('"RED"', c:http("n1", "POST", "/v1/command/greet", "{}", as_ann).body)
+    local only_fsm_changed = deploy(1, version('{ id = "ann", team = "red" }', "taem"))
+    assert.not_matches("old api.lua", only_fsm_changed)
   end)
 
   cluster.it("does not show a new {} in place of an emptied object as a change", function()

@@ -17,7 +17,11 @@ local UNKNOWN_ADVICE = ". If `moonclave check` is wrong about a name, end its li
 local function add(list, text, ...) list[#list + 1] = text:format(...) end
 
 -- The previous app is expected to fail on commands and timers that use the newer one's features.
-local function add_trial(list, trial, is_rollback)
+local function add_trial(list, found, is_rollback)
+  local trial, may_change_users = found.trial, false
+  for _, file in ipairs(found.report.files or {}) do
+    may_change_users = may_change_users or file.path ~= "fsm.lua"
+  end
   for _, one in ipairs(is_rollback and {} or commands.blocking(trial.commands)) do
     add(
       list,
@@ -28,7 +32,7 @@ local function add_trial(list, trial, is_rollback)
       one.count,
       one.tried,
       one.error,
-      one.has_users and OLD_USERS .. CORRECT or CORRECT
+      one.has_users and may_change_users and OLD_USERS .. CORRECT or CORRECT
     )
   end
   for _, timers in ipairs(is_rollback and {} or trial.timers.failing) do
@@ -110,7 +114,7 @@ function M.list(found)
   for _, problem in ipairs(not is_rollback and report.critical or {}) do
     list[#list + 1] = reviews.summary(problem)
   end
-  if found.trial then add_trial(list, found.trial, is_rollback) end
+  if found.trial then add_trial(list, found, is_rollback) end
   return list
 end
 
