@@ -182,7 +182,8 @@ void settings_propose(struct host *host, struct waiter *waiter, struct slice arg
                          "these are settings of a node: ask that node itself");
     if (code == ERROR_OK && !host->replica.system.initialised)
         code = error_set(&error, ERROR_UNAVAILABLE,
-                         "the cluster has no app yet, with which its settings come");
+                         "the cluster has no app yet: to change a setting before `moonclave deploy "
+                         "--first`, restart the nodes with it as a flag or in their config files");
     if (code == ERROR_OK) code = level_check_settings(host, &change, &error);
     if (code != ERROR_OK) {
         reject(host, waiter, &error);

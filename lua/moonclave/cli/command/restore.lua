@@ -481,10 +481,11 @@ return {
   help = [[
 Replaces the data of a running cluster with a backup. The cluster may run any app, or none yet.
 All nodes switch at the same log index to the backup's state, SQL tables, app, app config and
-idempotency keys. A backup of another cluster also restores its settings, but never raises
-state_bytes_max. The cluster keeps its own members, policy_* settings and log, and ctx.index and
-ctx.term continue far above the backup's values. All sessions end, so a command that is retried in a
-session is rejected with session_expired rather than applied twice.
+idempotency keys. A backup of another cluster also restores its settings, but raises
+state_bytes_max only in a cluster without an app. The cluster keeps its own members, policy_*
+settings and log, and ctx.index and ctx.term continue far above the backup's values. All sessions
+end, so a command that is retried in a session is rejected with session_expired rather than applied
+twice.
 
 The command first verifies FILE, shows what will be replaced, and asks for confirmation. The cluster
 keeps working until the switch, and nothing changes if the restore fails before then. As in a
@@ -608,6 +609,13 @@ The exit code is 70 if a file is damaged.
     end
     local path, reader, about = backup.path, backup.reader, backup.about
     print_what_is_replaced(cluster, status, about)
+    if options.settings == "cluster" and not has_app(status) then
+      fail(
+        "conflict",
+        "nothing was restored: a cluster without an app has no settings to keep. Leave out "
+          .. "--settings, and use `moonclave config set` after the restore"
+      )
+    end
     local settings = plan_settings(
       node or cluster,
       status,

@@ -72,6 +72,8 @@ describe("a cluster without an app", function()
     c:launch()
     await_waiting(c)
     assert.matches("a setting is missing", run(c, 1, "deploy", app, "--first", "--yes"))
+    local set = { "config", "set", "command_steps_max=20000000", "--timeout=1" }
+    assert.matches("restart the nodes with it", run(c, 1, table.unpack(set)))
     c:kill "n1"
     cluster.write_file(
       config,
@@ -141,6 +143,8 @@ describe("a cluster without an app", function()
     c:join("n4", "n1")
     c:join("n5", "n1")
     c:wait_for_members("n1", "n1 voter, n2 voter, n3 voter, n4 voter, n5 voter")
+    local rejected = run(c, 1, "restore", backup, "--settings=cluster", "--yes")
+    assert.matches("no settings to keep", rejected)
     local text = run(c, 0, "restore", backup, "--yes")
     assert.matches("voters: .* from n1, n2, n3, n4, n5 to n%d, n%d, n%d\n", text)
     cluster.eventually(
