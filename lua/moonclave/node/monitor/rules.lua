@@ -42,7 +42,8 @@ local LONG_WAL_BYTES = 64 * MIB -- the same as in src/rows/file/freeze.c
 local HALTED = "has stopped applying: it crashed twice on one entry. Give it what it lacks, "
   .. "such as memory, and restart it"
 local WIPED = "has lost its data: remove it and let it join again. "
-  .. "If the policy should do that, the node must not be drained"
+  .. "If the policy should do that, the node must not be drained. "
+  .. "If most voters have lost their data, see `moonclave help repair recover`"
 
 -- Returns the formatted text if the condition holds.
 local function when(condition, format, ...) return condition and format:format(...) end
