@@ -8,6 +8,8 @@ local printer = require "moonclave.base.printer"
 local sql = require "moonclave.cli.sql"
 
 local PAGE_KEYS = 500
+-- A node shows no pages while it runs a long command.
+local BUSY_ATTEMPTS_MAX, BUSY_PAUSE_S = 300, 0.1
 local COUNTED_ROWS_MAX = 1000000 -- limits the time that counting the rows of a table takes
 
 local M = {}
@@ -22,7 +24,12 @@ end
 function M:page(path, options)
   options.path = channel.array(path)
   local where = collections.merge({ again = true }, self.cluster:where())
-  local page, err = self.cluster.client:rpc("state/page", options, where)
+  local page, err
+  for _ = 1, BUSY_ATTEMPTS_MAX do
+    page, err = self.cluster.client:rpc("state/page", options, where)
+    if not err or err.code ~= "unavailable" then break end
+    self.cluster.sleep(BUSY_PAUSE_S)
+  end
   if err and err.code ~= "not_found" then self.cluster.explain_call(err, "state/page") end
   return page
 end
