@@ -540,6 +540,7 @@ describe("a cluster's state", function()
       ["for k in range(state.items, { from = 'k01199', after = 'k00001' }) do print(k) end"] = "k01199\nk01200",
       ["(at(state.items, 2)), (next(state.items, 'k00004')), table.concat(state.list)"] = "k00002\nk00005\nab",
       ["require 'moonclave.json'.encode(state.odd.empty)"] = "[{},[],{}]",
+      ["require 'moonclave.json'.decode_plain '[7]'[1]"] = "7",
       ["local list = copy(state.list) list[1] = 'x' return list[1], state.list[1]"] = "x\na",
       ["json(echo{ list = state.list })"] = '{"list":["a","b"]}',
       ["select(2, json(state.items):gsub('n', ''))"] = "1200",

@@ -59,6 +59,7 @@ function M.install(env, folder)
     -- This encoder needs the metatables that tell an empty object from an empty list.
     [json] = {
       decode = json.decode,
+      decode_plain = json.decode_plain,
       encode = function(value) return json.encode(state.plain(value)) end,
     },
   }
