@@ -123,6 +123,7 @@ class Reader:
                 return pack_string(decode_base64(text))
             if tag == "$float":
                 require(text in ("inf", "-inf", "nan"))
+                require(text != "nan" or self.keeps_nulls)  # json_to_value rejects NaN.
                 return pack_float(float(text))
         by_key = {utf8(key): value for key, value in members}
         require(len(by_key) == len(members) and not any(b"\0" in key for key in by_key))

@@ -23,9 +23,12 @@
 
 /* Appends one canonical msgpack value. Fails with BAD_REQUEST ("line 3 column 7: ...") for invalid
  * JSON, a number that a float cannot hold, NUL in a key, a duplicate key or invalid base64. `out`
- * is then unchanged. */
+ * is then unchanged. This is for a client's text, so NaN fails too: it would pass an app's checks
+ * such as `if amount < 0 or amount > balance then reject() end`. */
 enum error_code json_to_value(struct slice json, struct buffer *out, struct error *error);
 /* Like json_to_value, but a null in an object is kept as nil. Apps and admin actions use this. */
+enum error_code json_to_arguments(struct slice json, struct buffer *out, struct error *error);
+/* Like json_to_arguments, but accepts NaN. This is the reverse of json_from_value. */
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error);
 /* Like json_to_data, but "$bytes", "$bytes:..." and "$float" are ordinary keys. */
 enum error_code json_to_plain_data(struct slice json, struct buffer *out, struct error *error);
@@ -33,6 +36,9 @@ enum error_code json_to_plain_data(struct slice json, struct buffer *out, struct
  * integer has become a float. */
 enum error_code json_to_data_noting(struct slice json, bool *rounded, struct buffer *out,
                                     struct error *error);
+
+/* The type of the functions above that have three parameters. */
+typedef enum error_code json_converter(struct slice json, struct buffer *out, struct error *error);
 
 struct json_cost {
     size_t bytes;  /* of memory, besides those of the strings */

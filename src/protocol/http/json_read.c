@@ -22,6 +22,7 @@
 struct reading {
     bool nulls;    /* A null in an object stays as nil, instead of being left out with its key. */
     bool plain;    /* No object is a tag. */
+    bool nan;      /* The tag for NaN is accepted. */
     bool *rounded; /* If this is not null, integers may lose digits. */
 };
 
@@ -216,6 +217,8 @@ static bool write_tagged_float(struct reader *reader, size_t offset)
     const struct slice name = reader->last_string;
     if (!slice_is_listed(name, "inf, -inf, nan"))
         return reject(reader, offset, "the string of \"$float\" must be inf, -inf or nan");
+    if (slice_is(name, "nan") && !reader->how.nan)
+        return reject(reader, offset, "a request cannot hold NaN: send null or a string");
     mp_write_float(reader->out, slice_is(name, "nan")   ? NAN
                                 : slice_is(name, "inf") ? INFINITY
                                                         : -INFINITY);
@@ -389,9 +392,14 @@ enum error_code json_to_value(struct slice json, struct buffer *out, struct erro
     return read_json(json, (struct reading){0}, out, error);
 }
 
-enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error)
+enum error_code json_to_arguments(struct slice json, struct buffer *out, struct error *error)
 {
     return read_json(json, (struct reading){.nulls = true}, out, error);
+}
+
+enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error)
+{
+    return read_json(json, (struct reading){.nulls = true, .nan = true}, out, error);
 }
 
 enum error_code json_to_plain_data(struct slice json, struct buffer *out, struct error *error)
@@ -402,6 +410,6 @@ enum error_code json_to_plain_data(struct slice json, struct buffer *out, struct
 enum error_code json_to_data_noting(struct slice json, bool *rounded, struct buffer *out,
                                     struct error *error)
 {
-    const struct reading how = {.nulls = true, .rounded = rounded};
+    const struct reading how = {.nulls = true, .nan = true, .rounded = rounded};
     return read_json(json, how, out, error);
 }

@@ -266,7 +266,10 @@ extern const luaL_Reg crypto_functions[];
 int types_checker(lua_State *L);
 
 /* ---- request.c ---- */
-int request_json(lua_State *L); /* request:json() */
+/* request:json() and response:json(), which read plain JSON. */
+int request_json(lua_State *L);
+/* Like request_json, but reads the tags for bytes and infinities. This is for a declared body. */
+int request_declared_json(lua_State *L);
 /* Pushes a function and its two arguments for a thread to run. Fails with BAD_REQUEST for an
  * invalid percent escape. */
 enum error_code request_push(lua_State *L, const struct route *route,

@@ -210,8 +210,8 @@ int response_write(lua_State *L)
 
 /* ---- the request as a handler sees it ---- */
 
-/* request:json([default]) -> value; or nil, err */
-int request_json(lua_State *L)
+/* (request, [default]) -> value; or nil, err */
+static int parse_body(lua_State *L, json_converter *convert)
 {
     struct api *api = vm_of(L)->api;
     luaL_checktype(L, 1, LUA_TTABLE);
@@ -230,12 +230,22 @@ int request_json(lua_State *L)
         type = value_text(L, -1);
     buffer_clear(&api->scratch);
     enum error_code code = http_check_charset(type, &error);
-    if (code == ERROR_OK) code = json_to_data(body, &api->scratch, &error);
+    if (code == ERROR_OK) code = convert(body, &api->scratch, &error);
     struct mp_reader reader = mp_reader_of(buffer_slice(&api->scratch));
     if (code == ERROR_OK && value_push_data(L, &reader) && !lua_isnil(L, -1)) return 1;
     const char *text =
         lua_pushfstring(L, "the body is not the JSON that was expected: %s", error.text);
     return cluster_push_failure(L, ERROR_BAD_REQUEST, text);
+}
+
+int request_json(lua_State *L)
+{
+    return parse_body(L, json_to_plain_data);
+}
+
+int request_declared_json(lua_State *L)
+{
+    return parse_body(L, json_to_arguments);
 }
 
 static void set_string(lua_State *L, const char *name, struct slice value)

@@ -224,6 +224,7 @@ static void open_libraries(lua_State *L)
         {"library", library_chunk},
         {"resume_handler", exchange_resume},
         {"json", request_json},
+        {"declared_json", request_declared_json},
         {"key", ranges_key},
         {"unkey", ranges_unkey},
         {"checker", types_checker},

@@ -30,8 +30,8 @@ struct call {
 
 /* ---- requests for the host ---- */
 
-static enum error_code read_json(const struct call *call, bool keeps_nulls, struct buffer *out,
-                                 struct error *error)
+static enum error_code read_json(const struct call *call, json_converter *convert,
+                                 struct buffer *out, struct error *error)
 {
     const struct http_request *http = call->http;
     if (client_memory_check_json(call->server, http->body, error) != ERROR_OK) return error->code;
@@ -40,7 +40,7 @@ static enum error_code read_json(const struct call *call, bool keeps_nulls, stru
     if (code == ERROR_OK) code = http_check_charset(type, error);
     struct error why;
     if (code != ERROR_OK) return code;
-    code = keeps_nulls ? json_to_data(http->body, out, &why) : json_to_value(http->body, out, &why);
+    code = convert(http->body, out, &why);
     return code == ERROR_OK ? code
                             : error_set(error, code, "the body, read as JSON: %.400s", why.text);
 }
@@ -56,6 +56,16 @@ static struct slice declared_argument(const struct fsm *fsm, struct slice functi
         mp_map_get(fsm_declarations(fsm), text, &form) && mp_map_get(form, "arguments", &form) &&
         slice_to_text(argument, text, sizeof text) && mp_map_get(form, text, &form);
     return is_found ? form : (struct slice){0};
+}
+
+/* Returns true for a module's command `work`, with which workers report the results of actions.
+ * Those may hold NaN, like the results of the actions in api.lua. */
+static bool takes_answers(const struct fsm *fsm, struct slice function)
+{
+    const struct slice suffix = slice_text(".work");
+    return function.size > suffix.size &&
+           slice_equal(slice_from(function, function.size - suffix.size), suffix) &&
+           declared_argument(fsm, function, slice_text("answers")).size > 0;
 }
 
 /* Writes the parameters that `arguments` has kept. A parameter becomes a list if it is repeated, or
@@ -110,7 +120,8 @@ static enum error_code write_call(const struct call *call, struct slice argument
         code = error_set(error, ERROR_BAD_REQUEST,
                          "arguments are in the body or in the query string, not in both");
     } else if (body.size > 0) {
-        code = read_json(call, true, out, error);
+        const bool allows_nan = takes_answers(call->server->fsm, function);
+        code = read_json(call, allows_nan ? json_to_data : json_to_arguments, out, error);
     } else if (arguments.size > 0) {
         write_parameters(call, function, arguments, out);
     } else {
@@ -213,7 +224,7 @@ static enum error_code submit_many(const struct call *call, struct slice as_user
     struct request options = {.kind = REQUEST_QUERY, .as_user = as_user};
     struct buffer list = {0};
     enum error_code code = options_read_query(call->http->query, &options, NULL, error);
-    if (code == ERROR_OK) code = read_json(call, true, &list, error);
+    if (code == ERROR_OK) code = read_json(call, json_to_arguments, &list, error);
     if (code == ERROR_OK)
         code = live_begin_many(call->connection, &options, buffer_slice(&list), error);
     buffer_deinit(&list);
@@ -276,7 +287,7 @@ static enum error_code browse(const struct call *call, struct error *error)
         return error_set(error, ERROR_BAD_REQUEST,
                          "this path has no parameters: send the options as a JSON body");
     enum error_code code =
-        call->http->body.size > 0 ? read_json(call, false, &asked, error) : ERROR_OK;
+        call->http->body.size > 0 ? read_json(call, json_to_value, &asked, error) : ERROR_OK;
     if (code == ERROR_OK)
         code = browse_state(call->connection->base.server, buffer_slice(&asked), &page, error);
     if (code == ERROR_OK)

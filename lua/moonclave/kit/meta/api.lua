@@ -185,9 +185,10 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---  queries receive it as `ctx.user`.
 local request = {}
 
----Parses the request body as JSON. An object of the form `{"$bytes": BASE64}` is decoded to a
----binary string. At every depth, JSON's null becomes [`null`](apps.md#null), which conditions treat
----as true. To get nil instead, [declare the body](routes.md#declared-routes).
+---Parses the request body as [plain JSON](routes.md#json-from-outside), in which
+---`{"$bytes": BASE64}` is an ordinary table. At every depth, JSON's null becomes
+---[`null`](apps.md#null), which conditions treat as true. To get bytes and nil instead,
+---[declare the body](routes.md#declared-routes).
 ---@param default? any The value to return for an empty body, as in `request:json({})`.
 ---@return any value The decoded body, or nil if there is an error.
 ---@return moonclave.error? err An error if the body is invalid, is null, or is empty and there is

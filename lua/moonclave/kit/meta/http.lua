@@ -34,8 +34,9 @@ local http = {}
 ---@field headers table<string, string> The response headers, by lowercase name. The values of a
 ---  repeated header are joined into one string.
 ---@field body string The response body.
----@field json fun(self): any, moonclave.error? Parses the response body as JSON, in which null
----  becomes [`null`](apps.md#null). It returns nil and an error if the body is invalid.
+---@field json fun(self): any, moonclave.error? Parses the response body as
+---  [plain JSON](routes.md#json-from-outside), in which null becomes [`null`](apps.md#null).
+---  It returns nil and an error if the body is invalid.
 
 ---Sends an HTTP request, and waits for the response while other handlers keep running. The request
 ---is aborted if its caller is cancelled.

@@ -67,7 +67,8 @@ function jwt.verify(token, options) end
 
 ---Returns a signed JSON Web Token. The claims `iat`, `exp`, `iss` and `aud` are added according to
 ---the options. The token is not encrypted, so anyone who has it can read its claims.
----@param claims table The claims to include, such as `{ sub = "ada" }`.
+---@param claims table The claims to include, such as `{ sub = "ada" }`. A string that is not valid
+---  UTF-8, an infinity or NaN raises an error.
 ---@param options moonclave.jwt.options The signing key and the lifetime of the token.
 ---@return string
 function jwt.sign(claims, options) end

@@ -34,6 +34,9 @@ function json.encode(value) end
 ---JSON's null becomes `null`. Keys and nesting have the same
 ---[restrictions as in a request](http.md#json-encoding), so a key in UTF-8 that has a zero byte
 ---cannot be read back from the output of `json.encode`.
+---
+---The result can hold NaN, so use `json.decode_plain` for
+---[text from outside](routes.md#json-from-outside).
 ---@param text string The JSON text to parse.
 ---@return any value The decoded value, or nil if the text is invalid.
 ---@return string? problem In the state machine, this is always "the text is not JSON". Elsewhere,
@@ -47,8 +50,8 @@ function json.decode(text) end
 ---@return string
 function json.encode_plain(value) end
 
----Parses JSON like `json.decode`, but treats `$bytes` and `$float` as ordinary keys. This function
----is not available in `fsm.lua`.
+---Parses JSON like `json.decode`, but treats `$bytes` and `$float` as ordinary keys. Use it for
+---text from outside. This function is not available in `fsm.lua`.
 ---@param text string The JSON text to parse.
 ---@return any value The decoded value, or nil if the text is invalid.
 ---@return string? problem The reason why the text is invalid.

@@ -597,7 +597,8 @@ end
 ---  any }
 ---@alias moonclave.sim.exchange { done: boolean, response: moonclave.sim.response? }
 
----The request that api.lua has passed to http.request. Header names are in lower case.
+---The request that api.lua has passed to http.request. Header names are in lower case. `json`
+---reads plain JSON, as another service would.
 ---@alias moonclave.sim.call { method: string, url: string, headers: table, body: string, json: fun(self: table): any }
 
 ---@class moonclave.sim.answer

@@ -56,18 +56,20 @@ end
 
 -- ---- messages ----
 
-local function json_of(field)
+local function json_of(field, decode)
   return function(message)
-    local value, why = json.decode(message[field])
+    local value, why = decode(message[field])
     if why then error(why, 2) end
     if value == core.null then return nil end
     return value
   end
 end
 
-local Call, Event =
-  { __index = { json = json_of "body" } }, { __index = { json = json_of "data" } }
-local Response = { __index = { json = json_of "body" } }
+-- A spec reads a node's responses and events as a client library does. It reads a call in the place
+-- of another service, which does not know the tags for bytes and floats.
+local Response = { __index = { json = json_of("body", json.decode) } }
+local Event = { __index = { json = json_of("data", json.decode) } }
+local Call = { __index = { json = json_of("body", json.decode_plain) } }
 
 -- Returns the header lines and the body of a request or a response. `headers` holds defaults, which
 -- the message may override.

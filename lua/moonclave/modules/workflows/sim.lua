@@ -30,7 +30,7 @@ local function http_module(http)
       or answer
   end
   local function body_of(response)
-    local value, why = json.decode(response.body)
+    local value, why = json.decode_plain(response.body)
     return value, why and { message = why }
   end
   return api_module(

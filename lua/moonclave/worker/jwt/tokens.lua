@@ -101,7 +101,7 @@ end
 
 local function decode_object(part)
   local text = base64.decode_url(part)
-  return text and text:find "^%s*{" and json.decode(text)
+  return text and text:find "^%s*{" and json.decode_plain(text)
 end
 
 local function is_for(audience, named)
@@ -253,8 +253,8 @@ function M.sign(claims, options)
     all[claim] = value
   end
   local signed = base64.encode_url(
-    json.encode { alg = name, typ = "JWT", kid = options.key_id }
-  ) .. "." .. base64.encode_url(json.encode(all))
+    json.encode_plain { alg = name, typ = "JWT", kid = options.key_id }
+  ) .. "." .. base64.encode_url(json.encode_plain(all))
   local signature = keys.sign(key, algorithm, signed)
     or error("jwt.sign: the key is not private", 2)
   return signed .. "." .. base64.encode_url(signature)

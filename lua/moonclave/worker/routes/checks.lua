@@ -56,7 +56,7 @@ local function read_body(request, form)
   if form.fields and is_form(request) then
     return record_of(assert(forms.parse_query(request.body)), form)
   end
-  local value, err = native.json(request)
+  local value, err = native.declared_json(request)
   if err then error(err) end
   return value
 end

@@ -155,8 +155,9 @@ describe("the JSON codec", function()
     local text = '[{"$float":"nan"},{"$float":"inf"},{"$float":"-inf"}]'
     assert.equal(text, json_of { 0 / 0, 1 / 0, -1 / 0 })
     assert.equal(text, require("moonclave.base.printer").json { 0 / 0, 1 / 0, -1 / 0 })
-    local read = value_of(text)
+    local read = base.unpack(assert(http.json_to_data(text)))
     assert.same({ true, math.huge, -math.huge }, { read[1] ~= read[1], read[2], read[3] })
+    assert.matches("line 1 column 3: a request cannot hold NaN", rejected(text))
     assert.matches("must be inf, %-inf or nan", rejected '{"$float":"1.5"}')
   end)
 
