@@ -24,7 +24,54 @@ local METHODS = {
 local ANY, STRING = object(), { type = "string" }
 local ANY_CONTENT = { ["*/*"] = { schema = ANY } }
 local ROWS = { type = "array", items = { type = "object", additionalProperties = true } }
-local TAGGED_BYTES = { ["$ref"] = "#/components/schemas/Bytes" }
+local SCHEMAS = "#/components/schemas/"
+local TAGGED_BYTES = { ["$ref"] = SCHEMAS .. "Bytes" }
+
+-- ---- names: code generators turn them into the names of functions and types ----
+
+local function hex_of(character) return ("%02X"):format(character:byte()) end
+local function in_ascii(name) return (name:gsub("[\128-\255]", hex_of)) end
+local function folded(name) return (name:lower():gsub("%W", "")) end
+
+-- Returns six hexadecimal digits of the text's FNV-1a hash.
+local function short_hash(text)
+  local value = 0x811c9dc5
+  for i = 1, #text do
+    value = (value ~ text:byte(i)) * 0x01000193 & 0xffffffff
+  end
+  return ("%06x"):format((value ~ value >> 24) & 0xffffff)
+end
+
+-- Makes the `name` of each item differ from the others in more than case and punctuation. All items
+-- that share a name get a suffix: their `hint`, if they have one, and then a hash of their unique
+-- `identity`. With a counter instead, a new item could take over the name of an old one.
+local function make_distinct(items)
+  repeat
+    local counts, is_distinct = {}, true
+    for _, item in ipairs(items) do
+      counts[folded(item.name)] = (counts[folded(item.name)] or 0) + 1
+    end
+    for _, item in ipairs(items) do
+      if counts[folded(item.name)] > 1 then
+        item.name = item.name .. "_" .. (item.hint or short_hash(item.name .. item.identity))
+        item.hint, is_distinct = nil, false
+      end
+    end
+  until is_distinct
+end
+
+local function capitalized(words)
+  return (in_ascii(words):gsub("%f[%w]%l", string.upper):gsub("%W", ""))
+end
+
+-- A place is an operation, or a value in its request or response. It has the `name` that a record
+-- would get there, such as PlaceCommandArgsItemsItem, and an `identity` that no other place has.
+local function place_in(outer, word)
+  return {
+    name = outer.name .. capitalized(word),
+    identity = ("%s %q"):format(outer.identity, word),
+  }
+end
 
 -- ---- schemas: each is made from a type in its normal form ----
 
@@ -39,6 +86,14 @@ local BOUNDS = {
 }
 
 local function may_be_omitted(declared) return declared.optional or declared.default ~= nil end
+
+local function required_names(record)
+  local required = {}
+  for _, name in ipairs(record.patch and {} or names_of(record.fields)) do
+    if not may_be_omitted(record.fields[name]) then table.insert(required, name) end
+  end
+  return required[1] and required
+end
 
 local function without_repeats(values)
   local list, seen = {}, {}
@@ -65,17 +120,20 @@ local function allow_null(schema)
 end
 
 local schema_of
+local records = {} -- the places of the records, each with its `schema` and the `reference` to it
 
-local function add_fields(schema, record, how)
-  local required = {}
-  schema.properties = object()
+-- Returns a reference to a new schema for the record, because generators for Go and Python only
+-- make types for named schemas. The reference is empty until named_schemas chooses the names.
+local function add_record(record, how, place)
+  local schema = { type = "object", properties = object(), required = required_names(record) }
   for _, name in ipairs(names_of(record.fields)) do
-    local field = record.fields[name]
-    schema.properties[name] = schema_of(field, how, record.patch)
-    required[#required + 1] = not (record.patch or may_be_omitted(field)) and name or nil
+    schema.properties[name] =
+      schema_of(record.fields[name], how, place_in(place, name), record.patch)
   end
-  schema.required = required[1] and required
   if not how.is_result then schema.additionalProperties = how.ignores_unknown or false end
+  place.schema, place.reference = schema, {}
+  table.insert(records, place)
+  return place.reference
 end
 
 -- `how` says where the value is, with these optional fields:
@@ -83,14 +141,15 @@ end
 --   is_text          The value is in a URL or a form, which have neither null nor tagged bytes.
 --   ignores_unknown  Records may have undeclared fields.
 --   bytes_format     The format of bytes in such text.
-function schema_of(declared, how, is_in_patch)
+-- Parameters cannot hold records, and need no `place`.
+function schema_of(declared, how, place, is_in_patch)
   local schema, kind = object(), declared.type
   schema.type = kind ~= "any" and (JSON_TYPES[kind] or kind) or nil
   schema.format = kind == "integer" and "int64" or nil
   if not how.is_result then add_bounds(schema, declared) end
-  if kind == "record" then add_fields(schema, declared, how) end
-  if kind == "list" then schema.items = schema_of(declared.items, how) end
-  if kind == "map" then schema.additionalProperties = schema_of(declared.items, how) end
+  local items = declared.items
+    and schema_of(declared.items, how, place and place_in(place, "item"))
+  schema[kind == "list" and "items" or "additionalProperties"] = items
   local default = nil
   if not (is_in_patch or how.is_result) then default = declared.default end
   if not how.is_text and (declared.optional or default ~= nil) then allow_null(schema) end
@@ -100,6 +159,12 @@ function schema_of(declared, how, is_in_patch)
     local min, max = table.unpack(BOUNDS.bytes)
     local text = { type = "string", nullable = schema.nullable, enum = schema.enum }
     schema = { anyOf = { text, TAGGED_BYTES }, [min] = schema[min], [max] = schema[max] }
+  elseif kind == "record" then
+    -- `nullable` has no effect beside a reference, and in the named schema it would cost the record
+    -- its type: see findings/redocly-nullable-schema-loses-type.sh.
+    local reference = add_record(declared, how, place)
+    if not schema.nullable then return reference end
+    schema = { anyOf = { reference, { enum = { null } } } }
   end
   schema.default = default
   -- An empty Lua table would be encoded as a list.
@@ -159,54 +224,57 @@ local function key_parameter(required)
 end
 
 local function json(schema) return { ["application/json"] = { schema = schema } } end
-local function json_body(schema)
-  return { content = json(schema), required = schema.required and true }
-end
 local function escaped(text)
   return (text:gsub("[^%w._~-]", function(c) return ("%%%02X"):format(c:byte()) end))
 end
 
-local paths, taken = object(), {}
+local paths, ids = object(), {}
+local TAGS = { command = "commands", query = "queries", route = "routes" }
 
--- Code generators turn an id into a function name, so ids must differ in more than case and
--- punctuation.
-local function unique_id(name)
-  local id, plain = name:gsub("%W+", "_"), name:lower():gsub("%W", "")
-  local number = 1
-  while taken[number == 1 and plain or plain .. number] do
-    number = number + 1
-  end
-  taken[number == 1 and plain or plain .. number] = true
-  return number == 1 and id or id .. "_" .. number
+-- Returns the words for a route's names, such as "get/seats/by_id". They come from the pattern,
+-- because the route's template may have the parameters of another route.
+local function words_of(pattern)
+  local method, path = pattern:match "^(%u+) +(.*)$"
+  return method:lower() .. (path == "/" and "/root" or path:gsub("/[:*]", "/by_"))
 end
 
--- Adds an operation, and returns it. `rule` is its access rule.
-local function add(method, path, tag, name, comment, rule)
+-- Adds a command, query or route, and returns its operation and its place. A route's `name` is its
+-- pattern. `rule` is the access rule. The operation gets its id when all operations are known.
+local function add(method, path, kind, name, comment, rule)
   if type(rule) == "string" then rule = { role = rule } end
   if not utf8.len(comment) then comment = comment:gsub("[\128-\255]", "?") end
-  paths[path] = paths[path] or {}
-  paths[path][method] = {
-    operationId = unique_id(name),
-    tags = { tag },
+  local operation = {
+    tags = { TAGS[kind] },
     description = comment ~= "" and comment or nil,
     ["x-role"] = rule.role,
     ["x-callers"] = rule.callers,
     security = rule.role == "public" and { ANY, { token = {} } } or nil,
   }
-  return paths[path][method]
+  paths[path] = paths[path] or {}
+  paths[path][method] = operation
+  local words = kind == "route" and words_of(name) or name
+  local id, identity = in_ascii(words):gsub("%W+", "_"), ("%s %q"):format(kind, name)
+  table.insert(ids, { name = id, hint = kind, identity = identity, operation = operation })
+  local type_name = capitalized(words .. " " .. kind):gsub("^%d", "N%0")
+  return operation, { name = type_name, identity = identity }
 end
 
 -- Queries are described with POST, too: JSON keeps the types of arguments, and a URL does not.
-local function add_call(kind, tag, name, parameters)
+local function add_call(kind, name, parameters)
   local declared, path = app.declare[name] or {}, ("/v1/%s/%s"):format(kind, escaped(name))
-  local operation = add("post", path, tag, name, app.about[kind][name], app.access[tag][name])
-  local result = declared.result and schema_of(declared.result, RESULT)
+  local operation, place =
+    add("post", path, kind, name, app.about[kind][name], app.access[TAGS[kind]][name])
+  local result = declared.result
+      and schema_of(declared.result, RESULT, place_in(place, "result"))
     or kind == "query" and app.sql and app.sql.queries[name] and ROWS
     or ANY
   local fields = declared.arguments
   local arguments = fields and { type = "record", fields = fields, patch = declared.patch }
   operation.parameters = parameters
-  operation.requestBody = json_body(arguments and schema_of(arguments, {}) or ANY)
+  operation.requestBody = {
+    content = json(arguments and schema_of(arguments, {}, place_in(place, "args")) or ANY),
+    required = arguments and required_names(arguments) and true,
+  }
   operation.responses = {
     ["200"] = { description = "The result.", content = json(result) },
     default = { ["$ref"] = "#/components/responses/Failure" },
@@ -236,7 +304,7 @@ local function route_parameters(pattern, template, route)
   end
   for _, name in ipairs(names_of(route.query and route.query.fields or {})) do
     local declared = route.query.fields[name]
-    local schema = schema_of(declared, { is_text = true }, route.query.patch)
+    local schema = schema_of(declared, { is_text = true }, nil, route.query.patch)
     table.insert(parameters, parameter("query", name, nil, schema))
     parameters[#parameters].required = not (route.query.patch or may_be_omitted(declared))
       or nil
@@ -244,19 +312,21 @@ local function route_parameters(pattern, template, route)
   return parameters
 end
 
-local function route_body(route)
+local function route_body(route, place)
   local body, how =
     route.body or route.multipart, { ignores_unknown = route.unknown == "ignore" }
   if not body then return { content = ANY_CONTENT } end
   how.is_text = route.multipart or body.type == "string" or body.type == "bytes"
   how.bytes_format = "binary"
-  local schema = schema_of(body, how)
+  local schema = schema_of(body, how, place_in(place, "body"))
   local media_type = route.multipart and "multipart/form-data"
     or body.type == "string" and "text/plain"
     or body.type == "bytes" and "application/octet-stream"
     or "application/json"
   -- An empty body stands for an empty record or an empty string.
-  local is_needed = body.type ~= "record" and not how.is_text or schema.required or body.min
+  local is_needed = body.type ~= "record" and not how.is_text
+    or body.fields and required_names(body)
+    or body.min
   return {
     content = { [media_type] = { schema = schema } },
     required = (route.multipart or is_needed and not may_be_omitted(body)) and true or nil,
@@ -264,9 +334,11 @@ local function route_body(route)
 end
 
 -- A handler can return any response, so only a declared status or result has a known form.
-local function route_responses(route)
-  local content = route.result and json(schema_of(route.result, RESULT)) or ANY_CONTENT
+local function route_responses(route, place)
   local is_empty = route.status == 204 or route.status == 205
+  local result = not is_empty and route.result
+  local content = result and json(schema_of(result, RESULT, place_in(place, "result")))
+    or ANY_CONTENT
   local success = { description = "Success.", content = not is_empty and content or nil }
   local other = api.formats_errors and "Any other response."
     or "Any other response. An error that is raised has the schema Failure."
@@ -301,14 +373,13 @@ local function add_route(pattern, comment)
     return table.insert(omitted, "`" .. pattern .. "`")
   end
   method, path = method:lower(), template_of(path)
-  local name = method .. (path == "/" and "/root" or path:gsub("{(.-)}", "by_%1"))
-  local operation = add(method, path, "routes", name, comment, role)
+  local operation, place = add(method, path, "route", pattern, comment, role)
   operation.parameters = route_parameters(pattern, path, route)
   if method ~= "get" and method ~= "head" then
     table.insert(operation.parameters, key_parameter(keyed[pattern]))
   end
-  operation.requestBody = has_body and route_body(route) or nil
-  operation.responses = route_responses(route)
+  operation.requestBody = has_body and route_body(route, place) or nil
+  operation.responses = route_responses(route, place)
 end
 
 -- Returns the line at which a route's table begins, if the file has it as `["PATTERN"] = {`.
@@ -337,7 +408,7 @@ local function add_routes()
   end
 end
 
-local function failure_schema()
+local function error_schema()
   local lines = { "A code of the app, or one of these:", "" }
   for _, row in ipairs(errors) do
     if row[2] ~= 200 then lines[#lines + 1] = ("- `%s` (%d): %s"):format(table.unpack(row)) end
@@ -345,35 +416,52 @@ local function failure_schema()
   local code = { type = "string", description = table.concat(lines, "\n") }
   return {
     type = "object",
-    required = { "error" },
-    properties = {
-      error = {
-        type = "object",
-        required = { "code" },
-        properties = { code = code, message = STRING },
-        additionalProperties = true,
-      },
-    },
+    required = { "code" },
+    properties = { code = code, message = STRING },
+    additionalProperties = true,
   }
 end
 
+-- Returns all named schemas, and completes the references to the records. A record's name always
+-- contains Command, Query or Route, so it differs from the fixed names.
+local function named_schemas()
+  local schemas = {
+    Failure = {
+      type = "object",
+      required = { "error" },
+      properties = { error = { ["$ref"] = SCHEMAS .. "FailureError" } },
+    },
+    FailureError = error_schema(),
+    Bytes = {
+      description = "Bytes that need not be UTF-8, in base64.",
+      type = "object",
+      required = { "$bytes" },
+      properties = { ["$bytes"] = { type = "string", format = "byte" } },
+      additionalProperties = false,
+    },
+  }
+  make_distinct(records)
+  for _, record in ipairs(records) do
+    schemas[record.name], record.reference["$ref"] = record.schema, SCHEMAS .. record.name
+  end
+  return schemas
+end
+
 for _, name in ipairs(app.commands) do
-  add_call(
-    "command",
-    "commands",
-    name,
-    { key_parameter(keyed[name] or keyed[""]), shared "timeout" }
-  )
+  add_call("command", name, { key_parameter(keyed[name] or keyed[""]), shared "timeout" })
 end
 for _, name in ipairs(app.queries) do
   add_call(
     "query",
-    "queries",
     name,
     { shared "consistency", shared "timeout", shared "wait", shared "after" }
   )
 end
 add_routes()
+make_distinct(ids)
+for _, id in ipairs(ids) do
+  id.operation.operationId = id.name
+end
 
 local summary = "Every node of the cluster takes every request."
 if omitted[1] then
@@ -394,19 +482,10 @@ return {
   security = { { token = {} }, ANY },
   components = {
     parameters = PARAMETERS,
-    schemas = {
-      Failure = failure_schema(),
-      Bytes = {
-        description = "Bytes that need not be UTF-8, in base64.",
-        type = "object",
-        required = { "$bytes" },
-        properties = { ["$bytes"] = { type = "string", format = "byte" } },
-        additionalProperties = false,
-      },
-    },
+    schemas = named_schemas(),
     responses = {
       Failure = {
-        content = json { ["$ref"] = "#/components/schemas/Failure" },
+        content = json { ["$ref"] = SCHEMAS .. "Failure" },
         description = "429, 503: this attempt was not applied; retry. 504: perhaps applied, "
           .. "whatever the code; retry with the same Idempotency-Key. Once a route's command may "
           .. "have been applied, an error with the status 429, 503 or 507 becomes a 504.",

@@ -47,16 +47,16 @@ type Post = App["routes"]["POST /boards/:number"];
 const { boards } = new Api({ baseUrl: "http://127.0.0.1:%d" });
 
 const body: Post["body"] = { text: "milk", color: "red", due: null };
-const note: Post["result"] = (await boards.postBoardsById(7, body)).data;
-await boards.postBoardsById(note.board, { text: "tea" });
+const note: Post["result"] = (await boards.postBoardsByNumber(7, body)).data;
+await boards.postBoardsByNumber(note.board, { text: "tea" });
 const { data } = await boards.getBoardsById("7", { at: [2, 1] });
 console.log(JSON.stringify(note), data.map(note => note.text).join());
 
 const show = (response: Response) => console.log(response.status);
 // @ts-expect-error
-await boards.postBoardsById("seven", body).catch(show);
+await boards.postBoardsByNumber("seven", body).catch(show);
 // @ts-expect-error
-await boards.postBoardsById(7, { text: "a", color: "green" }).catch(show);
+await boards.postBoardsByNumber(7, { text: "a", color: "green" }).catch(show);
 // @ts-expect-error
 await boards.getBoardsById("7", {}).catch(show);
 // @ts-expect-error

@@ -48,6 +48,8 @@ local function arguments(operation)
   return operation.requestBody.content["application/json"].schema
 end
 
+local function reference(name) return { ["$ref"] = "#/components/schemas/" .. name } end
+
 describe("a node", function()
   cluster.it("names the routes that OpenAPI cannot describe #extra", function()
     local c <close> = cluster.new { nodes = 1 }
@@ -87,29 +89,30 @@ describe("a node", function()
       local sell, twin =
         first.paths["/v1/command/sell"].post, first.paths["/v1/query/sell"].post
       assert.same(
-        { "sell", "Sells a seat.", "write" },
+        { "sell_command", "Sells a seat.", "write" },
         { sell.operationId, sell.description, sell["x-role"] }
       )
       assert.same(
-        { "sell_2", "caf?", "read" },
+        { "sell_query", "caf?", "read" },
         { twin.operationId, twin.description, twin["x-role"] }
       )
       assert.same({}, arguments(sell))
-      assert.equal("integer", arguments(first.paths["/v1/query/nap"].post).properties.wait.type)
-      assert.is_false(arguments(first.paths["/v1/query/none"].post).additionalProperties)
+      local schemas = first.components.schemas
+      assert.equal("integer", schemas.NapQueryArgs.properties.wait.type)
+      assert.is_false(schemas.NoneQueryArgs.additionalProperties)
       local id = { type = "integer", format = "int64", minimum = 1, maximum = 9 }
-      local row = {
+      assert.same({
         type = "object",
         additionalProperties = false,
         required = { "id" },
         properties = { id = id },
-      }
+      }, schemas.BookCommandArgsRowsItem)
       assert.same({
         type = "object",
         additionalProperties = false,
         required = { "rows" },
         properties = {
-          rows = { type = "array", items = row, maxItems = 3 },
+          rows = { type = "array", items = reference "BookCommandArgsRowsItem", maxItems = 3 },
           name = { type = "string", minLength = 1, nullable = true, pattern = "^[^\\x00]*$" },
           class = {
             type = "string",
@@ -118,12 +121,13 @@ describe("a node", function()
             nullable = true,
           },
         },
-      }, arguments(first.paths["/v1/command/book"].post))
+      }, schemas.BookCommandArgs)
+      assert.same(reference "BookCommandArgs", arguments(first.paths["/v1/command/book"].post))
       local rejected = c:http("n1", "POST", "/v1/command/book", '{"rows":[{}]}')
       assert.equal(400, rejected.status)
       assert.matches("'rows[1].id' is missing", rejected.body, 1, true)
       assert.equal("a_b", first.paths["/v1/query/a%20b"].post.operationId)
-      assert.matches("`timeout` (504)", json.encode(first.components.schemas.Failure), 1, true)
+      assert.matches("`timeout` (504)", json.encode(schemas.FailureError), 1, true)
 
       cluster.write_file(c.app .. "/fsm.lua", (FSM:gsub("none", "other")))
       cluster.write_file(c.app .. "/api.lua", API)

@@ -386,9 +386,9 @@ describe("api.lua in the test kit", function()
     local c <close> = sim.cluster { app = app.path, nodes = 1 }
     local cleared = { size = sim.null }
     assert.same(cleared, c:request({ path = "/me", json = cleared }):json())
-    local paths = c:request { path = "/v1/openapi.json" }:json().paths
-    for _, operation in ipairs { paths["/v1/command/set"].post, paths["/me"].post } do
-      local size = operation.requestBody.content["application/json"].schema.properties.size
+    local schemas = c:request { path = "/v1/openapi.json" }:json().components.schemas
+    for _, name in ipairs { "SetCommandArgs", "PostMeRouteBody" } do
+      local size = schemas[name].properties.size
       assert.same({ true, { "s", sim.null } }, { size.nullable, size.enum })
     end
   end)
@@ -405,16 +405,20 @@ describe("api.lua in the test kit", function()
         } }]],
     })
     local c <close> = sim.cluster { app = app.path, nodes = 1 }
-    local paths = c:request { path = "/v1/openapi.json" }:json().paths
+    local description = c:request { path = "/v1/openapi.json" }:json()
     local function schema(path)
-      return paths[path].post.responses["200"].content["application/json"].schema
+      return description.paths[path].post.responses["200"].content["application/json"].schema
     end
     local count = { type = "integer", format = "int64" }
     local properties = { all = { type = "array", items = count } }
     assert.same(count, schema "/v1/query/total")
     assert.same(
-      { type = "object", nullable = true, properties = properties, required = { "all" } },
-      schema "/v1/command/add"
+      { type = "object", properties = properties, required = { "all" } },
+      description.components.schemas.AddCommandResult
+    )
+    assert.same(
+      { { ["$ref"] = "#/components/schemas/AddCommandResult" }, { enum = { sim.null } } },
+      schema("/v1/command/add").anyOf
     )
     assert.same({}, schema "/v1/command/reset")
   end)

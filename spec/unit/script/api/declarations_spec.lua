@@ -282,7 +282,11 @@ describe("a declared route", function()
       { ANY, ANY },
       { plain.responses["2XX"].content, plain.responses.default.content }
     )
-    assert.same(BINARY, form.requestBody.content["multipart/form-data"].schema.properties.file)
+    assert.same(
+      { ["$ref"] = "#/components/schemas/PostFormRouteBody" },
+      form.requestBody.content["multipart/form-data"].schema
+    )
+    assert.same(BINARY, description.components.schemas.PostFormRouteBody.properties.file)
     assert.same({ description = "Success." }, form.responses["204"])
     assert.is_nil(form.responses["200"] or form.responses["2XX"])
     assert.same({ ["application/octet-stream"] = { schema = BINARY } }, raw.requestBody.content)
