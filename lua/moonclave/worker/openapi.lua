@@ -334,11 +334,12 @@ local function route_body(route, place)
 end
 
 -- A handler can return any response, so only a declared status or result has a known form.
-local function route_responses(route, place)
-  local is_empty = route.status == 204 or route.status == 205
+-- Otherwise JSON is listed beside all other media types, or generated clients discard the body.
+local function route_responses(route, method, place)
+  local is_empty = route.status == 204 or route.status == 205 or method == "head"
   local result = not is_empty and route.result
-  local content = result and json(schema_of(result, RESULT, place_in(place, "result")))
-    or ANY_CONTENT
+  local content = json(result and schema_of(result, RESULT, place_in(place, "result")) or ANY)
+  if not result then content["*/*"] = { schema = ANY } end
   local success = { description = "Success.", content = not is_empty and content or nil }
   local other = api.formats_errors and "Any other response."
     or "Any other response. An error that is raised has the schema Failure."
@@ -379,7 +380,7 @@ local function add_route(pattern, comment)
     table.insert(operation.parameters, key_parameter(keyed[pattern]))
   end
   operation.requestBody = has_body and route_body(route, place) or nil
-  operation.responses = route_responses(route, place)
+  operation.responses = route_responses(route, method, place)
 end
 
 -- Returns the line at which a route's table begins, if the file has it as `["PATTERN"] = {`.

@@ -279,7 +279,7 @@ describe("a declared route", function()
     local BINARY = { type = "string", format = "binary" }
     assert.same({ 1, ANY }, { #plain.parameters, plain.requestBody.content })
     assert.same(
-      { ANY, ANY },
+      { { ["*/*"] = { schema = {} }, ["application/json"] = { schema = {} } }, ANY },
       { plain.responses["2XX"].content, plain.responses.default.content }
     )
     assert.same(

@@ -156,4 +156,14 @@ describe("the OpenAPI description", function()
       ["get /a"] = { "get_a_route", "GetARouteResult" },
     }, names_in(description_of(fsm, 'add "GET /a"')))
   end)
+
+  it("says that a route without a declared result may return JSON, except to HEAD", function()
+    local api = 'routes["GET /a"], routes["HEAD /a"] = print, print'
+    local route = description_of('add("queries", "get")', api).paths["/a"]
+    assert.same(
+      { ["application/json"] = { schema = {} }, ["*/*"] = { schema = {} } },
+      route.get.responses["200"].content
+    )
+    assert.is_nil(route.head.responses["200"].content)
+  end)
 end)
