@@ -204,13 +204,6 @@ local PARAMETERS = {
     "With stale, the node answers alone and may be out of date.",
     { type = "string", enum = { "linearizable", "lease", "stale" } }
   ),
-  wait = parameter(
-    "query",
-    "wait",
-    "Wait this long for a change, as in 30s. The answer is then "
-      .. "{changed, index, tag}, with result or error if changed is true."
-  ),
-  after = parameter("query", "after", "With wait: the tag of the last answer."),
 }
 
 local function shared(name) return { ["$ref"] = "#/components/parameters/" .. name } end
@@ -451,12 +444,9 @@ end
 for _, name in ipairs(app.commands) do
   add_call("command", name, { key_parameter(keyed[name] or keyed[""]), shared "timeout" })
 end
+-- `wait` is not offered, because the response to a long poll has another form than the result.
 for _, name in ipairs(app.queries) do
-  add_call(
-    "query",
-    name,
-    { shared "consistency", shared "timeout", shared "wait", shared "after" }
-  )
+  add_call("query", name, { shared "consistency", shared "timeout" })
 end
 add_routes()
 make_distinct(ids)

@@ -166,4 +166,14 @@ describe("the OpenAPI description", function()
     )
     assert.is_nil(route.head.responses["200"].content)
   end)
+
+  it(
+    "does not offer long polling, whose response is not the query's result",
+    function()
+      assert.same({
+        { ["$ref"] = "#/components/parameters/consistency" },
+        { ["$ref"] = "#/components/parameters/timeout" },
+      }, description_of('add("queries", "get")').paths["/v1/query/get"].post.parameters)
+    end
+  )
 end)
