@@ -1,10 +1,11 @@
 /*
  * Preloaded into a node, this makes its SQLite look like an older release: it has another number,
- * lacks FTS5, and cannot prepare a compound SELECT of more than five terms.
+ * lacks FTS5, claims to have ICU, and cannot prepare a compound SELECT of more than five terms.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <sqlite3.h>
+#include <string.h>
 
 const char *sqlite3_libversion(void)
 {
@@ -13,8 +14,7 @@ const char *sqlite3_libversion(void)
 
 int sqlite3_compileoption_used(const char *option)
 {
-    (void)option;
-    return 0;
+    return strcmp(option, "ENABLE_ICU") == 0;
 }
 
 int sqlite3_prepare_v2(sqlite3 *db, const char *sql, int size, sqlite3_stmt **statement,

@@ -95,6 +95,12 @@ int sql_put_row(struct sql_connection *writer, const struct row_change *row);
 int sql_find_watched(const struct sql_connection *writer, struct slice changes, uint64_t columns,
                      struct buffer *slots);
 
+/* ---- functions.c ---- */
+/* Returns FORBIDDEN, with advice, unless a SELECT may call this function. Ignores the case. */
+enum error_code sql_check_function(const char *name, struct error *error);
+/* If SQLite was built with ICU, undoes its changes to the allowed functions as far as possible. */
+int sql_restrict_icu(sqlite3 *db);
+
 /* ---- syntax.c ---- */
 /* Returns a static text that says why a SELECT is not supported, or null. The statement has no zero
  * byte. Sets *unites_star if it combines `SELECT *` with UNION ALL. */

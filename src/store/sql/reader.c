@@ -34,6 +34,7 @@
 #define MEMORY_BYTES        (32 << 20) /* more memory for pages and sorting */
 #define MEMORY_DIVISOR      16         /* the sum is at most the node's memory divided by this */
 #define SIMULATED_STEPS_MAX 20000000   /* of SQLite's virtual machine: about a second */
+#define NO_FUNCTION         "no such function: " /* the start of an error of SQLite */
 #define ONLY_SELECT \
     "only SELECT is allowed: commands write rows with ctx.sql.put and ctx.sql.delete"
 /* The most pairs of bytes that one call of a function may compare, which takes some seconds. */
@@ -51,7 +52,7 @@ struct sql_reader {
     sqlite3 *plain;      /* an empty database, on which SQLite's own functions run for call_plain */
     bool is_restricted;  /* the connection has the authorizer */
     int64_t spare_bytes; /* that SQLite may still allocate for the statement */
-    const char *denied;  /* why the authorizer has rejected the statement, or null */
+    struct error denied; /* why the statement is not allowed; FORBIDDEN for a function */
     uint64_t epoch;      /* of the running SELECT */
     bool unites_star;    /* the statement combines `SELECT *` with UNION ALL */
     /* If not null, the authorizer appends the tables for which a `*` stands, each with a zero. */
@@ -250,19 +251,17 @@ static int authorize(void *context, int action, const char *first, const char *s
     (void)view;
     if (is_for_virtual_table(action, first, database)) return SQLITE_OK;
     struct sql_reader *reader = context;
-    const bool reads =
-        action == SQLITE_SELECT || action == SQLITE_RECURSIVE || action == SQLITE_READ;
-    const char *denied = reads || action == SQLITE_FUNCTION ? NULL : ONLY_SELECT;
-    const struct slice function = slice_text(action == SQLITE_FUNCTION ? second : "-");
-    if (slice_is_listed(function, "fts3_tokenizer, load_extension")) denied = ONLY_SELECT;
-    if (slice_is_listed(function, "highlight, snippet")) denied = SQL_NO_EXCERPTS;
-    if (slice_is_listed(function, "json_patch, jsonb_patch"))
-        denied =
-            "json_patch could run for hours without a way to end it: use json_set and json_remove";
     if (reader->starred != NULL && action == SQLITE_READ && strcmp(second, "_number") == 0)
         buffer_append(reader->starred, first, strlen(first) + 1);
-    if (reader->denied == NULL) reader->denied = denied;
-    return denied != NULL ? SQLITE_DENY : SQLITE_OK;
+    if (action == SQLITE_SELECT || action == SQLITE_RECURSIVE || action == SQLITE_READ)
+        return SQLITE_OK;
+    struct error why;
+    const enum error_code code = action == SQLITE_FUNCTION
+                                     ? sql_check_function(second, &why)
+                                     : error_set(&why, ERROR_COMMAND_FAILED, ONLY_SELECT);
+    if (code == ERROR_OK) return SQLITE_OK;
+    if (reader->denied.code == ERROR_OK) reader->denied = why;
+    return SQLITE_DENY;
 }
 
 /* Closing may wait for the disk, so it happens outside the mutex, which the event loop takes. */
@@ -283,6 +282,7 @@ static int restrict_connection(struct sql_reader *reader)
     sqlite3 *db = reader->db;
     int status = sqlite3_db_config(db, SQLITE_DBCONFIG_DQS_DML, 0, NULL);
     if (status == SQLITE_OK) status = sqlite3_drop_modules(db, kept);
+    if (status == SQLITE_OK) status = sql_restrict_icu(db);
     if (status == SQLITE_OK) status = sql_define_feed_functions(db, &reader->epoch);
     if (status == SQLITE_OK) status = sql_words_define_functions(db);
     if (status == SQLITE_OK)
@@ -354,14 +354,29 @@ void sql_reader_interrupt(struct sql_reader *reader)
 
 /* ---- a statement ---- */
 
+/* SQLite does not ask the authorizer about a function that it lacks, and reports that only in its
+ * text. A function that is not allowed must get the same error on every build. */
+static enum error_code explain_mistake(struct sql_reader *reader, const char *text,
+                                       struct error *error)
+{
+    const size_t size = strlen(NO_FUNCTION);
+    if (reader->denied.code == ERROR_OK && strncmp(text, NO_FUNCTION, size) == 0 &&
+        sql_check_function(text + size, &reader->denied) == ERROR_OK)
+        return error_set(error, ERROR_COMMAND_FAILED,
+                         "SQLite %s lacks the function %s: install a newer or more complete "
+                         "SQLite, or use another function",
+                         sql_release(), text + size);
+    return error_set(error, ERROR_COMMAND_FAILED, "%s",
+                     reader->denied.code != ERROR_OK ? reader->denied.text : text);
+}
+
 /* COMMAND_FAILED stands for every mistake in the statement. */
-static enum error_code fail(const struct sql_reader *reader, int status, struct error *error)
+static enum error_code fail(struct sql_reader *reader, int status, struct error *error)
 {
     const char *text = reader->db != NULL ? sqlite3_errmsg(reader->db) : sqlite3_errstr(status);
     switch (status & 0xff) {
     case SQLITE_AUTH:
-    case SQLITE_ERROR:
-        return error_set(error, ERROR_COMMAND_FAILED, "%s", reader->denied ? reader->denied : text);
+    case SQLITE_ERROR: return explain_mistake(reader, text, error);
     case SQL_CURSOR_EXPIRED:
         return error_set(error, ERROR_CURSOR_EXPIRED, "%s", error_help(ERROR_CURSOR_EXPIRED));
     case SQL_CURSOR_INVALID:
@@ -397,7 +412,7 @@ static enum error_code begin_statement(struct sql_reader *reader, size_t bytes_m
 {
     reader->spare_bytes = (int64_t)memory_fraction(
         MEMORY_DIVISOR, MEMORY_BYTES + MEMORY_VALUES * (uint64_t)bytes_max);
-    reader->denied = NULL;
+    reader->denied.code = ERROR_OK;
     if (is_file_missing(reader))
         return error_set(error, ERROR_CORRUPT, "%s, or its WAL, was deleted or moved",
                          reader->path);
@@ -895,6 +910,8 @@ enum error_code sql_check_select(struct slice schema, struct slice sql, struct b
                                                : fail(&reader, status, error);
     if (code == ERROR_OK) code = list_columns(statement, true, &columns, error);
     if (code == ERROR_OK) code = write_plan(&reader, statement, out, error);
+    if (code == ERROR_COMMAND_FAILED && reader.denied.code == ERROR_FORBIDDEN)
+        code = error->code = ERROR_FORBIDDEN;
     sqlite3_finalize(statement);
     sqlite3_close(reader.db);
     return code;

@@ -42,11 +42,14 @@ void sql_select_on(struct sqlite3 *db, struct slice select, size_t bytes_max,
                    struct select_outcome *outcome);
 
 /* Prepares the statement of a named query on empty tables of this schema (rows/schema.h),
- * without running it. Appends the rows of EXPLAIN QUERY PLAN. COMMAND_FAILED: it is not valid. */
+ * without running it. Appends the rows of EXPLAIN QUERY PLAN. Returns FORBIDDEN if it calls a
+ * function that no node allows, and COMMAND_FAILED if it is invalid for another reason. */
 enum error_code sql_check_select(struct slice schema, struct slice sql, struct buffer *out,
                                  struct error *error);
 
 /* Returns the release of the SQLite library in use, such as "3.40.1". The text is static. */
 const char *sql_release(void);
+/* Returns true if the library was built with ICU, whose upper and lower convert all of Unicode. */
+bool sql_has_icu(void);
 
 #endif

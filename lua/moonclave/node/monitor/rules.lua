@@ -594,6 +594,10 @@ return {
       "has SQLite %s, %s has %s: the results of SELECTs may differ; install one release",
       server.sqlite, s.id, s.sqlite)
   end },
+  { "sqlite_icu", "node", "note", function(s)
+    return s.sqlite_icu and "has an SQLite with ICU: upper() and lower() in SELECTs also convert "
+      .. "letters outside ASCII, unlike in other builds; install a build without ICU"
+  end },
   { "version", "server", "note", function(s, server)
     return when(s.leads and server.version and server.version ~= s.version,
       "runs %s, %s runs %s", server.version, s.id, s.version)

@@ -59,6 +59,8 @@ describe("a member with an older SQLite", function()
       c:start "n3"
     end
     shows("health", "^healthy: 3 of 3.* has SQLite .*the results of SELECTs may differ")
+    shows("health", "n3 has an SQLite with ICU")
+    assert.not_matches("n[12] has an SQLite with ICU", (select(2, run "health")))
     for _, command in ipairs { "status", "health" } do
       shows(command, "\nn3: Moonclave %S+, level[^,]+, Lua 5%.4%.%d+, SQLite 3%.0%.0")
       shows(command, "\nn1, n2: Moonclave ")

@@ -404,13 +404,17 @@ describe("an ad hoc SQL statement", function()
         "PRAGMA query_only = 0",
         "PRAGMA hard_heap_limit = 1",
         "PRAGMA wal_checkpoint",
-        "SELECT load_extension('x')",
         "SELECT * FROM pragma_database_list",
         "ANALYZE",
         "-- nothing",
       } do
         rejected(400, "only SELECT is allowed", sql(statement))
       end
+      rejected(
+        400,
+        "load_extension is unknown or not allowed",
+        sql "SELECT load_extension('x')"
+      )
       rejected(400, "one statement", sql "SELECT 1; PRAGMA hard_heap_limit = 1")
       for _, name in ipairs { "dbstat", "sqlite_dbpage", "sqlite_stmt" } do
         rejected(400, "no such table", sql("SELECT * FROM " .. name))
