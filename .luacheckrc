@@ -41,6 +41,7 @@ files["lua/moonclave_client"] = { std = "min", read_globals = { "core", "ngx", "
 files["spec/search/workflows/operator/fsm.lua"] = { std = "fsm" }
 files["lua/moonclave_client/neovim.lua"] = { std = "luajit" }
 files["spec"] = { std = "+busted" }
+files["scripts/verify/sqlite"] = { std = "+busted" }
 files["spec/search/workflows/mixed"] = { std = "fsm" }
 files["spec/system/clients/fsm.lua"] = { std = "fsm" }
 files["spec/support/kept/scenario/app/fsm.lua"] = { std = "fsm" }
