@@ -215,7 +215,8 @@ struct host_ports {
                                  struct buffer *declared, struct error *error);
     /* Finds out whether this node can run an app (requests/trial.c), and completes with
      * host_app_tried. `app` is a borrowed msgpack map with the strings `bundle`, `config` and
-     * `declared`. An earlier trial that is still running need not complete. */
+     * `declared`, and the boolean `is_backup`. An earlier trial that is still running need not
+     * complete. */
     void (*try_app)(void *context, uint64_t id, struct slice app);
 
     /* Reports that the machine is about to apply this entry, or with 0 that it has returned. If the

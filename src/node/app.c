@@ -53,7 +53,9 @@ static void begin_trial(void *context)
 {
     struct deferred_bytes *app = context;
     const struct slice sql = string_of(string_of(app->bytes, "declared"), "sql");
-    select_check_start(&app->node->loop, sql, continue_trial, app);
+    const enum forbidden_calls calls =
+        mp_is_true(app->bytes, "is_backup") ? FORBIDDEN_CALLS_PASS : FORBIDDEN_CALLS_FAIL;
+    select_check_start(&app->node->loop, sql, calls, continue_trial, app);
 }
 
 void app_try(void *context, uint64_t id, struct slice app)
@@ -149,7 +151,8 @@ static void check_deployed_selects(struct node *node)
     struct load *load = memory_alloc(sizeof *load);
     *load = (struct load){node, ++node->app_loads};
     node->select_error = (struct error){0};
-    select_check_start(&node->loop, fsm_sql(node->fsm), note_select_error, load);
+    select_check_start(&node->loop, fsm_sql(node->fsm), FORBIDDEN_CALLS_FAIL, note_select_error,
+                       load);
 }
 
 void app_load(struct node *node)
@@ -167,7 +170,8 @@ void app_load(struct node *node)
 }
 
 enum error_code app_check(const struct fsm *fsm, const char *id, struct slice bundle,
-                          uint64_t level, struct buffer *declared, struct error *error)
+                          uint64_t level, enum forbidden_calls calls, struct buffer *declared,
+                          struct error *error)
 {
     struct buffer sql = {0}, names = {0};
     enum error_code code = fsm_declarations_of(fsm, bundle, level, &sql, &names, error);
@@ -175,7 +179,7 @@ enum error_code app_check(const struct fsm *fsm, const char *id, struct slice bu
         struct mp_map map = mp_map_begin(declared);
         mp_write_string(mp_put(&map, "names"), buffer_slice(&names));
         mp_write_string(mp_put(&map, "sql"), buffer_slice(&sql));
-        code = select_check_run(buffer_slice(&sql), error);
+        code = select_check_run(buffer_slice(&sql), calls, error);
         if (code == ERROR_SCRIPT && id != NULL) {
             const struct error why = *error;
             error_set(error, code, "%s cannot load it: %.400s", id, why.text);
@@ -200,7 +204,8 @@ enum error_code app_check_first(const struct node *node, struct slice bundle, st
     const uint64_t initial = options->settings.initial_level;
     const uint64_t level =
         initial != 0 && initial < level_newest() ? level_oldest() : level_newest();
-    enum error_code code = app_check(fsm, NULL, bundle, level, &declared, &why);
+    enum error_code code =
+        app_check(fsm, NULL, bundle, level, FORBIDDEN_CALLS_FAIL, &declared, &why);
     fsm_free(fsm);
     buffer_deinit(&declared);
     return code == ERROR_OK ? code : error_set(error, code, "%s: %s", options->app, why.text);

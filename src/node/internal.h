@@ -148,12 +148,16 @@ void sql_thread_write_sizes(struct node *node, struct buffer *out);
 void sql_thread_close(struct node *node);
 
 /* ---- select_check.c ---- */
+/* What a check does with a SELECT that calls a function which no node allows. An earlier release
+ * may have deployed that SELECT, so it must not prevent a restore or the next level. */
+enum forbidden_calls { FORBIDDEN_CALLS_FAIL, FORBIDDEN_CALLS_PASS };
 /* Prepares the SELECTs of `declared`, which is a result of fsm_sql. Returns SCRIPT for the first
  * one that fails. Any thread may call it. */
-enum error_code select_check_run(struct slice declared, struct error *error);
+enum error_code select_check_run(struct slice declared, enum forbidden_calls calls,
+                                 struct error *error);
 /* Does the same in the background, and calls `done` once on the event loop: before it returns if
  * the app has no tables, and possibly after app_close. Checks may end in any order. */
-void select_check_start(uv_loop_t *loop, struct slice declared,
+void select_check_start(uv_loop_t *loop, struct slice declared, enum forbidden_calls calls,
                         void (*done)(void *context, const struct error *error), void *context);
 
 /* ---- app.c: the scripts ---- */
@@ -161,7 +165,8 @@ void app_open(struct node *node);
 /* See host_ports.check_app. `fsm` gives the settings. `id` names this node in
  * the error for a SELECT, and may be null. */
 enum error_code app_check(const struct fsm *fsm, const char *id, struct slice bundle,
-                          uint64_t level, struct buffer *declared, struct error *error);
+                          uint64_t level, enum forbidden_calls calls, struct buffer *declared,
+                          struct error *error);
 /* Rejects an invalid SELECT in the app of a new cluster. A node that has a cluster, or may join
  * one, must start even if its SQLite is too old for a SELECT that the others have deployed. */
 enum error_code app_check_first(const struct node *node, struct slice bundle, struct error *error);

@@ -150,7 +150,9 @@ static enum error_code check_app(void *context, struct slice bundle, uint64_t le
                                  struct buffer *declared, struct error *error)
 {
     const struct node *node = context;
-    return app_check(node->fsm, node->options->id, bundle, level, declared, error);
+    /* The trial that follows rejects the forbidden calls of a deploy. */
+    return app_check(node->fsm, node->options->id, bundle, level, FORBIDDEN_CALLS_PASS, declared,
+                     error);
 }
 
 void ports_stopped(void *context)

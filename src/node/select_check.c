@@ -17,12 +17,14 @@
 struct select_check {
     uv_work_t work;
     struct buffer declared;
+    enum forbidden_calls calls;
     struct error error;
     void (*done)(void *context, const struct error *error);
     void *context;
 };
 
-enum error_code select_check_run(struct slice declared, struct error *error)
+enum error_code select_check_run(struct slice declared, enum forbidden_calls calls,
+                                 struct error *error)
 {
     struct buffer plan = {0};
     struct slice schema, name, sql;
@@ -36,7 +38,9 @@ enum error_code select_check_run(struct slice declared, struct error *error)
                          sql_release());
     struct mp_reader all = mp_get_pairs(declared, "queries");
     while (code == ERROR_OK && mp_read_string(&all, &name) && mp_read_string(&all, &sql)) {
-        if (sql_check_select(schema, sql, &plan, &why) == ERROR_OK) continue;
+        const enum error_code found = sql_check_select(schema, sql, &plan, &why);
+        if (found == ERROR_OK || (found == ERROR_FORBIDDEN && calls == FORBIDDEN_CALLS_PASS))
+            continue;
         code = error_set(error, ERROR_SCRIPT, "fsm.lua: sql.queries.%.*s: %.300s (SQLite %s)",
                          SLICE_PRINTF(name), why.text, sql_release());
     }
@@ -47,7 +51,7 @@ enum error_code select_check_run(struct slice declared, struct error *error)
 static void run_in_pool(uv_work_t *work)
 {
     struct select_check *check = work->data;
-    (void)select_check_run(buffer_slice(&check->declared), &check->error);
+    (void)select_check_run(buffer_slice(&check->declared), check->calls, &check->error);
 }
 
 static void ended(uv_work_t *work, int status)
@@ -59,7 +63,7 @@ static void ended(uv_work_t *work, int status)
     memory_free(check);
 }
 
-void select_check_start(uv_loop_t *loop, struct slice declared,
+void select_check_start(uv_loop_t *loop, struct slice declared, enum forbidden_calls calls,
                         void (*done)(void *context, const struct error *error), void *context)
 {
     if (!mp_map_get(declared, "tables", &(struct slice){0})) {
@@ -67,7 +71,8 @@ void select_check_start(uv_loop_t *loop, struct slice declared,
         return;
     }
     struct select_check *check = memory_alloc(sizeof *check);
-    *check = (struct select_check){.work.data = check, .done = done, .context = context};
+    *check =
+        (struct select_check){.work.data = check, .calls = calls, .done = done, .context = context};
     buffer_append_slice(&check->declared, declared);
     int failure = uv_queue_work(loop, &check->work, run_in_pool, ended);
     assert(failure == 0);

@@ -19,6 +19,7 @@ local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
 local rocks = require "moonclave.base.rocks"
 local scripts = require "moonclave.cli.deploy.scripts"
+local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
 local space = require "moonclave.cli.deploy.space"
 local storages = require "moonclave.cli.storage"
@@ -312,6 +313,17 @@ local function check_secrets(cluster, app)
     "nothing was sent: %s; --force restores it anyway",
     table.concat(report.problems, "\n")
   )
+end
+
+-- An earlier release may have allowed a function that this one rejects. The nodes do not object to
+-- that, because only the SELECT that calls it will fail.
+local function warn_of_selects(cluster, reader, about)
+  local machine = offline.load_app(reader, about)
+  for _, finding in ipairs(selects.check(machine, (fsm.files(reader:system().bundle)))) do
+    if not finding.note then
+      cluster:print("warning:  a SELECT of the backup's app may fail: " .. finding.text)
+    end
+  end
 end
 
 -- Lets each member load the backup's app, as a deploy does. A cluster that needs a restore may be
@@ -627,6 +639,7 @@ The exit code is 70 if a file is damaged.
       check_secrets(cluster, reader:system())
       check_space(cluster, about, job.without_rows)
     end
+    warn_of_selects(cluster, reader, about)
     local api = try_on_members(cluster, options, reader:system())
     local preview = print_preview(node or cluster, options, backup, status, api)
     local response = {

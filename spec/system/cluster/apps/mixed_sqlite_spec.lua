@@ -1,5 +1,9 @@
--- A cluster in which n3 has an older SQLite (spec/support/old_sqlite.c).
+-- Apps whose SELECTs a node cannot prepare: because n3 has an older SQLite
+-- (spec/support/old_sqlite.c), or because they call a function that is not allowed.
+local base64 = require "moonclave.base64"
 local cluster = require "support.cluster"
+local expect = require "support.expect"
+local fsm = require "moonclave.fsmcore"
 local shell = require "support.shell"
 
 local APP = [[
@@ -83,5 +87,48 @@ describe("a member with an older SQLite", function()
     shows("health", "^degraded: 3 of 3.*n3 cannot prepare a SELECT.*sql.queries.q")
     deploys(PLAIN)
     shows("health", "^healthy")
+  end)
+end)
+
+describe("an app whose SELECT calls a function that is not allowed", function()
+  cluster.it("cannot be deployed, but is restored and runs without that SELECT", function()
+    local good <close> = shell.folder()
+    local bad <close> = shell.folder()
+    shell.write(good.path .. "/fsm.lua", APP:format(nil, PLAIN))
+    shell.write(bad.path .. "/fsm.lua", APP:format(nil, "SELECT soundex(s) FROM t"))
+    local c <close> = cluster.started { app = good.path }
+    local function run(command, ...)
+      return cluster.moonclave(command, "--addr", c:address(c:leader()), ...)
+    end
+    local REASON = "q: the function soundex is unknown or not allowed"
+    assert.matches(REASON, expect.exit(1, run("deploy", bad.path, "--yes", "--force")))
+    local bundle = ('{"bundle":{"$bytes":"%s"}}'):format(base64.encode((fsm.bundle(bad.path))))
+    assert.matches(REASON, c:http(c:leader(), "POST", "/v1/admin/deploy", bundle).body)
+    local data = "--data=" .. c.folder .. "/new"
+    local _, refusal = cluster.moonclave(
+      "start",
+      bad.path,
+      "--id=n1",
+      data,
+      "--addr=127.0.0.1:1",
+      "--peers=n1=127.0.0.1:1"
+    )
+    assert.matches(REASON, refusal)
+
+    -- This makes a backup like that of a release which has allowed the function.
+    local first, second = c.folder .. "/first.backup", c.folder .. "/second.backup"
+    expect.exit(0, run("backup", first))
+    expect.exit(0, cluster.moonclave("restore", first, "--app", bad.path, "--output", second))
+    assert.matches("warning: [^\n]*" .. REASON, expect.exit(0, run("restore", second, "--yes")))
+
+    c:stop "n1"
+    c:start "n1"
+    cluster.eventually("the restarted node reports the SELECT", function()
+      local _, text = run "health"
+      return text:find("n1 cannot prepare a SELECT[^\n]*" .. REASON), text
+    end)
+    assert.equal(200, c:http(c:leader(), "POST", "/v1/command/add", "{}").status)
+    assert.matches(REASON, c:http(c:leader(), "GET", "/v1/query/q").body)
+    expect.exit(0, run("deploy", good.path, "--yes"))
   end)
 end)
