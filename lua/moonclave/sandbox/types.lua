@@ -88,9 +88,14 @@ local function check_names(place, kind, names, declared)
   end
 end
 
-local function check_bounds(place, form)
+-- Returns a whole float such as 1e9 as an integer, and any other value as it is.
+local function whole(value) return math.type(value) and math.tointeger(value) or value end
+
+local function read_bounds(place, form, declared)
   local unit = TYPES[form.type].unit
   for _, name in ipairs { "min", "max" } do
+    form[name] = declared[name]
+    if form.type ~= "number" then form[name] = whole(form[name]) end
     local bound = form[name] or form[name] == nil and 0
     if form.type == "number" then
       if not math.type(bound) or bound - bound ~= 0 then
@@ -106,6 +111,7 @@ end
 local function choices_of(place, form, given)
   local choices = is_list(given) and table.move(given, 1, #given, 1, {}) or {}
   for i = 1, math.max(#choices, 1) do
+    choices[i] = whole(choices[i])
     if (math.type(choices[i]) or type(choices[i])) ~= form.type then
       fail(place, ".one_of must be a list of one or more %ss", form.type)
     end
@@ -120,7 +126,7 @@ local function default_of(place, value, form, depth)
   if type(value) == "userdata" or type(value) == "function" then
     fail(place, ".default must be plain data without null")
   end
-  if type(value) ~= "table" then return value end
+  if type(value) ~= "table" then return form.type == "integer" and whole(value) or value end
   check_depth(place, depth)
   local copy, tag = {}, getmetatable(value)
   for key, item in pairs(value) do
@@ -218,9 +224,8 @@ function normal(place, declared, depth)
   local kind, mark = declared.type:match "^(%l*)(%??)$"
   local names = TYPES[kind] and names_of(declared) or fail_unknown(place, kind)
   check_names(place, kind, names, declared)
-  local form =
-    { type = kind, optional = mark == "?" or nil, min = declared.min, max = declared.max }
-  check_bounds(place, form)
+  local form = { type = kind, optional = mark == "?" or nil }
+  read_bounds(place, form, declared)
   if declared.one_of ~= nil then form.one_of = choices_of(place, form, declared.one_of) end
   if kind == "list" or kind == "map" then
     form.items = items_of(place .. ".items", declared.items, depth)

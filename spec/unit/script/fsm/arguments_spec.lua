@@ -182,6 +182,9 @@ describe("declared arguments", function()
       ["{ type = 'any', nullable = true }"] = ": remove `nullable`",
       ["{ type = 'integer', min = 2, max = 1 }"] = ": min is above max",
       ["{ type = 'integer', min = 0.5 }"] = ".min must be an integer",
+      ["{ type = 'integer', max = 2^63 }"] = ".max must be an integer",
+      ["{ type = 'integer', max = '9' }"] = ".max must be an integer",
+      ["{ type = 'integer', one_of = { 1.5 } }"] = ".one_of must be a list of",
       ["{ type = 'list', max = -1 }"] = ".max must be an integer from 0",
       ["{ type = 'number', max = 1 / 0 }"] = ".max must be a finite number",
       ["{ type = 'string', one_of = {} }"] = ".one_of must be a list of",
@@ -279,6 +282,27 @@ describe("arguments with options", function()
     assert.equal(wrong .. "infinite or NaN", ask("fit", { share = 0 / 0 }))
     assert.same({ big = (1 << 62) + 1 }, ask("fit", { big = (1 << 62) + 1 }))
     assert.matches("must be an integer of at most", ask("fit", { big = (1 << 62) + 2 }))
+  end)
+
+  it("may be declared with whole floats where the type needs integers", function()
+    local function declared(zero, thousand)
+      local source = [[return { commands = { put = function() end },
+        declare = { put = { arguments = {
+          n = { type = "integer", min = ZERO, max = THOUSAND, default = THOUSAND },
+          size = { type = "integer", one_of = { ZERO, THOUSAND } },
+          text = { type = "string", max = THOUSAND },
+          list = { type = "list", items = "integer", min = ZERO, default = { THOUSAND } },
+          share = { type = "number", max = 1e3, default = 1e3 },
+        } } } }]]
+      source = source:gsub("%u+", { ZERO = zero, THOUSAND = thousand })
+      return support.machine(source):names().declare.put.arguments
+    end
+    local floats = declared("0.0", "1e3")
+    assert.same(declared("0", "1000"), floats)
+    for _, value in ipairs { floats.n.max, floats.n.default, floats.list.default[1] } do
+      assert.equal("integer", math.type(value))
+    end
+    assert.equal("float", math.type(floats.share.default))
   end)
 
   it("have their length measured in characters, or in bytes for the type bytes", function()
