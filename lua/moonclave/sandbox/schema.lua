@@ -94,12 +94,12 @@ local function columns_of(place, declared)
     check_name(place .. "." .. name, name, name == "rowid" or name == "oid")
     local options = type(declared[name]) == "table" and declared[name]
       or { type = declared[name] }
+    local form = types.read_column(("fsm.lua: %s.%s"):format(place, name), options.type)
     check_options(
       place .. "." .. name,
       options,
       "type, default, fill, fill_from, computed, references, on_delete and renamed_from"
     )
-    local form = types.read_column(("fsm.lua: %s.%s"):format(place, name), options.type)
     columns[i] = { name = name, type = form.type, optional = form.optional == true }
     columns[i].renamed_from = former_names_of(place .. "." .. name, options.renamed_from)
     indexes.declare_reference(place .. "." .. name, options, columns[i])

@@ -265,8 +265,9 @@ function M.read_column(place, name)
   if kind and kind.is_scalar then return normal(place, name, 0) end
   fail(
     place,
-    ': a type is "boolean", "bytes", "integer", "number" or "string"; %s',
-    "add ? if the value may be missing"
+    ': a type is "boolean", "bytes", "integer", "number" or "string", as in "string?" or '
+      .. '{ type = "integer", default = 0 }. Store a list, a map or a record as JSON text in a '
+      .. '"string" column, or as rows of a second table'
   )
 end
 
