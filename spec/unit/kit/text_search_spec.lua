@@ -1,5 +1,6 @@
 -- Text search in a simulated cluster. spec/system/cluster/storage has a spec for its files.
 local depth = require "support.depth"
+local fsm = require "moonclave.fsmcore"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
@@ -68,6 +69,29 @@ describe("text search", function()
     )
     local weighted = "t_search(words(:text)) WHERE rank MATCH 'bm25(100, 0.1)' ORDER BY rank"
     assert.same({ 1, 2 }, numbers(c, weighted, "ärger"))
+  end)
+
+  it("advises a JOIN for a column that only the searched table has", function()
+    local TAGS = 't.columns.tags = "string?" '
+    local ADVICE = "t_search has only the key, the searched columns and rank: add JOIN t USING"
+    local c <close> = start(TAGS)
+    for statement, is_advised in pairs {
+      ["SELECT tags FROM t_search('a')"] = true,
+      ["SELECT \"tags\" FROM t_search('a')"] = true,
+      ["SELECT n FROM T_Search('a') AS hit ORDER BY hit.Tags"] = true,
+      ["SELECT tag FROM t_search('a')"] = false,
+      ["SELECT hit.title FROM t_search('a')"] = false,
+      ["SELECT hit.tags FROM t"] = false,
+    } do
+      local message = select(2, c:sql(statement)).message
+      assert.matches("no such column", message)
+      assert.equal(is_advised, message:find(ADVICE, 1, true) ~= nil, message)
+    end
+    assert.same({}, c:sql "SELECT t.tags FROM t_search('a') JOIN t USING (box, n)")
+    local machine = fsm.new()
+    machine:load(fsm.bundle { ["fsm.lua"] = APP:format(TAGS) }, {})
+    local _, _, wrong = machine:check_select "SELECT tags FROM t_search('a')"
+    assert.matches(ADVICE, wrong, 1, true)
   end)
 
   it("keeps combining marks in words, but not the variation selector of an emoji", function()

@@ -13,6 +13,7 @@
 #include "store/file.h"
 #include "store/sql/expired.h"
 #include "store/sql/internal.h"
+#include "store/sql/search.h"
 #include "store/sql/select_cache.h"
 
 #include <assert.h>
@@ -442,7 +443,11 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
         status = sql_execute(reader->db, "SELECT 1 FROM sqlite_schema LIMIT 1");
         if (status == SQLITE_OK) status = compile(reader, text, sql.size, statement, &rest);
     }
-    if (status != SQLITE_OK) return fail(reader, status, error);
+    if (status != SQLITE_OK) {
+        fail(reader, status, error);
+        sql_search_advise_join(reader->db, sql, error);
+        return error->code;
+    }
     if (*statement == NULL || !sqlite3_stmt_readonly(*statement) ||
         sqlite3_column_count(*statement) == 0)
         /* VACUUM does not ask the authorizer */

@@ -252,3 +252,30 @@ int sql_search_clear(sqlite3 *db)
     sql_disconnect(&file);
     return execute_and_free(db, &sql);
 }
+
+static bool has_column(sqlite3 *db, const char *table, const char *column)
+{
+    return sqlite3_table_column_metadata(db, NULL, table, column, NULL, NULL, NULL, NULL, NULL) ==
+           SQLITE_OK;
+}
+
+/* SQLite has no code for this error. Its text ends with `column`, `alias.column` or, followed by a
+ * hint, `"column"`. */
+void sql_search_advise_join(sqlite3 *db, struct slice sql, struct error *error)
+{
+    static const char missing[] = "no such column: ";
+    if (strncmp(error->text, missing, strlen(missing)) != 0) return;
+    const struct error cause = *error;
+    const char *name = cause.text + strlen(missing), *dot = strrchr(name, '.');
+    char column[ROWS_NAME_MAX], word[ROWS_NAME_MAX], table[ROWS_NAME_MAX];
+    if (!sql_next_word(slice_text(dot ? dot : name), &(size_t){0}, column)) return;
+    for (size_t at = 0; sql_next_word(sql, &at, word);) {
+        sqlite3_snprintf(sizeof table, table, "%.*s", SLICE_PRINTF(sql_searched_table(word)));
+        if (!has_column(db, table, column) || has_column(db, word, column)) continue;
+        error_set(error, cause.code,
+                  "%s. %s has only the key, the searched columns and rank: add JOIN %s USING "
+                  "(its key), and read %s.%s",
+                  cause.text, word, table, table, column);
+        return;
+    }
+}

@@ -20,6 +20,7 @@
 #define MOONCLAVE_STORE_SQL_SEARCH_H
 
 #include "base/buffer.h"
+#include "base/error.h"
 
 struct sqlite3;
 
@@ -41,6 +42,10 @@ int sql_search_measure(struct sqlite3 *db, struct slice schema, uint64_t *bytes)
 int sql_search_clear(struct sqlite3 *db);
 /* Builds the indexes that ignore accents again, with a tokenizer that other programs have. */
 int sql_search_make_portable(struct sqlite3 *db, struct slice schema);
+
+/* `error` says why SQLite could not prepare `sql`. Adds the advice to join a table, if the error is
+ * about a column of that table which the search index in `sql` lacks. */
+void sql_search_advise_join(struct sqlite3 *db, struct slice sql, struct error *error);
 
 /* Returns false if the schema has a search index, and this process's SQLite lacks FTS5. */
 bool sql_search_is_supported(struct slice schema);
