@@ -124,6 +124,8 @@ static const struct row {
      ": leave out ctx.time, or pass a time since 1970 to ctx.at"},
     {"", ", which is not a rejection",
      ": to reject, write error { code = \"...\", message = \"...\" }"},
+    {"", "must be a list, not a table with names",
+     ". A stored {} becomes a map if you assign t[1]: create a list with moonclave.array {}"},
     /* The declarations of tables. */
     {" has no option `unique`", "renamed_from",
      ". Declare a unique index: indexes = { by_email = { \"email\", unique = true } }"},

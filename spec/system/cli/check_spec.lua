@@ -282,6 +282,31 @@ describe("moonclave check", function()
     )
   end)
 
+  it("says how to make a list of a stored {} whose key 1 was assigned", function()
+    local function first_line(empty, key, result)
+      local app = [[return { declare = { open = { result = %s } }, commands = {
+        open = function(state, _, ctx)
+          local t = %s state.tally = t t[%s] = 0
+          return { tally = t }
+        end } }]]
+      return select(2, check({ ["fsm.lua"] = app:format(result, empty, key) }, "--entries 9"))[1]
+    end
+    for _, result in ipairs { "nil", '{ tally = "any" }' } do
+      assert.matches(
+        "note: open: result.tally reaches clients as a JSON object .* moonclave.array {}",
+        first_line("{}", 1, result)
+      )
+    end
+    assert.matches(
+      "must be a list, .* create a list with moonclave.array {}",
+      first_line("{}", 1, '{ tally = "list" }')
+    )
+    assert.matches("^check: ", first_line("moonclave.array {}", 1))
+    assert.matches("^check: ", first_line("{}", "#t + 1"))
+    assert.matches("^check: ", first_line("{}", "ctx.new_id()"))
+    assert.matches("^check: ", first_line("{}", 1, '{ tally = "map" }'))
+  end)
+
   it("does not take the arguments of a SELECT for its result", function()
     local code, lines = check({
       ["fsm.lua"] = [[return { commands = { pass = function() end },

@@ -174,19 +174,24 @@ end
 
 -- These findings are only notes, because an app may return whatever its clients have stored.
 local function check_json_types(results, findings)
-  for _, name in ipairs(names.of(results.unstable)) do
-    findings[#findings + 1] = {
-      file = "fsm.lua",
-      line = 0,
-      rule = "json type",
-      note = true,
-      text = (
-        "%s: %s is a JSON array in one call and an object in another: "
-        .. "make it with moonclave.object {} or "
-        .. "moonclave.array {}"
-      ):format(name, results.unstable[name]),
-    }
+  local function note(paths, format)
+    for _, name in ipairs(names.of(paths)) do
+      local text = format:format(name, paths[name])
+      findings[#findings + 1] =
+        { file = "fsm.lua", line = 0, rule = "json type", note = true, text = text }
+    end
   end
+  note(
+    results.unstable,
+    "%s: %s is a JSON array in one call and an object in another: "
+      .. "make it with moonclave.object {} or moonclave.array {}"
+  )
+  note(
+    results:numbered_objects(),
+    '%s: %s reaches clients as a JSON object with the keys "1", "2" and so on. If it is a list, '
+      .. "create it with moonclave.array {} instead of {}. If it is a map, declare the result "
+      .. "with types.map"
+  )
 end
 
 local function check_replay(path, files, rules, options, findings, unhealthy)
@@ -198,7 +203,7 @@ local function check_replay(path, files, rules, options, findings, unhealthy)
     findings[#findings + 1] = finding_of(file, "sim.lua", problem)
     return 0
   end
-  local results = json_types.new()
+  local results = json_types.new(app.names.declare)
   local function inspect(machine, time_ms)
     health.run(unhealthy, machine, time_ms, not app.scenario_path)
   end

@@ -1,6 +1,8 @@
 -- Finds results whose JSON type depends on the data. In Lua an empty list and an empty map look the
--- same, and a map with integer keys may happen to have the keys 1..n.
+-- same, and a map with integer keys may happen to have the keys 1..n. Also finds objects that
+-- always have those keys, and were therefore probably meant as lists.
 local collections = require "moonclave.base.collections"
+local names = require "moonclave.base.names"
 
 local M = {}
 
@@ -8,12 +10,13 @@ local M = {}
 local FIELDS_MAX = 16
 
 ---Creates a record of the results that commands and queries have given.
+---@param declare? table  the app's declarations, from machine:names()
 ---@return moonclave.cli.check.json_types
-function M.new()
+function M.new(declare)
   ---@class moonclave.cli.check.json_types
   ---@field unstable table<string, string> for each command or query, the first path whose type has
   ---  changed
-  return setmetatable({ seen = {}, unstable = {} }, { __index = M })
+  return setmetatable({ declare = declare or {}, seen = {}, unstable = {} }, { __index = M })
 end
 
 -- Returns "array" or "object", and whether the table is empty or a map of numbers, which Lua cannot
@@ -28,7 +31,15 @@ local function type_of(t, count)
   return is_object and "object" or "array", count == 0 or is_object and not has_name
 end
 
-local function visit(self, name, path, t)
+local function is_numbered(t, count)
+  for i = 1, count do
+    if t[i] == nil then return false end
+  end
+  return true
+end
+
+-- `form` is the declared type of `t`, or nil.
+local function visit(self, name, path, t, form)
   local keys = collections.keys(t, function(a, b) return tostring(a) < tostring(b) end)
   local seen = self.seen[name .. " " .. path] or {}
   self.seen[name .. " " .. path] = seen
@@ -37,10 +48,15 @@ local function visit(self, name, path, t)
   if seen.array and seen.object and seen.ambiguous then
     self.unstable[name] = self.unstable[name] or path
   end
+  form = form or { type = "any" }
+  if keys[1] and seen.numbered ~= false then
+    seen.numbered = json_type == "object" and form.type == "any" and is_numbered(t, #keys)
+  end
   for _, key in ipairs(keys) do
     local is_field = type(key) == "string" and #keys <= FIELDS_MAX
     if type(t[key]) == "table" then
-      visit(self, name, path .. (is_field and "." .. key or "[]"), t[key])
+      local inner = form.items or form.fields and form.fields[key]
+      visit(self, name, path .. (is_field and "." .. key or "[]"), t[key], inner)
     end
   end
 end
@@ -49,7 +65,20 @@ end
 ---@param name string
 ---@param result any  as the state machine has returned it
 function M:note(name, result)
-  if type(result) == "table" then visit(self, name, "result", result) end
+  local form = (self.declare[name] or {}).result
+  if type(result) == "table" then visit(self, name, "result", result, form) end
+end
+
+---Returns, for each command or query, the first path whose type is not declared, and that was an
+---object with the keys 1..n whenever it was not empty.
+---@return table<string, string>
+function M:numbered_objects()
+  local paths = {}
+  for _, place in ipairs(names.of(self.seen)) do
+    local name, path = place:match "^(.-) (result.*)$"
+    if self.seen[place].numbered then paths[name] = paths[name] or path end
+  end
+  return paths
 end
 
 return M
