@@ -208,6 +208,22 @@ describe("moonclave check", function()
     expect.exit(0, check_api(route:format "x-event"))
   end)
 
+  it("notes a route that allows a larger body than the nodes' settings", function()
+    local function lines_for(mib, comment, flags)
+      local api = [[return { routes = { ["PUT /a"] = { limits = { body_bytes = %d << 20 },
+        handler = function() end } } } -- %s]]
+      local files = { ["fsm.lua"] = machine "", ["api.lua"] = api:format(mib, comment) }
+      return expect.exit(0, check(files, flags))
+    end
+    local lines = lines_for(64)
+    assert.matches("^app/api.lua:2: note: PUT /a .* 2097152 bytes .* entry_bytes_max", lines[1])
+    assert.matches("8388608 bytes .* http_body_bytes_max .*%[body%]$", lines[2])
+    assert.same({ 2, 1 }, { #lines_for(3), #lines_for(2) })
+    assert.equal(1, #lines_for(64, "check: ignore"))
+    shell.write(folder.path .. "/node.lua", "return { entry_bytes_max = 3 << 20 }")
+    assert.equal(1, #lines_for(3, "", "--entries 0 --config node.lua"))
+  end)
+
   it("finds a PATCH route whose body should be a patch", function()
     local route = 'routes["PATCH /a"] = { body = %s, handler = function() return 204 end }'
     for _, body in ipairs { '{ a = "string?" }', '{ a = { type = "integer", default = 1 } }' } do

@@ -59,8 +59,8 @@ end
 
 -- Loads each file in the VM that runs it on a node. Returns whether fsm.lua loads, and the access
 -- rules if api.lua loads too. Runs the health functions on the first state.
-local function check_loading(bundle, config, files, findings, unhealthy)
-  local machine = fsm.new()
+local function check_loading(bundle, options, files, findings, unhealthy)
+  local machine, config = fsm.new(), options.app_config
   local code, text = machine:load(bundle, config or {}, { index = 1, term = 1 })
   if code == "ok" then
     health.run(unhealthy, machine, replay.START_MS, false)
@@ -89,6 +89,7 @@ local function check_loading(bundle, config, files, findings, unhealthy)
   end
   if rules then
     source.check_background(files, rules, machine:names().access or {}, findings)
+    size.check_bodies(report, files, options, findings)
   end
   local served, routes = code == "ok" and machine:names() or {}, report and report.route_types
   collections.append(findings, misspellings(files, served, routes or {}))
@@ -287,14 +288,14 @@ local function report(path, options, findings, files, entries, rules)
 end
 
 -- Returns the findings, the app's files, how many entries were replayed, and the access rules if
--- the app loads. `options` has app, entries, seed and optionally app_config.
+-- the app loads. `options` has app, entries, seed and optionally config and app_config.
 function M.find(bundle, options)
   local files = fsm.files(bundle)
   local findings, entries, unhealthy = {}, 0, {}
   local loads, rules
   local warned = fsm.warnings(function()
     if source.check(files, findings) then
-      loads, rules = check_loading(bundle, options.app_config, files, findings, unhealthy)
+      loads, rules = check_loading(bundle, options, files, findings, unhealthy)
     end
     if loads and options.entries > 0 then
       entries = check_replay(options.app, files, rules, options, findings, unhealthy)
