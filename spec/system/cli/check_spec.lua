@@ -178,6 +178,77 @@ describe("moonclave check", function()
     assert.equal(4, #lines)
   end)
 
+  -- Returns the unknown commands that check finds, as "FILE NAME". `in_module` is the body of a
+  -- module's command.
+  local function unknown_commands(in_app, in_module)
+    local _, _, text = check {
+      ["fsm.lua"] = ([[local fsm = require "moonclave.fsm" { version = 1 }
+        fsm.use("poll", require "poll")
+        for name in ("expire"):gmatch ".+" do fsm.commands[name] = function() end end
+        %s
+        return fsm]]):format(in_app),
+      ["poll.lua"] = ([[return function(_, options)
+        local commands = {}
+        for name in ("close"):gmatch ".+" do commands[name] = function() end end
+        if options.sweeps then function commands.sweep() end end
+        function commands.open(state, _, ctx) %s end
+        return { commands = commands } end]]):format(in_module or ""),
+    }
+    assert.not_matches("%[loading%]", text)
+    local found = {}
+    for file, name in text:gmatch "(%a+)%.lua:%d+: the app has no command `(.-)`" do
+      found[#found + 1] = file .. " " .. name
+    end
+    return table.concat(found, ", ")
+  end
+
+  it(
+    "finds a misspelled command of a timer, in code that never runs",
+    function()
+      assert.equal(
+        "fsm a, fsm b, fsm c, fsm d, fsm e, fsm f, fsm close, "
+          .. "fsm h, fsm i, fsm j, poll clos",
+        unknown_commands(
+          [[local NAME, pages = "d", {}
+        function pages.after() end
+        function fsm.commands.run(state, _, c)
+          c.after(1, "a") c.at(math.max(c.time, 1), "b", {}) pcall(c.every, 1, "c")
+          local after = c.after
+          after(1, NAME) after(1, state.x and "e" or "f") after(1, "close")
+        end
+        function fsm.migrate(_, _, context) context.after(1, "h") end
+        local function arm(ctx, world) ctx.after(1, "i") world.ctx.after(1, "j") end]],
+          'ctx.after(1, "clos")'
+        )
+      )
+    end
+  )
+
+  it(
+    "accepts the timers of modules, computed names, and other functions named `at`",
+    function()
+      assert.equal(
+        "",
+        unknown_commands(
+          [[local clock = { at = function() end }
+        local function show(ctx) ctx.at(1, "noon") end
+        function fsm.commands.run(state, args, ctx)
+          ctx.after(1, "expire") ctx.after(1, "poll.close") ctx.after(1, "ex" .. args.rest)
+          local name = "none"
+          name = args.name
+          ctx.after(1, name) ctx.after(1, state.x == "y" and "expire" or name)
+          if fsm.has "extra" then ctx.after(1, "extra") end
+          ctx.after(1, "later") -- check: ignore
+          clock.at(1, "noon") args.every(1, "day") show(clock)
+          do local ctx = clock ctx.at(1, "noon") end
+        end
+        fsm.use("inline", { commands = { tick = function(_, _, ctx) ctx.after(1, "tick") end } })]],
+          'ctx.after(1, "close") if options.sweeps then ctx.every(1, "sweep") end'
+        )
+      )
+    end
+  )
+
   it("finds a name that a nested record lacks, also through a local variable", function()
     local lines = expect.exit(
       1,

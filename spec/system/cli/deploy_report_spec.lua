@@ -65,6 +65,9 @@ describe("moonclave deploy", function()
       for finding, parts in pairs {
         ["fsm.lua:5: stat does not exist"] = { done = "stat.done" },
         ["fsm.lua:5: math.flor "] = { done = "math.flor(state.done)" },
+        ["fsm.lua:6: the app has no command `finsh`: did you mean finish?"] = {
+          fsm = 'function fsm.commands.plan(s, _, ctx) return s.x and ctx.after(1, "finsh") end',
+        },
         ["api.lua:3: the app has no query `don`"] = { query = "don" },
         ["api.lua:4: the app has no command `finsh`"] = { api = FINSH, more = "not Lua" },
         ["api.lua:4: there is no variable clustr"] = {

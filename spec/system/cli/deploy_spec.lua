@@ -546,11 +546,14 @@ fsm.rollback = { [3] = %s }]]):format(undo)
 
   it("checks all pending timers, and tries some of them #extra", function()
     local LATER = [[
-function fsm.commands.later(_, _, ctx) for i = 1, 50 do ctx.after(1e9, "remind", { who = i }) end end
+function fsm.commands.later(_, _, ctx) for i = 1, 50 do ctx.after(1e9, "%s", { who = i }) end end
 function fsm.commands.%s(_, command, ctx) assert(ctx.timer and ctx.due == ctx.time) return %s end
 fsm.commands.later = %s]]
-    local function version(name, result) return app(1, LATER:format(name, result, "nil")) end
-    expect.exit(0, deploy(app(1, LATER:format("remind", "1", "fsm.commands.later")), "-y"))
+    local function version(name, result) return app(1, LATER:format(name, name, result, "nil")) end
+    expect.exit(
+      0,
+      deploy(app(1, LATER:format("remind", "remind", "1", "fsm.commands.later")), "-y")
+    )
     expect.exit(0, eval "command.later{}")
     local renamed = version("notify", "1")
     for _, flag in ipairs { "--force", "--skip-dry-run" } do

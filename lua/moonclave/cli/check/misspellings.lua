@@ -18,6 +18,9 @@ local SHIPPED = {
   types = "types",
 }
 local LISTS = { command = "commands", query = "queries", live = "queries" }
+local TIMERS = { after = true, at = true, every = true }
+-- The position of ctx among the parameters of an app's functions.
+local CTX_POSITIONS = { commands = 3, init = 2, migrate = 3, on_deploy = 2 }
 
 local function value_of(node) return node.variable and node.variable.value or node end
 
@@ -55,6 +58,7 @@ local function read(text)
   end
   function listener.assign(_, target, value)
     change(target)
+    if target.variable then target.variable.is_assigned = true end
     if target.kind ~= "index" then return end
     if not target.key then return change(target.base) end
     file.assigned[path_of(target) or ""] = true
@@ -168,24 +172,92 @@ local function check_fields(file, app, report)
   end
 end
 
+-- Returns the constants that an expression may stand for, such as both of `a and "b" or "c"`.
+local function constants_of(node)
+  if not node or node.variable and node.variable.is_assigned then return {} end
+  node = value_of(node)
+  if node.operator == "and" then return constants_of(node.right) end
+  if node.operator ~= "or" then return { node.kind == "value" and node or nil } end
+  return collections.append(constants_of(node.left), constants_of(node.right))
+end
+
+-- Returns "app" for the ctx parameter of one of fsm.lua's own functions, and "any" for a ctx that
+-- may also be a module's. Returns nil for any other expression.
+local function context_of(file, node)
+  local variable = value_of(node).variable
+  if not variable then return value_of(node).key == "ctx" and "any" or nil end
+  local name = variable.scope.name or ""
+  local position = CTX_POSITIONS[name:match "%f[%w_]commands%f[.]" or name:match "^fsm%.(.*)"]
+  if variable.scope.parameters[position] == variable then
+    return file.path == "fsm.lua" and name:find "^fsm%." and "app" or "any"
+  end
+  local is_parameter = collections.set(variable.scope.parameters)[variable]
+  return is_parameter and variable.name == "ctx" and "any" or nil
+end
+
+-- If a call names a command or query, returns that kind, the expression with the name, the list of
+-- the valid names, and optionally a set of further names that may be valid.
+local function named_by(file, app, call)
+  local target, arguments = call.target, call.arguments
+  if target.name == "pcall" or target.key == "try" then
+    target, arguments = arguments[1], { table.unpack(arguments, 2) }
+  end
+  target = target and value_of(target) or {}
+  if LISTS[target.key] and module_of(target.base) == "moonclave.cluster" then
+    return target.key == "command" and "command" or "query",
+      arguments[1],
+      app[LISTS[target.key]]
+  elseif TIMERS[target.key] and not file.is_api then
+    local context = context_of(file, target.base)
+    if context == "app" then return "command", arguments[2], app.commands end
+    if not context or app.own_fields[target.key] then return end
+    return "command", arguments[2], app.timer_commands, app.functions
+  end
+end
+
 local function check_calls(file, app, report)
   for _, call in ipairs(file.calls) do
-    local target, name = call.target, call.arguments[1]
-    if target.name == "pcall" or target.key == "try" then
-      target, name = call.arguments[1], call.arguments[2]
-    end
-    target = target and value_of(target) or {}
-    local list = name and name.kind == "value" and app[LISTS[target.key]]
-    local is_own = list
-      and module_of(target.base) == "moonclave.cluster"
-      and not name.value:find "^%$"
-    if is_own and not collections.set(list)[name.value] then
-      local kind = target.key == "command" and "command" or "query"
-      local hint = names.hint(name.value, list)
-      local unknown = ("%s `%s`"):format(kind, name.value)
-      report(name, "the app has no " .. unknown .. hint, "name", unknown)
+    local kind, given, valid, possible = named_by(file, app, call)
+    for _, name in ipairs(valid and constants_of(given) or {}) do
+      local is_excused = name.value:find "^%$"
+        or possible and possible[name.value]
+        or not file.is_api and app.tested[name.value]
+      if not (is_excused or collections.set(valid)[name.value]) then
+        local unknown = ("%s `%s`"):format(kind, name.value)
+        local text = "the app has no " .. unknown .. names.hint(name.value, valid)
+        report(given, text, "name", unknown)
+      end
     end
   end
+end
+
+-- Adds what is needed to judge the name of a timer's command:
+--   timer_commands  the list of the names that are valid for some ctx. A module names its commands
+--                   without their prefix.
+--   functions       the set of the functions in tables. With other options, a module may make
+--                   commands of them.
+--   own_fields      those of them that may be in a table that the app itself calls `ctx`
+--   tested          the set of the names that are passed to fsm.has
+local function add_timer_names(app, parsed)
+  app.functions, app.own_fields, app.tested = {}, {}, {}
+  local valid = collections.set(app.commands or {})
+  for _, name in ipairs(app.commands or {}) do
+    valid[name:match "%.(.*)" or name] = true
+  end
+  for _, file in pairs(parsed) do
+    for _, one in ipairs(file.is_api and {} or file.defined) do
+      if one.value and value_of(one.value).kind == "function" then
+        app.functions[one.key] = true
+        if not one.base or one.base.name == "ctx" then app.own_fields[one.key] = true end
+      end
+    end
+    for _, call in ipairs(file.calls) do
+      for _, name in ipairs(call.target.key == "has" and constants_of(call.arguments[1]) or {}) do
+        app.tested[name.value] = true
+      end
+    end
+  end
+  app.timer_commands = app.commands and names.of(valid)
 end
 
 local function check_patches(file, app, report)
@@ -243,10 +315,11 @@ return function(files, served, routes)
     for path in pairs(source.reached(own, first)) do
       if not parsed[path] and load(own[path], "=", "t") then
         parsed[path] = read(own[path])
-        parsed[path].is_api = first == "api.lua"
+        parsed[path].path, parsed[path].is_api = path, first == "api.lua"
       end
     end
   end
+  add_timer_names(app, parsed)
   local waits = waits_of(parsed)
   for _, path in ipairs(names.of(parsed)) do
     local file = parsed[path]
