@@ -89,6 +89,12 @@ describe("moonclave deploy", function()
     end
   )
 
+  cluster.it("looks for a command in the new version, and not in the running one", function()
+    local _ <close> = start {}
+    deploy(0, { api = FINSH, fsm = "function fsm.commands.finsh() end" })
+    has(deploy(1, { api = FINSH }), "nothing was sent: api.lua:4: the app has no command")
+  end)
+
   cluster.it("accepts an unknown name only as long as the running version has it", function()
     local _ <close> = start { api = FINSH }
     local moved = {

@@ -205,9 +205,12 @@ local function dry_run(options, cluster, found)
     reports.note_untested(found)
     local running = fsm.files(found.app.bundle)
     if found.contents["policy.lua"] or running["policy.lua"] then try_policy(cluster, found) end
-    if not options.replaces then found.report.rollback = found.trial.try_rollback() end
   end
   check_source(options, cluster, found, found.trial.machine)
+  -- This comes last, because it returns the trial's machine to the running version.
+  if not found.trial.rejected and not options.replaces then
+    found.report.rollback = found.trial.try_rollback()
+  end
 end
 
 -- Checks the app without the state, and so without the cluster's budgets and config. Problems are
