@@ -354,6 +354,7 @@ int main(int count, char **words)
     settings_init(&options.settings);
     options.settings.snapshot_log_bytes = options.settings.log_cache_bytes_max = 1 << 20;
     options.settings.state_bytes_max = 1 << 16;
+    options.settings.api_stall_ms = 600000; /* A busy machine must not restart a worker. */
     /* within an input's reach */
     options.settings.http_header_bytes_max = options.settings.http_body_bytes_max = 1024;
     return (int)node_run(&options);
