@@ -238,6 +238,9 @@ describe("moonclave check", function()
           name = args.name
           ctx.after(1, name) ctx.after(1, state.x == "y" and "expire" or name)
           if fsm.has "extra" then ctx.after(1, "extra") end
+          if fsm.commands.option then ctx.after(1, "option") end
+          local chosen = state.x and "expire" or "nothing"
+          if chosen ~= "nothing" then ctx.after(1, chosen) end
           ctx.after(1, "later") -- check: ignore
           clock.at(1, "noon") args.every(1, "day") show(clock)
           do local ctx = clock ctx.at(1, "noon") end

@@ -172,13 +172,16 @@ local function check_fields(file, app, report)
   end
 end
 
--- Returns the constants that an expression may stand for, such as both of `a and "b" or "c"`.
+-- Returns the constants that an expression may stand for, such as both of `a and "b" or "c"`. If a
+-- variable holds such a choice, the code may test it before it uses it, so it counts as unknown.
 local function constants_of(node)
   if not node or node.variable and node.variable.is_assigned then return {} end
-  node = value_of(node)
   if node.operator == "and" then return constants_of(node.right) end
-  if node.operator ~= "or" then return { node.kind == "value" and node or nil } end
-  return collections.append(constants_of(node.left), constants_of(node.right))
+  if node.operator == "or" then
+    return collections.append(constants_of(node.left), constants_of(node.right))
+  end
+  node = value_of(node)
+  return { node.kind == "value" and node or nil }
 end
 
 -- Returns "app" for the ctx parameter of one of fsm.lua's own functions, and "any" for a ctx that
@@ -237,7 +240,7 @@ end
 --   functions       the set of the functions in tables. With other options, a module may make
 --                   commands of them.
 --   own_fields      those of them that may be in a table that the app itself calls `ctx`
---   tested          the set of the names that are passed to fsm.has
+--   tested          the set of the names that are passed to fsm.has, or read from fsm.commands
 local function add_timer_names(app, parsed)
   app.functions, app.own_fields, app.tested = {}, {}, {}
   local valid = collections.set(app.commands or {})
@@ -250,6 +253,9 @@ local function add_timer_names(app, parsed)
         app.functions[one.key] = true
         if not one.base or one.base.name == "ctx" then app.own_fields[one.key] = true end
       end
+    end
+    for _, node in ipairs(file.is_api and {} or file.indexes) do
+      if node.key and node.base.key == "commands" then app.tested[node.key] = true end
     end
     for _, call in ipairs(file.calls) do
       for _, name in ipairs(call.target.key == "has" and constants_of(call.arguments[1]) or {}) do
