@@ -82,6 +82,7 @@ describe("text search", function()
       ["SELECT tag FROM t_search('a')"] = false,
       ["SELECT hit.title FROM t_search('a')"] = false,
       ["SELECT hit.tags FROM t"] = false,
+      ["SELECT t.tags FROM t_search('a') JOIN t AS other USING (box, n)"] = false,
     } do
       local message = select(2, c:sql(statement)).message
       assert.matches("no such column", message)

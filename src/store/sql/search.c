@@ -259,6 +259,14 @@ static bool has_column(sqlite3 *db, const char *table, const char *column)
            SQLITE_OK;
 }
 
+static bool has_word(struct slice sql, const char *wanted)
+{
+    char word[ROWS_NAME_MAX];
+    for (size_t at = 0; sql_next_word(sql, &at, word);)
+        if (sqlite3_stricmp(word, wanted) == 0) return true;
+    return false;
+}
+
 /* SQLite has no code for this error. Its text ends with `column`, `alias.column` or, followed by a
  * hint, `"column"`. */
 void sql_search_advise_join(sqlite3 *db, struct slice sql, struct error *error)
@@ -272,6 +280,7 @@ void sql_search_advise_join(sqlite3 *db, struct slice sql, struct error *error)
     for (size_t at = 0; sql_next_word(sql, &at, word);) {
         sqlite3_snprintf(sizeof table, table, "%.*s", SLICE_PRINTF(sql_searched_table(word)));
         if (!has_column(db, table, column) || has_column(db, word, column)) continue;
+        if (has_word(sql, table)) continue; /* The table is joined, so the mistake is an alias. */
         error_set(error, cause.code,
                   "%s. %s has only the key, the searched columns and rank: add JOIN %s USING "
                   "(its key), and read %s.%s",
