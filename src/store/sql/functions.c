@@ -4,7 +4,7 @@
  * functions of SQLite 3.54 that its `configure` enables by default, and those for text search.
  *
  * Before you add a function, check that one call cannot run for long, because SQLite does not
- * interrupt it. The list is no part of the replicated behaviour.
+ * interrupt it. The list is not part of the replicated behaviour.
  */
 #include "store/sql/internal.h"
 #include "store/sql/reader.h"
@@ -78,7 +78,8 @@ bool sql_has_icu(void)
 }
 
 /* ICU's LIKE ignores the limit on the length of a pattern, and the pragma puts SQLite's own LIKE
- * back. Nothing does that for upper and lower, but their forms with a locale can be deleted. */
+ * back. SQLite's own upper and lower cannot be restored, but ICU's forms with a locale can be
+ * deleted. */
 int sql_restrict_icu(sqlite3 *db)
 {
     static const char *const names[] = {"lower", "upper"};
