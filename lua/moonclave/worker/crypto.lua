@@ -25,6 +25,14 @@ local function check_strings(name, ...)
   end
 end
 
+-- Other libraries take an algorithm first, or several pieces of text. Such a call would return a
+-- hash that does not depend on the message.
+local function check_no_more_text(signature, surplus)
+  if type(surplus) == "string" then
+    error(("crypto.%s has no further argument: join pieces with `..`"):format(signature), 3)
+  end
+end
+
 function M.random(size)
   if math.type(size) ~= "integer" or size < 0 or size > RANDOM_BYTES_MAX then
     error(("crypto.random: give a number of bytes from 0 to %d"):format(RANDOM_BYTES_MAX), 2)
@@ -34,18 +42,24 @@ end
 
 function M.token() return base64.encode_url(M.random(32)) end
 
-M.sha256 = sha256.digest
+function M.sha256(text, surplus)
+  check_strings("sha256", text)
+  check_no_more_text("sha256(text)", surplus)
+  return sha256.digest(text)
+end
 
 for _, name in ipairs { "md5", "sha1" } do
-  M[name] = function(text)
+  M[name] = function(text, surplus)
     check_strings(name, text)
+    check_no_more_text(name .. "(text)", surplus)
     return native.digest(name:upper(), text)
       or error(("crypto.%s: OpenSSL lacks this hash: check its providers"):format(name), 2)
   end
 end
 
-function M.hmac(key, text)
+function M.hmac(key, text, surplus)
   check_strings("hmac", key, text)
+  check_no_more_text("hmac(key, text), which always uses SHA-256,", surplus)
   return native.hmac(key, text) or error("crypto.hmac: OpenSSL has failed", 2)
 end
 

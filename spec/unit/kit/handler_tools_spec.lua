@@ -15,6 +15,13 @@ routes["POST /json"] = function(r) return 200, json.encode_plain(json.decode_pla
 routes["POST /hashes"] = function(r)
   return 200, { crypto.hex(crypto.md5(r.body)), crypto.hex(crypto.sha1(r.body)) }
 end
+routes["GET /surplus"] = function()
+  local errors = {}
+  for _, name in ipairs { "hmac", "sha256", "sha1", "md5" } do
+    errors[name] = select(2, pcall(crypto[name], "sha256", "key", "message"))
+  end
+  return 200, errors
+end
 routes["GET /clock"] = function()
   local before = moonclave.time_ms()
   sleep(1250)
@@ -41,6 +48,13 @@ describe("a handler", function()
   lazy_teardown(function()
     local _ <close> = folder
     cluster:close()
+  end)
+
+  it("gets an error from a hash function that would ignore a part of its text", function()
+    local errors = assert(cluster:request { path = "/surplus" }):json()
+    for _, name in ipairs { "hmac", "sha256", "sha1", "md5" } do
+      assert.matches("has no further argument", errors[name])
+    end
   end)
 
   local function send(path, body) return assert(cluster:request { path = path, body = body }) end
