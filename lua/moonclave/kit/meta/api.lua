@@ -188,7 +188,8 @@ local request = {}
 ---Parses the request body as [plain JSON](routes.md#json-from-outside), in which
 ---`{"$bytes": BASE64}` is an ordinary table. At every depth, JSON's null becomes
 ---[`null`](apps.md#null), which conditions treat as true. To get bytes and nil instead,
----[declare the body](routes.md#declared-routes).
+---[declare the body](routes.md#declared-routes). In a route that declares its body, this method
+---also decodes bytes.
 ---@param default? any The value to return for an empty body, as in `request:json({})`.
 ---@return any value The decoded body, or nil if there is an error.
 ---@return moonclave.error? err An error if the body is invalid, is null, or is empty and there is

@@ -68,7 +68,8 @@ local function encode_nested(value)
     or is_doubtful and (text:find '[{,]"%$bytes:[%w+/=]*":' or not json.decode(text))
   then
     error(
-      "a key is not UTF-8, has a zero byte, or is $bytes, $float or $integer:N, which are reserved",
+      "a key is not UTF-8, has a zero byte, or is $bytes, $float or $integer:N, "
+        .. "which are reserved: pass JSON from outside as text",
       0
     )
   end
