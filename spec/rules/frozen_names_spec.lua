@@ -14,6 +14,7 @@ ctx.sql.put ctx.sql.range ctx.sql.update ctx.term ctx.time
 dates dates.date dates.time debug.getinfo debug.traceback error
 expire expires ipairs json json.decode json.encode key load log math.abs math.ceil math.huge
 math.max math.maxinteger math.min math.mininteger math.random math.tointeger math.type moonclave
+moonclave._app_hash moonclave._hash
 moonclave.array moonclave._as_app moonclave._limited moonclave.object moonclave.on_rollback
 moonclave._pure moonclave._deferrable moonclave._report_bug moonclave._savepoint moonclave._stop
 moonclave._stoppable moonclave.try moonclave._with_fresh_libraries next null os.date os.time

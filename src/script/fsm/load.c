@@ -231,6 +231,7 @@ static int load_app(lua_State *L)
     struct slice source;
     bool found = bundle_file(call->bundle, "fsm.lua", &source);
     assert(found); /* bundle_verify has checked that the file exists. */
+    app->hash = bundle_hash(call->bundle);
     sandbox_run_file(L, "fsm", "fsm.lua", source);
     fsm_require_ahead(L);
     int module = lua_gettop(L);

@@ -8,6 +8,7 @@
  */
 #include "script/fsm/calls/calls.h"
 
+#include "base/hash.h"
 #include "script/fsm/core/app.h"
 #include "script/fsm/core/transaction.h"
 #include "script/fsm/handles/expiry.h"
@@ -16,6 +17,7 @@
 #include "script/values.h"
 
 #define SAVEPOINT_STEPS 20
+#define HASHED_STEPS    12                      /* for each item of a value, as in json.encode */
 #define ROLLBACK_HOOKS  "moonclave.on_rollback" /* the registry's list of these functions */
 
 /* ---- changes that outlast a rollback ---- */
@@ -268,6 +270,34 @@ static int pure(lua_State *L)
     return 1;
 }
 
+/* ---- replaying ---- */
+
+/* (): returns the hash of the app's files, as an integer. */
+static int app_hash(lua_State *L)
+{
+    lua_pushinteger(L, (lua_Integer)fsm_of(L)->app->hash);
+    return 1;
+}
+
+/* (value): returns the XXH3 hash of the value's msgpack as an integer, and the size of that
+ * msgpack. Raises an error unless the value is plain data. Long strings cost far fewer steps than
+ * in json.encode. */
+static int hash_value(lua_State *L)
+{
+    luaL_checkany(L, 1);
+    struct buffer *bytes = &fsm_of(L)->scratch;
+    buffer_clear(bytes);
+    fsm_encode_charged(L, 1, bytes);
+    uint64_t steps = SAVEPOINT_STEPS;
+    struct mp_item item;
+    for (struct mp_reader reader = mp_reader_of(buffer_slice(bytes)); mp_read(&reader, &item);)
+        steps += HASHED_STEPS;
+    lua_pushinteger(L, (lua_Integer)hash_bytes(bytes->data, bytes->size));
+    lua_pushinteger(L, (lua_Integer)bytes->size);
+    budget_charge(L, steps);
+    return 2;
+}
+
 const luaL_Reg fsm_control_functions[] = {{"_savepoint", savepoint},
                                           {"_limited", limited},
                                           {"_as_app", as_app},
@@ -279,6 +309,8 @@ const luaL_Reg fsm_control_functions[] = {{"_savepoint", savepoint},
                                           {"_deferrable", deferrable},
                                           {"try", try_call},
                                           {"_report_bug", report_bug},
+                                          {"_app_hash", app_hash},
+                                          {"_hash", hash_value},
                                           {NULL, NULL}};
 
 /* ---- for lua/moonclave/modules/fsm.lua ---- */

@@ -47,6 +47,7 @@ enum app_value {
 
 struct fsm_app {
     int64_t version;  /* 0 if the app declares none */
+    uint64_t hash;    /* of the bundle */
     bool has_modules; /* If so, its `migrate` runs in each upgrade. */
     struct fsm_functions commands, queries;
     int references[APP_VALUE_COUNT]; /* in the registry; 0: none */
