@@ -21,52 +21,137 @@
 --   calling         the call of a compensation has been queued
 --   bug             not stored: in this wake-up, the step has ended with an error that suspends the
 --                   workflow unless it is caught. Has the `step`, or the key of a call's `event`
+--   is_settled      not stored: the step is outside of all branches, and every later replay with
+--                   this app will reach it in the same way (replay.lua)
 --
 -- `result`, `error`, `input` and `options` are JSON text.
+--
+-- Two or more consecutive steps that are settled and have succeeded are stored as one *span*, so
+-- that a wake-up need not decode and encode each of them. A span has the form of a step of the kind
+-- "span". Its `place` is that of its first step, and `due` is the number of its steps. Its `result`
+-- has their results, each after its length, and its `input` has the rest of their encoding.
 local json = require "moonclave.json"
 local sha256 = require "moonclave.sha256"
+local values = require "moonclave.runner.values"
 
 local M = {}
 
 local FORMAT = "<s1s1s2s2s1Bi8i8i4s4s4s4s4s1"
-local LITERAL_BYTES_MAX, DIGEST_BYTES = 32, 12
+local RESULT = "<s4"
+local LITERAL_BYTES_MAX = 32
+local LITERAL_MSGPACK_BYTES_MAX = 96 -- Any larger value has more JSON than LITERAL_BYTES_MAX.
+-- The kinds of steps that matter only through their result once they have succeeded.
+local HAS_ONLY_RESULT = {
+  call = true,
+  command = true,
+  now = true,
+  query = true,
+  random = true,
+  sleep = true,
+  wait = true,
+}
 local DONE, DROPPED, CALLING, STOPPING, URGENT = 1, 2, 4, 8, 16
 local pack, unpack = string.pack, string.unpack
 
+local function encode_step(step, result)
+  local flags = (step.done and DONE or 0)
+    | (step.dropped and DROPPED or 0)
+    | (step.calling and CALLING or 0)
+    | (step.stopping and STOPPING or 0)
+    | (step.urgent and URGENT or 0)
+  return pack(
+    FORMAT,
+    step.kind,
+    step.name or "",
+    step.place,
+    step.label or "",
+    step.fingerprint or "",
+    flags,
+    step.due or 0,
+    step.timer or 0,
+    step.decided or 0,
+    result or "",
+    step.error or "",
+    step.input or "",
+    step.options or "",
+    step.compensation or ""
+  )
+end
+
+-- Returns the set of the indexes of the spans, and of the steps that belong into one. The newest
+-- call of each action stays outside, because the label of the next call follows from its label.
+local function foldable(steps)
+  local set, has_call = {}, {}
+  for i = #steps, 1, -1 do
+    local step = steps[i]
+    if step.kind == "span" then
+      set[i] = true
+    elseif
+      step.is_settled
+      and step.label
+      and step.kind == "call"
+      and not has_call[step.name]
+    then
+      has_call[step.name] = true
+    elseif step.is_settled and step.done and not (step.error or step.compensation) then
+      set[i] = HAS_ONLY_RESULT[step.kind]
+    end
+  end
+  return set
+end
+
+-- Returns a span of the steps and spans from `first` to `last`.
+local function fold(steps, first, last)
+  local results, records, count = {}, {}, 0
+  for i = first, last do
+    local step = steps[i]
+    local is_span = step.kind == "span"
+    results[#results + 1] = is_span and step.result or pack(RESULT, step.result or "")
+    records[#records + 1] = is_span and step.input or encode_step(step)
+    count = count + (is_span and step.due or 1)
+  end
+  return {
+    kind = "span",
+    place = steps[first].place,
+    done = true,
+    due = count,
+    result = table.concat(results),
+    input = table.concat(records),
+  }
+end
+
 ---Returns the bytes of a list of steps.
 function M.encode(steps)
-  local parts = {}
+  local parts, is_foldable, first = {}, foldable(steps), 1
   for i = 1, #steps do
-    local step = steps[i]
-    local flags = (step.done and DONE or 0)
-      | (step.dropped and DROPPED or 0)
-      | (step.calling and CALLING or 0)
-      | (step.stopping and STOPPING or 0)
-      | (step.urgent and URGENT or 0)
-    parts[i] = pack(
-      FORMAT,
-      step.kind,
-      step.name or "",
-      step.place,
-      step.label or "",
-      step.fingerprint or "",
-      flags,
-      step.due or 0,
-      step.timer or 0,
-      step.decided or 0,
-      step.result or "",
-      step.error or "",
-      step.input or "",
-      step.options or "",
-      step.compensation or ""
-    )
+    if not (is_foldable[i] and is_foldable[i + 1]) then
+      local step = first < i and fold(steps, first, i) or steps[i]
+      parts[#parts + 1], first = encode_step(step, step.result), i + 1
+    end
   end
   return table.concat(parts)
 end
 
----The reverse of encode. nil is an empty history.
-function M.decode(bytes)
-  local steps, length, from, size = {}, 0, 1, bytes and #bytes or 0
+---Returns the first result of a span as JSON text or nil, and a function that returns the next
+---result as a value at each call. That function calls at_end() when it takes the last result.
+function M.results(span, at_end)
+  local results, size = span.result, #span.result
+  local decode = values.decoder_for(results)
+  local first, at = unpack(RESULT, results)
+  return first ~= "" and first or nil,
+    function()
+      local text
+      text, at = unpack(RESULT, results, at)
+      if at > size then at_end() end
+      if text == "" then return nil end
+      return decode(text)
+    end
+end
+
+---Returns the stored steps as a list, in which each span is one item. The list's field `folded`
+---is the number of steps minus the number of items. nil is an empty history.
+function M.decode_folded(bytes)
+  local steps, length, from, size = { folded = 0 }, 0, 1, bytes and #bytes or 0
   while from <= size do
     -- stylua: ignore
     local kind, name, place, label, fingerprint, flags, due, timer, decided,
@@ -76,6 +161,7 @@ function M.decode(bytes)
       place = place,
       fingerprint = fingerprint,
       name = name ~= "" and name or nil,
+      label = label ~= "" and label or nil,
       done = flags & DONE ~= 0 or nil,
       result = result ~= "" and result or nil,
     }
@@ -83,7 +169,6 @@ function M.decode(bytes)
       step.dropped, step.calling = flags & DROPPED ~= 0 or nil, flags & CALLING ~= 0 or nil
       step.stopping, step.urgent = flags & STOPPING ~= 0 or nil, flags & URGENT ~= 0 or nil
     end
-    if label ~= "" then step.label = label end
     if due ~= 0 then step.due = due end
     if timer ~= 0 then step.timer = timer end
     if decided ~= 0 then step.decided = decided end
@@ -91,27 +176,62 @@ function M.decode(bytes)
     if input ~= "" then step.input = input end
     if options ~= "" then step.options = options end
     if compensation ~= "" then step.compensation = compensation end
+    if kind == "span" then steps.folded = steps.folded + due - 1 end
     length, from = length + 1, next_from
     steps[length] = step
   end
   return steps
 end
 
+---Returns a list of steps in which each span is replaced by its steps.
+function M.unfold(folded)
+  if (folded.folded or 0) == 0 then return folded end
+  local steps = {}
+  for _, item in ipairs(folded) do
+    if item.kind == "span" then
+      local at = 1
+      for _, step in ipairs(M.decode_folded(item.input)) do
+        local result
+        result, at = unpack(RESULT, item.result, at)
+        step.result, steps[#steps + 1] = result ~= "" and result or nil, step
+      end
+    else
+      steps[#steps + 1] = item
+    end
+  end
+  return steps
+end
+
+---The reverse of encode. nil is an empty history.
+function M.decode(bytes) return M.unfold(M.decode_folded(bytes)) end
+
+---Returns the number of steps in a list, including those in its spans.
+function M.length(steps) return #steps + (steps.folded or 0) end
+
 ---Returns a short string that is equal for equal inputs: "" for nil, the JSON of a small value, and
----otherwise "#" with a digest of the JSON. It is "?" for a value that is not plain data, which the
----step itself then rejects.
+---otherwise "=" with a hash. It is "?" for a value that is not plain data, which the step itself
+---then rejects.
 function M.fingerprint(input)
   if input == nil or input == null then return "" end
-  local is_data, text = pcall(json.encode, input)
+  local is_data, hash, size = pcall(moonclave._hash, input)
   if not is_data then return "?" end
-  if #text <= LITERAL_BYTES_MAX then return text end
-  return "#" .. sha256.digest(text):sub(1, DIGEST_BYTES)
+  local text = size <= LITERAL_MSGPACK_BYTES_MAX and json.encode(input)
+  return text and #text <= LITERAL_BYTES_MAX and text or pack("<c1i8", "=", hash)
+end
+
+---Returns true if a step was recorded with this input. Up to version 3 of the module, the
+---fingerprint of a large value was "#" with a digest of its JSON.
+function M.has_input(step, input)
+  if step.fingerprint == M.fingerprint(input) then return true end
+  if not step.fingerprint:find "^#" then return false end
+  local is_data, text = pcall(json.encode, input)
+  return is_data and step.fingerprint == "#" .. sha256.digest(text):sub(1, 12)
 end
 
 ---Returns the end of a message that says how the input of a step has changed from one fingerprint
 ---to another.
 function M.describe_change(before, after)
-  if before:find "^[#?]" or after:find "^[#?]" then return "has another input now" end
+  if before:find "^[#=?]" or after:find "^[#=?]" then return "has another input now" end
   return ("had the input %s, and now has %s"):format(
     before == "" and "nil" or before,
     after == "" and "nil" or after
@@ -119,7 +239,7 @@ function M.describe_change(before, after)
 end
 
 ---Returns true for a compensation that a replay does not reach. Its place begins with a sign.
-function M.is_detached(step) return not step.place:find "^%d" end
+function M.is_detached(step) return step.kind == "compensation" and not step.place:find "^%d" end
 
 ---Returns true if the workflow is waiting for this step.
 function M.is_pending(step)

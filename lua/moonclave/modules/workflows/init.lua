@@ -66,8 +66,8 @@ local function init()
   return state
 end
 
--- Version 3 has only added optional fields. A backup of 1.0.0-rc1 may have dormant data of version
--- 1, which only that release can convert.
+-- Versions 3 and 4 have only added optional fields and another form of fingerprints. A backup of
+-- 1.0.0-rc1 may have dormant data of version 1, which only that release can convert.
 local function migrate(state, from, ctx)
   if from > 1 then return state end
   local text = "the data of the module %s has version %d, which is too old: revive it with release "
@@ -100,7 +100,7 @@ return function(name, given)
 
   local module = {
     kind = "workflows",
-    version = 3,
+    version = 4,
     init = init,
     migrate = migrate,
     health = health,

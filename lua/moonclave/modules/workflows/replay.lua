@@ -5,6 +5,11 @@
 -- its outcome would be taken for that of other work. Durations and options are not compared: the
 -- timer or the call keeps those with which it was created.
 --
+-- The sandbox is deterministic, so the app that has last replayed the whole history (run.app) gives
+-- each step the same input again, and the inputs are not compared. That ends where the replay
+-- becomes *unsettled*: at an unfinished flow:all or flow:first, or at a new step. From there on it
+-- may differ from the last replay, because branches can share a variable.
+--
 -- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that
 -- *drains* has been cancelled: it ends at the first new step that would wait or have an effect.
 local calls = require "moonclave.workflows.calls"
@@ -109,7 +114,7 @@ local function keep(pass, must_stay)
   if not (must_stay or world.cut) then return end
   -- The branch may be draining because of a bug, whose decision must be rolled back.
   if pass.draining and pass.is_tainted then return end
-  world.cut, pass.is_tainted = #pass.steps, nil
+  world.cut, pass.is_tainted = history.length(pass.steps), nil
   -- These steps may depend on an error that was caught, so its call can no longer be taken back.
   local raised = pass.raised
   while must_stay and raised do
@@ -131,9 +136,10 @@ end
 -- has accepted that (flows.retry). run.accepted[name] is true for any input of the steps with that
 -- name. If the workflow is suspended again, it is narrowed to the inputs that the pass has seen,
 -- which are noted in world.accepted[id][name], so that it does not cover a later deploy.
-local function compare_input(pass, step, fingerprint)
-  if step.fingerprint == fingerprint then return end
-  local name, input = step.name or step.kind, key(step.place, fingerprint or "")
+local function compare_input(pass, step, value)
+  if history.has_input(step, value) then return end
+  local fingerprint = history.fingerprint(value)
+  local name, input = step.name or step.kind, key(step.place, fingerprint)
   local accepted = pass.run.accepted and pass.run.accepted[name]
   if accepted == true then
     local seen = pass.world.accepted[pass.run.id] or {}
@@ -169,7 +175,7 @@ local function correct_name(pass, step, kind, name, input)
     or #name == 0
     or #name > 255
     or not compensations.is_unserved(world.state, step)
-    or step.fingerprint ~= history.fingerprint(input)
+    or not history.has_input(step, input)
   then
     return false
   end
@@ -180,7 +186,7 @@ local function correct_name(pass, step, kind, name, input)
 end
 
 -- Returns the label (history.lua) of a new step. `trail` lists the steps that the current branch
--- has reached, and has the `prefix` of their labels.
+-- has reached outside of spans, and has the `prefix` of their labels.
 local function next_label(trail, kind, name)
   for i = #trail, 1, -1 do
     local step = trail[i]
@@ -191,6 +197,15 @@ local function next_label(trail, kind, name)
   return trail.prefix .. kind .. 1
 end
 
+-- Lets the methods of `flow` return the results of a span, instead of taking steps. Returns the
+-- first step of the span, with only the fields `done` and `result`.
+local function enter_span(flow, pass, span)
+  pass.position = pass.position + span.due - 1
+  local first, next_result = history.results(span, function() flow._next_result = nil end)
+  flow._next_result = next_result
+  return { done = true, result = first }
+end
+
 -- Returns the pass, its next step, and whether that step is new. `surplus` is the argument that
 -- follows the last parameter of the step's method.
 local function next_step(flow, kind, name, input, surplus)
@@ -199,10 +214,12 @@ local function next_step(flow, kind, name, input, surplus)
   if pass.stopped then stop(pass) end -- a to-be-closed variable is being closed
   if surplus ~= nil then bug(pass, "too many arguments: write flow:%s", SIGNATURES[kind]) end
   pass.position = pass.position + 1
-  local place = pass.branch .. pass.position
+  local place, trail = pass.branch .. pass.position, pass.trail
   local step = pass.recorded[place]
   if step then
-    pass.recorded[place], pass.trail[pass.position] = false, step
+    pass.recorded[place] = false
+    if step.kind == "span" then return pass, enter_span(flow, pass, step), false end
+    trail[#trail + 1] = step
     if step.name ~= name and correct_name(pass, step, kind, name, input) then
       return pass, step, kind == "compensation" or not pass.dry
     end
@@ -210,8 +227,12 @@ local function next_step(flow, kind, name, input, surplus)
       local now = history.title { kind = kind, name = name }
       misfit(pass, "step %s was %s, and is now %s", place, history.title(step), now)
     end
-    compare_input(pass, step, history.fingerprint(input))
-    if step.done and (kind == "all" or kind == "first") then note_ended_branches(pass, step) end
+    if pass.compares or pass.is_unsettled then compare_input(pass, step, input) end
+    if pass.branch == "" and not pass.is_unsettled then step.is_settled = true end
+    if kind == "all" or kind == "first" then
+      if step.done then note_ended_branches(pass, step) end
+      pass.is_unsettled = pass.is_unsettled or not step.done
+    end
     if pass.lines then pass.lines[place] = pass.line end
     return pass, step, false
   end
@@ -221,17 +242,18 @@ local function next_step(flow, kind, name, input, surplus)
   end
   if pass.draining and not WHILE_DRAINING[kind] then stop(pass) end
   if pass.dry then hold_back(pass) end
-  if #pass.steps >= pass.world.options.steps_max then
+  local length = history.length(pass.steps)
+  if length >= pass.world.options.steps_max then
     bug(
       pass,
       "the workflow has more than %d steps: call flow:restart in its loop, "
         .. "or raise the option steps_max",
-      #pass.steps
+      length
     )
   end
   step = { kind = kind, name = name, place = place, fingerprint = history.fingerprint(input) }
-  if LABELLED[kind] then step.label = next_label(pass.trail, kind, name) end
-  pass.steps[#pass.steps + 1], pass.trail[pass.position] = step, step
+  if LABELLED[kind] then step.label = next_label(trail, kind, name) end
+  pass.steps[#pass.steps + 1], trail[#trail + 1], pass.is_unsettled = step, step, true
   return pass, step, true
 end
 
@@ -392,7 +414,7 @@ end
 -- Stops the function or a branch at its new step, which a later pass will find new again. The
 -- queries just before the step run again with it, so that it does not act on old results.
 local function postpone(pass)
-  local steps, position = pass.steps, pass.position
+  local steps, position = pass.steps, #pass.trail
   repeat
     steps[#steps], position = nil, position - 1
     local last = steps[#steps]
@@ -558,7 +580,7 @@ function Flow:sleep(ms, surplus)
     set_timer(pass, step, ms)
     keep(pass)
   end
-  outcome(pass, step)
+  return outcome(pass, step)
 end
 
 function Flow:wait(name, timeout_ms, surplus)
@@ -753,6 +775,16 @@ end
 
 -- ---- passes ----
 
+-- Inside a span, a method only returns the recorded result (enter_span).
+for _, name in ipairs { "call", "command", "now", "query", "random", "select", "sleep", "wait" } do
+  local method = Flow[name]
+  Flow[name] = function(flow, ...)
+    local next_result = type(flow) == "table" and flow._next_result
+    if next_result then return next_result() end
+    return method(flow, ...)
+  end
+end
+
 local PLAIN = { __index = Flow }
 
 -- `return flow:call(...)` is a tail call, which removes the caller's frame. The line is therefore
@@ -779,7 +811,7 @@ end
 ---have had no effect: they are queries, rejected commands and the failed step.
 function M.cut(steps, length)
   local reopened = {}
-  for i = #steps, length + 1, -1 do
+  for i = #steps, length - (steps.folded or 0) + 1, -1 do
     for _, place in ipairs(history.enclosing(steps[i])) do
       reopened[place] = true
     end
@@ -788,6 +820,13 @@ function M.cut(steps, length)
   for _, step in ipairs(steps) do
     if reopened[step.place] then step.done = nil end
   end
+end
+
+---Returns true if the next pass must compare the input of each step, and so needs them unfolded.
+function M.must_compare(run)
+  local app = moonclave._app_hash()
+  local compares = run.app ~= app or run.accepted ~= nil
+  return compares
 end
 
 local function run_pass(world, run, steps, dry)
@@ -807,6 +846,7 @@ local function run_pass(world, run, steps, dry)
     stopped = false,
     draining = run.cancel,
     dry = dry,
+    compares = M.must_compare(run),
     lines = dry == "lines" and {},
   }
   local body = world.define[run.name]

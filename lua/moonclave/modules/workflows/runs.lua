@@ -53,6 +53,9 @@ local HISTORY_BYTES_MAX = 4 << 20
 -- After replaying this many bytes (M.size), a command defers further wake-ups to timers. A replay
 -- can take 25 steps per byte, and one more wake-up must still fit into command_steps_max.
 local INLINE_BYTES = 64 << 10
+-- A cancel copies the history more often than a wake-up does, which can cost more than replaying a
+-- span. So this much of instructions_max is kept for it, for each step of the history.
+local RESERVE_PER_STEP = 100
 -- The steps that follow this many sleeps share the budget of one wake-up.
 local MERGED_TIMERS_MAX = 100
 -- A workflow with at least BATCH_STEPS_MIN steps collects at most this many events, for this long.
@@ -274,7 +277,7 @@ end
 -- ---- batches of events ----
 
 local function open_batch(world, run, steps)
-  if #steps < BATCH_STEPS_MIN or run.cancel then return end
+  if history.length(steps) < BATCH_STEPS_MIN or run.cancel then return end
   local pending = 0
   for _, step in ipairs(steps) do
     if history.is_pending(step) then pending = pending + 1 end
@@ -398,7 +401,7 @@ function M.save(run, steps)
       ):format(HISTORY_BYTES_MAX),
     }
   end
-  run.steps, run.length = text, #steps
+  run.steps, run.length = text, history.length(steps)
 end
 
 ---Returns a step as clients see it.
@@ -477,7 +480,8 @@ local function end_run(world, run, steps, status, result)
   local state, ctx, hook = world.state, world.ctx, world.options.on_end
   run = move(state, run, status)
   local is_listed = kept_runs.needs_operator(ctx, run, steps)
-  run.ended, run.cancel, run.is_interrupted, run.result = ctx.time, nil, nil, result
+  run.ended, run.cancel, run.is_interrupted, run.app = ctx.time, nil, nil, nil
+  run.result = result
   if run.is_unattended or run.has_returned then
     run.is_unattended, run.has_returned = nil, nil
   end
@@ -497,7 +501,7 @@ local function end_run(world, run, steps, status, result)
   -- The origin of a child contains its parent's round, so it is never used again.
   if not run.parent then rounds.remember(state, run, world.options.remembered_max) end
   if not hook then return run end
-  local _, err = postponed.call(ctx, "command", hook, M.show(run, steps))
+  local _, err = postponed.call(ctx, "command", hook, M.show(run, history.unfold(steps)))
   if not err then return run end
   if failures.kind_of(err) == "temporary" then
     postponed.note(world, { kind = "command", name = hook, place = "on_end" }, err)
@@ -527,30 +531,33 @@ local function most_instructions(world, run)
   return math.max(world.options.instructions_max // 10 * 9 - 2 * M.size(run), 1000)
 end
 
+-- Returns the `steps` of the history after a dry pass, and the same `by_place`, or nil after a bug.
+local function corrected_history(world, run)
+  local steps, by_place = history.decode(run.steps), {}
+  if replay.run(world, run, steps, "check").bug then return nil end
+  for _, step in ipairs(steps) do
+    by_place[step.place] = step
+  end
+  return { steps = steps, by_place = by_place }
+end
+
 -- A workflow that is compensating is no longer replayed. This pass lets a new version of the
 -- app correct the names of its compensations, and the inputs that the operator has accepted.
 -- Returns the new history.
 local function correct_compensations(world, run, steps)
-  local corrected = history.decode(run.steps)
-  local fine, pass = moonclave._limited(
-    most_instructions(world, run),
-    replay.run,
-    tostring,
-    world,
-    run,
-    corrected,
-    "check"
-  )
+  local fine, corrected =
+    moonclave._limited(most_instructions(world, run), corrected_history, tostring, world, run)
   world.replayed = world.replayed + M.size(run)
-  if not fine or pass.bug then return steps end
-  for i, step in ipairs(steps) do
-    if step.name ~= corrected[i].name then calls.drop(world, calls.key(run, step)) end
-    if step.calling and step.input ~= corrected[i].input then
-      calls.change_input(world, run, step, corrected[i].input)
+  if not (fine and corrected) then return steps end
+  for _, step in ipairs(steps) do
+    local new = step.kind == "span" and step or corrected.by_place[step.place]
+    if step.name ~= new.name then calls.drop(world, calls.key(run, step)) end
+    if step.calling and step.input ~= new.input then
+      calls.change_input(world, run, step, new.input)
     end
-    if children.is_step(step) then children.redeclare(world, run, corrected[i]) end
+    if children.is_step(step) then children.redeclare(world, run, new) end
   end
-  return corrected
+  return corrected.steps
 end
 
 -- Runs the compensations, newest first, until one fails, or has to wait for a worker or for
@@ -616,6 +623,9 @@ local function replay_event(world, run, steps)
   world.replayed = world.replayed + M.size(run)
   local pass = replay.run(world, run, steps)
   if run.version ~= pass.version then run.version = pass.version end
+  -- A pass with a bug may keep new steps, although it has not compared all the old ones.
+  local app = not pass.bug and moonclave._app_hash() or nil
+  if run.app ~= app then run.app = app end
   return pass
 end
 
@@ -632,17 +642,18 @@ end
 
 local function advance(world, run)
   moonclave._as_app() -- A step must not depend on whose command has woken the workflow.
-  local steps, cancel = history.decode(run.steps), run.cancel
+  local steps, cancel = history.decode_folded(run.steps), run.cancel
   if run.error then
     if run.accepted or compensations.has_unserved(world.state, steps) then
       steps = correct_compensations(world, run, steps)
     end
     return compensate(world, run, steps)
   end
-  local was_suspended, known = run.status == "suspended", #steps
+  local was_suspended, known = run.status == "suspended", history.length(steps)
   run = move(world.state, run, "running")
   if was_suspended and not cancel then calls.release(world, run, steps) end
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
+  if goes_on and replay.must_compare(run) then steps = history.unfold(steps) end
   local pass = goes_on and replay_event(world, run, steps) or {}
   if pass.bug then return interrupt(world, run, steps, pass, pass.bug) end
   if pass.ended and not pass.error then
@@ -674,7 +685,7 @@ local function advance(world, run)
   if next_event(world.state, run.id, history.index(steps)) then
     return M.wake_later(world, run)
   end
-  if #steps == known then open_batch(world, run, steps) end
+  if history.length(steps) == known then open_batch(world, run, steps) end
   return run
 end
 
@@ -780,6 +791,9 @@ end
 ---Runs a workflow until it waits again, or suspends it after a bug. Returns its new record.
 function M.wake_now(world, run)
   local state, id, budget = world.state, run.id, world.options.instructions_max
+  if not is_ending(run) then
+    budget = math.max(budget - RESERVE_PER_STEP * (run.length or 0), budget // 2)
+  end
   end_pause(world, run)
   if run.guard then
     world.ctx.cancel(run.guard)
