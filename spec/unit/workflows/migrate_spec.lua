@@ -9,6 +9,16 @@ return fsm
 ]]
 
 describe("the workflows module", function()
+  it("still compares a large input with the fingerprint that 1.0.0-rc1 has stored", function()
+    local app = workflows.new [[
+      local history, sha256 = require "moonclave.workflows.history", require "moonclave.sha256"
+      function fsm.queries.fits(_, letter)
+        local old = "#" .. sha256.digest('"' .. ("a"):rep(40) .. '"'):sub(1, 12)
+        return history.has_input({ fingerprint = old }, letter:rep(40))
+      end]]
+    assert.same({ true, false }, { app:query("fits", "a"), (app:query("fits", "b")) })
+  end)
+
   it("rejects data of its version 1, with the advice to use 1.0.0-rc1", function()
     local machine = fsm.new()
     local old = fsm.bundle { ["fsm.lua"] = OF_VERSION_1 }
