@@ -161,16 +161,6 @@ local function objection(pattern)
   end
 end
 
--- Returns a sort key for the order in which the node tries routes. The first segment that differs
--- decides: a literal comes before a parameter, and a parameter before the rest of the path.
-local function precedence(pattern)
-  local method, path = pattern:match "^(%u+) +(.*)$"
-  local function rank(kind, text)
-    return kind == ":" and "2" or kind == "*" and "3" or "1" .. text .. "\0"
-  end
-  return path:gsub("/([:*]?)([^/]*)", rank) .. "\0" .. method
-end
-
 -- Table iteration order is undefined, so the patterns are sorted. If there are several errors, the
 -- first in alphabetical order is reported. Returns the types that the routes declare, by pattern.
 local function add_routes(routes, keyed, around)
@@ -191,7 +181,6 @@ local function add_routes(routes, keyed, around)
   end
   table.sort(mistakes)
   if mistakes[1] then fail("api.lua: %s", mistakes[1]) end
-  table.sort(patterns, function(a, b) return precedence(a) < precedence(b) end)
   local types = {}
   for _, pattern in ipairs(patterns) do
     local handler, declared = with_checks(pattern, routes[pattern])

@@ -450,9 +450,11 @@ bool api_serve(struct api *api, uint64_t id, const struct http_request *request,
     *path_known = false;
     if (!vm) return false;
     const struct route *route =
-        routes_match(&vm->routes, request->method, request->path, literals, params, path_known);
-    if (route) begin(api, id, route, request, params);
-    return route != NULL;
+        routes_match(&vm->routes, request->method, request->path, literals, path_known);
+    if (!route) return false;
+    route_read_params(route, request->path, params);
+    begin(api, id, route, request, params);
+    return true;
 }
 
 bool api_authenticate(struct api *api, uint64_t id, const struct http_request *request)

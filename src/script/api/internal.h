@@ -46,7 +46,8 @@
  */
 #define ROUTE_SEGMENTS_MAX 16 /* as in lua/moonclave/worker/load.lua */
 
-enum segment_kind { SEGMENT_LITERAL, SEGMENT_PARAMETER, SEGMENT_REST };
+/* Routes are sorted in this order. */
+enum segment_kind { SEGMENT_END, SEGMENT_LITERAL, SEGMENT_PARAMETER, SEGMENT_REST };
 
 struct segment {
     enum segment_kind kind;
@@ -56,7 +57,7 @@ struct segment {
 struct route {
     char *pattern; /* "GET /kv/:key", owned */
     struct slice method;
-    struct segment segments[ROUTE_SEGMENTS_MAX];
+    struct segment segments[ROUTE_SEGMENTS_MAX + 1]; /* followed by a SEGMENT_END */
     size_t segment_count;
     int handler; /* a reference in the registry */
 };
@@ -214,16 +215,18 @@ extern const luaL_Reg modules_functions[];
 
 /* ---- routes.c ---- */
 void routes_deinit(struct routes *routes);
-/* Adds a route after the others. Copies the pattern, such as "GET /kv/:key", which worker/load.lua
- * has checked. */
+/* Copies a pattern, such as "GET /kv/:key", which worker/load.lua has checked. Patterns without a
+ * path, such as "task NAME", stay in the order in which they were added. */
 void routes_add(struct routes *routes, const char *pattern, int handler);
 
 /* Returns the route for a request, or null. GET routes also serve HEAD, unless a HEAD route
- * matches. params[i] is the part of the path for the route's i-th parameter (or rest), not decoded.
- * *path_known, `literals`: see api_serve. */
+ * matches. *path_known, `literals`: see api_serve. */
 const struct route *routes_match(const struct routes *routes, struct slice method,
-                                 struct slice path, size_t literals,
-                                 struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known);
+                                 struct slice path, size_t literals, bool *path_known);
+/* Sets params[i] to the part of a matching path for the route's i-th parameter (or rest), not
+ * decoded. */
+void route_read_params(const struct route *route, struct slice path,
+                       struct slice params[ROUTE_SEGMENTS_MAX]);
 
 /* ---- errors.c ---- */
 /* Reports an error of the script `name` to ports.app_error. `text` is its message, which a

@@ -1,7 +1,9 @@
 /*
- * Matches a request by trying all routes in order; worker/load.lua has sorted the most specific
- * ones first. Apps have about a dozen routes, and trying that many costs less than creating the
- * handler's first table. internal.h has the matching rules.
+ * Finds the route for a request. internal.h has the matching rules.
+ *
+ * Routes are sorted by their segments, and then by their methods. Those that share their first
+ * segments are therefore neighbours, like the branches of a tree, and a binary search for each
+ * segment of a path narrows them down.
  */
 #include "script/api/internal.h"
 
@@ -16,48 +18,103 @@
 
 /* ---- matching ---- */
 
-/* Compares the decoded segment, because "/%6bv" is "/kv" (RFC 3986, section 6.2.2.2). */
-static bool literal_matches(struct slice literal, struct slice piece)
+/* The names of parameters do not count. */
+static int compare_segments(const struct segment *a, const struct segment *b)
 {
-    if (slice_equal(literal, piece)) return true;
-    if (piece.size == 0 || !memchr(piece.data, '%', piece.size)) return false;
+    if (a->kind != b->kind) return a->kind < b->kind ? -1 : 1;
+    return a->kind == SEGMENT_LITERAL ? slice_compare(a->text, b->text) : 0;
+}
+
+static int compare_routes(const struct route *a, const struct route *b)
+{
+    for (size_t i = 0; i <= a->segment_count; i++) {
+        const int order = compare_segments(&a->segments[i], &b->segments[i]);
+        if (order != 0) return order;
+    }
+    return slice_compare(a->method, b->method);
+}
+
+/* The routes from `first` up to `end` in a list. Their first `depth` segments are equal. */
+struct branch {
+    const struct route *list;
+    size_t first, end, depth;
+};
+
+/* Returns the position of the first route whose next segment is above `segment`, or with
+ * `or_equal` is not below it. */
+static size_t first_above(struct branch branch, const struct segment *segment, bool or_equal)
+{
+    while (branch.first < branch.end) {
+        const size_t middle = branch.first + (branch.end - branch.first) / 2;
+        const int order = compare_segments(&branch.list[middle].segments[branch.depth], segment);
+        if (order > 0 || (order == 0 && or_equal))
+            branch.end = middle;
+        else
+            branch.first = middle + 1;
+    }
+    return branch.first;
+}
+
+/* Returns the routes of a branch that continue with this segment. */
+static struct branch follow(struct branch branch, enum segment_kind kind, struct slice text)
+{
+    const struct segment segment = {kind, text};
+    branch.first = first_above(branch, &segment, true);
+    const bool is_found =
+        branch.first < branch.end &&
+        compare_segments(&branch.list[branch.first].segments[branch.depth], &segment) == 0;
+    branch.end = is_found ? first_above(branch, &segment, false) : branch.first;
+    branch.depth++;
+    return branch;
+}
+
+/* Compares the decoded piece, because "/%6bv" is "/kv" (RFC 3986, section 6.2.2.2). A broken escape
+ * matches nothing, since no literal has a '%'. */
+static struct branch follow_literal(struct branch branch, struct slice piece)
+{
     struct buffer decoded = {0};
-    bool matches = uri_percent_decode(piece, false, &decoded) == ERROR_OK &&
-                   slice_equal(literal, buffer_slice(&decoded));
+    if (piece.size > 0 && memchr(piece.data, '%', piece.size) != NULL &&
+        uri_percent_decode(piece, false, &decoded) == ERROR_OK)
+        piece = buffer_slice(&decoded);
+    branch = follow(branch, SEGMENT_LITERAL, piece);
     buffer_deinit(&decoded);
-    return matches;
+    return branch;
 }
 
-static bool path_matches(const struct route *route, struct slice path, struct slice *params)
+struct search {
+    size_t literals; /* as in api_serve */
+    /* Gets each route that matches the path, the most specific first. Returns true to stop. */
+    bool (*visit)(void *context, const struct route *route);
+    void *context;
+};
+
+/* `path` is what follows the segments of the branch. Returns true if search->visit has stopped. */
+static bool search_branch(const struct search *search, struct branch branch, struct slice path)
 {
-    const uint8_t *at = path.data, *end = at + path.size;
-    for (size_t i = 0; i < route->segment_count; i++) {
-        const struct segment *segment = &route->segments[i];
-        if (at == end || *at != '/') return false;
-        at++;
-        if (segment->kind == SEGMENT_REST) {
-            *params = slice_of(at, (size_t)(end - at));
-            return true;
+    const struct slice none = {0};
+    const bool needs_literal = branch.depth < search->literals;
+    if (branch.first == branch.end) return false;
+    if (path.size == 0) {
+        branch = follow(branch, SEGMENT_END, none);
+        for (size_t i = branch.first; !needs_literal && i < branch.end; i++) {
+            if (search->visit(search->context, &branch.list[i])) return true;
         }
-        const uint8_t *stop = memchr(at, '/', (size_t)(end - at));
-        struct slice piece = slice_of(at, (size_t)((stop ? stop : end) - at));
-        if (segment->kind == SEGMENT_LITERAL && !literal_matches(segment->text, piece))
-            return false;
-        if (segment->kind == SEGMENT_PARAMETER) {
-            if (piece.size == 0) return false;
-            *params++ = piece;
-        }
-        at = piece.data + piece.size;
+        return false;
     }
-    return at == end;
+    if (!slice_take_prefix(&path, "/")) return false;
+    struct slice rest = path;
+    const struct slice piece = slice_split(&rest, '/');
+    rest = slice_from(path, piece.size);
+    if (search_branch(search, follow_literal(branch, piece), rest)) return true;
+    if (needs_literal) return false;
+    if (piece.size > 0 && search_branch(search, follow(branch, SEGMENT_PARAMETER, none), rest))
+        return true;
+    return search_branch(search, follow(branch, SEGMENT_REST, none), none);
 }
 
-static bool names_literally(const struct route *route, size_t segments)
+static void search_routes(const struct routes *routes, struct slice path, struct search search)
 {
-    for (size_t i = 0; i < segments; i++) {
-        if (i == route->segment_count || route->segments[i].kind != SEGMENT_LITERAL) return false;
-    }
-    return true;
+    search_branch(&search, (struct branch){.list = routes->list, .end = routes->count}, path);
 }
 
 /* ---- the routes of an app ---- */
@@ -72,15 +129,12 @@ void routes_deinit(struct routes *routes)
 
 void routes_add(struct routes *routes, const char *pattern, int handler)
 {
-    routes->list =
-        memory_grow(routes->list, routes->count, &routes->capacity, sizeof *routes->list);
-    struct route *route = &routes->list[routes->count++];
-    *route = (struct route){.pattern = memory_copy_text(pattern), .handler = handler};
-    const char *at = strchr(route->pattern, ' ');
-    route->method = slice_of(route->pattern, (size_t)(at - route->pattern));
+    struct route route = {.pattern = memory_copy_text(pattern), .handler = handler};
+    const char *at = strchr(route.pattern, ' ');
+    route.method = slice_of(route.pattern, (size_t)(at - route.pattern));
     at += strspn(at, " ");
     while (*at == '/') {
-        struct segment *segment = &route->segments[route->segment_count++];
+        struct segment *segment = &route.segments[route.segment_count++];
         const char *start = ++at;
         at += strcspn(at, "/");
         segment->kind = *start == ':'   ? SEGMENT_PARAMETER
@@ -89,24 +143,49 @@ void routes_add(struct routes *routes, const char *pattern, int handler)
         if (segment->kind != SEGMENT_LITERAL) start++;
         segment->text = slice_of(start, (size_t)(at - start));
     }
+    routes->list =
+        memory_grow(routes->list, routes->count, &routes->capacity, sizeof *routes->list);
+    size_t place = routes->count++;
+    for (; place > 0 && compare_routes(&routes->list[place - 1], &route) > 0; place--)
+        routes->list[place] = routes->list[place - 1];
+    routes->list[place] = route;
+}
+
+struct choice {
+    struct slice method;
+    const struct route *route;
+    bool path_known;
+};
+
+static bool choose(void *context, const struct route *route)
+{
+    struct choice *choice = context;
+    const bool has_method = slice_equal(route->method, choice->method);
+    if (has_method || (choice->route == NULL && slice_is(choice->method, "HEAD") &&
+                       slice_is(route->method, "GET")))
+        choice->route = route;
+    choice->path_known = true;
+    return has_method;
 }
 
 const struct route *routes_match(const struct routes *routes, struct slice method,
-                                 struct slice path, size_t literals,
-                                 struct slice params[ROUTE_SEGMENTS_MAX], bool *path_known)
+                                 struct slice path, size_t literals, bool *path_known)
 {
-    bool head = slice_is(method, "HEAD");
-    const struct route *get = NULL;
-    *path_known = false;
-    for (size_t i = 0; i < routes->count; i++) {
-        const struct route *route = &routes->list[i];
-        if (!names_literally(route, literals) || !path_matches(route, path, params)) continue;
-        *path_known = true;
-        if (slice_equal(route->method, method)) return route;
-        if (head && !get && slice_is(route->method, "GET")) get = route;
+    struct choice choice = {.method = method};
+    search_routes(routes, path, (struct search){literals, choose, &choice});
+    *path_known = choice.path_known;
+    return choice.route;
+}
+
+void route_read_params(const struct route *route, struct slice path,
+                       struct slice params[ROUTE_SEGMENTS_MAX])
+{
+    slice_take_prefix(&path, "/");
+    for (size_t i = 0; i < route->segment_count; i++) {
+        const enum segment_kind kind = route->segments[i].kind;
+        const struct slice piece = kind == SEGMENT_REST ? path : slice_split(&path, '/');
+        if (kind != SEGMENT_LITERAL) *params++ = piece;
     }
-    if (get) path_matches(get, path, params);
-    return get;
 }
 
 /* ---- outlines: their bytes are vm->access, a boolean for on_event, and the patterns in their
@@ -115,14 +194,19 @@ const struct route *routes_match(const struct routes *routes, struct slice metho
 #define TOKEN_HEADER_BYTES_MAX 64 /* as in lua/moonclave/worker/load.lua */
 
 struct named_rule {
-    struct slice name; /* within outline->access */
+    struct slice name; /* within outline->access; must be the first field, for compare_names */
     struct outline_rule rule;
+};
+
+struct names {
+    struct named_rule *all; /* sorted by name */
+    size_t count, capacity;
 };
 
 struct outline {
     struct buffer access;
-    struct named_rule *names; /* the commands and queries that a rule covers */
-    size_t name_count, name_capacity;
+    struct names declared; /* the commands and queries that a rule covers */
+    struct names keyed;    /* what api.require_key covers, without rules; "": all commands */
     bool hears_events, authenticates, is_public;
     char token_header[TOKEN_HEADER_BYTES_MAX + 1]; /* empty: none */
     struct slice errors; /* within `access`: the report of worker/routes/errors.lua */
@@ -216,6 +300,26 @@ static void read_operations(struct outline_route *route, const char *pattern, st
     }
 }
 
+static int compare_names(const void *a, const void *b)
+{
+    return slice_compare(*(const struct slice *)a, *(const struct slice *)b);
+}
+
+static void read_names(struct names *names, struct mp_reader pairs)
+{
+    for (struct slice name, value; mp_read_string(&pairs, &name) && mp_skip(&pairs, &value);) {
+        names->all = memory_grow(names->all, names->count, &names->capacity, sizeof *names->all);
+        names->all[names->count++] = (struct named_rule){name, rule_of(value)};
+    }
+    if (names->count > 0) qsort(names->all, names->count, sizeof *names->all, compare_names);
+}
+
+static const struct named_rule *find_name(const struct names *names, struct slice name)
+{
+    if (names->count == 0) return NULL;
+    return bsearch(&name, names->all, names->count, sizeof *names->all, compare_names);
+}
+
 static void read_rules(struct outline *outline, struct slice report)
 {
     struct slice map = {0}, name, value;
@@ -226,12 +330,8 @@ static void read_rules(struct outline *outline, struct slice report)
     outline->is_public = mp_is_true(report, "public");
     if (mp_get_string(report, "token_header", &name))
         (void)slice_to_text(name, outline->token_header, sizeof outline->token_header);
-    struct mp_reader pairs = mp_get_pairs(report, "declared");
-    while (mp_read_string(&pairs, &name) && mp_skip(&pairs, &value)) {
-        outline->names = memory_grow(outline->names, outline->name_count, &outline->name_capacity,
-                                     sizeof *outline->names);
-        outline->names[outline->name_count++] = (struct named_rule){name, rule_of(value)};
-    }
+    read_names(&outline->declared, mp_get_pairs(report, "declared"));
+    read_names(&outline->keyed, mp_get_pairs(report, "keyed"));
     const bool has_rules = mp_map_get(report, "rules", &map) && mp_map_get(map, "routes", &map);
     outline->served = memory_zero(outline->routes.count + 1, sizeof *outline->served);
     for (size_t i = 0; i < outline->routes.count; i++) {
@@ -269,7 +369,8 @@ void outline_free(struct outline *outline)
         memory_free(outline->served[i].operations);
     routes_deinit(&outline->routes);
     memory_free(outline->served);
-    memory_free(outline->names);
+    memory_free(outline->declared.all);
+    memory_free(outline->keyed.all);
     memory_free(outline);
 }
 
@@ -277,11 +378,10 @@ struct outline_route *outline_serves(const struct outline *outline,
                                      const struct http_request *request, size_t literals,
                                      bool *path_known)
 {
-    struct slice params[ROUTE_SEGMENTS_MAX];
     *path_known = false;
     if (outline == NULL) return NULL;
-    const struct route *route = routes_match(&outline->routes, request->method, request->path,
-                                             literals, params, path_known);
+    const struct route *route =
+        routes_match(&outline->routes, request->method, request->path, literals, path_known);
     return route != NULL ? &outline->served[route - outline->routes.list] : NULL;
 }
 
@@ -294,16 +394,18 @@ static void add_method(struct buffer *list, struct slice method)
     buffer_append_slice(list, method);
 }
 
+static bool add_methods(void *list, const struct route *route)
+{
+    add_method(list, route->method);
+    if (slice_is(route->method, "GET")) add_method(list, slice_text("HEAD"));
+    return false;
+}
+
 void outline_add_methods(const struct outline *outline, struct slice path, size_t literals,
                          struct buffer *list)
 {
-    struct slice params[ROUTE_SEGMENTS_MAX];
-    for (size_t i = 0; outline != NULL && i < outline->routes.count; i++) {
-        const struct route *route = &outline->routes.list[i];
-        if (!names_literally(route, literals) || !path_matches(route, path, params)) continue;
-        add_method(list, route->method);
-        if (slice_is(route->method, "GET")) add_method(list, slice_text("HEAD"));
-    }
+    if (outline != NULL)
+        search_routes(&outline->routes, path, (struct search){literals, add_methods, list});
 }
 
 void outline_each_stats(const struct outline *outline, stats_visit *visit, void *context)
@@ -326,19 +428,14 @@ struct outline_route *outline_authenticator(struct outline *outline)
 
 struct outline_rule outline_access(const struct outline *outline, struct slice name)
 {
-    for (size_t i = 0; outline != NULL && i < outline->name_count; i++) {
-        if (slice_equal(outline->names[i].name, name)) return outline->names[i].rule;
-    }
-    return (struct outline_rule){.role = ROLE_UNSET};
+    const struct named_rule *found = outline != NULL ? find_name(&outline->declared, name) : NULL;
+    return found != NULL ? found->rule : (struct outline_rule){.role = ROLE_UNSET};
 }
 
 bool outline_requires_key(const struct outline *outline, struct slice name)
 {
-    struct mp_reader pairs = mp_get_pairs(outline_report(outline), "keyed");
-    for (struct slice listed; mp_read_string(&pairs, &listed); mp_skip(&pairs, NULL)) {
-        if (listed.size == 0 || slice_equal(listed, name)) return true;
-    }
-    return false;
+    return outline != NULL && (find_name(&outline->keyed, slice_text("")) != NULL ||
+                               find_name(&outline->keyed, name) != NULL);
 }
 
 bool outline_is_public(const struct outline *outline)
