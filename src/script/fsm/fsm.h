@@ -70,6 +70,9 @@ void fsm_end_thread(void); /* A thread that has run calls of a machine calls thi
  * before an app is loaded. */
 bool fsm_has_command(const struct fsm *fsm, struct slice name);
 bool fsm_has_query(const struct fsm *fsm, struct slice name);
+/* Returns how fsm.declare declares an argument of the command or query `function`. */
+enum fsm_argument { FSM_ARGUMENT_UNDECLARED, FSM_ARGUMENT_LIST, FSM_ARGUMENT_OTHER };
+enum fsm_argument fsm_argument(const struct fsm *fsm, struct slice function, struct slice argument);
 /* Returns the sorted names as one msgpack map {"commands": [...], "queries": [...], "modules"?,
  * "declare"?: as fsm_declarations, "access"?: {NAME: its declared rule}}, borrowed until the next
  * call. */

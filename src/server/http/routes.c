@@ -45,19 +45,6 @@ static enum error_code read_json(const struct call *call, json_converter *conver
                             : error_set(error, code, "the body, read as JSON: %.400s", why.text);
 }
 
-/* Returns the normal form of a declared argument, or nothing. */
-static struct slice declared_argument(const struct fsm *fsm, struct slice function,
-                                      struct slice argument)
-{
-    char text[NAME_MAX_BYTES + 1];
-    struct slice form;
-    const bool is_found =
-        slice_to_text(function, text, sizeof text) &&
-        mp_map_get(fsm_declarations(fsm), text, &form) && mp_map_get(form, "arguments", &form) &&
-        slice_to_text(argument, text, sizeof text) && mp_map_get(form, text, &form);
-    return is_found ? form : (struct slice){0};
-}
-
 /* Returns true for a module's command `work`, with which workers report the results of actions.
  * Those may hold NaN, like the results of the actions in api.lua. */
 static bool takes_answers(const struct fsm *fsm, struct slice function)
@@ -65,7 +52,7 @@ static bool takes_answers(const struct fsm *fsm, struct slice function)
     const struct slice suffix = slice_text(".work");
     return function.size > suffix.size &&
            slice_equal(slice_from(function, function.size - suffix.size), suffix) &&
-           declared_argument(fsm, function, slice_text("answers")).size > 0;
+           fsm_argument(fsm, function, slice_text("answers")) != FSM_ARGUMENT_UNDECLARED;
 }
 
 /* Writes the parameters that `arguments` has kept. A parameter becomes a list if it is repeated, or
@@ -76,7 +63,7 @@ static void write_parameters(const struct call *call, struct slice function, str
     struct buffer lists = {0};
     (void)uri_query_to_lists(call->http->query, &lists);
     struct mp_reader kept = mp_reader_of(arguments), all = mp_reader_of(buffer_slice(&lists));
-    struct slice name, value, other, list = {0}, type;
+    struct slice name, value, other, list = {0};
     uint32_t count = 0;
     (void)mp_read_map(&all, &count);
     (void)mp_read_map(&kept, &count);
@@ -85,9 +72,7 @@ static void write_parameters(const struct call *call, struct slice function, str
         while (mp_read_string(&all, &other) && mp_skip(&all, &list) && !slice_equal(name, other))
             continue; /* Both maps are sorted. */
         const bool is_repeated = list.size > 1 + value.size;
-        const bool is_list =
-            mp_get_string(declared_argument(call->server->fsm, function, name), "type", &type) &&
-            slice_is(type, "list");
+        const bool is_list = fsm_argument(call->server->fsm, function, name) == FSM_ARGUMENT_LIST;
         mp_write_string(out, name);
         mp_write_raw(out, is_repeated || is_list ? list : value);
     }
@@ -160,7 +145,8 @@ static enum error_code check_wait(const struct fsm *fsm, struct slice arguments,
 {
     struct slice name, value;
     if (!mp_map_get(arguments, "wait", &value) || !call_name(body, &name) ||
-        !fsm_has_query(fsm, name) || declared_argument(fsm, name, slice_text("wait")).size > 0)
+        !fsm_has_query(fsm, name) ||
+        fsm_argument(fsm, name, slice_text("wait")) != FSM_ARGUMENT_UNDECLARED)
         return ERROR_OK;
     return error_set(
         error, ERROR_BAD_REQUEST,
@@ -377,22 +363,20 @@ static void count_for_route(struct web_connection *connection, struct outline_ro
     if (served != NULL) connection->stats_name = slice_text(served->pattern);
 }
 
-/* `operation` and `rest` are what operation_of_request has returned. */
+/* `operation` and `rest` are from operation_of_request, and the others from outline_serves. */
 static void route(struct web_connection *connection, const struct http_request *http,
-                  const struct operation *operation, struct slice rest)
+                  const struct operation *operation, struct slice rest,
+                  struct outline_route *served, bool path_known)
 {
     struct server *server = connection->base.server;
     const struct operation *asked = operation_with_verb(operation, http->method);
     struct error error;
     struct slice user;
-    bool path_known = false;
     assert(connection->base.was_checked);
     bool needs_roles =
         server->app.api_loading && asked != NULL &&
         (asked->does == OPERATION_OPENAPI ||
          (http->access->role < ROLE_ADMIN && operation_access(asked) == ACCESS_CLIENTS));
-    struct outline_route *served =
-        outline_serves(server->app.outline, http, operation_segments(operation), &path_known);
     count_for_route(connection, served);
     if (served != NULL &&
         (http_single_header(http, USER_HEADER, &user, NULL) != ERROR_OK || user.size > 0)) {
@@ -519,8 +503,9 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     struct slice rest = {0};
     struct error error;
     const struct operation *operation = operation_of_request(server, &http, &rest);
+    bool path_known;
     struct outline_route *served =
-        outline_serves(server->app.outline, &http, operation_segments(operation), &(bool){false});
+        outline_serves(server->app.outline, &http, operation_segments(operation), &path_known);
     assert(connection->busy);
     http.id = slice_of(connection->id, LOG_ID_SIZE - 1);
     http.address = address_find(&connection->base, &http);
@@ -580,7 +565,7 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     if (code == ERROR_OK) code = admit(connection, &http, operation, served, &error);
     if (code == ERROR_OK) code = body_check_size(served, http.body.size, &error);
     if (code == ERROR_OK && client_memory_check_user(&connection->base, &error) == ERROR_OK)
-        route(connection, &http, operation, rest);
+        route(connection, &http, operation, rest, served, path_known);
     else if (code == ERROR_OVERLOADED && !live_is_stream(&http)) /* the limit on connections */
         web_send_error(connection, 503, NULL, server_error(server, error.code, error.text));
     else

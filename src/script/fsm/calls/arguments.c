@@ -71,6 +71,18 @@ int fsm_check_result(lua_State *L)
     return 1;
 }
 
+enum fsm_argument fsm_argument(const struct fsm *fsm, struct slice function, struct slice argument)
+{
+    const struct fsm_function *found = fsm_find(&fsm->app->queries, function);
+    if (!found) found = fsm_find(&fsm->app->commands, function);
+    for (uint64_t i = 0; found && found->rule && i < found->rule->count; i++) {
+        const struct type_rule *field = &found->rule->inner[i];
+        if (slice_equal(field->name, argument))
+            return field->kind == TYPE_LIST ? FSM_ARGUMENT_LIST : FSM_ARGUMENT_OTHER;
+    }
+    return FSM_ARGUMENT_UNDECLARED;
+}
+
 /* ---- while the app loads ---- */
 
 /* The node takes these parameters out of a query's URL, so the query would never receive them. */

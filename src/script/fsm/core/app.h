@@ -12,6 +12,7 @@ struct fsm_function {
     bool is_select;    /* it is a SELECT, whose function returns the arguments for the statement */
     /* the rules for its arguments and its result, within fsm->app->rules; null: not declared */
     const struct type_rule *rule, *result;
+    struct slice sql;   /* the statement of a SELECT, within fsm->app->selects */
     struct slice watch; /* select_query.watch, within fsm->app->watches */
     struct stats stats;
     /* The temporary errors of timers that ran this command, with the id and the replicated time
@@ -57,6 +58,7 @@ struct fsm_app {
     struct buffer sql;      /* The result of fsm_sql. */
     struct buffer tables;   /* The SQL tables, from rows_parse_schema. */
     bool has_stored_schema; /* Those two have the stored schema, which is not the declared one. */
+    struct buffer selects;  /* A copy of the queries in `sql`, which that schema does not move. */
     struct buffer watches;  /* The result of lua/moonclave/node/dependencies.lua, or empty. */
     struct buffer dormant;  /* The result of fsm_dormant. */
     struct buffer expected_errors; /* The codes of fsm.expected_errors, as msgpack strings. */

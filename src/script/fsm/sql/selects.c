@@ -84,13 +84,18 @@ void fsm_add_selects(lua_State *L, int module, int queries)
 
 void fsm_mark_checks(lua_State *L)
 {
-    struct slice name;
-    struct mp_reader reader = mp_get_pairs(fsm_sql(fsm_of(L)), "queries");
-    while (mp_read_string(&reader, &name) && mp_skip(&reader, NULL)) {
-        struct fsm_function *query = fsm_find(&fsm_of(L)->app->queries, name);
+    struct fsm_app *app = fsm_of(L)->app;
+    struct slice queries, name, sql;
+    if (!mp_map_get(fsm_sql(fsm_of(L)), "queries", &queries)) return;
+    buffer_append_slice(&app->selects, queries);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&app->selects));
+    (void)mp_read(&reader, &(struct mp_item){0});
+    while (mp_read_string(&reader, &name) && mp_read_string(&reader, &sql)) {
+        struct fsm_function *query = fsm_find(&app->queries, name);
         assert(query != NULL); /* fsm_add_selects has added it. */
         lua_rawgeti(L, LUA_REGISTRYINDEX, query->reference);
         query->is_select = true;
+        query->sql = sql;
         query->is_check = lua_tocfunction(L, -1) != return_arguments;
         lua_pop(L, 1);
         if (query->result && (query->result->kind != TYPE_LIST))
@@ -140,22 +145,16 @@ static bool find_select(void *context, struct slice body, struct select_query *s
 {
     const struct fsm *fsm = context;
     struct fsm_call call = {0};
-    struct slice queries, name, sql;
-    if (!mp_map_get(fsm_sql(fsm), "queries", &queries) || !fsm_read_body(body, &call)) return false;
+    if (fsm_sql(fsm).size == 0 || !fsm_read_body(body, &call)) return false;
     *select = (struct select_query){
         .name = call.name, .arguments = call.arguments, .user = caller_user(call.caller)};
-    struct mp_reader reader = mp_reader_of(queries);
-    (void)mp_read(&reader, &(struct mp_item){0});
-    while (mp_read_string(&reader, &name) && mp_read_string(&reader, &sql)) {
-        if (!slice_equal(name, call.name)) continue;
-        const struct fsm_function *query = fsm_find(&fsm->app->queries, name);
-        select->sql = sql;
-        if (query) select->watch = query->watch;
-        select->declared = query && query->rule;
-        select->has_check = query && query->is_check;
-        return true;
-    }
-    return slice_is(call.name, SELECT_NAME);
+    const struct fsm_function *query = fsm_find(&fsm->app->queries, call.name);
+    if (!query || !query->is_select) return slice_is(call.name, SELECT_NAME);
+    select->sql = query->sql;
+    select->watch = query->watch;
+    select->declared = query->rule != NULL;
+    select->has_check = query->is_check;
+    return true;
 }
 
 static void count_select(void *context, struct slice name, const struct select_outcome *outcome)
