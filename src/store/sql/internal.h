@@ -92,7 +92,7 @@ int sql_put_row(struct sql_connection *writer, const struct row_change *row);
 /* ---- watched.c ---- */
 /* Appends a bit for each slot (rows/watch.h), which is set if these changes will change it. Appends
  * nothing if they may change any slot. `columns` is the set of the watched columns. */
-int sql_find_watched(const struct sql_connection *writer, struct slice changes, uint64_t columns,
+int sql_find_watched(struct sql_connection *writer, struct slice changes, uint64_t columns,
                      struct buffer *slots);
 
 /* ---- functions.c ---- */

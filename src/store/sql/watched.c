@@ -131,18 +131,18 @@ static int mark_change(struct survey *survey, const struct sql_table *table,
     return result;
 }
 
-int sql_find_watched(const struct sql_connection *writer, struct slice changes, uint64_t columns,
+int sql_find_watched(struct sql_connection *writer, struct slice changes, uint64_t columns,
                      struct buffer *slots)
 {
     struct survey survey = {.db = writer->db, .columns = columns, .rows_left = DELETED_ROWS_MAX};
-    struct buffer tables = {0};
     struct row_change change;
     struct mp_reader reader = mp_reader_of(changes);
     int result = SQLITE_OK;
     mark(&survey, 0); /* An empty report would mean that all slots have changed. */
-    if (writer->schema.size > 0) rows_parse_schema(buffer_slice(&writer->schema), &tables);
+    if (writer->tables.size == 0 && writer->schema.size > 0)
+        rows_parse_schema(buffer_slice(&writer->schema), &writer->tables);
     while (result == SQLITE_OK && survey.rows_left >= 0 && change_read(&reader, &change)) {
-        const struct sql_table *table = rows_find_table(&tables, change.table);
+        const struct sql_table *table = rows_find_table(&writer->tables, change.table);
         if (change.kind == ROWS_SCHEMA) survey.rows_left = -1;
         if (table != NULL) result = mark_change(&survey, table, &change);
     }
@@ -151,6 +151,5 @@ int sql_find_watched(const struct sql_connection *writer, struct slice changes, 
     buffer_deinit(&survey.slots);
     sql_disconnect(&survey.statements);
     buffer_deinit(&survey.parameters);
-    buffer_deinit(&tables);
     return result;
 }
