@@ -5,6 +5,7 @@
  */
 #include "host/internal.h"
 #include "host/sql/sql.h"
+#include "rows/readers.h"
 
 const struct raft *host_raft(const struct host *host)
 {
@@ -324,7 +325,9 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "lost_index", lost);
     mp_put_text(&map, "lua", host->platform.lua);
     mp_put_u64(&map, "memory_bytes", host->memory_bytes);
-    mp_put_u64(&map, "memory_needed_bytes", settings_memory_needed(&host->settings));
+    mp_put_u64(&map, "memory_needed_bytes",
+               settings_memory_needed(&host->settings) +
+                   (host->replica.has_sql ? SELECT_READERS * READER_CACHE_BYTES : 0));
     write_peers(host, &status, mp_put(&map, "peers"));
     policy_write_status(host, mp_put(&map, "policy"));
     mp_put_u64(&map, "epoch", host->replica.system.fence_offset);

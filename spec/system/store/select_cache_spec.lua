@@ -62,6 +62,24 @@ describe("a declared SELECT that has run before", function()
     shell.must("rm -r '%s'", folder)
   end)
 
+  it("reads each page of the WAL with one system call, and keeps 3 MB of pages", function()
+    local PAGES = 750
+    local function reads_of_select()
+      local function reads()
+        local file <close> = assert(io.open "/proc/thread-self/io")
+        return tonumber(file:read "a":match "syscr: (%d+)")
+      end
+      local before = reads()
+      assert.same({ { n = 0 } }, ask "SELECT count(*) AS n FROM t WHERE name LIKE '%y'")
+      return reads() - before
+    end
+    for id = 1, 10 do
+      put { id = id, name = ("x"):rep(PAGES * 4096 // 10) }
+    end
+    assert.near(PAGES, reads_of_select(), PAGES / 10)
+    assert.near(0, reads_of_select(), PAGES / 10)
+  end)
+
   it("has neither the arguments nor the user of the previous call", function()
     local SQL = "SELECT id, :a AS a, :user AS user FROM t"
     assert.same({ { id = 1, a = 5, user = 7 } }, ask(SQL, { a = 5 }, 7))

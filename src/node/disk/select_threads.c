@@ -14,12 +14,13 @@
 #include "node/disk/select_threads.h"
 
 #include "base/memory.h"
+#include "rows/readers.h"
 #include "store/sql/reader.h"
 
 #include <assert.h>
 #include <sys/queue.h>
 
-#define THREADS          4
+#define THREADS          SELECT_READERS
 #define LONG_MAX_RUNNING 2
 #define TICK_MS          25
 #define SHORT_US         100000

@@ -199,6 +199,23 @@ static int page_number(sqlite3_file *file, int64_t at, uint32_t *number)
     return result;
 }
 
+/* Reads a page and finds its number, with one call of the VFS below. */
+static int read_unverified(sqlite3_file *file, uint8_t *page, int64_t at, uint32_t *number)
+{
+    const struct checked *own = checked_of(file);
+    const int size = own->vfs->page_bytes;
+    if (!own->is_wal || frame_at(own, at) < own->tracker->frames.count) {
+        const int result = page_number(file, at, number);
+        return result == SQLITE_OK ? own->plain->xRead(file, page, size, at) : result;
+    }
+    uint8_t frame[FRAME_HEADER_BYTES + SQL_PAGE_BYTES] = {0};
+    const int result =
+        own->plain->xRead(file, frame, FRAME_HEADER_BYTES + size, at - FRAME_HEADER_BYTES);
+    *number = get_u32_big(frame);
+    memcpy(page, frame + FRAME_HEADER_BYTES, (size_t)size);
+    return result;
+}
+
 /* SQLite's VFS reports an unreadable sector as IOERR_CORRUPTFS. */
 static int read_page(sqlite3_file *file, uint8_t *page, int64_t at)
 {
@@ -210,8 +227,7 @@ static int read_page(sqlite3_file *file, uint8_t *page, int64_t at)
         memset(page, 0, (size_t)size);
         return SQLITE_OK;
     }
-    int result = page_number(file, at, &number);
-    if (result == SQLITE_OK) result = own->plain->xRead(file, page, size, at);
+    const int result = read_unverified(file, page, at, &number);
     /* CREATE TABLE moves a page aside to make room for its root, and then reads the vacated page,
      * even if the same transaction has added it and the file does not have it yet. */
     const uint32_t old_pages = own->tracker->version.pages;

@@ -10,6 +10,7 @@
 #include "base/msgpack/mp.h"
 #include "protocol/request.h"
 #include "rows/changes.h"
+#include "rows/readers.h"
 #include "store/file.h"
 #include "store/sql/expired.h"
 #include "store/sql/internal.h"
@@ -19,6 +20,7 @@
 #include <assert.h>
 #include <ctype.h>
 #include <errno.h>
+#include <inttypes.h>
 #include <math.h>
 #include <sqlite3.h>
 #include <stdio.h>
@@ -32,9 +34,9 @@
 #define BUSY_MS             1000 /* a reader waits only while another connection recovers the WAL */
 #define COLUMNS_MAX         256  /* of a result */
 #define MEMORY_VALUES       4    /* a SELECT may hold this many values of the largest size */
-#define MEMORY_BYTES        (32 << 20) /* more memory for pages and sorting */
-#define MEMORY_DIVISOR      16         /* the sum is at most the node's memory divided by this */
-#define SIMULATED_STEPS_MAX 20000000   /* of SQLite's virtual machine: about a second */
+#define MEMORY_BYTES        (10 * READER_CACHE_BYTES_MAX) /* more memory for pages and sorts */
+#define MEMORY_DIVISOR      16       /* the sum is at most the node's memory divided by this */
+#define SIMULATED_STEPS_MAX 20000000 /* of SQLite's virtual machine: about a second */
 #define NO_FUNCTION         "no such function: " /* the start of an error of SQLite */
 #define ONLY_SELECT \
     "only SELECT is allowed: commands write rows with ctx.sql.put and ctx.sql.delete"
@@ -275,6 +277,13 @@ static void set_connection(struct sql_reader *reader, sqlite3 *db)
     sqlite3_close(old);
 }
 
+static int set_cache_size(sqlite3 *db)
+{
+    char sql[48];
+    snprintf(sql, sizeof sql, "PRAGMA cache_size = -%" PRIu64, READER_CACHE_BYTES / 1024);
+    return sql_execute(db, sql);
+}
+
 /* Some releases ask the authorizer for a write when they first use json_each, so that happens
  * before it is set. */
 static int restrict_connection(struct sql_reader *reader)
@@ -288,6 +297,7 @@ static int restrict_connection(struct sql_reader *reader)
     if (status == SQLITE_OK) status = sql_words_define_functions(db);
     if (status == SQLITE_OK)
         status = sqlite3_exec(db, "SELECT 1 FROM json_each('1'), json_tree('1')", NULL, NULL, NULL);
+    if (status == SQLITE_OK && reader->path != NULL) status = set_cache_size(db);
     sqlite3_limit(db, SQLITE_LIMIT_COLUMN, COLUMNS_MAX);
     sqlite3_limit(db, SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_BYTES_MAX);
     if (status == SQLITE_OK) status = sqlite3_set_authorizer(db, authorize, reader);

@@ -500,6 +500,13 @@ describe("an ad hoc SQL statement", function()
     rejected(413, "too much memory", sql(("SELECT length(max(%s)) FROM notes"):format(values)))
   end)
 
+  cluster.it("can have eight sorts that each fill as much memory as the cache", function()
+    local rows = FOREVER .. "SELECT x, hex(zeroblob(50000 + x)) AS text FROM c LIMIT 200"
+    local sorted = ("SELECT max(text) > '' AS ok FROM (%s) GROUP BY x %% 2"):format(rows)
+    local answer = sql(("SELECT sum(ok) AS n FROM (%s)"):format(sorted:rep(8, " UNION ALL ")))
+    assert.equal('[{"n":16}]', answer.body)
+  end)
+
   cluster.it("is cancelled when its client closes the connection", function()
     local report <close> = streams.open(
       c,

@@ -9,11 +9,13 @@ describe("a node in a small container", function()
     return pending "this machine has no mount namespaces for users"
   end
 
-  local function start(c)
+  local function start(c, source)
     c.app = c.folder .. "/app.lua"
     cluster.write_file(
       c.app,
-      "local fsm = { commands = {}, queries = {} } " .. container.FSM .. "return fsm"
+      "local fsm = { commands = {}, queries = {} } "
+        .. (source or container.FSM)
+        .. "return fsm"
     )
     c:start()
   end
@@ -45,6 +47,16 @@ describe("a node in a small container", function()
       assert_within_limit(c)
     end
   )
+
+  cluster.it("counts the caches for SELECTs as 1/64 of its memory, if it has tables", function()
+    local function needed_bytes(source)
+      local c <close> = cluster.new { nodes = 1, wrap = container.wrap(640) }
+      start(c, source)
+      assert.not_matches("limits add up", health(c))
+      return tonumber(c:status("n1"):match '"memory_needed_bytes":(%d+)')
+    end
+    assert.equal(10 << 20, needed_bytes(container.FSM) - needed_bytes "")
+  end)
 
   cluster.it("limits queries and warns, if the cluster was created with more memory", function()
     local c <close> = cluster.new { nodes = 1, wrap = container.wrap(1024) }
