@@ -245,7 +245,7 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
         if (left > 0 || !deletes) *done = (size_t)(reader.at - changes.data);
     }
     if (result != SQLITE_OK) return result;
-    return sql_search_update(writer->db, buffer_slice(&writer->schema));
+    return sql_search_update(writer->db, sql_parsed_tables(writer));
 }
 
 /* ---- looking up rows ---- */

@@ -189,7 +189,7 @@ enum error_code sql_open_own(struct store_sql *tables, struct sql_report *report
         result = finish_recovery(tables);
         if (result == SQLITE_OK || result == SQLITE_BUSY) result = sql_begin(writer->db);
     }
-    if (result == SQLITE_OK) result = sql_search_update(writer->db, buffer_slice(&writer->schema));
+    if (result == SQLITE_OK) result = sql_search_update(writer->db, sql_parsed_tables(writer));
     if (result == SQLITE_OK) result = sql_write_position(writer->db, report->position);
     if (result == SQLITE_OK) result = sql_commit(writer->db);
     enum error_code code = sql_error_of(tables->names[SQL_OWN], writer->db, result, &report->error);

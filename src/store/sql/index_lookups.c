@@ -275,9 +275,8 @@ int sql_select_by_index(struct sql_connection *connection, const struct row_look
     struct plan plan;
     uint32_t left = lookup->limit;
     int result = SQLITE_OK;
-    if (connection->tables.size == 0)
-        rows_parse_schema(buffer_slice(&connection->schema), &connection->tables);
-    if (!make_plan(&plan, &connection->tables, low, high, lookup->reverse)) return SQLITE_ERROR;
+    if (!make_plan(&plan, sql_parsed_tables(connection), low, high, lookup->reverse))
+        return SQLITE_ERROR;
     plan.is_covered = lookup->keys_only && plan.index->where.size == 0;
     for (unsigned i = 0; result == SQLITE_OK && !answer->has_more && i < plan.segment_count; i++) {
         const unsigned at = plan.reverse ? plan.segment_count - 1 - i : i;

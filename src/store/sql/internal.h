@@ -28,7 +28,7 @@ struct sql_prepared {
 struct sql_connection {
     sqlite3 *db; /* null: closed */
     struct buffer schema;
-    struct buffer tables; /* the parsed schema; empty until a lookup by an index needs it */
+    struct buffer tables; /* the parsed schema; empty until sql_parsed_tables is called */
     struct sql_statistics statistics; /* for a writer */
     struct sql_prepared *prepared;
     size_t prepared_count, prepared_capacity;
@@ -57,6 +57,8 @@ struct sql_prepared *sql_find_prepared(struct sql_connection *writer, struct sli
                                        unsigned shape);
 /* Copies the schema, and finalizes the statements for the tables. */
 void sql_set_schema(struct sql_connection *writer, struct slice schema);
+/* Returns the tables of the connection's schema, which are valid until that changes. */
+const struct buffer *sql_parsed_tables(struct sql_connection *connection);
 void sql_disconnect(struct sql_connection *connection); /* Closes it, and frees its memory. */
 /* Binds the parameter `at`, and borrows its string, whose pointer must not be null. */
 int sql_bind_value(sqlite3_stmt *statement, int at, const struct mp_item *value, bool is_blob);

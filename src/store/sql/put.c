@@ -132,13 +132,10 @@ static void write_update(struct buffer *sql, const struct layout *layout, uint64
 static int prepare(struct sql_connection *writer, struct sql_prepared *kept, enum statement which,
                    uint64_t changed)
 {
-    struct buffer tables = {0}, sql = {0};
-    rows_parse_schema(buffer_slice(&writer->schema), &tables);
-    const struct sql_table *table = rows_find_table(&tables, slice_text(kept->name));
-    if (table == NULL) {
-        buffer_deinit(&tables);
-        return SQLITE_ERROR;
-    }
+    struct buffer sql = {0};
+    const struct sql_table *table =
+        rows_find_table(sql_parsed_tables(writer), slice_text(kept->name));
+    if (table == NULL) return SQLITE_ERROR;
     const struct layout layout = layout_of(table);
     switch (which) {
     case ADD:
@@ -152,7 +149,6 @@ static int prepare(struct sql_connection *writer, struct sql_prepared *kept, enu
     const int result = sqlite3_prepare_v2(writer->db, (const char *)sql.data, (int)sql.size,
                                           &kept->statement, NULL);
     buffer_deinit(&sql);
-    buffer_deinit(&tables);
     return result;
 }
 

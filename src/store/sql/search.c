@@ -213,16 +213,12 @@ static int update_table(sqlite3 *db, const struct sql_table *table)
     return execute_and_free(db, &sql);
 }
 
-int sql_search_update(sqlite3 *db, struct slice schema)
+int sql_search_update(sqlite3 *db, const struct buffer *tables)
 {
     int result = SQLITE_OK;
-    struct buffer tables = {0};
     const struct sql_table *table;
-    if (!has_search(schema)) return result;
-    rows_parse_schema(schema, &tables);
-    for (size_t i = 0; result == SQLITE_OK && (table = rows_table_at(&tables, i)) != NULL; i++)
+    for (size_t i = 0; result == SQLITE_OK && (table = rows_table_at(tables, i)) != NULL; i++)
         result = update_table(db, table);
-    buffer_deinit(&tables);
     return result;
 }
 

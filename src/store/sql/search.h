@@ -33,8 +33,9 @@ void sql_search_write_creates(struct buffer *sql, const struct buffer *before,
 /* Appends the statements that build all search indexes again. */
 void sql_search_write_rebuilds(struct buffer *sql, struct slice schema);
 
-/* Brings all search indexes up to date, within the caller's transaction. */
-int sql_search_update(struct sqlite3 *db, struct slice schema);
+/* Brings all search indexes up to date, within the caller's transaction. `tables` is the parsed
+ * schema. */
+int sql_search_update(struct sqlite3 *db, const struct buffer *tables);
 /* Estimates the size of all search indexes, by reading them. */
 int sql_search_measure(struct sqlite3 *db, struct slice schema, uint64_t *bytes);
 /* Empties all search indexes, within the caller's transaction, and allocates no page. The next

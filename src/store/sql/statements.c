@@ -31,6 +31,13 @@ void sql_set_schema(struct sql_connection *writer, struct slice schema)
     buffer_append_slice(&writer->schema, schema);
 }
 
+const struct buffer *sql_parsed_tables(struct sql_connection *connection)
+{
+    if (connection->tables.size == 0 && connection->schema.size > 0)
+        rows_parse_schema(buffer_slice(&connection->schema), &connection->tables);
+    return &connection->tables;
+}
+
 void sql_disconnect(struct sql_connection *connection)
 {
     sql_set_schema(connection, (struct slice){0});

@@ -274,14 +274,12 @@ static void sample_index(struct survey *survey, const char *name, bool is_key)
 }
 
 /* A table gets its first statistics only when it has rows, since an import may follow. */
-static int sample_table(sqlite3 *db, struct slice schema, struct sql_sampled *table,
+static int sample_table(sqlite3 *db, const struct buffer *tables, struct sql_sampled *table,
                         struct buffer *statements)
 {
-    struct buffer tables = {0};
-    rows_parse_schema(schema, &tables);
     struct survey survey = {.db = db,
                             .table = table->name,
-                            .declared = rows_find_table(&tables, slice_text(table->name))};
+                            .declared = rows_find_table(tables, slice_text(table->name))};
     const int64_t seen = count_rows(&survey);
     table->changes_left = seen / 2 + 1;
     add_figures(&survey, NULL, &survey.rows, 1);
@@ -294,25 +292,21 @@ static int sample_table(sqlite3 *db, struct slice schema, struct sql_sampled *ta
         buffer_append_slice(statements, buffer_slice(&survey.inserts));
     }
     buffer_deinit(&survey.inserts);
-    buffer_deinit(&tables);
     return survey.result;
 }
 
 /* ---- scheduling ---- */
 
-static void list_tables(struct sql_statistics *statistics, struct slice schema)
+static void list_tables(struct sql_statistics *statistics, const struct buffer *tables)
 {
-    struct buffer tables = {0};
     const struct sql_table *table;
-    rows_parse_schema(schema, &tables);
-    while ((table = rows_table_at(&tables, statistics->count)) != NULL) {
+    while ((table = rows_table_at(tables, statistics->count)) != NULL) {
         statistics->tables = memory_grow(statistics->tables, statistics->count,
                                          &statistics->capacity, sizeof *statistics->tables);
         struct sql_sampled *added = &statistics->tables[statistics->count++];
         added->changes_left = 0;
         slice_to_text(table->name, added->name, sizeof added->name);
     }
-    buffer_deinit(&tables);
 }
 
 /* ANALYZE sqlite_schema reads no table. It creates sqlite_stat1, and loads it into this connection.
@@ -328,17 +322,17 @@ static void write_update(struct slice statements, struct buffer *update)
     buffer_append_byte(update, 0);
 }
 
-int sql_statistics_step(struct sql_statistics *statistics, sqlite3 *db, struct slice schema,
+int sql_statistics_step(struct sql_statistics *statistics, sqlite3 *db, const struct buffer *tables,
                         struct buffer *update)
 {
     struct buffer statements = {0};
     int result = SQLITE_OK;
-    if (statistics->count == 0) list_tables(statistics, schema);
+    if (statistics->count == 0) list_tables(statistics, tables);
     pages_read(db, true);
     for (size_t i = 0; i < statistics->count; i++) {
         struct sql_sampled *table = &statistics->tables[statistics->next];
         statistics->next = (statistics->next + 1) % statistics->count;
-        if (table->changes_left <= 0) result = sample_table(db, schema, table, &statements);
+        if (table->changes_left <= 0) result = sample_table(db, tables, table, &statements);
         if (result != SQLITE_OK || pages_read(db, false) >= STEP_PAGES) break;
     }
     if (result == SQLITE_OK && statements.size > 0) write_update(buffer_slice(&statements), update);

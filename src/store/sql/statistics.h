@@ -32,8 +32,8 @@ void sql_statistics_note(struct sql_statistics *statistics, struct slice table, 
 /* Samples some of the tables that are due, which reads a few megabytes at most. If the stored
  * statistics are far off, fills the empty buffer `update` with statements that replace them, and a
  * final zero byte. The caller runs these in a transaction, and calls sql_statistics_reset if either
- * part fails. Returns SQLite's result code. */
-int sql_statistics_step(struct sql_statistics *statistics, sqlite3 *db, struct slice schema,
+ * part fails. `tables` is the parsed schema. Returns SQLite's result code. */
+int sql_statistics_step(struct sql_statistics *statistics, sqlite3 *db, const struct buffer *tables,
                         struct buffer *update);
 
 #endif

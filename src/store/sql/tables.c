@@ -50,7 +50,7 @@ static enum error_code refresh_statistics(struct store_sql *tables, struct sql_r
     struct sql_job job = {.kind = SQL_WRITE};
     struct buffer *update = &tables->maintenance;
     int result =
-        sql_statistics_step(&writer->statistics, writer->db, buffer_slice(&writer->schema), update);
+        sql_statistics_step(&writer->statistics, writer->db, sql_parsed_tables(writer), update);
     if (update->size > 0) result = sql_read_position(writer->db, &job.position, NULL);
     enum error_code code = sql_error_of(tables->names[SQL_OWN], writer->db, result, &report->error);
     if (code == ERROR_OK && update->size > 0) code = sql_write_own(tables, &job, report);
@@ -271,7 +271,7 @@ enum error_code store_sql_complete(const char *folder, bool is_portable, struct 
     const struct slice schema = buffer_slice(&file->schema);
     if (result == SQLITE_OK && is_portable) result = sql_drop_folded(file->db, schema);
     if (result == SQLITE_OK && is_portable) result = sql_search_make_portable(file->db, schema);
-    if (result == SQLITE_OK) result = sql_search_update(file->db, schema);
+    if (result == SQLITE_OK) result = sql_search_update(file->db, sql_parsed_tables(file));
     if (result == SQLITE_OK) result = sql_commit(file->db);
     if (result == SQLITE_OK) result = sqlite3_wal_checkpoint(file->db, NULL);
     const enum error_code code = sql_error_of(tables->names[SQL_OWN], file->db, result, error);
