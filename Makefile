@@ -237,7 +237,7 @@ WHAT ?= peers
 RUN_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/lua/?.so;$(BUILD)/spec/?.so;;' \
           MOONCLAVE_BUILD=$(BUILD)$(if $(filter bench,$@),/optimized) lua5.4
 # With --program that build is skipped.
-# `bulk` and `realistic` build an earlier release, and get RELEASE=1 for that.
+# `bulk`, `growth` and `realistic` build an earlier release, and get RELEASE=1 for that.
 NEEDS_OPTIMIZED = $(if $(filter --program=%,$(ARGS)),,yes)
 bench: all natives
 	@[ -f scripts/bench/$(WHAT).lua ] || { echo "there is no benchmark $(WHAT): see scripts/bench/README.md"; exit 2; }
@@ -245,7 +245,7 @@ bench: all natives
 	    $(if $(filter workflows,$(WHAT)),--restate)
 	@$(if $(NEEDS_OPTIMIZED),$(MAKE) -s -j"$$(nproc)" BUILD=$(BUILD)/optimized RELEASE=1 $(BUILD)/optimized/moonclave)
 	@ulimit -n $(if $(filter live,$(WHAT)),10000,4096); \
-	    BENCH_PEERS=build/peers $(if $(filter bulk realistic,$(WHAT)),RELEASE=1) $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
+	    BENCH_PEERS=build/peers $(if $(filter bulk growth realistic,$(WHAT)),RELEASE=1) $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
 
 # Searches all states of small clusters of real Raft cores (spec/search/explore/README.md).
 explore: $(BUILD)/spec/native/explore.so

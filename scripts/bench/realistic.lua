@@ -4,9 +4,12 @@ local baseline = require "scripts.bench.support.baseline"
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local kit = require "scripts.bench.support.kit"
-local same = require("luassert.util").deepcompare
+local requests = require "scripts.bench.support.requests"
 local shell = require "support.shell"
 local systems = require "scripts.bench.support.systems"
+
+local command, query, send = requests.command, requests.query, requests.send
+local expect, fill, repeated = requests.expect, requests.fill, requests.repeated
 
 local options = kit.options {
   { "rounds", 9, "how often requests are measured; memory and the deploy are measured once" },
@@ -18,10 +21,7 @@ local APP = "scripts/bench/apps/realistic"
 local report = { { "work", "unit", "this program", OTHER, "ratio", "min to max" } }
 
 local function add_row(work, unit, results, field)
-  local this, other = kit.median(results.this, field), kit.median(results.other, field)
-  local ratio, min, max = kit.median(results.this, field, results.other)
-  local spread = #results.this > 1 and kit.number(min) .. " to " .. kit.number(max) or ""
-  table.insert(report, { work, unit, this, other, ratio, spread })
+  table.insert(report, { work, unit, kit.paired(results.this, results.other, field) })
 end
 
 -- ---- nodes and requests ----
@@ -40,43 +40,6 @@ local function start(group, app)
   end
 end
 
--- Sends a POST, or a GET if there is no body. Returns the decoded response.
-local function send(client, path, body)
-  local response = assert(client:request(body and "POST" or "GET", path, body))
-  if response.status ~= 200 then error(("%s failed: %s"):format(path, response.body)) end
-  return json.decode(response.body)
-end
-
-local function command(client, name, arguments)
-  return send(client, "/v1/command/" .. name, json.encode(arguments))
-end
-
-local function query(client, name, arguments)
-  return send(client, "/v1/query/" .. name, json.encode(arguments))
-end
-
-local function expect(wanted, found)
-  if same(wanted, found) then return end
-  error(("expected %.200s, but got %.200s"):format(json.encode(wanted), json.encode(found)), 2)
-end
-
--- Calls request(client, i) for each i up to `count`, on one connection.
-local function repeated(c, count, request)
-  local client = c:client "n1"
-  for i = 1, count do
-    request(client, i)
-  end
-  client:close()
-end
-
-local function fill(c, name, kind, count)
-  local BATCH = 500
-  repeated(c, math.ceil(count / BATCH), function(client, i)
-    local to = math.min(i * BATCH, count)
-    command(client, name, { kind = kind, from = (i - 1) * BATCH + 1, to = to })
-  end)
-end
-
 -- After the snapshot, the node does not have to repeat the commands in its log.
 local function restart(c)
   kit.run(c.program, "snapshot", "--addr=" .. c:address "n1")
@@ -90,13 +53,13 @@ end
 -- Returns the last of them.
 local function compare(group, work, count, request)
   local serials = { this = 0, other = 0 }
-  local function round(c, requests)
+  local function round(c, length)
     local stop, before = kit.stopwatch(c), serials[c.name]
-    repeated(c, requests, function(client, i) request(client, before + i) end)
+    repeated(c, length, function(client, i) request(client, before + i) end)
     if c.wait_until_written then c.wait_until_written() end
     kit.settle(c)
-    serials[c.name] = before + requests
-    return { us = stop().n1 / requests }
+    serials[c.name] = before + length
+    return { us = stop().n1 / length }
   end
   count = kit.shrunk(count)
   kit.alternate(group, function(c) return round(c, count // 4 + 1) end, 1) -- the warm-up

@@ -1,4 +1,4 @@
--- The program that `bulk` and `realistic` compare with: a release, unless --against names another.
+-- The program that some benchmarks compare with: a release, unless --against names another.
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
 local programs = require "support.upgrades.programs"

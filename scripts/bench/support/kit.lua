@@ -347,6 +347,14 @@ function M.median(results, field, others)
   return (list[(#list + 1) // 2] + list[#list // 2 + 1]) / 2, list[1], list[#list]
 end
 
+-- Returns four cells of a table: the medians of a field in two lists of results, the median of
+-- their ratios, and the range of those.
+function M.paired(results, others, field)
+  local own, other = M.median(results, field), M.median(others, field)
+  local ratio, min, max = M.median(results, field, others)
+  return own, other, ratio, #results > 1 and M.number(min) .. " to " .. M.number(max) or ""
+end
+
 -- ---- printing ----
 
 -- Fractions get three significant digits, and thousands get commas.

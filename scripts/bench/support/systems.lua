@@ -35,7 +35,7 @@ local function rpc(method, arguments)
   return "\x94\0\xce\0\0\0\0" .. channel.pack(method) .. channel.pack { arguments }
 end
 
--- options: nodes, flags, secret, app (default: the built-in kv), program (default: this build).
+-- options: nodes, flags, secret, app (default: examples/kv), program (default: this build).
 function M.moonclave(options)
   local c = cluster.new {
     nodes = options.nodes,

@@ -47,6 +47,16 @@ describe("the benchmarks #deep", function()
     end)
   end)
 
+  it("compare an agent, a large app and more timers", function()
+    cluster.in_folder(function(folder)
+      local flags = "--only=agent,app,timers --against=" .. cluster.program
+      local text = expect.exit(0, run("growth", folder, flags))
+      assert.matches("\n| an agent of 1 turns +| ms +| [%d.]+ +| [%d.]+ +| %d", text)
+      assert.equal(5, select(2, text:gsub(", in the large app +| µs +| %d", "")), text)
+      assert.matches("\n| 2 to 20 pending timers | GET a query +| %d", text)
+    end)
+  end)
+
   it("measure writes beside live SELECTs", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("live", folder, "--only=subscribers"))
