@@ -139,10 +139,9 @@ int sql_find_watched(struct sql_connection *writer, struct slice changes, uint64
     struct mp_reader reader = mp_reader_of(changes);
     int result = SQLITE_OK;
     mark(&survey, 0); /* An empty report would mean that all slots have changed. */
-    if (writer->tables.size == 0 && writer->schema.size > 0)
-        rows_parse_schema(buffer_slice(&writer->schema), &writer->tables);
+    const struct buffer *tables = sql_parsed_tables(writer);
     while (result == SQLITE_OK && survey.rows_left >= 0 && change_read(&reader, &change)) {
-        const struct sql_table *table = rows_find_table(&writer->tables, change.table);
+        const struct sql_table *table = rows_find_table(tables, change.table);
         if (change.kind == ROWS_SCHEMA) survey.rows_left = -1;
         if (table != NULL) result = mark_change(&survey, table, &change);
     }
