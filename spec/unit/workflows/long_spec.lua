@@ -104,6 +104,64 @@ describe("a long workflow", function()
     assert.equal("6 2", app:notes())
   end)
 
+  describe("whose inputs are too large to compare", function()
+    local OPTIONS = "{ instructions_max = 100000 }"
+    local SOURCE = main [[
+      local list = {}
+      for i = 1, 300 do list[i] = i end
+      while true do
+        local value = flow:wait "go"
+        flow:query("notes", { list })
+        if value == "bug" then flow:now() flow:command "maybe" end
+      end]] .. [[
+      function fsm.commands.maybe(state) assert(state.notes[1]) end]]
+
+    local function after_turns(count)
+      local app = apps.new(SOURCE, OPTIONS)
+      app:start "w"
+      for _ = 1, count do
+        app:signal("w", "go")
+      end
+      return app
+    end
+
+    it("goes on after a bug, if the app is still the same", function()
+      local app = after_turns(30)
+      assert.equal("suspended", app:signal("w", "go", "bug").status)
+      app:must("note", { text = "repaired" })
+      assert.equal("running", app:must("flows.retry", { id = "w" }).status)
+    end)
+
+    it(
+      "is reported by a deploy if it could not wake, and goes on after the rollback",
+      function()
+        local reported = 0
+        for count = 10, 24 do
+          local app = after_turns(count)
+          assert(app:deploy("-- another version\n" .. SOURCE, OPTIONS))
+          if app:get "w".status == "suspended" then
+            reported = reported + 1
+            assert(app:deploy(SOURCE, OPTIONS))
+          end
+          assert.equal("running", app:signal("w", "go").status, count)
+        end
+        assert.is_true(reported > 0 and reported < 15, reported)
+      end
+    )
+  end)
+
+  it("is suspended if its branches share a counter, also after many finished steps", function()
+    local app = apps.new(main [[
+      for _ = 1, 5 do flow:call "act" end
+      local n = 0
+      local function pay() for _ = 1, 2 do n = n + 1 flow:call("pay", n) end end
+      flow:all { pay, pay }]])
+    app:start "w"
+    answer_calls(app, 5)
+    app:answer(app:take "pay"[1], { result = true })
+    assert.matches("must not share a variable", app:get "w".problem)
+  end)
+
   it("keeps the commands before a bug, and goes on after the correction", function()
     local source = main [[
       for _ = 1, 6 do flow:call "act" end

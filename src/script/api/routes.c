@@ -40,8 +40,8 @@ struct branch {
     size_t first, end, depth;
 };
 
-/* Returns the position of the first route whose next segment is above `segment`, or with
- * `or_equal` is not below it. */
+/* Returns the position of the first route whose next segment sorts after `segment`. With
+ * `or_equal`, a route with an equal segment counts too. */
 static size_t first_above(struct branch branch, const struct segment *segment, bool or_equal)
 {
     while (branch.first < branch.end) {

@@ -15,11 +15,29 @@ local values = require "moonclave.runner.values"
 
 -- For deploy_check_max, this many bytes of a workflow count as one additional step.
 local BYTES_PER_STEP = 80
+local ENCODING_INSTRUCTIONS = 200 -- for each step of a history
+
+local function dry_pass(world, run, steps)
+  return replay.run(
+    world,
+    run,
+    replay.must_compare(run) and history.unfold(steps) or steps,
+    "check"
+  )
+end
+
+-- The first wake-up with a new app compares all inputs as the dry pass does, but must then also
+-- take new steps, and encode the history again.
+local function budget_of_check(world, run)
+  if not replay.must_compare(run) then return world.options.instructions_max end
+  local budget = runs.budget(world, run)
+  return math.max(budget // 8 * 7 - ENCODING_INSTRUCTIONS * (run.length or 0), budget // 2)
+end
 
 -- Returns the reason why the new code cannot continue a workflow, or nil. Wakes the workflow if the
 -- new code corrects a mistyped name, or may do so.
 local function objection(world, run)
-  local steps = history.decode(run.steps)
+  local steps = history.decode_folded(run.steps)
   local why = compensations.objection(world, steps)
   if why then return why end
   if run.status == "compensating" and compensations.has_unserved(world.state, steps) then
@@ -28,13 +46,12 @@ local function objection(world, run)
   -- There is nothing to replay if the workflow is running its compensations, or has not begun.
   if run.error or not steps[1] and world.define[run.name] then return nil end
   local fine, pass = moonclave._limited(
-    world.options.instructions_max,
-    replay.run,
+    budget_of_check(world, run),
+    dry_pass,
     function(err) return { bug = { message = tostring(err) } } end,
     world,
     run,
-    steps,
-    "check"
+    steps
   )
   if not fine and type(pass) == "string" then return runs.TOO_LONG end
   local bug = pass.bug

@@ -38,7 +38,7 @@ local M = {}
 
 local FORMAT = "<s1s1s2s2s1Bi8i8i4s4s4s4s4s1"
 local RESULT = "<s4"
-local LITERAL_BYTES_MAX = 32
+local LITERAL_BYTES_MAX, OLD_DIGEST_BYTES = 32, 12
 local LITERAL_MSGPACK_BYTES_MAX = 96 -- Any larger value has more JSON than LITERAL_BYTES_MAX.
 -- The kinds of steps that matter only through their result once they have succeeded.
 local HAS_ONLY_RESULT = {
@@ -225,7 +225,7 @@ function M.has_input(step, input)
   if step.fingerprint == M.fingerprint(input) then return true end
   if not step.fingerprint:find "^#" then return false end
   local is_data, text = pcall(json.encode, input)
-  return is_data and step.fingerprint == "#" .. sha256.digest(text):sub(1, 12)
+  return is_data and step.fingerprint == "#" .. sha256.digest(text):sub(1, OLD_DIGEST_BYTES)
 end
 
 ---Returns the end of a message that says how the input of a step has changed from one fingerprint

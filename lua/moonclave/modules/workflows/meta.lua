@@ -26,7 +26,7 @@ as JSON, and are limited to 256 KiB each.
 ---  workflow that exceeds it is suspended.
 ---@field instructions_max? integer The maximum number of Lua instructions that a workflow and its
 ---  commands may take each time it resumes, 8,000,000 by default. A workflow that exceeds it is
----  suspended.
+---  suspended. For each step of its history, 100 of them are reserved for a cancel.
 ---@field deploy_check_max? integer The number of steps that a deploy replays to check running
 ---  workflows against the new code, 100,000 by default. Beyond that, it checks only a sample.
 

@@ -6,9 +6,9 @@
 -- timer or the call keeps those with which it was created.
 --
 -- The sandbox is deterministic, so the app that has last replayed the whole history (run.app) gives
--- each step the same input again, and the inputs are not compared. That ends where the replay
--- becomes *unsettled*: at an unfinished flow:all or flow:first, or at a new step. From there on it
--- may differ from the last replay, because branches can share a variable.
+-- each step the same input again, and the inputs are not compared. They are compared again from
+-- the point where the replay becomes *unsettled*: at an unfinished flow:all or flow:first, or at a
+-- new step. From there on it may differ from the last one, because branches can share a variable.
 --
 -- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that
 -- *drains* has been cancelled: it ends at the first new step that would wait or have an effect.

@@ -53,8 +53,8 @@ local HISTORY_BYTES_MAX = 4 << 20
 -- After replaying this many bytes (M.size), a command defers further wake-ups to timers. A replay
 -- can take 25 steps per byte, and one more wake-up must still fit into command_steps_max.
 local INLINE_BYTES = 64 << 10
--- A cancel copies the history more often than a wake-up does, which can cost more than replaying a
--- span. So this much of instructions_max is kept for it, for each step of the history.
+-- A cancel copies the history several times, and must still fit into instructions_max after the
+-- workflow has reached that limit. So other wake-ups leave this many instructions for each step.
 local RESERVE_PER_STEP = 100
 -- The steps that follow this many sleeps share the budget of one wake-up.
 local MERGED_TIMERS_MAX = 100
@@ -525,13 +525,21 @@ end
 
 -- ---- waking ----
 
+---Returns the number of instructions that the next wake-up may take.
+function M.budget(world, run)
+  local whole = world.options.instructions_max
+  if is_ending(run) then return whole end
+  return math.max(whole - RESERVE_PER_STEP * (run.length or 0), whole // 2)
+end
+
 -- Returns the budget of a pass that must leave a part of the wake-up's budget if it never ends. The
 -- rest of the wake-up reads, copies and stores the history, so that part grows with its size.
 local function most_instructions(world, run)
   return math.max(world.options.instructions_max // 10 * 9 - 2 * M.size(run), 1000)
 end
 
--- Returns the `steps` of the history after a dry pass, and the same `by_place`, or nil after a bug.
+-- Makes a dry pass, and returns nil if it meets a bug. Otherwise returns a table with the list of
+-- the `steps`, and with `by_place`, which maps each place to its step.
 local function corrected_history(world, run)
   local steps, by_place = history.decode(run.steps), {}
   if replay.run(world, run, steps, "check").bug then return nil end
@@ -624,8 +632,8 @@ local function replay_event(world, run, steps)
   local pass = replay.run(world, run, steps)
   if run.version ~= pass.version then run.version = pass.version end
   -- A pass with a bug may keep new steps, although it has not compared all the old ones.
-  local app = not pass.bug and moonclave._app_hash() or nil
-  if run.app ~= app then run.app = app end
+  local app = moonclave._app_hash()
+  if run.app ~= app then run.app = not pass.bug and app or nil end
   return pass
 end
 
@@ -790,10 +798,7 @@ end
 
 ---Runs a workflow until it waits again, or suspends it after a bug. Returns its new record.
 function M.wake_now(world, run)
-  local state, id, budget = world.state, run.id, world.options.instructions_max
-  if not is_ending(run) then
-    budget = math.max(budget - RESERVE_PER_STEP * (run.length or 0), budget // 2)
-  end
+  local state, id, budget = world.state, run.id, M.budget(world, run)
   end_pause(world, run)
   if run.guard then
     world.ctx.cancel(run.guard)

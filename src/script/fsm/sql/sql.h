@@ -71,7 +71,8 @@ void fsm_check_parameters(lua_State *L);
 void fsm_find_watches(struct fsm *fsm);
 /* Adds a function for each query of fsm_sql to the table `queries`: its check, if it has one. */
 void fsm_add_selects(lua_State *L, int module, int queries);
-/* Sets is_check in fsm->app->queries. Raises if a SELECT with a check has no declared arguments. */
+/* Sets is_check in fsm->app->queries, and copies the statements of the SELECTs. Raises if a SELECT
+ * with a check has no declared arguments. */
 void fsm_mark_checks(lua_State *L);
 
 #endif
