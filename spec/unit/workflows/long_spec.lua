@@ -86,6 +86,20 @@ describe("a long workflow", function()
     end
   end)
 
+  it(
+    "gets the same tostring of a table in each replay, whatever else the command runs",
+    function()
+      local app = apps.new(main [[
+      flow:command "shows_table"
+      local text = tostring {}
+      flow:call("act", text)
+      return text]] .. " function fsm.commands.shows_table() tostring {} end")
+      app:start "w"
+      local call = answer_calls(app, 1)[1]
+      assert.equal(call.input, app:get "w".result)
+    end
+  )
+
   it("counts all of its steps towards steps_max", function()
     local app = apps.new(main 'while true do flow:call "act" end', "{ steps_max = 10 }")
     app:start "w"

@@ -77,11 +77,12 @@ struct budget {
     uint64_t commands;           /* The number of commands that have begun in this VM. */
     uint64_t metatables_command; /* The last command that has added to the set of metatables. */
     /* How many values were numbered while the app loaded, and in the running call (addresses.c). */
-    uint64_t permanent_addresses, temporary_addresses;
+    uint64_t permanent_addresses, temporary_addresses, pure_addresses;
     bool has_scanned_tables; /* In the running call, next has scanned a large table (order.c). */
     int64_t steps_left;
     uint64_t share;      /* The limit of the innermost budget_begin_share, or 0. */
     unsigned stoppables; /* The number of running calls of moonclave._stoppable. */
+    bool is_pure;        /* moonclave._pure is on. */
     /* moonclave._stop was called, and the innermost of those calls has not returned yet. */
     bool stopping;
     /* The instructions until the next tick, while the hook of the profiler or the debugger counts

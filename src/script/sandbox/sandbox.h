@@ -134,6 +134,8 @@ bool addresses_apply_to(lua_State *L, int at);
 void addresses_push(lua_State *L, int at);
 /* Call it after each call that has raised budget.temporary_addresses. It never raises. */
 void addresses_end_call(lua_State *L);
+/* The same for budget.pure_addresses, after the outermost moonclave._stoppable. */
+void addresses_end_pure(lua_State *L);
 
 /* ---- metatables.c ---- */
 int metatables_set(lua_State *L); /* setmetatable */

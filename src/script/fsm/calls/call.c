@@ -37,7 +37,7 @@ void fsm_begin_entry(struct fsm *fsm, const struct machine_entry *entry)
 
 struct random *fsm_generator(lua_State *L)
 {
-    if (fsm_of(L)->is_pure)
+    if (budget_of(L)->is_pure)
         violation_raise(L, "math.random would differ in each replay: use flow:random");
     /* Each entry has a different seed, so a live query depends on all of them. */
     if (state_reading) state_read_anything();

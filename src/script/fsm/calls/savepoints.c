@@ -233,7 +233,7 @@ static int report_bug(lua_State *L)
 static int stoppable(lua_State *L)
 {
     struct budget *budget = budget_of(L);
-    const bool was_stopping = budget->stopping, was_pure = fsm_of(L)->is_pure;
+    const bool was_stopping = budget->stopping, was_pure = budget->is_pure;
     sandbox_xpcall_prepare(L);
     budget->stopping = false;
     budget->stoppables++;
@@ -241,7 +241,8 @@ static int stoppable(lua_State *L)
     const bool stopped = budget->stopping;
     budget->stoppables--;
     budget->stopping = was_stopping;
-    fsm_of(L)->is_pure = was_pure;
+    budget->is_pure = was_pure;
+    if (budget->stoppables == 0 && budget->pure_addresses > 0) addresses_end_pure(L);
     if (!stopped || status != LUA_ERRRUN || budget->stop != BUDGET_RUNS)
         return sandbox_xpcall_results(L, status);
     lua_pushnil(L);
@@ -265,8 +266,8 @@ static int pure(lua_State *L)
 {
     luaL_argcheck(L, lua_isnone(L, 1) || budget_of(L)->stoppables > 0, 1,
                   "it works only within moonclave._stoppable");
-    if (!lua_isnone(L, 1)) fsm_of(L)->is_pure = lua_toboolean(L, 1);
-    lua_pushboolean(L, fsm_of(L)->is_pure);
+    if (!lua_isnone(L, 1)) budget_of(L)->is_pure = lua_toboolean(L, 1);
+    lua_pushboolean(L, budget_of(L)->is_pure);
     return 1;
 }
 

@@ -72,7 +72,6 @@ struct fsm {
     const struct machine_timer *timer; /* The timer whose command it is, or null. */
     struct slice caller;               /* Its ctx.user and ctx.caller. */
     bool obeys_locks;                  /* An import has locked tables that it must not use. */
-    bool is_pure;                      /* moonclave._pure is on. */
     uint64_t excess_percent;           /* The argument of its ctx.exceed_limit, or 0. */
     uint64_t moved_bytes;              /* The part of state_grown that a deploy has only moved. */
     int rollback_hooks;                /* How often it has called moonclave.on_rollback. */
