@@ -175,6 +175,20 @@ describe("moonclave inspect replay", function()
     has(expect.exit(2, replay(data, "--key", "a..b")), "is not a path")
   end)
 
+  cluster.it("does not take the hash of the next app for a difference", function()
+    local source = require "support.workflows".source [[
+      function flows.define.main(flow) flow:wait "go" end]]
+    local first, next_app = folder .. "/flows.lua", folder .. "/next.lua"
+    cluster.write_file(first, source)
+    cluster.write_file(next_app, source .. " -- another version")
+    local node <close> = cluster.started { nodes = 1, app = first }
+    local started =
+      node:http("n1", "POST", "/v1/command/flows.start", '{"id":"w","name":"main"}')
+    assert.equal(200, started.status)
+    node:stop "n1"
+    has(expect.exit(0, replay(node.nodes.n1.data, "--app", next_app)), ", 0 with differences")
+  end)
+
   cluster.it(
     "shows which results and writes differ with the next app",
     function()

@@ -508,6 +508,10 @@ function Run:compare(entry, outcome, changes, other)
       )
     end
   end
+  -- A module may note which app has last run some work. That differs for any two apps.
+  for i = #differences, 1, -1 do
+    if differences[i].after == self.next_hash then table.remove(differences, i) end
+  end
   differences = self:select(differences)
   other.differs = entry.type == "command"
     and (other.code ~= outcome.code or other.bytes ~= outcome.bytes)
@@ -727,6 +731,7 @@ local function replay(options, cluster)
     debugger = options.debug and debuggers.new(),
     profile = (options.profile or options.flame or options.folded) and profiles.new(),
   }, Run)
+  run.next_hash = run.bundle and select(2, fsm.files(run.bundle))
   local kept <close> = options[1]
     and (options.via or files.is_archive(options[1]))
     and files.open(options[1], options.via)
