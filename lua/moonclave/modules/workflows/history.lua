@@ -220,12 +220,16 @@ function M.fingerprint(input)
 end
 
 ---Returns true if a step was recorded with this input. Up to version 3 of the module, the
----fingerprint of a large value was "#" with a digest of its JSON.
+---fingerprint of a large value was "#" with a digest of its JSON. If such a fingerprint matches, it
+---is replaced by the cheaper form.
 function M.has_input(step, input)
-  if step.fingerprint == M.fingerprint(input) then return true end
-  if not step.fingerprint:find "^#" then return false end
-  local is_data, text = pcall(json.encode, input)
-  return is_data and step.fingerprint == "#" .. sha256.digest(text):sub(1, OLD_DIGEST_BYTES)
+  local fingerprint = M.fingerprint(input)
+  if step.fingerprint == fingerprint then return true end
+  if not fingerprint:find "^=" or not step.fingerprint:find "^#" then return false end
+  local digest = sha256.digest(json.encode(input)):sub(1, OLD_DIGEST_BYTES)
+  if step.fingerprint ~= "#" .. digest then return false end
+  step.fingerprint = fingerprint
+  return true
 end
 
 ---Returns the end of a message that says how the input of a step has changed from one fingerprint
