@@ -66,9 +66,10 @@ local BATCH_STEPS_MIN, BATCH_SIZE_MAX, BATCH_MS = 100, 50, 100
 local BATCH_OPEN_MS = 2000
 -- The line at which a budget runs out may differ between releases of Lua, so it must not be stored
 -- in the state.
-M.TOO_LONG = "a wake-up took more than instructions_max. If the history is large, call "
-  .. "flow:restart, return less from the steps, or give flow:map fewer or smaller items. If there "
-  .. "is an endless loop or recursion, or a large delete, the node's log names it"
+M.TOO_LONG = "a wake-up took more than instructions_max. If the history is large, raise that "
+  .. "option and command_steps_max. To avoid large histories, call flow:restart, return less from "
+  .. "the steps, or give flow:map fewer or smaller items. If there is an endless loop or "
+  .. "recursion, or a large delete, the node's log names it"
 local CANCELLED = values.encode { code = "cancelled", message = "the workflow was cancelled" }
 
 ---Returns the workflow with this id, or nil.
