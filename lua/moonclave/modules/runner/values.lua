@@ -59,7 +59,9 @@ local function encode_nested(value)
   if type(value) ~= "table" then return json.encode(value) end
   local text = json.encode { { { { value } } } }:sub(5, -5)
   if not text:find('{"', 1, true) then return text end -- The rest concerns only keys.
-  local is_doubtful = text:find("\\u0000", 1, true) or text:find('"$', 1, true)
+  -- A search for one byte is many times faster than one for two.
+  local is_doubtful = text:find("\\u0000", 1, true)
+    or text:find("$", 1, true) and text:find('"$', 1, true)
   -- A worker's JSON library would not see the escape, and could send the table back as a tag.
   local looks_like_tag = text:find('"\\u0024', 1, true)
   if
