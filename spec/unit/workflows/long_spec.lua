@@ -69,6 +69,24 @@ describe("a long workflow", function()
     assert.equal(expected, app:signal("w", "go").result)
   end)
 
+  it("returns and shows large, small, false and missing results unchanged", function()
+    local app = apps.new(main [[
+      local seen = {}
+      for i = 1, 12 do seen[i] = tostring(flow:call "act"):sub(1, 5) end
+      flow:wait "go"
+      return table.concat(seen, " ")]])
+    app:start "w"
+    local results = { ("a"):rep(20000), false, nil, "null", ("b"):rep(40000), 1.0 }
+    for i = 0, 11 do
+      app:answer(app:take "act"[1], { result = results[i % 6 + 1] })
+    end
+    for i = 0, 11 do
+      assert.equal(results[i % 6 + 1], app:get "w".steps[i + 1].result)
+    end
+    local expected = ("aaaaa false nil null bbbbb 1.0"):rep(2, " ")
+    assert.equal(expected, app:signal("w", "go").result)
+  end)
+
   it("gives a new key to the call of an action that it last called long ago", function()
     local app = apps.new(main [[
       for _ = 1, 3 do

@@ -105,12 +105,6 @@ function M.decode(text)
   return value
 end
 
----Returns a function like M.decode for texts that are all contained in `bytes`. It is faster if
----none of them has a map with an integer key.
-function M.decoder_for(bytes)
-  return bytes:find('"$integer:', 1, true) and M.decode or json.decode
-end
-
 ---Returns true for an error with a code, whatever its kind (../failures.lua).
 function M.has_code(err) return type(err) == "table" and type(err.code) == "string" end
 

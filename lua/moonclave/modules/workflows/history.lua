@@ -29,7 +29,8 @@
 -- Two or more consecutive steps that are settled and have succeeded are stored as one *span*, so
 -- that a wake-up need not decode and encode each of them. A span has the form of a step of the kind
 -- "span". Its `place` is that of its first step, and `due` is the number of its steps. Its `result`
--- has their results, each after its length, and its `input` has the rest of their encoding.
+-- has their results as the items of a JSON array, without the brackets. Its `input` has their
+-- encoding, in which each result is replaced by its length.
 local json = require "moonclave.json"
 local sha256 = require "moonclave.sha256"
 local values = require "moonclave.runner.values"
@@ -37,7 +38,8 @@ local values = require "moonclave.runner.values"
 local M = {}
 
 local FORMAT = "<s1s1s2s2s1Bi8i8i4s4s4s4s4s1"
-local RESULT = "<s4"
+-- A replay decodes all results of a span at once, so this limit bounds its memory.
+local SPAN_RESULT_BYTES_MAX = 32 << 10
 local LITERAL_BYTES_MAX, OLD_DIGEST_BYTES = 32, 12
 local LITERAL_MSGPACK_BYTES_MAX = 96 -- Any larger value has more JSON than LITERAL_BYTES_MAX.
 -- The kinds of steps that matter only through their result once they have succeeded.
@@ -106,8 +108,9 @@ local function fold(steps, first, last)
   for i = first, last do
     local step = steps[i]
     local is_span = step.kind == "span"
-    results[#results + 1] = is_span and step.result or pack(RESULT, step.result or "")
-    records[#records + 1] = is_span and step.input or encode_step(step)
+    results[#results + 1] = step.result or "null"
+    records[#records + 1] = is_span and step.input
+      or encode_step(step, step.result and #step.result)
     count = count + (is_span and step.due or 1)
   end
   return {
@@ -115,38 +118,27 @@ local function fold(steps, first, last)
     place = steps[first].place,
     done = true,
     due = count,
-    result = table.concat(results),
+    result = table.concat(results, ","),
     input = table.concat(records),
   }
 end
 
 ---Returns the bytes of a list of steps.
 function M.encode(steps)
-  local parts, is_foldable, first = {}, foldable(steps), 1
+  local parts, is_foldable, first, size = {}, foldable(steps), 1, 0
   for i = 1, #steps do
-    if not (is_foldable[i] and is_foldable[i + 1]) then
+    size = size + #(steps[i].result or "")
+    local goes_on = is_foldable[i] and is_foldable[i + 1]
+    if not goes_on or size + #(steps[i + 1].result or "") > SPAN_RESULT_BYTES_MAX then
       local step = first < i and fold(steps, first, i) or steps[i]
-      parts[#parts + 1], first = encode_step(step, step.result), i + 1
+      parts[#parts + 1], first, size = encode_step(step, step.result), i + 1, 0
     end
   end
   return table.concat(parts)
 end
 
----Returns the first result of a span as JSON text or nil, and a function that returns the next
----result as a value at each call. That function calls at_end() when it takes the last result.
-function M.results(span, at_end)
-  local results, size = span.result, #span.result
-  local decode = values.decoder_for(results)
-  local first, at = unpack(RESULT, results)
-  return first ~= "" and first or nil,
-    function()
-      local text
-      text, at = unpack(RESULT, results, at)
-      if at > size then at_end() end
-      if text == "" then return nil end
-      return decode(text)
-    end
-end
+---Returns the list of the results in a span, with null for a step that has none.
+function M.results(span) return values.decode("[" .. span.result .. "]") end
 
 ---Returns the stored steps as a list, in which each span is one item. The list's field `folded`
 ---is the number of steps minus the number of items. nil is an empty history.
@@ -191,9 +183,9 @@ function M.unfold(folded)
     if item.kind == "span" then
       local at = 1
       for _, step in ipairs(M.decode_folded(item.input)) do
-        local result
-        result, at = unpack(RESULT, item.result, at)
-        step.result, steps[#steps + 1] = result ~= "" and result or nil, step
+        local length = tonumber(step.result or #"null")
+        step.result = step.result and item.result:sub(at, at + length - 1)
+        steps[#steps + 1], at = step, at + length + 1
       end
     else
       steps[#steps + 1] = item

@@ -197,13 +197,19 @@ local function next_label(trail, kind, name)
   return trail.prefix .. kind .. 1
 end
 
--- Lets the methods of `flow` return the results of a span, instead of taking steps. Returns the
--- first step of the span, with only the fields `done` and `result`.
+-- Lets the methods of `flow` return the results of a span, instead of taking steps. Returns what
+-- stands for the span's first step.
 local function enter_span(flow, pass, span)
-  pass.position = pass.position + span.due - 1
-  local first, next_result = history.results(span, function() flow._next_result = nil end)
-  flow._next_result = next_result
-  return { done = true, result = first }
+  local results, count, taken, none = history.results(span), span.due, 0, null
+  pass.position = pass.position + count - 1
+  function flow._next_result()
+    taken = taken + 1
+    if taken == count then flow._next_result = nil end
+    local result = results[taken]
+    if result == none then return nil end
+    return result
+  end
+  return { done = true, take_result = flow._next_result }
 end
 
 -- Returns the pass, its next step, and whether that step is new. `surplus` is the argument that
@@ -267,6 +273,7 @@ end
 
 local function outcome(pass, step)
   if not step.done then stop(pass) end
+  if step.take_result then return step.take_result() end
   if not step.error then return values.decode(step.result) end
   local err = values.decode(step.error)
   if step.bug and not pass.draining then
