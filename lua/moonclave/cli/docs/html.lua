@@ -113,11 +113,15 @@ local function menu(topics, name, blocks)
   return tag(
     "ul",
     each(topics, function(topic, i)
-      local is_first = i == 1 or topics[i - 1].part ~= topic.part
+      local previous, labels = topics[i - 1] or {}, ""
+      if topic.part ~= previous.part then labels = tag("li", tag("strong", topic.part)) end
+      if topic.group ~= previous.group and topic.group ~= topic.part then
+        labels = labels .. tag("li", tag("small", escape(topic.group)))
+      end
       local entry = topic.name == name
           and anchor(escape(topic.title), name, ' aria-current="page"') .. tag("ul", sections)
         or anchor(escape(topic.title), topic.name)
-      return (is_first and tag("li", tag("strong", topic.part)) or "") .. tag("li", entry)
+      return labels .. tag("li", entry)
     end)
   )
 end
