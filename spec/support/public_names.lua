@@ -166,8 +166,8 @@ end
 
 -- Returns the shipped modules that report each code, according to the guide's table.
 local function owners_of_module_codes()
-  local owners, page = {}, shell.read "src/guide/reference/monitoring.md"
-  local text = page:match "\n### Problems of the shipped modules\n(.-)\n#"
+  local owners, page = {}, shell.read "src/guide/reference/modules.md"
+  local text = page:match "\n## Problems of the shipped modules\n(.-)\n#"
   for modules, code in text:gmatch "\n| ([%a, ]+) | `([%l_]+)` |" do
     owners[code] = owners[code] or {}
     for name in modules:lower():gmatch "%l+" do

@@ -149,6 +149,7 @@ describe("a node", function()
         )
       end
     end
+    assert.matches("<strong>The modules</strong>.-<small>Locks</small>", pages.http)
     assert.equal(pages.http, pages["/ui/docs/http"])
     assert.equal("docs/", c:http("n1", "GET", "/docs").headers.location)
     for _, path in ipairs {

@@ -33,7 +33,6 @@ describe("the commands of", function()
   for _, topic in ipairs {
     "tutorial",
     "tutorial-shop",
-    "schedule-work",
     "call-services",
     "receive-webhooks",
     "sign-in",
@@ -47,6 +46,7 @@ describe("the commands of", function()
   } do
     follows(reader.path(topic))
   end
+  follows(reader.path "schedule-work", reader.path "set-a-schedule")
   follows(reader.path "actions", reader.path "write-a-client")
   follows(reader.path "routes")
   follows(reader.path "backfill")

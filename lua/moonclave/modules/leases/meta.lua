@@ -3,7 +3,7 @@
 ## Leases, in fsm.lua
 
 The module `moonclave.leases` stores values for as long as a client renews its lease.
-[Modules](modules.md#leases) lists its commands and queries.
+[Leases](leases.md) lists its commands and queries.
 ]]
 
 ---The options of the leases module, for `fsm.use`.

@@ -50,7 +50,7 @@ as JSON, and are limited to 256 KiB each.
 ---  delay doubles after each failure, up to one minute or 120 times this value, whichever is
 ---  longer.
 
----The options of a [queue](modules.md#queue), which also takes the options of an action.
+---The options of a [queue](queue.md), which also takes the options of an action.
 ---@class moonclave.queue.options: moonclave.workflows.action_options
 ---@field action? string The name of the function in `api.actions` that runs the jobs.
 
