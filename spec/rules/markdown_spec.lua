@@ -114,3 +114,29 @@ describe("the Markdown files", function()
     assert.is_true(count > 100)
   end)
 end)
+
+describe("the guide's reading path", function()
+  local section = shell.read "src/guide/README.md":match "\n## Start here\n(.-)\n## "
+  local paths = {}
+  for path in section:gmatch "\n%d+%. [^\n]-%]%((.-)%)" do
+    paths[#paths + 1] = "src/guide/" .. path
+  end
+
+  it("has at most 10,000 words", function()
+    local text = section
+    for _, path in ipairs(paths) do
+      text = text .. "\n" .. shell.read(path)
+    end
+    local _, words = text:gsub("%S+", "")
+    assert.is_true(#paths > 1)
+    assert(words <= 10000, ("the path has %d words"):format(words))
+  end)
+
+  it("leads from each page to the next", function()
+    for i = 2, #paths do
+      local steps = shell.read(paths[i - 1]):match "\n## Next steps\n.*" or ""
+      local first_link = steps:match "([%l-]+%.md)%)"
+      assert.equal(paths[i]:match "[^/]+$", first_link, paths[i - 1])
+    end
+  end)
+end)

@@ -120,8 +120,8 @@ local function with_address(first, second)
   if commands.load(first .. second) then
     name, rest = first .. second, ""
   end
-  return (commands.load(name) or {}).connects
-    and ("moonclave %s --addr 127.0.0.1:5001%s"):format(name, rest)
+  local connects = (commands.load(name) or {}).connects or name .. rest == "repl -e"
+  return connects and ("moonclave %s --addr 127.0.0.1:5001%s"):format(name, rest)
 end
 
 -- Returns the arguments of sh for a command, with the page's ports replaced by real ones. A command

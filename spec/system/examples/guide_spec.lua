@@ -5,7 +5,7 @@ local shell = require "support.shell"
 local uv = require "luv"
 
 -- Without `--all`, only these pages are followed.
-local QUICK = { README = true, tutorial = true, workflows = true, ["back-up"] = true }
+local QUICK = { README = true, tutorial = true, workflows = true, ["deploy-a-change"] = true }
 
 -- Follows one page, or several pages that continue each other's example.
 local function follows(...)
@@ -58,11 +58,9 @@ describe("the commands of", function()
     "apps",
     "timers",
     "modules",
-    "deploy-a-change",
     "roll-back",
     "write-a-module",
     "workflows",
-    "tokens",
     "unstable-routes",
     "zones",
   } do
@@ -76,7 +74,21 @@ describe("the commands of", function()
     reader.path "repair-tools",
     reader.path "inspect-tools"
   )
-  follows(reader.path "back-up", reader.path "restore-a-backup", reader.path "backup")
+  follows(
+    reader.path "deploy-a-change",
+    reader.path "tokens",
+    reader.path "back-up",
+    reader.path "restore-a-backup"
+  )
+
+  cluster.it("the reference on backups print the output that it shows #extra", function()
+    cluster.in_folder(function(folder)
+      local someone <close> = reader.new(folder)
+      someone:start(uv.cwd() .. "/examples/kv", "", "")
+      someone:type("moonclave backup kv.backup", "kv.backup: index ...")
+      assert.is_true(someone:follow(reader.path "backup") > 0)
+    end)
+  end)
 end)
 
 it("the Lua fragments in the how-to guides and the concepts compile", function()
@@ -96,9 +108,9 @@ describe("the guide's production cluster", function()
   local function install_certificate(folder)
     local group = page:match("\nSupplementaryGroups=(%S+)"):gsub("%p", "%%%0")
     shell.must(
-      [[cd '%s' && openssl req -x509 -newkey ed25519 -nodes -subj /CN=localhost \
-        -keyout tls.key -out tls.crt 2>&1 && %s]],
+      "cd '%s' && %s 2>&1 && %s",
       folder,
+      (page:match("%$ (openssl .-)\n```"):gsub("DNS:", "DNS:localhost,DNS:")),
       (page:match("sudo (install [^\n]*tls%.key)\n"):gsub(group, "$(id -g)"))
     )
   end
@@ -117,14 +129,37 @@ describe("the guide's production cluster", function()
     someone:type(text:match("\n%$ sudo (moonclave " .. name .. " [^\n]*)\n(.-)\n[$`]"))
   end
 
-  -- Follows the page, and takes the place of systemd: it copies the files that LoadCredential=
-  -- names. The app is the key-value example with locks.
+  -- Saves the files of a text's examples, and runs none of its commands.
+  local function save_files(someone, text)
+    for before, block in text:gmatch "(.-)```[%l ]*\n(.-)```" do
+      someone:save(before, block)
+    end
+  end
+
+  -- Follows one numbered step of the page on the first node.
+  local function follow_step(someone, number)
+    local text = page
+      :match("\n## " .. number .. "%. (.-)\n## ")
+      :gsub("\\\n", "")
+      :gsub("%$ sudo ", "$ ")
+      :gsub("10%.0%.0%.1", "127.0.0.1")
+      :gsub("8081", "9094")
+    save_files(someone, text)
+    for block in text:gmatch "```text(\n.-)```" do
+      for command, shown in block:gsub("\n%$ ", "\0"):gmatch "\0([^\n\0]+)([^\0]*)" do
+        someone:type(command, shown:match "^%s*(.-)%s*$")
+      end
+    end
+  end
+
+  -- Follows the page up to its first deploy, and takes the place of systemd: it copies the files
+  -- that LoadCredential= names. The app is the shop with locks.
   local function install(someone, folder)
     local function run(line) shell.must("cd '%s' && %s", folder, line) end
-    run(("mkdir secrets copies && cp -r '%s/examples/kv' shop"):format(uv.cwd()))
-    run [[sed -i '$i api.secrets = { "PAY_KEY" }' shop/api.lua && echo key >secrets/PAY_KEY]]
+    run "mkdir secrets copies shop && echo key >secrets/PAY_KEY"
+    save_files(someone, cluster.read_file(reader.path "deploy-a-change"))
     run [[sed -i '$i fsm.use("locks", require "moonclave.locks")' shop/fsm.lua]]
-    run [[sed -i '$i api.access = { ["locks.acquire"] = "write" }' shop/api.lua]]
+    run [[echo 'return { access = { ["locks.acquire"] = "write" } }' >shop/api.lua]]
     install_certificate(folder)
     someone:type("moonclave secret >secrets/cluster.secret", "")
     for name, path in page:gmatch "\nLoadCredential=(.-):(%S+)" do
@@ -154,6 +189,15 @@ describe("the guide's production cluster", function()
       someone:type(curl .. "https://localhost:9091/readyz", '{"ready":true}')
       install_certificate(folder)
       someone:type(curl .. "https://localhost:9094/readyz", '{"ready":true}')
+    end)
+  end)
+
+  cluster.it("accepts a token, and a deploy of a route that reads a secret #extra", function()
+    cluster.in_folder(function(folder)
+      local someone <close> = reader.new(folder)
+      install(someone, folder)
+      follow_step(someone, 6)
+      follow_step(someone, 8)
     end)
   end)
 
