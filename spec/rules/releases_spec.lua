@@ -5,7 +5,7 @@ local checks = require "support.kept.checks"
 local releases = require "support.releases"
 local shell = require "support.shell"
 
-local HOW = ': see "Making a release" in CONTRIBUTING.md'
+local HOW = ': see "Making a release" in scripts/package/RELEASING.md'
 
 for _, release in ipairs(releases.kept()) do
   describe("since release " .. release.version .. ",", function()

@@ -51,7 +51,7 @@ local function with_advice(advice, check)
     local passes, problem = pcall(check, release, ...)
     if passes then return end
     local text = "This tree is not compatible with release %s (level %d):\n%s\n%s Never rewrite "
-      .. 'the kept data. See "Changing replicated behaviour" in CONTRIBUTING.md.'
+      .. 'the kept data. See "Changing replicated behaviour" in scripts/package/RELEASING.md.'
     error(text:format(release.version, release.level, problem, advice), 0)
   end
 end
@@ -149,7 +149,7 @@ function M.same_or_rejected(release)
     end
   end)
   local text = "The level differs from that of %s, but %s\nMake this program reject them: see "
-    .. '"Release candidates" in CONTRIBUTING.md. The difference is:\n%s'
+    .. '"Release candidates" in scripts/package/RELEASING.md. The difference is:\n%s'
   assert(is_rejected, text:format(release.version, problem, difference))
 end
 
