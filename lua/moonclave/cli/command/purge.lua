@@ -5,6 +5,7 @@ local collections = require "moonclave.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.base.errors".fail
 local progress = require "moonclave.node.monitor.purge"
+local require_app = require "moonclave.cli.cluster".require_app
 
 local RESPONSE_S, POLL_S = 2.0, 0.1
 
@@ -19,7 +20,7 @@ on the nodes too, without the rest of its row. See `moonclave help guide/erasure
 -- files that `repair salvage` has kept as soon as the node starts again.
 local function check_leader(cluster)
   local status = cluster:ask_leader("status", true)
-  cluster.require_app(status)
+  require_app(status)
   if status.tables ~= "lacking" then return end
   fail(
     "unavailable",
