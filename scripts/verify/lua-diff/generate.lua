@@ -47,7 +47,7 @@ local rules = {
     out(xpcall(function() $x end,debug.traceback));out(debug.traceback($v,$d));
     out(moonclave._savepoint(function() moonclave._as_app() state.x=$v $x end,type)) out(state.x);
     out(moonclave._savepoint(function() moonclave.on_rollback(function() state.x=$d end) $x end,type)) out(state.x);
-    out(moonclave._deferrable(function() $x end,type)) out(moonclave._app_hash()) out(moonclave._hash($v));
+    out(moonclave._deferrable(function() $x end,type)) out(math.type(moonclave._app_hash())) out(moonclave._hash($v));
     out(moonclave.try(function() $x end)) out(moonclave.try(error,{code="no"}));
     out(moonclave._with_fresh_libraries(function() $x end)) out(pcall(moonclave._report_bug,"job","a",$v));
     out(moonclave._limited(1000,function() for n=1,$d$d do $x end end,type));

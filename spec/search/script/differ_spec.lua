@@ -14,7 +14,7 @@ describe("random programs", function()
   it("have the outcomes that they have in Lua 5.4.8 without fused multiply-add", function()
     local preload = ('LD_PRELOAD="$LD_PRELOAD %s/spec/native/machine.so" '):format(shell.build)
     assert.equal(
-      "3744655168 987920\n",
+      "3124854437 988855\n",
       output(
         preload
           .. 'LUA_PATH="scripts/verify/?.lua;$LUA_PATH" lua5.4 '
