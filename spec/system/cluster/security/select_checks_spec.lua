@@ -34,7 +34,9 @@ return fsm
 
 describe("a SELECT with a check", function()
   local c
-  local function post(path, body) return c:http("n1", "POST", "/v1/" .. path, body or "{}") end
+  local function post(path, body)
+    return assert(c:http("n1", "POST", "/v1/" .. path, body or "{}", { limit_ms = 300000 }))
+  end
   local function select_all(query)
     return post("sql" .. query, '{"sql":"SELECT n FROM t"}').status
   end
