@@ -15,7 +15,8 @@ local values = require "moonclave.runner.values"
 
 -- For deploy_check_max, this many bytes of a workflow count as one additional step.
 local BYTES_PER_STEP = 80
-local ENCODING_INSTRUCTIONS = 200 -- for each step of a history
+-- Encoding a history takes at most about this many instructions for each of its steps.
+local ENCODING_INSTRUCTIONS = 200
 
 local function dry_pass(world, run, steps)
   return replay.run(

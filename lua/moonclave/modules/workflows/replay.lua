@@ -197,8 +197,8 @@ local function next_label(trail, kind, name)
   return trail.prefix .. kind .. 1
 end
 
--- Lets the methods of `flow` return the results of a span, instead of taking steps. Returns what
--- stands for the span's first step.
+-- Lets the methods of `flow` return the results of a span, instead of taking steps. Returns a
+-- substitute for the span's first step, from which `outcome` takes the first result.
 local function enter_span(flow, pass, span)
   local results, count, taken, none = history.results(span), span.due, 0, null
   pass.position = pass.position + count - 1
@@ -829,7 +829,8 @@ function M.cut(steps, length)
   end
 end
 
----Returns true if the next pass must compare the input of each step, and so needs them unfolded.
+---Returns true if the next pass must compare the input of each step, and so needs the steps
+---unfolded. spec/search/workflows/replays_spec.lua patches this function by its text.
 function M.must_compare(run)
   local app = moonclave._app_hash()
   local compares = run.app ~= app or run.accepted ~= nil
