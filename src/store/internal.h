@@ -27,8 +27,9 @@
 #include <inttypes.h>
 
 #define STORE_APPLICATION_ID 0x4d434c56 /* "MCLV" */
-/* The database's format version. */
-#define STORE_FORMAT           2
+/* The database's format version. The layout has always been the same. The earlier numbers mark the
+ * releases whose log this program would apply differently: 1 is up to 0.6.0, and 2 is 1.0.0-rc1. */
+#define STORE_FORMAT           3
 #define STORE_PAGE_SIZE        4096
 #define STORE_CHECKPOINT_PAGES 1000
 /* store_persist checkpoints by itself at this many times checkpoint_pages. */
@@ -93,6 +94,7 @@ struct store {
     struct store_watermark watermark; /* as last written; while opening: as found */
     bool watermark_unsynced;          /* it was written after its last sync */
     bool generation_known;            /* watermark.generation is the WAL's */
+    bool is_too_old; /* at open: the database has the format version of an earlier release */
     bool lacks_wal;  /* at open: the last run was killed, and its WAL is missing or empty */
     uint32_t frames; /* in the WAL, as SQLite's hook said after the last commit */
     uint32_t checkpoint_pages;

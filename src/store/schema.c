@@ -134,6 +134,15 @@ static enum error_code check_magic(struct store *store, struct error *error)
                          ", not 0x%08x): another program wrote it, or its header is damaged",
                          store->names.database, (uint32_t)id, STORE_APPLICATION_ID);
     }
+    store->is_too_old = format > 0 && format < STORE_FORMAT;
+    if (store->is_too_old) {
+        return error_set(error, ERROR_VERSION,
+                         "%s: an earlier release wrote this (format version %" PRId64
+                         "), and moonclave %s cannot run it. Nothing was changed: take a backup "
+                         "with that release, and restore it into empty data folders, as "
+                         "`moonclave help guide/upgrade` describes",
+                         store->names.database, format, MOONCLAVE_VERSION);
+    }
     return format_check_version((uint64_t)format, STORE_FORMAT, store->names.database, error);
 }
 

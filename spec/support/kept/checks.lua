@@ -120,13 +120,19 @@ M.continue = with_advice(
 
 -- ---- a candidate for 1.0.0, whose level may have changed ----
 
+-- Returns a line with the checksum of each file in a folder.
+local function checksums(path)
+  return shell.lines(shell.must("cd '%s' && find . -type f -exec sha256sum {} +", path))
+end
+
 local function assert_is_rejected(code, text)
   assert(code > 0 and code < 128, "its data folder or its archive is accepted:\n" .. text)
   assert(text:find "backup", "the error does not advise a backup:\n" .. text)
+  assert(not text:find "damaged", "the error reports damage:\n" .. text)
 end
 
 ---Checks that the program either treats the candidate's data folders and archive as the candidate
----did, or does not run them at all. Must be called within cluster.run.
+---did, or neither runs nor changes them. Must be called within cluster.run.
 function M.same_or_rejected(release)
   local is_same, difference = pcall(function()
     for _, check in ipairs { M.records, M.replay, M.formats } do
@@ -138,15 +144,21 @@ function M.same_or_rejected(release)
   if is_same then return end
   local is_rejected, problem = pcall(function()
     local folder <close> = releases.unpack(release)
-    local output = "--output=" .. folder.path .. "/latest"
-    assert_is_rejected(
-      cluster.moonclave("restore", folder.path .. "/archive", "--to=latest", output)
-    )
+    local before, archive = checksums(folder.path), folder.path .. "/archive"
+    local output = "--output=" .. folder.path .. "/output"
+    assert_is_rejected(cluster.moonclave("restore", archive, "--to=latest", output))
+    assert_is_rejected(cluster.moonclave("restore", "--verify", archive))
     for _, source in ipairs { "data", "killed" } do
-      local c <close> = cluster.new { nodes = 1, app = false }
-      c.nodes.n1.data = folder.path .. "/" .. source
+      local c <close>, path =
+        cluster.new { nodes = 1, app = false }, folder.path .. "/" .. source
+      c.nodes.n1.data = path
       assert_is_rejected(cluster.execute(cluster.program, c:arguments "n1"))
+      assert_is_rejected(cluster.moonclave("repair", "doctor", path, "--alone"))
+      assert_is_rejected(cluster.moonclave("repair", "recover", path, "--yes"))
+      assert_is_rejected(cluster.moonclave("repair", "salvage", path, output))
+      assert_is_rejected(cluster.moonclave("inspect", "log", path))
     end
+    assert_same(before, checksums(folder.path))
   end)
   local text = "The level differs from that of %s, but %s\nMake this program reject them: see "
     .. '"Release candidates" in scripts/package/RELEASING.md. The difference is:\n%s'
@@ -156,11 +168,6 @@ end
 -- ---- a release whose level the program no longer runs ----
 
 local function assert_gives_steps(text) assert(text:find "`moonclave upgrade finalize`", text) end
-
--- Returns a line with the checksum of each file in a folder.
-local function checksums(path)
-  return shell.lines(shell.must("cd '%s' && find . -type f -exec sha256sum {} +", path))
-end
 
 ---Must be called within cluster.run.
 M.rejects = with_advice(

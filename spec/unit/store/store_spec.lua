@@ -103,7 +103,7 @@ describe("a store on the real disk", function()
       assert.are.equal("SQLite format 3\0", header:sub(1, 16))
       assert.are.equal(4096, (string.unpack(">I2", header, 17)))
       assert.are.equal("\2\2", header:sub(19, 20)) -- WAL mode
-      assert.are.equal(2, (string.unpack(">I4", header, 61)))
+      assert.are.equal(3, (string.unpack(">I4", header, 61)))
       assert.are.equal("MCLV", header:sub(69, 72))
     end)
   end)
@@ -137,13 +137,13 @@ describe("a store rejects", function()
   end)
 
   it("a file of a lower or higher format version, and names both versions", function()
-    for _, level in ipairs { 0, 3 } do
+    for _, level in ipairs { 0, 4 } do
       local disk, image = closed_image()
       disk:restore(patched(image, 60, string.pack(">I4", level)))
       local _, code, text = support.open(disk)
       assert.are.equal("version", code)
       assert.matches(
-        "moonclave.db: format version " .. level .. ", but this program .* reads only version 2",
+        "moonclave.db: format version " .. level .. ", but this program .* reads only version 3",
         text
       )
     end
@@ -151,9 +151,9 @@ describe("a store rejects", function()
 
   it("a folder of an older format without changing it", function()
     local disk, image = closed_image()
-    disk:restore(patched(image, 60, string.pack(">I4", 1)))
+    disk:restore(patched(image, 60, string.pack(">I4", 2)))
     assert.matches(
-      "use the release that wrote it",
+      "an earlier release wrote this .* take a backup with that release",
       expect.failure("version", support.open(disk))
     )
     local after = disk:image()

@@ -185,6 +185,9 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
                          store->names.folder);
     scan_wal(inspection);
     open_best(inspection);
+    if (store->is_too_old)
+        return error_set(error, ERROR_VERSION, "%s: %s", store->names.database,
+                         inspection->database.text);
     if (inspection->readable) read_journal(inspection);
     if (inspection->readable) read_ends(inspection);
     struct store_overview *overview = &inspection->overview;

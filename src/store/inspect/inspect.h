@@ -66,7 +66,8 @@ struct store_overview {
 };
 
 /* Opens a folder, and returns OK even if everything in it is damaged. Returns UNAVAILABLE if a
- * process uses the folder, NOT_FOUND if it holds no node's data, and IO if it cannot be read. */
+ * process uses the folder, NOT_FOUND if it holds no node's data, VERSION if it has the format of an
+ * earlier release, and IO if it cannot be read. */
 enum error_code store_inspect_open(const char *folder, struct store_inspection **inspection,
                                    struct error *error);
 void store_inspect_close(struct store_inspection *inspection); /* null is allowed */

@@ -30,7 +30,9 @@ M.__index = M
 -- at the last index, the lowest index of a snapshot from which the last entry can be restored, and
 -- an index with a node's state hash after that entry. That index is normally the last one, and 0 if
 -- no node gave a hash. A file may have no entries.
-local HEAD, MAGIC = "<c4c16i8i8i8i8i8i8", "mcL1"
+local HEAD, MAGIC = "<c4c16i8i8i8i8i8i8", "mcL2"
+-- The logs of 1.0.0-rc1 and earlier have the same layout, but their entries had other outcomes.
+local OLD_MAGIC = "mcL1"
 local HEAD_BYTES = HEAD:packsize() + 8
 local ENTRY_HEAD = 72
 
@@ -212,13 +214,22 @@ end
 -- Reads the entries of a log file that follow the entry with this index and chain hash; `chain` may
 -- be nil. Returns the valid entries as archive.check_log does, with their `bytes` and the header's
 -- `due` and `recorded` (see M:write_log). The result's `problem`, if any, names the file.
+-- Raises the error `version` for the log of an earlier release.
 function M:read_log(file, index, chain)
   local at, problem, bytes, why = HEAD_BYTES + 1, nil, read(self, file.name)
   local head = bytes:sub(1, HEAD:packsize())
   local has_head = bytes:sub(#head + 1, HEAD_BYTES) == ("<i8"):pack(archive.checksum(head))
   local magic, cluster, first, last, last_chain, due, hash_index, hash =
     HEAD:unpack(has_head and head or ("\0"):rep(HEAD_BYTES))
-  if magic ~= MAGIC or first ~= file.index then
+  if magic == OLD_MAGIC then
+    fail(
+      "version",
+      "%s was written by an earlier release, whose log this program cannot replay. Restore one of "
+        .. "the archive's .backup files, or save a moment as a backup with that release's "
+        .. "`moonclave restore ARCHIVE --to MOMENT --output FILE`",
+      self.storage:path(file.name)
+    )
+  elseif magic ~= MAGIC or first ~= file.index then
     problem = why and "cannot be read: " .. why or "is damaged in its head"
   elseif cluster ~= (self.cluster or cluster) then
     problem = "is of another cluster, " .. cluster

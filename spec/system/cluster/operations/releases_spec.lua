@@ -120,7 +120,7 @@ describe("the data that a release of this tree would keep #deep", function()
       { "records", "records", "formats: ", "%0ff", "formats: ff.*Put these expectations back" },
       { "backup", "backup", "second", "other", "other.*second.*must stay readable" },
       { "replay", "replay", "compute takes ", "%09", "compute takes 9.*a new level" },
-      { "formats", "formats", "mcL1", "mcL0", "mcL0.*a new level" },
+      { "formats", "formats", "mcL%d", "mcL0", "mcL0.*a new level" },
       { "modules", "modules", "%.owner", ".holder", "holder.*owner.*a higher `version`" },
       { "same_or_rejected", "records", "formats: ", "%0ff", "is accepted.*formats: ff" },
     } do
