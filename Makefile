@@ -20,7 +20,7 @@ RELEASE  ?=
 MUTANTS  ?=
 SOURCE   ?= src
 OPTIMIZE ?= $(if $(RELEASE),-O3,-O2)
-VERSION  ?= 1.0.0-rc1
+VERSION  ?= 1.0.0-rc2
 COMMIT   ?= $(shell scripts/package/commit)
 
 # ---- what the code needs: scripts/needs has the list ----
