@@ -326,7 +326,7 @@ describe("scripts/package/release", function()
     text =
       expect.exit(1, shell.run("cd '%s' && ./scripts/package/release --check", folder.path))
     assert.matches(
-      tag .. " is tagged already, at another commit: raise VERSION in the Makefile",
+      tag .. " is tagged already, at another commit: run `git checkout " .. tag .. "`",
       text,
       1,
       true
