@@ -47,7 +47,7 @@ describe("the commands of", function()
     follows(reader.path(topic))
   end
   follows(reader.path "schedule-work", reader.path "set-a-schedule")
-  follows(reader.path "actions", reader.path "write-a-client")
+  follows(reader.path "actions", reader.path "write-a-worker")
   follows(reader.path "routes")
   follows(reader.path "backfill")
   follows(reader.path "repair-data")
