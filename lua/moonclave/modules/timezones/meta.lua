@@ -4,7 +4,7 @@
 ## Time zones
 
 The module `moonclave.timezones` converts between times and local dates in `fsm.lua` and `api.lua`.
-Its rules are [deployed with the app](timers.md#time-zones). All functions except `check` raise an
+Its rules are [deployed with the app](timezones.md). All functions except `check` raise an
 error if the zone is unknown.
 
     local timezones = require "moonclave.timezones"
