@@ -236,10 +236,9 @@ static enum error_code check_program(struct host *host, const struct hello *hell
                              : "run releases with a common level on all nodes");
     if (candidate_is_other(its->version))
         return error_set(error, ERROR_VERSION,
-                         "%s runs the release candidate %s, which cannot share a cluster with "
-                         "another release: take a backup with it, and restore that in a new "
-                         "cluster",
-                         hello->identity.id, its->version);
+                         "%s runs the release candidate %s, and %s runs %s, so they cannot share a "
+                         "cluster: take a backup of the old cluster, and restore it in a new one",
+                         hello->identity.id, its->version, host->identity.id, own->version);
     size_t minor = minor_length(host->platform.lua);
     if (minor != minor_length(hello->platform.lua) ||
         strncmp(host->platform.lua, hello->platform.lua, minor) != 0)

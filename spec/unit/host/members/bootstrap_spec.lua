@@ -406,6 +406,9 @@ describe("an unknown node", function()
         text
       )
     end
+    local _, code, text = w:hello("n2", "n1", { version = "1.0.0-rc1" })
+    assert.are.equal("version", code)
+    assert.matches("^n2 runs the release candidate 1.0.0%-rc1, and n1 runs .* a backup", text)
     assert.are.equal("bad_request", say { incarnation = 0 })
     assert.are.equal("bad_request", say { id = "a b" })
     assert.are.equal(0, w.n1:logged "Lua")
