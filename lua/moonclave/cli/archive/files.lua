@@ -30,7 +30,8 @@ M.__index = M
 -- at the last index, the lowest index of a snapshot from which the last entry can be restored, and
 -- an index with a node's state hash after that entry. That index is normally the last one, and 0 if
 -- no node gave a hash. A file may have no entries.
-local HEAD, MAGIC = "<c4c16i8i8i8i8i8i8", "mcL2"
+M.LOG_FORMAT = 2
+local HEAD, MAGIC = "<c4c16i8i8i8i8i8i8", "mcL" .. M.LOG_FORMAT
 -- The logs of 1.0.0-rc1 and earlier have the same layout, but their entries had other outcomes.
 local OLD_MAGIC = "mcL1"
 local HEAD_BYTES = HEAD:packsize() + 8

@@ -10,6 +10,7 @@ local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
 local format = require "moonclave.base.format"
+local levels = require "moonclave.cli.deploy.level"
 local program = require "moonclave.program"
 local retry = require "moonclave.client.retry"
 local terminal = require "moonclave.cli.shell.terminal"
@@ -213,6 +214,7 @@ function Archiver:report()
     or self.last
   local params = channel.pack {
     channel.object {
+      log_format = files.LOG_FORMAT,
       index = self.last,
       age_ms = age_ms,
       gap = self.gap,
@@ -467,6 +469,7 @@ local function connect(options)
   local cluster = terminal.connect(options)
   local status = cluster.client:members { timeout = READ_S }
     and cluster.client:rpc("status", nil, { timeout = READ_S })
+  if status then levels.check_release(status) end
   if status and status.level > 0 and cluster.client.cluster then return cluster end
   cluster.client:close()
   cluster.require_app(status or {})

@@ -1,5 +1,6 @@
 local exec = require "moonclave.cli.exec"
 local flags = require "moonclave.cli.shell.flags"
+local level = require "moonclave.cli.deploy.level"
 
 local function read_code(path)
   if path == "-" then return io.read "a" end
@@ -94,7 +95,9 @@ position. After an interruption or an error, no other run can start until you ch
     if not options.code:find "%S" then flags.usage "the code is empty" end
   end,
   run = function(options, cluster)
-    cluster.require_app(cluster:rpc "status")
+    local status = cluster:rpc "status"
+    level.check_release(status)
+    cluster.require_app(status)
     return exec.run(cluster, options.code, options)
   end,
 }

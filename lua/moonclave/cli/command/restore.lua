@@ -9,6 +9,7 @@ local flags = require "moonclave.cli.shell.flags"
 local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
 local iso8601 = require "moonclave.base.iso8601"
+local levels = require "moonclave.cli.deploy.level"
 local missing = require "moonclave.cli.upgrade.missing"
 local moments = require "moonclave.cli.archive.moments"
 local offline = require "moonclave.cli.archive.offline"
@@ -372,6 +373,7 @@ end
 
 -- A cluster without an app has no level yet, and its leader decides.
 local function check_level(status, about)
+  levels.check_release(status)
   if status.level > 0 and status.level < channel.level_min then
     local text =
       "nothing was sent: the cluster runs level %d, which this program does not run: %s"

@@ -15,9 +15,24 @@ function M.needs_newest(bundle, level)
     and loads(bundle, channel.level_max)
 end
 
---- Raises an error if this program no longer runs the level in `status`, because its modules and
---- its requests may rely on the next one. A cluster without an app has no level yet.
+--- Raises an error if the node with this `status` runs another candidate for 1.0.0. Its level has
+--- the same number as this program's, but may behave differently.
+function M.check_release(status)
+  if not channel.is_other_candidate(status.version or "") then return end
+  fail(
+    "version",
+    "nothing was sent: the cluster runs the release candidate %s, and this program is %s: use the "
+      .. "release that the nodes run. To move the data, see `moonclave help guide/upgrade`",
+    status.version,
+    channel.version
+  )
+end
+
+--- Like check_release, but also raises an error if this program no longer runs the level in
+--- `status`, because its modules and its requests may rely on the next one. A cluster without an
+--- app has no level yet.
 function M.check_supported(status)
+  M.check_release(status)
   if status.level > 0 and status.level < channel.level_min then
     fail(
       "version",

@@ -1,0 +1,34 @@
+-- The commands that change a cluster's data or keep its log reject another candidate for 1.0.0.
+local channel = require "moonclave.channel"
+local levels = require "moonclave.cli.deploy.level"
+
+local ADVICE =
+  "nothing was sent: the cluster runs the release candidate 1.0.0%-rc1, .* use the release"
+local OLD = { version = "1.0.0-rc1", level = channel.level_max }
+
+local function message_of(...)
+  local is_done, err = pcall(...)
+  assert.is_false(is_done)
+  return err.message
+end
+
+describe("a cluster that runs another release candidate", function()
+  it("gets no deploy, although it has this program's level", function()
+    assert.matches(ADVICE, message_of(levels.check, "", OLD))
+    levels.check("", { version = channel.version, level = channel.level_max })
+  end)
+
+  it("gets no exec and no import", function()
+    local function status() return OLD end
+    local cluster = {
+      client = { rpc = function() return { index = 2 } end },
+      rpc = status,
+      current_status = status,
+      require_app = function() end,
+    }
+    for name, options in pairs { exec = { code = "" }, import = { abandon = true, yes = true } } do
+      local command = require("moonclave.cli.command." .. name)
+      assert.matches(ADVICE, message_of(command.run, options, cluster))
+    end
+  end)
+end)
