@@ -55,6 +55,7 @@ end
 -- Returns the rows of a backup as a map from their table and key to their values.
 local function rows_of(backup)
   local rows = {}
+  os.remove(backup .. ".db")
   must(cluster.program, "restore", "--verify", backup, "--tables", backup .. ".db")
   local text = must("sqlite3", "file:" .. backup .. ".db?immutable=1", DUMP)
   for key, values in text:gmatch "([^|\n]+)|([^\n]*)" do
@@ -132,6 +133,7 @@ end
 local function play_round(c, truth, counts)
   local folder, output = c.folder .. "/damaged", c.folder .. "/salvaged"
   cluster.remove(folder)
+  os.remove(output)
   os.remove(output .. ".lost")
   must("cp", "-a", c.folder .. "/intact", folder)
   damage(folder)

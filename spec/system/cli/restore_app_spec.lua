@@ -272,10 +272,20 @@ describe("restore --app", function()
     assert.matches("--output has no dry run", output, 1, true)
   end)
 
-  it("does not overwrite the backup that it reads", function()
-    local code, _, errors =
-      shell.moonclave { "restore", backup, "--app", variant(), "--output", backup }
-    assert.equal(2, code)
-    assert.matches("must not replace the backup", errors)
+  it("replaces no file, and neither do --tables and `repair salvage --output`", function()
+    local other, bytes = folder.path .. "/other", shell.read(backup)
+    shell.write(other, bytes)
+    for _, path in ipairs { other, backup } do
+      for _, words in ipairs {
+        { "restore", backup, "--app", variant(), "--output", path },
+        { "restore", backup, "--verify", "--tables", path },
+        { "repair", "salvage", folder.path, "--from", backup, "--output", path },
+      } do
+        local code, _, errors = shell.moonclave(words)
+        assert.matches(path .. " exists already", errors, 1, true)
+        assert.equal(2, code)
+        assert.is_true(shell.read(path) == bytes)
+      end
+    end
   end)
 end)

@@ -61,6 +61,13 @@ local function destination(path)
   return program.path(path) or path
 end
 
+-- Raises a usage error if the path that `flag` names exists. A recovery must not replace a file,
+-- which may be the only other copy of the data.
+function M.check_is_new(flag, path)
+  if path == "-" or not program.path(destination(path)) then return end
+  fail("usage", "--%s %s exists already: choose another name, or remove it", flag, path)
+end
+
 -- Returns the paths that a signal should remove if a backup is made in a temporary folder.
 function M.temporary_paths(folder)
   local tables = folder .. "/tables.db"

@@ -455,10 +455,7 @@ local function check_output(options)
   if options.verify then flags.usage "--output cannot be used with --verify" end
   if options.without_rows then flags.usage "--output cannot be used with --without-rows" end
   if options.dry_run then flags.usage "--output has no dry run" end
-  local existing = program.path(options.output)
-  if existing and existing == program.path(options[1]) then
-    flags.usage "--output must not replace the backup that is read: choose another name"
-  end
+  backups.check_is_new("output", options.output)
 end
 
 local function read_app(options)
@@ -542,7 +539,7 @@ The exit code is 70 if a file is damaged.
     offline.IGNORE_HASHES,
     {
       "output",
-      "with --to or --app: only write the result as a backup; asks no node",
+      "with --to or --app: only write the result as a new backup; asks no node",
       value = "FILE",
     },
     files.VIA,
@@ -555,7 +552,7 @@ The exit code is 70 if a file is damaged.
     },
     {
       "tables",
-      "with --verify: write the SQL tables of FILE to this SQLite database",
+      "with --verify: write the SQL tables of FILE to this new SQLite database",
       value = "PATH",
     },
     {
@@ -582,6 +579,7 @@ The exit code is 70 if a file is damaged.
     if options.tables and (is_archive or not options.verify) then
       flags.usage "--tables goes with --verify and the FILE of a backup"
     end
+    if options.tables then backups.check_is_new("tables", options.tables) end
     if not is_archive then return check_backup(options, path) end
     if options.to or not options.verify then offline.check_moment(options, path) end
   end,

@@ -635,6 +635,7 @@ describe("a cluster whose logs are damaged at different entries", function()
       "lost: entries %d+ to %d+",
       run("repair", "salvage", nodes.n1.data, "--output", backup)
     )
+    assert(os.remove(backup))
     local text =
       run("repair", "salvage", nodes.n1.data, "--from", nodes.n2.data, "--output", backup)
     assert.is_nil(text:find "lost:", text)

@@ -456,7 +456,7 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
   needs = 1,
   flags = {
     { "from", "data folders of other stopped nodes, and backups", value = "PATH,..." },
-    { "output", "write a backup, and leave DATA as it is", value = "FILE" },
+    { "output", "write a new backup, and leave DATA as it is", value = "FILE" },
     {
       "outdated",
       "where rows are missing, also take those that may have changed since",
@@ -469,6 +469,7 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
     local terminal, paths, notes = terminals.alone(options), { options[1] }, {}
     terminal.yes = options.yes
     if options.output == "-" then flags.usage "--output needs the name of a file" end
+    if options.output then backups.check_is_new("output", options.output) end
     for path in (options.from or ""):gmatch "[^,]+" do
       if files.is_archive(path) then
         flags.usage(
