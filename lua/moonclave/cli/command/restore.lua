@@ -172,6 +172,27 @@ local function commit(job)
   )
 end
 
+-- The user has agreed to replace a cluster without an app, which has no level either. No deploy is
+-- accepted after the step "begin", so a node that has applied that step knows of every deploy.
+local function check_still_empty(job, cluster)
+  repeat
+    local answered, status = pcall(cluster.ask_leader, cluster, "status", true)
+    if answered and status.level > 0 then
+      fail(
+        "conflict",
+        "nothing was restored: the cluster has got an app since this command began, and may "
+          .. "have data now. To replace that too, repeat the command"
+      )
+    end
+    if answered and status.applied_index >= job.id then return end
+    terminal.sleep(PAUSE_S)
+  until channel.clock() > job.answered_at + job.timeout
+  fail(
+    "unavailable",
+    "nothing was restored: no node confirms that the cluster still has no app"
+  )
+end
+
 -- Restores the backup. After a failure, tries once to cancel it; if that fails too, the cluster
 -- gives up by itself.
 local function restore(job, cluster, path, reader)
@@ -189,6 +210,7 @@ local function restore(job, cluster, path, reader)
   reader:close()
   local done, result = pcall(function()
     send_file(job, cluster, path)
+    if job.was_empty then check_still_empty(job, cluster) end
     return commit(job)
   end)
   if done then return result end
@@ -635,6 +657,7 @@ The exit code is 70 if a file is damaged.
       options.settings or status.cluster == about.cluster and "cluster" or "backup"
     )
     job.settings = next(settings.taken) and settings.taken
+    job.was_empty = status.level == 0
     if not options.force then
       check_secrets(cluster, reader:system())
       check_space(cluster, about, job.without_rows)

@@ -1,6 +1,7 @@
 -- Nodes that are started without an app wait for `deploy --first` or `restore`.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local screens = require "support.screen"
 local shell = require "support.shell"
 local uv = require "luv"
 
@@ -95,6 +96,27 @@ describe("a cluster without an app", function()
       assert.equal('"hi"', c:http("n1", "GET", "/v1/query/greeting").body)
       assert.matches("70s", run(c, 0, "config", "get", "session_timeout_ms"))
     end
+  end)
+
+  cluster.it("keeps an app that is deployed while a restore asks for confirmation", function()
+    local c <close> = cluster.new { nodes = 1, app = false, flags = FAST }
+    c:launch()
+    local old <close> = cluster.started { nodes = 1, flags = FAST }
+    local backup = old.folder .. "/backup"
+    run(old, 0, "backup", backup)
+    await_waiting(c)
+    local script = '"$0" restore "$1" --addr "$2"; echo "exit code $?"; read -r _'
+    local screen <close> = screens.open(
+      { "sh", "-c", script, cluster.program, backup, c:address "n1" },
+      { columns = 250, rows = 50 }
+    )
+    screen:expect "continue%?"
+    run(c, 0, "deploy", "examples/kv", "--first", "--yes")
+    run(c, 0, "repl", "-e", 'put { key = "a", value = "kept" }')
+    screen:type "y\n"
+    assert.matches("has got an app since.*exit code 1", screen:expect "exit code %d")
+    assert.matches("kept", run(c, 0, "repl", "-e", 'get { key = "a" }'))
+    run(c, 0, "restore", backup, "--yes")
   end)
 
   -- A node that is cut off from the others still waits after they have got their app.
