@@ -45,7 +45,7 @@ local SERIES = {
   { 'problems{remedy="repair",severity="note"}', "1x20" },
   { 'problems{remedy="wait",severity="warning"}', "1x20" },
   { 'problems{code="paused",severity="note"}', "1x9 stale", PolicyPaused = "1x20" },
-  { 'problems{code="no_app",remedy="repair"}', "1 stale", NoApp = "1x9 stale" },
+  { 'problems{code="no_app",remedy="restore_or_deploy"}', "1 stale", NoApp = "1x9 stale" },
   { "timers_failed_total", "0+1x20" }, -- A temporary rejection counts here too.
   { 'app_problems{code="timer_failed",severity="note"}', "1x20" },
   { 'app_problems{code="timer_failed",severity="warning"}', "0x20", TimersFail = "0x9 1x10" },

@@ -164,8 +164,9 @@ there are several. If the cluster has idempotency keys, a last line shows how fa
 remembered. If the members differ in their releases of Moonclave, Lua or SQLite, those are listed.
 
 Each problem has a remedy, which says what kind of action it needs: wait, check_machine,
-add_capacity, change_setting, fix_app, replace_node or repair. The line that begins with "remedy:"
-names the one to begin with, and `moonclave help troubleshoot` has the steps for each.
+add_capacity, change_setting, fix_app, replace_node, repair or restore_or_deploy. The line that
+begins with "remedy:" names the one to begin with, and `moonclave help troubleshoot` has the steps
+for each.
 
 The exit code describes the result. During a rolling restart, it is safe to stop the next node after
 0 or 4.

@@ -84,8 +84,11 @@ local function close_environment(self, fallbacks)
   setmetatable(fallbacks, {
     __index = function(_, name)
       if assigned[name] or type(name) ~= "string" then return nil end
-      self:ask_app { timeout = 1.0 } -- a deploy may just have added the name
+      local app = self:ask_app { timeout = 1.0 } -- a deploy may just have added the name
       if rawget(env, name) then return rawget(env, name) end
+      if not (app and next(app.commands)) then
+        cluster.require_app(self.client:rpc("status", nil, { timeout = 1.0 }) or {})
+      end
       local known = names.of(env)
       for other in pairs(fallbacks) do
         known[#known + 1] = other

@@ -53,7 +53,12 @@ M.LIST = {
   {
     name = "repair",
     advice = "Keep all data folders, and follow the problem's text.",
-    codes = "disputed diverged lost no_app rows_differ time time_held undone",
+    codes = "disputed diverged lost rows_differ time time_held undone",
+  },
+  {
+    name = "restore_or_deploy",
+    advice = "Restore a backup, or deploy the first app if the service is new.",
+    codes = "no_app",
   },
 }
 

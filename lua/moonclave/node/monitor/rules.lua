@@ -301,6 +301,10 @@ return {
     return when((s.app.error or "") ~= "", "the app does not load: %s", s.app.error)
   end },
   { "no_app", "cluster", "degrades", function(s)
+    if s.app.waiting and s.snapshot.staged > 0 then
+      return ("a restore has begun, and has sent %d bytes. If its command no longer runs, run "
+        .. "`moonclave restore --abort`, and restore again"):format(s.snapshot.staged)
+    end
     return s.app.waiting and "the cluster is waiting for `moonclave restore`, or for `moonclave "
       .. "deploy --first` if the service is new"
   end },

@@ -1,6 +1,8 @@
 -- Nodes that are started without an app wait for `deploy --first` or `restore`.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local moonclave = require "moonclave"
+local readers = require "moonclave.cli.backups.reader"
 local screens = require "support.screen"
 local shell = require "support.shell"
 local uv = require "luv"
@@ -96,6 +98,27 @@ describe("a cluster without an app", function()
       assert.equal('"hi"', c:http("n1", "GET", "/v1/query/greeting").body)
       assert.matches("70s", run(c, 0, "config", "get", "session_timeout_ms"))
     end
+  end)
+
+  cluster.it("says what it lacks in `health` and in the REPL, and names a restore", function()
+    local c <close> = cluster.new { nodes = 1, app = false, flags = FAST }
+    c:launch()
+    await_waiting(c)
+    assert.matches("\nremedy: restore_or_deploy%. ", run(c, 3, "health"))
+    local text = run(c, 1, "repl", "-e", 'get { key = "a" }')
+    assert.matches("no app.*restore.*deploy %-%-first", text)
+
+    local old <close> = cluster.started { nodes = 1, flags = FAST }
+    run(old, 0, "backup", old.folder .. "/backup")
+    local reader <close> = readers.new()
+    local data, origin =
+      reader:feed(cluster.read_file(old.folder .. "/backup")), reader:origin()
+    local client <close> = assert(moonclave.connect { addresses = { c:address "n1" } })
+    local id = assert(client:admin("restore", { "begin", 1, origin.cluster, origin.meta })).id
+    assert(client:admin("restore", { "chunk", id, 0, data:sub(1, 10) }))
+    assert.matches("restore has begun.*10 bytes.*restore %-%-abort", run(c, 3, "health"))
+    run(c, 0, "restore", "--abort")
+    assert.matches("waiting for `moonclave restore`", run(c, 3, "health"))
   end)
 
   cluster.it("keeps an app that is deployed while a restore asks for confirmation", function()
