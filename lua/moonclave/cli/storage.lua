@@ -58,6 +58,10 @@ end
 
 function folder:prepare()
   local made, why, number = program.make_folder(self.place)
+  if number == ENOENT then
+    local parent = self.place:match "^(.*[^/])/+[^/]+/*$" or "."
+    fail("io_error", "%s cannot be created: the folder %s does not exist", self.place, parent)
+  end
   M.written(self.place, made or number == program.EEXIST, why)
   M.written(self.place, program.sync_parent((self.place:gsub("(.)/+$", "%1"))))
   self.lock = M.create(self:path "lock")

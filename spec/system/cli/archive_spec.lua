@@ -976,6 +976,15 @@ describe("an archive of a cluster that has restored an old backup #extra", funct
 end)
 
 describe("the command line of an archive", function()
+  it("names a parent folder that is missing", function()
+    local parent <close> = shell.folder()
+    local absent = parent.path .. "/absent"
+    local code, _, errors =
+      shell.moonclave { "backup", "--follow", absent .. "/kv/", "--addr=127.0.0.1:1" }
+    assert.matches("the folder " .. absent .. " does not exist", errors, 1, true)
+    assert.equal(74, code)
+  end)
+
   it("parses ISO 8601 times, and rejects impossible ones", function()
     for text, ms in pairs {
       ["2026-12-26T14:30:05Z"] = 0,
