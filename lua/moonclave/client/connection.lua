@@ -194,6 +194,7 @@ local function deliver_answers(self)
       self.pending[id] = nil
       self.count = self.count - 1
       if is_from_another_cluster(err) then
+        request.other_cluster = err.cluster
         finish(request, "unsent", err.message)
       else
         request.err, request.result = err, result

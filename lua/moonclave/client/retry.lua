@@ -231,7 +231,9 @@ function M.ask(client, call, deadline)
 end
 
 -- Sends a read-only request to all these addresses at once, without retries. Returns one answer per
--- address, in the same order, as { result, err, seconds }. `params` are packed, or nil.
+-- address, in the same order, as { result, err, seconds, other_cluster }. The last is the cluster
+-- id of a node that is not in the client's cluster, all zeros if it is in none yet. `params` are
+-- packed, or nil.
 function M.ask_each(client, addresses, method, deadline, params)
   local requests, answers = {}, {}
   for i, address in ipairs(addresses) do
@@ -256,7 +258,12 @@ function M.ask_each(client, addresses, method, deadline, params)
       err =
         errors.new(code, addresses[i] .. ": " .. (request.why or "it does not respond in time"))
     end
-    answers[i] = { result = request.result, err = err, seconds = request.took }
+    answers[i] = {
+      result = request.result,
+      err = err,
+      seconds = request.took,
+      other_cluster = request.other_cluster,
+    }
   end
   return answers
 end

@@ -202,6 +202,22 @@ function Archiver:may_rewrite()
   return open and (open.is_damaged or channel.clock() - open.began < OPEN_S)
 end
 
+-- Raises an error if another cluster answers at every address. A single such node may only have
+-- taken the address of a member that is down.
+function Archiver:check_cluster(responses)
+  for _, response in ipairs(responses) do
+    if not (response.other_cluster or ""):find "[^0]" then return end
+  end
+  fail(
+    "conflict",
+    "%s is the archive of cluster %s, but the nodes now belong to cluster %s. A new or recovered "
+      .. "cluster needs a new archive: start the archiver with another place",
+    self.archive.storage.place,
+    self.archive.cluster,
+    responses[1].other_cluster
+  )
+end
+
 -- Reports the archive's progress to all nodes. Returns the nodes that answer, as { address,
 -- committed }, with the leader last. Also returns the leader's commit index, or nil and the reasons
 -- that the other nodes gave.
@@ -228,6 +244,7 @@ function Archiver:report()
     channel.clock() + self.answer_s,
     params
   )
+  self:check_cluster(responses)
   self.answer_s = math.min(self.answer_s * 2, ANSWER_S_MAX)
   for i, response in ipairs(responses) do
     local node = response.result

@@ -142,6 +142,30 @@ describe("a cluster without an app", function()
     run(c, 0, "restore", backup, "--yes")
   end)
 
+  cluster.it("ends the archiver of the lost cluster that had its addresses", function()
+    local c <close> = cluster.started { nodes = 1, flags = FAST }
+    local archiver = cluster.process(
+      cluster.program,
+      { "backup", "--follow", c.folder .. "/archive", "--addr", c:address "n1" },
+      { log = c.folder .. "/archiver.log" }
+    )
+    local stopper = { __close = function() cluster.signal(archiver, "sigkill") end }
+    local _ <close> = setmetatable({}, stopper)
+    local function await_output(pattern)
+      cluster.eventually("the archiver prints " .. pattern, function()
+        local text = cluster.read_file(archiver.log)
+        return text:find(pattern), text
+      end)
+    end
+    await_output "snapshot at"
+    c:kill "n1"
+    cluster.remove(c.nodes.n1.data)
+    c.app = false
+    c:launch()
+    await_output "is the archive of cluster %x+, .* now belong to cluster %x+.* new archive"
+    assert.equal(1, (cluster.wait(archiver)))
+  end)
+
   -- A node that is cut off from the others still waits after they have got their app.
   cluster.it("does not keep `backup` from trying the next address", function()
     local c <close> = cluster.new { nodes = 1, app = false, flags = FAST }
