@@ -136,6 +136,8 @@ static const struct row {
     {" needs a type, because a URL", "in fsm.declare",
      ". If it is compared with a string column, check the names of that column and its table"},
     /* Rows. */
+    {" must be an integer, but it is ", "e+",
+     ": a float must be whole and below 2^53 in size, because a larger one may have been rounded"},
     {" must be an integer, but it is ", ".",
      ": round it, as in math.floor(x + 0.5). A float can print as a whole number without being "
      "one"},

@@ -32,9 +32,17 @@ static bool to_boolean(lua_State *L, struct slice text)
     return true;
 }
 
+/* From 2^53 on, several integers are rounded to the same float. */
+static bool may_be_rounded(lua_State *L)
+{
+    if (lua_type(L, -1) != LUA_TNUMBER || lua_isinteger(L, -1)) return false;
+    return isfinite(lua_tonumber(L, -1)) && fabs(lua_tonumber(L, -1)) >= 0x1p53;
+}
+
 /* 10.0 counts as 10, because some languages do not distinguish them. */
 static bool to_integer(lua_State *L, struct slice text)
 {
+    if (may_be_rounded(L)) return false;
     int whole = false;
     int64_t integer = lua_type(L, -1) == LUA_TNUMBER ? lua_tointegerx(L, -1, &whole) : 0;
     if (!whole && !slice_integer(text, &integer)) return false;
@@ -476,8 +484,11 @@ static bool check_type(struct walk *walk, const struct type_rule *rule, const st
     if (fits && rule->kind == TYPE_NUMBER) fits = isfinite(lua_tonumber(L, -1));
     const bool is_wrong_table = fits && given == LUA_TTABLE && is_other_table(L, rule);
     if (fits && !is_wrong_table) return true;
-    report_wrong(walk, rule, place, "type",
-                 is_wrong_table && rule->kind != TYPE_LIST ? "a list" : NULL);
+    const char *shown = is_wrong_table && rule->kind != TYPE_LIST ? "a list" : NULL;
+    if (rule->kind == TYPE_INTEGER && may_be_rounded(L))
+        shown = "a float of 2^53 or more in size, which may have been rounded: send a 64-bit "
+                "integer";
+    report_wrong(walk, rule, place, "type", shown);
     return false;
 }
 

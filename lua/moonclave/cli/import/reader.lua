@@ -129,12 +129,16 @@ function M.check_columns(line, bytes, checkers)
   if not wanted then reject("%s has no column %s", line.table, printer.line(column)) end
   local value = line.row[column]
   local is_missing = value == nil or value == channel.null
+  local may_be_rounded = wanted == "an integer"
+    and math.type(value) == "float"
+    and math.abs(value) >= 2 ^ 53
   reject(
     "%s.%s must be %s, but it is %s",
     line.table,
     column,
     wanted,
     is_missing and "missing"
+      or may_be_rounded and "a float of 2^53 or more in size, which may have been rounded"
       or type(value) == "number" and printer.number(value)
       or "a " .. type(value)
   )

@@ -126,6 +126,7 @@ describe("rows in SQL tables", function()
       [row ""] = "items.order must be an integer, but it is missing",
       [row ',"order":1.5'] = "items.order must be an integer, but it is 1.5",
       [row ',"order":434.99999999999994'] = "items.order .* but it is 434.99999999999994",
+      [row ',"order":9007199254740993.0'] = "items.order .* may have been rounded",
       [row ',"order":"1"'] = "items.order must be an integer, but it is a string",
       [row ',"order":1,"seen":1'] = "items.seen must be true or false",
       [row ',"order":1,"data":[]'] = "items.data must be a string",

@@ -69,6 +69,19 @@ describe("declared arguments", function()
     end
   end)
 
+  it("of the type integer reject a float that may have been rounded", function()
+    for _, n in ipairs { 2.0 ^ 53, -2.0 ^ 53, 1e18, -2.0 ^ 63 } do
+      assert.equal(
+        "bad_request: range: the argument 'to' must be an integer, not a float of 2^53 or more "
+          .. "in size, which may have been rounded: send a 64-bit integer",
+        ask("range", { to = n })
+      )
+    end
+    for _, n in ipairs { 2.0 ^ 53 - 1, 1 - 2.0 ^ 53, math.maxinteger } do
+      assert.equal(("%d"):format(n), tostring(ask("range", { to = n }).to))
+    end
+  end)
+
   it("may be omitted, and null counts as omitted unless the type is any", function()
     assert.same({}, ask "range")
     assert.same({ to = 1 }, ask("range", { from = fsm.null, to = 1 }))

@@ -198,6 +198,8 @@ describe("ctx.sql.put", function()
     ["{ account = 'a', n = 1.5 }"] = "entries.n must be an integer, but it is 1.5",
     ["{ account = 'a', n = 4.35 * 100 }"] = "but it is 435.0: round it",
     ["{ account = 'a', n = 2^63 }"] = "entries.n must be an integer, but it is 9.2",
+    ["{ account = 'a', n = 2^53 }"] = "a larger one may have been rounded",
+    ["{ account = 'a', n = -1e18 }"] = "but it is -1e+18: a float must be whole and below 2^53",
     ["{ account = 0.1 + 0.2, n = 1 }"] = "entries.account must be a string of UTF-8 without a "
       .. "zero byte, but it is 0.3",
     ["{ account = '\\255', n = 1 }"] = "but it is a binary string",
