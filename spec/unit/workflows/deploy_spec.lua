@@ -211,4 +211,28 @@ describe("a deploy with open workflows", function()
       assert.equal("done", app:get "w9".status)
     end
   )
+
+  it(
+    "leaves unchecked workflows that loop forever visible, so they can be cancelled",
+    function()
+      local source = main 'if input == "odd" then --[[loop]] end flow:wait "a"'
+      local app = apps.new(source)
+      for i = 1, 9 do
+        app:start("w" .. i, i > 5 and "odd")
+      end
+      local looping = source:gsub("%-%-%[%[loop%]%]", "while true do end")
+      assert(app:deploy(looping, "{ deploy_check_max = 2 }"))
+      local page, err = app:query "flows.list"
+      local list = assert(page, err and err.message).workflows
+      assert.equal(9, #list)
+      assert.is_number(list[1].waits[1].line)
+      for _, one in ipairs { list[9], app:get "w9" } do
+        assert.same({ "running", "a" }, { one.status, one.waits[1].name })
+        assert.is_nil(one.waits[1].line)
+      end
+      app:must("flows.cancel", { id = "w9", force = true })
+      app:pass()
+      assert.equal("cancelled", app:get "w9".status)
+    end
+  )
 end)

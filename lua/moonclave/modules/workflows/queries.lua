@@ -13,17 +13,24 @@ local queries = {}
 
 local PAGE_BYTES = 2 << 20 -- a page ends after replays and results of this size
 
+-- Returns the source lines of a workflow's steps. They come from a dry pass, so they are still
+-- correct after a deploy. New code may never return, so the pass has a budget. Once a pass has
+-- exceeded it, the query makes no more of them: a page may have hundreds of such workflows.
+local function lines_of(world, run, steps)
+  if not steps[1] or run.status ~= "running" or world.omits_lines then return {} end
+  local budget = math.max(world.options.instructions_max, 1000)
+  local fine, pass =
+    moonclave._limited(budget, replay.run, tostring, world, run, steps, "lines")
+  world.omits_lines = not fine
+  return fine and pass.lines or {}
+end
+
 -- Returns the steps for which a workflow waits, and its unread signals. A step whose event has
--- arrived is marked as done in `steps`, even if the workflow is suspended. The source lines come
--- from a dry pass, so they are still correct after a deploy.
+-- arrived is marked as done in `steps`, even if the workflow is suspended.
 local function waits_of(world, run, steps)
   local waits, signals = {}, {}
   if run.ended then return waits, signals end
-  -- The function of a suspended workflow may never return.
-  local lines = steps[1]
-      and run.status == "running"
-      and replay.run(world, run, steps, "lines").lines
-    or {}
+  local lines = lines_of(world, run, steps)
   local waiting_for = history.index(steps)
   for _, event in runs.events(world.state, run.id) do
     local step = waiting_for(event)
