@@ -143,6 +143,16 @@ describe("the record of inexact rollbacks", function()
     has(run(c, 0, "rollback"), RECORDS)
   end)
 
+  cluster.it("explains why a rollback that only removes an item enlarges the state", function()
+    local c <close> = cluster.started { nodes = 1, app = app {} }
+    local second = app { version = 2, migrate = "state.n = 1", rollback = "state.n = nil" }
+    local explanation = "the size also counts the cluster's own records"
+    assert.not_matches(explanation, run(c, 0, "deploy", second))
+    local text = run(c, 0, "rollback", "--dry-run")
+    has(text, "0 added, 1 removed, 0 changed")
+    has(text, explanation)
+  end)
+
   it("forgets the migrations of a module whose data is gone", function()
     local without, with = { [""] = 1 }, { [""] = 1, shop = 2 }
     assert.same({}, inexact.objections("shop:2", without, with))

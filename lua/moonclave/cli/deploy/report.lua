@@ -329,6 +329,13 @@ local function add_state(lines, found)
   )
   differences.add_lines(lines, state.first)
   if state.more then add(lines, "            ... and more") end
+  if state.added + state.changed == 0 and state.bytes_after > state.bytes_before then
+    add(
+      lines,
+      "          the size also counts the cluster's own records, such as those of timers,"
+    )
+    add(lines, "          dormant data and rollbacks")
+  end
   local were_dormant = (found.status.dormant or {}).modules or {}
   for _, name in ipairs(printer.sorted_keys((found.trial.dormant or {}).modules or {})) do
     if not were_dormant[name] then
