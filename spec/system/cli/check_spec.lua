@@ -1111,6 +1111,7 @@ return fsm]],
     app["sim.lua"] = "return { commands = { close = function() return {} end } }"
     local _, text = expect.exit(1, check(app, "--entries 60"))
     assert.matches("app/fsm.lua: every command close is rejected", text)
+    assert.matches("60 entries may be too few: .* with a larger %-%-entries", text)
   end)
 
   describe("runs the health functions, and", function()

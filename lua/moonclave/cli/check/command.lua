@@ -24,6 +24,8 @@ local M = {}
 
 local DONE, FOUND = 0, 1
 local MADE_UP = ". Its arguments are made up: write real ones in a sim.lua"
+local TOO_FEW = ". If it can succeed, %d entries may be too few: run `moonclave check` with a "
+  .. "larger --entries"
 local finding_of = source.finding_of
 
 local function fail(text)
@@ -137,14 +139,16 @@ end
 -- sim.lua, that is a mistake only if a function raises errors for the arguments that it declares,
 -- or takes none. Rejecting made-up arguments may be right, and an internal function may trust its
 -- callers.
-local function check_done(app, files, rules, tally, findings)
+local function check_done(app, files, rules, entries, tally, findings)
   local excused, takes_none = {}, fields.without_arguments(source.own_files(files))
   for _, one in ipairs(tallies.never_done(tally)) do
     if not forbidden(one.text, findings) then
       local entry = (app.names.declare or {})[one.what:match " (.*)"]
       local is_declared = entry and entry.arguments
       local is_bug = one.raised and not is_internal(rules, one.what)
-      if app.scenario_path or is_bug and takes_none[one.what] then
+      if app.scenario_path then
+        findings[#findings + 1] = never_done(one, one.raised and "" or TOO_FEW:format(entries))
+      elseif is_bug and takes_none[one.what] then
         findings[#findings + 1] = never_done(one, "")
       elseif is_bug and is_declared then
         findings[#findings + 1] = never_done(one, MADE_UP)
@@ -224,7 +228,7 @@ local function check_replay(path, files, rules, options, findings, unhealthy)
       findings[#findings + 1] = finding_of("fsm.lua", "raises", failures[name])
     end
   end
-  check_done(app, files, rules, tally, findings)
+  check_done(app, files, rules, options.entries, tally, findings)
   check_statuses(tally, findings)
   check_json_types(results, findings)
   return options.entries
