@@ -121,6 +121,33 @@ describe("moonclave dev", function()
     end)
   end)
 
+  cluster.it("prints a command that forces a migration after an inexact rollback", function()
+    session(function(author)
+      local function run(command)
+        return shell.must("cd '%s' && %s --yes", author.folder, command)
+      end
+      author.start("--nodes=1", "--no-open")
+      author.sees(author.url .. "/ui/")
+      author.asks("/items/fig/add", '{"count":3}')
+      author.edit(
+        "fsm.lua",
+        "version = 1",
+        "version = 2, migrate = function(s) s.items.fig = s.items.fig * 2 return s end,\n"
+          .. "rollback = { [2] = function(s) return s end },"
+      )
+      author.sees "1 changed"
+      local address = author.screen:text():match "%-%-addr %S+"
+      run(("'%s' rollback %s"):format(shell.program, address))
+      author.edit("fsm.lua", "* 2", "* 10")
+      author.sees "its rollback was inexact"
+      author.sees "the old version keeps running"
+      run(assert(author.screen:text():match "[^\n]* deploy shop %-%-force[^\n]*"))
+      assert.matches('"count":60', author.asks "/items/fig")
+      author.edit("fsm.lua", "* 10", "* 20")
+      author.sees "state kept"
+    end)
+  end)
+
   cluster.it("suggests only curl commands that succeed, and none of a module #extra", function()
     session(function(author)
       author.edit(

@@ -4,7 +4,9 @@
 -- machines need no special handling. A child process deploys and checks, because api.lua and
 -- sim.lua may hang or crash while they load.
 local channel = require "moonclave.channel"
+local credentials = require "moonclave.client.credentials"
 local fsm = require "moonclave.fsmcore"
+local inexact = require "moonclave.cli.deploy.inexact"
 local process = require "moonclave.process"
 
 local reload = {}
@@ -67,6 +69,19 @@ local function summary(report)
   )
 end
 
+local function shell_word(text)
+  return text:find "[^%w_./-]" and "'" .. text:gsub("'", [['\'']]) .. "'" or text
+end
+
+-- A save is never forced, so this returns the command with which the user can do that.
+local function force_advice(app, addresses)
+  local secret = credentials.secret_file
+    and " --secret-file " .. shell_word(credentials.secret_file)
+  local text = "\nTo force the deploy, run this in another terminal:\n"
+    .. "  %s deploy %s --force --addr %s%s"
+  return text:format(shell_word(arg[0]), shell_word(app), addresses, secret or "")
+end
+
 function reload:work(addresses, send)
   local options =
     { self.app, bundle = self.bundle, addr = addresses, yes = true, json = true, timeout = 60 }
@@ -80,9 +95,11 @@ function reload:work(addresses, send)
     local why = (result.message or result)
       :gsub("^.-nothing was sent: ", "")
       :gsub(": the file does not load on this machine", "")
-    return send(
-      "rejected " .. why:gsub(";? %-%-force sends.*", ""):gsub("\nstack traceback:.*", "")
-    )
+      :gsub(";? %-%-force sends.*", "")
+      :gsub("\nstack traceback:.*", "")
+    -- No edit of the files removes the objection to a migration after an inexact rollback.
+    local must_force = why:find(inexact.REMEDY, 1, true)
+    return send("rejected " .. why .. (must_force and force_advice(self.app, addresses) or ""))
   end
   send(result.same and "same " or "reloaded " .. summary(result))
   if result.left_out then send("omitted " .. result.left_out) end
