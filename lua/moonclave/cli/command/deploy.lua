@@ -441,6 +441,7 @@ end
 
 -- Implements --first. There is no state for a dry run, and only the leader knows the app's config.
 local function deploy_first(options, cluster, found)
+  level.check_release(found.status)
   local report, machine = found.report, fsm.new()
   local code, text = machine:restore_begin(found.bundle)
   if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end

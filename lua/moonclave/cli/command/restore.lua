@@ -395,7 +395,6 @@ end
 
 -- A cluster without an app has no level yet, and its leader decides.
 local function check_level(status, about)
-  levels.check_release(status)
   if status.level > 0 and status.level < channel.level_min then
     local text =
       "nothing was sent: the cluster runs level %d, which this program does not run: %s"
@@ -630,6 +629,7 @@ The exit code is 70 if a file is damaged.
       print_moment(cluster, backup.about)
     end
     local status, node = cluster:current_status()
+    levels.check_release(status)
     if node then
       check_level(status, backup.about)
     else
