@@ -77,7 +77,7 @@ end
 local function force_advice(app, addresses)
   local secret = credentials.secret_file
     and " --secret-file " .. shell_word(credentials.secret_file)
-  local text = "\nTo force the deploy, run this in another terminal:\n"
+  local text = "\nTo force the deploy, run this in another terminal, in the same folder:\n"
     .. "  %s deploy %s --force --addr %s%s"
   return text:format(shell_word(arg[0]), shell_word(app), addresses, secret or "")
 end
