@@ -8,6 +8,7 @@ local datasets = require "scripts.bench.support.datasets"
 local kit = require "scripts.bench.support.kit"
 local pgbench = require "scripts.bench.support.pgbench"
 local renewals = require "scripts.bench.support.renewals"
+local shell = require "support.shell"
 local summary = require "scripts.bench.support.summary"
 local systems = require "scripts.bench.support.systems"
 local workloads = require "scripts.bench.support.workloads"
@@ -22,6 +23,7 @@ local options = kit.options {
 options.leader = true -- Redis, Tarantool and Postgres accept writes nowhere else
 
 local BATCH, CLIENTS = 32, 64
+local MEMORY_KEYS = kit.shrunk(200000)
 local VALKEY = systems.current "valkey-server"
 local TITLES = {
   moonclave = "Moonclave",
@@ -436,6 +438,33 @@ local function failover()
   end
 end
 
+-- Returns the resident memory of the leader and its child processes, in MiB.
+local function resident_mib(c)
+  local pid, kib = c.nodes[c:leader()].process.pid, 0
+  for number in shell.must("ps -o rss= -p %d --ppid %d", pid, pid):gmatch "%d+" do
+    kib = kib + tonumber(number)
+  end
+  return kib / 1024
+end
+
+local function memory()
+  local caption = "The leader's resident memory after writing %s keys with values of 256 bytes."
+  local rows = new_table(
+    caption:format(kit.number(MEMORY_KEYS)),
+    { "", "empty, MiB", "with the keys, MiB" }
+  )
+  measured.memory = {}
+  for _, name in ipairs(present "moonclave,redis,tarantool,etcd") do
+    local c <close> = new(name, false)
+    c:start()
+    local empty = resident_mib(c)
+    kit.fill(c, MEMORY_KEYS, 256)
+    local filled = resident_mib(c)
+    measured.memory[name] = { { mib = filled } }
+    table.insert(rows, { c.title, empty, filled })
+  end
+end
+
 -- ---- the report ----
 
 -- Returns the peers with their versions: as one text, and by name without the patch level.
@@ -465,6 +494,7 @@ kit.main({
   { "pgbench", transactions },
   { "accounts", sql_transactions },
   { "import", import },
+  { "memory", memory },
   { "renewals", renewal_costs },
   { "failover", failover },
 }, function()
@@ -487,5 +517,6 @@ kit.main({
     scale = kit.shrunk(options.scale),
     branches = kit.shrunk(options.branches),
     rows = kit.shrunk(options.rows),
+    keys = MEMORY_KEYS,
   })
 end)

@@ -8,7 +8,7 @@ local WRITES = { script = " with an equivalent script", redis = " with `SET`" }
 local function rounded(n) return kit.number(tonumber(("%.3g"):format(n))) end
 
 -- `measured` has results of kit.alternate by the keys below, and `titles` the name and version of
--- each peer. sizes: { scale, branches, rows }. Rows that were not measured are left out.
+-- each peer. sizes: { scale, branches, rows, keys }. Rows that were not measured are left out.
 return function(measured, titles, sizes)
   local rows = { { "Measurement", "Moonclave", "Other systems" } }
   local function add(title, results, field, unit, notes)
@@ -26,6 +26,9 @@ return function(measured, titles, sizes)
   local pgbench = "pgbench transactions per second, scale %d, data in %s"
   local in_sql = pgbench:format(sizes.branches, "SQL tables, without TLS")
   local import = ("Import of %s rows of 150 bytes, without TLS"):format(kit.number(sizes.rows))
+  local memory = ("Memory of the leader with %s values of 256 bytes"):format(
+    kit.number(sizes.keys)
+  )
   local local_reads = { redis = ", which asks no other node" }
   add("Writes of 256 bytes per second", measured.puts, "rate", "", WRITES)
   add("Writes per second, without TLS", measured.plain_puts, "rate", "", WRITES)
@@ -34,6 +37,7 @@ return function(measured, titles, sizes)
   add(pgbench:format(sizes.scale, "memory"), measured.pgbench, "rate", "", {})
   add(in_sql, measured.accounts, "client_rate", "", {})
   add(import, measured.import, "seconds", " s", { postgres = " with `COPY`" })
+  add(memory .. ", without TLS", measured.memory, "mib", " MiB", {})
   add(
     "Time from `kill -9` of an idle leader to the next write",
     measured.failover,

@@ -88,7 +88,7 @@ describe("the benchmarks #deep", function()
           run(
             "peers",
             folder,
-            "--only=time,rates,pgbench,import,renewals,failover "
+            "--only=time,rates,pgbench,import,memory,renewals,failover "
               .. "--without=tarantool,etcd,postgres"
           )
         )
@@ -103,7 +103,8 @@ describe("the benchmarks #deep", function()
         assert.matches("\n| together, from one client | Moonclave | %d", text)
         assert.matches("\n| Writes of 256 bytes per second +| [%d,.]+ +| Redis %d", text)
         assert.matches("\n| Import of 100 rows[^|]*| [%d.]+ s ", text)
-        assert.equal(6, select(2, text:gsub("\n| Moonclave ", "")), text)
+        assert.matches("\n| Memory of the leader[^|]*| [%d.]+ MiB +| Redis [%d.]+: %d", text)
+        assert.equal(7, select(2, text:gsub("\n| Moonclave ", "")), text)
         assert.equal("", shell.output("ls " .. shell.quote(folder)))
       end)
     end
