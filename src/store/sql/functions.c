@@ -57,7 +57,7 @@ enum error_code sql_check_function(const char *name, struct error *error)
 {
     char lowered[ROWS_NAME_MAX];
     size_t size = 0;
-    for (; name[size] != 0 && size < sizeof lowered; size++)
+    for (; size < sizeof lowered && name[size] != 0; size++)
         lowered[size] = (char)tolower((unsigned char)name[size]);
     const struct slice function = slice_of(lowered, size);
     if (slice_is_listed(function, allowed)) return ERROR_OK;
