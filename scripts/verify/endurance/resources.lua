@@ -8,12 +8,18 @@ local COLUMN = "%s %.1f/%.1f/%d/%.1f"
 local JUDGED_S_MIN = 3600 -- In a shorter run, the logs and the kept keys are still filling up.
 local GROWTH_MAX = 1.1 -- of the last third's median over the middle third's
 
--- `slack` is allowed on top of GROWTH_MAX.
+local OTHERS = "other nodes"
+local OTHERS_MAX = 2 -- of another node's disk space over the most that the survivor has used
+
+-- `slack` is allowed on top of GROWTH_MAX. The journal and the write-ahead logs need about half an
+-- hour to fill up, and begin again when a node is replaced or restarted. The whole disk space of
+-- such nodes thus shows their ages rather than a leak, so it is compared with the survivor's.
 local MEASURES = {
   { name = "memory", title = "memory, MiB", format = "%5.1f", slack = 0 },
   { name = "worker", title = "worker, MiB", format = "%5.1f", slack = 0 },
   { name = "files", title = "open files", format = "%5.0f", slack = 4 },
-  { name = "disk", title = "disk, MiB", format = "%5.1f", slack = 0 },
+  { name = "disk", title = "disk, MiB", format = "%5.1f", slack = 0, refills = true },
+  { name = "data", title = "data, MiB", format = "%5.1f", slack = 1 },
 }
 
 local M = {}
@@ -33,7 +39,19 @@ end
 -- A leader has more workers and connections than a follower, so the survivor's samples are compared
 -- only with those of the same role.
 local function group_of(t, name, leads)
-  return name ~= t.survivor and "other nodes" or name .. (leads and " leads" or " follows")
+  return name ~= t.survivor and OTHERS or name .. (leads and " leads" or " follows")
+end
+
+-- Returns the size in MiB of each file in a node's data folder. Numbered files are added up.
+local function file_sizes(node)
+  local sizes, scan = {}, uv.fs_scandir(node.data)
+  while scan do
+    local name = uv.fs_scandir_next(scan)
+    if not name then break end
+    local kind, stat = name:gsub("%d+", "N"), uv.fs_stat(node.data .. "/" .. name)
+    sizes[kind] = (sizes[kind] or 0) + (stat and stat.size or 0) / (1 << 20)
+  end
+  return sizes
 end
 
 local function measure(node)
@@ -43,23 +61,22 @@ local function measure(node)
     worker = 0, -- the largest of its worker processes
     files = count_files(pid),
     disk = shell.disk_bytes(node.data) / (1 << 20),
+    data = 0, -- all files but the journal and the write-ahead logs
   }
+  for kind, mib in pairs(file_sizes(node)) do
+    if kind ~= "journal-N" and not kind:find "%-wal$" then found.data = found.data + mib end
+  end
   for child in cluster.read_file(("/proc/%d/task/%d/children"):format(pid, pid)):gmatch "%d+" do
     found.worker = math.max(found.worker, resident_mib(child))
   end
   return found
 end
 
--- Returns the sizes of the files in a node's data folder. Numbered files are added up.
+-- Describes the files in a node's data folder with their sizes.
 local function describe_files(node)
-  local bytes, scan = {}, assert(uv.fs_scandir(node.data))
-  for name in uv.fs_scandir_next, scan do
-    local kind, stat = name:gsub("%d+", "N"), uv.fs_stat(node.data .. "/" .. name)
-    bytes[kind] = (bytes[kind] or 0) + (stat and stat.size or 0)
-  end
   local parts = {}
-  for kind, size in pairs(bytes) do
-    table.insert(parts, ("%s %.1f"):format(kind, size / (1 << 20)))
+  for kind, mib in pairs(file_sizes(node)) do
+    table.insert(parts, ("%s %.1f"):format(kind, mib))
   end
   table.sort(parts)
   return table.concat(parts, ", ")
@@ -107,21 +124,35 @@ local function summarize(samples, group, name, part, parts)
   return values[(#values + 1) // 2], values[#values]
 end
 
+-- Returns the verdict on a measure of the nodes that are replaced, and the text of a failure.
+local function judge_against_survivor(t, samples, m)
+  local _, most = summarize(samples, OTHERS, m.name, 1, 1)
+  local _, leading = summarize(samples, group_of(t, t.survivor, true), m.name, 1, 1)
+  local _, following = summarize(samples, group_of(t, t.survivor, false), m.name, 1, 1)
+  local own = math.max(leading or 0, following or 0)
+  if most <= OTHERS_MAX * own then return "bounded" end
+  return "grows", ("has reached %.1f, but %s at most %.1f"):format(most, t.survivor, own)
+end
+
+-- Returns the verdict on a group's measure, and the text of a failure.
+local function judge(t, samples, group, m)
+  local middle = summarize(samples, group, m.name, 2, 3)
+  local last = summarize(samples, group, m.name, 3, 3)
+  if not (middle and last and t.seconds >= JUDGED_S_MIN) then return "too few samples" end
+  if m.refills and group == OTHERS then return judge_against_survivor(t, samples, m) end
+  if last <= GROWTH_MAX * middle + m.slack then return "level" end
+  return "grows", ("has grown from %.1f to %.1f"):format(middle, last)
+end
+
 local function report_row(t, samples, group, m)
   local cells, cell = {}, m.format .. " (" .. m.format .. ")"
   for period = 1, PERIODS do
     local median, max = summarize(samples, group, m.name, period, PERIODS)
     cells[period] = ("%13s"):format(median and cell:format(median, max) or "-")
   end
-  local middle = summarize(samples, group, m.name, 2, 3)
-  local last = summarize(samples, group, m.name, 3, 3)
-  local verdict = not (middle and last and t.seconds >= JUDGED_S_MIN) and "too few samples"
-    or last > GROWTH_MAX * middle + m.slack and "grows"
-    or "level"
+  local verdict, failure = judge(t, samples, group, m)
   print(("%-12s %-12s %s  %s"):format(m.title, group, table.concat(cells, " "), verdict))
-  if verdict == "grows" then
-    t:fail("%s (%s) has grown from %.1f to %.1f", m.title, group, middle, last)
-  end
+  if failure then t:fail("%s (%s) %s", m.title, group, failure) end
 end
 
 ---Prints a table of the samples by period. Growth in the last third of the run is a failure.
