@@ -309,8 +309,8 @@ local MISTAKES = {
   {
     "keeps the old app's hash after a pass with a bug",
     "runs.lua",
-    "moonclave._app_hash() or nil",
-    "moonclave._app_hash() or run.app",
+    "not pass.bug and app or nil",
+    "not pass.bug and app or run.app",
   },
   { "ignores a change of the app's hash", "replay.lua", "run.app ~= app", "run.app == nil" },
   {
@@ -325,6 +325,12 @@ describe("with random deploys, rollbacks, imports and restores,", function()
   it("workflows behave as if each replay compared all inputs", function()
     local files = reference()
     depth.each_seed(depth(5, 100), function(seed) play(seed, {}, files) end)
+  end)
+
+  it("the text of each planted mistake is still in the module", function()
+    for _, row in ipairs(MISTAKES) do
+      with_change(table.unpack(row, 2))
+    end
   end)
 
   for _, row in ipairs(MISTAKES) do
