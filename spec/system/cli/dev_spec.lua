@@ -141,7 +141,7 @@ describe("moonclave dev", function()
       author.edit("fsm.lua", "* 2", "* 10")
       author.sees "its rollback was inexact"
       author.sees "the old version keeps running"
-      run(assert(author.screen:text():match "[^\n]* deploy shop %-%-force[^\n]*"))
+      run(assert(author.screen:text():match "[^\n]* deploy 'shop' %-%-force[^\n]*"))
       assert.matches('"count":60', author.asks "/items/fig")
       author.edit("fsm.lua", "* 10", "* 20")
       author.sees "state kept"

@@ -8,6 +8,7 @@ local credentials = require "moonclave.client.credentials"
 local fsm = require "moonclave.fsmcore"
 local inexact = require "moonclave.cli.deploy.inexact"
 local process = require "moonclave.process"
+local shell_word = require "moonclave.base.format".shell_word
 
 local reload = {}
 reload.__index = reload
@@ -67,10 +68,6 @@ local function summary(report)
       ),
     rows
   )
-end
-
-local function shell_word(text)
-  return text:find "[^%w_./-]" and "'" .. text:gsub("'", [['\'']]) .. "'" or text
 end
 
 -- A save is never forced, so this returns the command with which the user can do that.
