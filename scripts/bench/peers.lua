@@ -441,7 +441,8 @@ end
 -- Returns the resident memory of the leader and its child processes, in MiB.
 local function resident_mib(c)
   local pid, kib = c.nodes[c:leader()].process.pid, 0
-  for number in shell.must("ps -o rss= -p %d --ppid %d", pid, pid):gmatch "%d+" do
+  -- Only our own programs are run with the sanitizers.
+  for number in shell.must("LD_PRELOAD= ps -o rss= -p %d --ppid %d", pid, pid):gmatch "%d+" do
     kib = kib + tonumber(number)
   end
   return kib / 1024
