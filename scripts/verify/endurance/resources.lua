@@ -8,6 +8,9 @@ local COLUMN = "%s %.1f/%.1f/%d/%.1f"
 local JUDGED_S_MIN = 3600 -- In a shorter run, the logs and the kept keys are still filling up.
 local GROWTH_MAX = 1.1 -- of the last third's median over the middle third's
 
+local SEGMENT_BYTES = 16 << 20 -- JOURNAL_SEGMENT_BYTES in src/store/journal/journal.h
+local WARM_UP_WRITES_MAX = 20000
+
 local OTHERS = "other nodes"
 local OTHERS_MAX = 2 -- of another node's disk space over the most that the survivor has used
 
@@ -101,6 +104,32 @@ local function take_sample(t)
   t:say("sample  %s", table.concat(columns, "  "))
   t:say("files of %s: %s", t.survivor, describe_files(t.c.nodes[t.survivor]))
   return sample
+end
+
+local function has_full_size_segment(node)
+  for name in uv.fs_scandir_next, assert(uv.fs_scandir(node.data)) do
+    local stat = name:find "^journal%-" and uv.fs_stat(node.data .. "/" .. name)
+    if stat and stat.size >= SEGMENT_BYTES then return true end
+  end
+  return false
+end
+
+---Sends commands, one at a time, until the survivor's journal has a file of the largest size.
+---
+---The size of the journal's files doubles whenever one fills before a snapshot, an election or a
+---change of membership reaches it. Between this test's faults that is rare, so the last doublings
+---would otherwise come at any time, and would look like a leak.
+function M.warm_up(t)
+  local writes = 0
+  while not has_full_size_segment(t.c.nodes[t.survivor]) do
+    assert(
+      writes < WARM_UP_WRITES_MAX,
+      "the journal's files have not reached their largest size"
+    )
+    t:ask("/v1/command/nothing", {})
+    writes = writes + 1
+  end
+  t:say("the journal's files have their largest size after %d commands", writes)
 end
 
 ---Prints a sample at regular intervals until the time is over. Returns the list of samples.

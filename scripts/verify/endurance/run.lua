@@ -68,6 +68,8 @@ local function run(t)
   t:say("%g minutes in %s, with %s", MINUTES, t.c.folder, table.concat(FLAGS, " "))
   t.c:launch()
   faults.settle(t)
+  resources.warm_up(t)
+  t.began = uv.hrtime() -- The warm-up does not count towards the minutes.
   local samples
   cluster.all {
     function() t:try(history.run, t) end,

@@ -20,6 +20,8 @@ function fsm.init()
   return { counted = 0, alarms = {}, rung = 0, held = {}, sold = 0, released = 0 }
 end
 
+function fsm.commands.nothing() end
+
 function fsm.queries.revision() return release.revision end
 
 function fsm.queries.totals(state)
