@@ -36,11 +36,12 @@ local function emit(arguments)
   return must(leader, "POST", "/v1/command/emit", encode(arguments))
 end
 
+-- Under the sanitizers, the large statements can take longer than the default timeout.
 local function sql(statement, arguments, query)
   return c:http(
     follower,
     "POST",
-    "/v1/sql" .. (query or ""),
+    "/v1/sql" .. (query or "?timeout=60"),
     encode { sql = statement, arguments = arguments }
   )
 end
