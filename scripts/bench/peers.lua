@@ -441,7 +441,7 @@ end
 -- Returns the resident memory of the leader and its child processes, in MiB.
 local function resident_mib(c)
   local pid, kib = c.nodes[c:leader()].process.pid, 0
-  -- Only our own programs are run with the sanitizers.
+  -- LD_PRELOAD is cleared because ps needs none of the libraries that `make asan` sets there.
   for number in shell.must("LD_PRELOAD= ps -o rss= -p %d --ppid %d", pid, pid):gmatch "%d+" do
     kib = kib + tonumber(number)
   end
