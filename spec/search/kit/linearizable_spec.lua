@@ -222,6 +222,17 @@ local function brute_force(list)
   return extend(nil)
 end
 
+-- Repeats each character of the values, which does not change the verdict. The checker counts the
+-- prefixes of values up to 256 bytes, and treats longer values differently.
+local function lengthened(list)
+  for _, op in ipairs(list) do
+    for _, field in ipairs { "value", "expected", "result" } do
+      if type(op[field]) == "string" then op[field] = op[field]:gsub(".", ("%0"):rep(200)) end
+    end
+  end
+  return list
+end
+
 describe("the linearizability checker's search", function()
   it("agrees with brute force on thousands of small histories", function()
     local counts = { [true] = 0, [false] = 0 }
@@ -246,6 +257,11 @@ describe("the linearizability checker's search", function()
       local expected = brute_force(list)
       counts[expected] = counts[expected] + 1
       assert.equal(expected, (linearizable.check(list)), "seed " .. seed)
+      assert.equal(
+        expected,
+        (linearizable.check(lengthened(list))),
+        "long values, seed " .. seed
+      )
     end
     assert.truthy(counts[true] > depth(250, 1000) and counts[false] > depth(250, 1000))
   end)
@@ -305,6 +321,28 @@ describe("the linearizability checker's search", function()
         { steps_max = 2000000 }
       )
     )
+  end)
+
+  it("decides a history of long values in which some appends got no response", function()
+    local lines, value = {}, ""
+    for i = 1, 12 do
+      table.insert(lines, ("plost%d; a 0"):format(i))
+    end
+    for time = 10, 1000, 10 do
+      -- The append that began later takes effect first, so the search must backtrack.
+      value = ("%sc%d;b%d;"):format(value, time, time)
+      table.insert(lines, ("pb%d; b %d %d"):format(time, time, time + 3))
+      table.insert(lines, ("pc%d; c %d %d"):format(time, time + 1, time + 2))
+      table.insert(lines, ("r%s d %d %d"):format(value, time + 4, time + 5))
+    end
+    assert.is_true(linearizable.check(history(lines), { steps_max = 200000 }))
+    lines[#lines] = lines[#lines]:gsub("b1000;", "") -- An acknowledged append is lost.
+    assert.is_false((linearizable.check(history(lines), { steps_max = 200000 })))
+  end)
+
+  it("accepts appends that make long values with different beginnings", function()
+    local lines = { "w2 a 0 1", "p1 a 2 3", "r21 a 4 5", "w1 a 6 7", "p2 a 8 9", "r12 a 10 11" }
+    assert.is_true(linearizable.check(lengthened(history(lines))))
   end)
 
   it("finds one stale read among a thousand operations", function()

@@ -5,7 +5,7 @@ local collections = require "moonclave.base.collections"
 local M = {}
 
 local NOTHING = {} -- stands for nil where a table's key is needed
-local LONG = 256 -- prefixes of longer values are not counted, so such values are never merged
+local LONG = 256 -- prefixes of longer values are not counted, but looked up in a sorted list
 
 ---Stands for every value that no later operation can tell from others.
 M.UNSEEN = {}
@@ -35,6 +35,21 @@ local function beginnings(text)
     list[#list + 1] = text:sub(1, length)
   end
   return list
+end
+
+-- Returns true if one of the sorted texts begins with the prefix. This needs the C locale, in which
+-- strings are compared byte by byte.
+local function has_prefix(texts, prefix)
+  local low, high = 1, #texts + 1
+  while low < high do
+    local middle = (low + high) // 2
+    if texts[middle] < prefix then
+      low = middle + 1
+    else
+      high = middle
+    end
+  end
+  return low <= #texts and texts[low]:sub(1, #prefix) == prefix
 end
 
 -- Maps each operation to the values that it may produce. For an append, only the values that
@@ -73,7 +88,7 @@ function M.new(completed, unknown)
   -- (`makers`), must find or not find a value with this prefix (`wanted`), and must not find a
   -- value with this prefix (`avoided`).
   local seers, makers, wanted, avoided = {}, {}, {}, {}
-  local guessed, has_long = {}, false
+  local guessed, long_values = {}, {}
   local has_appends, has_misses = false, false
 
   local function count(op, n)
@@ -94,18 +109,19 @@ function M.new(completed, unknown)
     local value = finds[op] or misses[op]
     if value then
       expected[value] = true
-      has_long = has_long or (value ~= NOTHING and #value > LONG)
+      if value ~= NOTHING and #value > LONG then table.insert(long_values, value) end
       begins[value] = begins[value] or (value == NOTHING and {} or beginnings(value))
     end
     count(op, 1)
   end
   local guessed_begins = {}
   for _, value in ipairs(guessed) do
-    has_long = has_long or (value ~= NOTHING and #value > LONG)
+    if value ~= NOTHING and #value > LONG then table.insert(long_values, value) end
     for _, beginning in ipairs(value == NOTHING and {} or beginnings(value)) do
       guessed_begins[beginning] = true
     end
   end
+  table.sort(long_values)
   local makes = makers_of(ops, expected)
   for _, values in pairs(makes) do
     for _, value in ipairs(values) do
@@ -126,8 +142,9 @@ function M.new(completed, unknown)
   ---Returns the value; or UNSEEN if no later operation can tell it from others, not even after
   ---appends.
   function self.settle(value)
-    if value == nil or value == UNSEEN or has_long then return value end
-    return ((wanted[value] or 0) > 0 or guessed_begins[value]) and value or UNSEEN
+    if value == nil or value == UNSEEN then return value end
+    if (wanted[value] or 0) > 0 or guessed_begins[value] then return value end
+    return has_prefix(long_values, value) and value or UNSEEN
   end
 
   ---Returns true if the value must still be found, and no remaining operation can produce it again.
@@ -143,7 +160,7 @@ function M.new(completed, unknown)
   ---changes `before` to `after` (settled). That requires that only appends come between the two.
   ---Otherwise the unknown operation can be treated as if it had not happened.
   function self.matters(before, after)
-    if has_long then return true end
+    if #long_values > 0 then return true end -- `avoided` lacks their prefixes.
     if after == nil then
       if has_appends or (seers[NOTHING] or 0) > 0 or #guessed > 0 then return true end
     elseif after ~= UNSEEN then
