@@ -15,13 +15,13 @@ end
 ---Returns the Makefile's VERSION.
 function M.version() return shell.read "Makefile":match "\nVERSION +%?= (%S+)" end
 
----Returns true for a candidate for 1.0.0. Its level stays open, and only its backups are promised.
-function M.is_candidate(release) return release.version:find "^1%.0%.0%-rc" ~= nil end
+---Returns true for 1.0.0-rc1, after which level 5 still changed. Only its backups are promised.
+function M.is_provisional(release) return release.version == "1.0.0-rc1" end
 
 ---Returns the releases whose commit is recorded, oldest first: { version, level, commit, path }.
----Candidates for 1.0.0 share no cluster with this program, and are left out unless
----`with_candidates` is true.
-function M.list(with_candidates)
+---The provisional release shares no cluster with this program, and is left out unless
+---`with_provisional` is true.
+function M.list(with_provisional)
   local list = {}
   for _, line in ipairs(M.read_lines(M.FOLDER .. "/COMMITS")) do
     local version, level, commit = line:match "^(%d+%.%d+%.%d%S*) (%d+) (%x+)$"
@@ -31,9 +31,25 @@ function M.list(with_candidates)
     )
     local path = M.FOLDER .. "/" .. version
     local release = { version = version, level = tonumber(level), commit = commit, path = path }
-    if with_candidates or not M.is_candidate(release) then list[#list + 1] = release end
+    if with_provisional or not M.is_provisional(release) then list[#list + 1] = release end
   end
   return list
+end
+
+---Pins the app in `folder` to the shipped modules of the release with this version, by copying them
+---to `folder`/moonclave. Returns false if git lacks the release's commit.
+function M.pin_modules(version, folder)
+  local commit
+  for _, release in ipairs(M.list()) do
+    if release.version == version then commit = release.commit end
+  end
+  assert(commit, version .. " is not a recorded release")
+  if shell.run("git cat-file -e %s", commit) ~= 0 then return false end
+
+  local pinned = shell.quote(folder .. "/moonclave")
+  shell.must("mkdir -p %s", pinned)
+  shell.must("git archive %s:lua/moonclave/modules | tar -x -C %s", commit, pinned)
+  return true
 end
 
 ---Describes a folder of kept data as { version, level, path }.
@@ -42,8 +58,8 @@ function M.open(path)
   return { version = path:match "[^/]*$", level = level, path = path }
 end
 
--- The changes that the scenario of a candidate needs for the present interfaces, as a user would
--- make them. Each is a file, a pattern, and its replacement.
+-- The changes that the scenario of a provisional release needs for the present interfaces, as a
+-- user would make them. Each is a file, a pattern, and its replacement.
 local CONVERSIONS = {
   ["1.0.0-rc1"] = {
     -- An unfinished run of `exec --batches` can only be abandoned.
@@ -52,7 +68,7 @@ local CONVERSIONS = {
 }
 
 ---Returns a temporary folder with the data of a release from M.open, or only with the named part.
----The scenario of a candidate is converted.
+---The scenario of a provisional release is converted.
 function M.unpack(release, part)
   local folder = shell.folder()
   shell.must("tar -xJf '%s/data.tar.xz' -C '%s' %s", release.path, folder.path, part or "")

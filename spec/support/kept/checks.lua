@@ -105,20 +105,20 @@ M.modules = with_advice(NEW_VERSION, function(release)
   assert_same(of_same_versions(released, now), of_same_versions(now, released))
 end)
 
----Takes the `source` and `upgrades` of nodes.continue. The backup of a candidate is restored with
----`--app`. Must be called within cluster.run.
+---Takes the `source` and `upgrades` of nodes.continue. A provisional release's backup is restored
+---with `--app`. Must be called within cluster.run.
 M.continue = with_advice(
   "The program must keep running the release's copies of the modules, and the current modules must "
     .. "take over their data. "
     .. NEW_LEVEL,
   function(release, source, upgrades)
     local folder <close> = releases.unpack(release)
-    if releases.is_candidate(release) and source == "backup" then convert(folder.path) end
+    if releases.is_provisional(release) and source == "backup" then convert(folder.path) end
     nodes.continue(folder.path, source, upgrades)
   end
 )
 
--- ---- a candidate for 1.0.0, whose level may have changed ----
+-- ---- a provisional release, whose level has changed since ----
 
 -- Returns a line with the checksum of each file in a folder.
 local function checksums(path)
@@ -131,7 +131,7 @@ local function assert_is_rejected(code, text)
   assert(not text:find "damaged", "the error reports damage:\n" .. text)
 end
 
----Checks that the program either treats the candidate's data folders and archive as the candidate
+---Checks that the program either treats the release's data folders and archive as the release
 ---did, or neither runs nor changes them. Must be called within cluster.run.
 function M.same_or_rejected(release)
   local is_same, difference = pcall(function()

@@ -14,9 +14,7 @@ for _, release in ipairs(releases.kept()) do
       function() checks.continue(release, "backup", true) end
     )
 
-    -- The level may change freely until the version is raised for the next release.
-    if releases.is_candidate(release) and release.level >= channel.level_min then
-      if release.version == channel.version then return end
+    if releases.is_provisional(release) and release.level >= channel.level_min then
       return cluster.it(
         "either runs its data folders and its archive unchanged, or rejects them #extra",
         function() checks.same_or_rejected(release) end
