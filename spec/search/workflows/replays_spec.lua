@@ -303,8 +303,8 @@ local MISTAKES = {
   {
     "does not compare the inputs in unfinished branches",
     "replay.lua",
-    "pass.compares or pass.is_unsettled",
-    "pass.compares",
+    "    compare_input(pass, step, input)",
+    "if M.must_compare(pass.run) then %0 end",
   },
   {
     "keeps the old app's hash after a pass with a bug",

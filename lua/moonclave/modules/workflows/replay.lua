@@ -5,10 +5,11 @@
 -- its outcome would be taken for that of other work. Durations and options are not compared: the
 -- timer or the call keeps those with which it was created.
 --
--- The sandbox is deterministic, so the app that has last replayed the whole history (run.app) gives
--- each step the same input again, and the inputs are not compared. They are compared again from
--- the point where the replay becomes *unsettled*: at an unfinished flow:all or flow:first, or at a
--- new step. From there on it may differ from the last one, because branches can share a variable.
+-- A replay may differ from the pass that has recorded a step, because only that pass has run the
+-- commands, which can change a library. Two replays with the same app (run.app) cannot differ, so
+-- steps that a replay has compared may be folded into spans (history.lua), whose inputs are not
+-- compared again. That ends where the replay becomes *unsettled*: at an unfinished flow:all or
+-- flow:first, whose branches can share a variable, or at a new step.
 --
 -- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that
 -- *drains* has been cancelled: it ends at the first new step that would wait or have an effect.
@@ -233,7 +234,7 @@ local function next_step(flow, kind, name, input, surplus)
       local now = history.title { kind = kind, name = name }
       misfit(pass, "step %s was %s, and is now %s", place, history.title(step), now)
     end
-    if pass.compares or pass.is_unsettled then compare_input(pass, step, input) end
+    compare_input(pass, step, input)
     if pass.branch == "" and not pass.is_unsettled then step.is_settled = true end
     if kind == "all" or kind == "first" then
       if step.done then note_ended_branches(pass, step) end
@@ -829,8 +830,8 @@ function M.cut(steps, length)
   end
 end
 
----Returns true if the next pass must compare the input of each step, and so needs the steps
----unfolded. spec/search/workflows/replays_spec.lua patches this function by its text.
+---Returns true if the next pass must also compare the inputs of the steps in spans, and so needs
+---them unfolded. spec/search/workflows/replays_spec.lua patches this function by its text.
 function M.must_compare(run)
   local app = moonclave._app_hash()
   local compares = run.app ~= app or run.accepted ~= nil
@@ -854,7 +855,6 @@ local function run_pass(world, run, steps, dry)
     stopped = false,
     draining = run.cancel,
     dry = dry,
-    compares = M.must_compare(run),
     lines = dry == "lines" and {},
   }
   local body = world.define[run.name]

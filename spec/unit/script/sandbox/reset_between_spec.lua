@@ -23,6 +23,12 @@ function flows.define.undone(flow)
   flow:add_compensation("note")
   flow:call "send"
 end
+function flows.define.charged(flow)
+  flow:command "note"
+  local cents = lib.count()
+  flow:call("send", cents)
+  flow:call("refund", cents)
+end
 %s
 return fsm]]
 
@@ -71,6 +77,11 @@ describe("a library in reset_after_each_call", function()
   it("is reset between the compensations of workflows that wake together", function()
     wake_together("undone", "error", { code = "no" })
     assert.same({ 1, 1 }, query "notes")
+  end)
+
+  it("suspends a workflow whose input depends on what a command did to the library", function()
+    wake_together("charged", "result", 0)
+    assert.matches("had the input 3, and now has 1", query("flows.get", { id = "a" }).problem)
   end)
 
   it("is not shared between a command and a workflow that it starts", function()
