@@ -249,9 +249,11 @@ for _, name in ipairs { "action", "relay", "lua", "python", "javascript" } do
   local place = name == "relay" and "command" or name
   WORK[name] =
     { place, name == "relay" and RELAYED or CALL, uses_attempts = true, action = name }
+  -- An action may have had its effect before its command was rejected.
+  local rejected = name == "relay" and "done listed" or "done"
   WORK["caught_" .. name] = {
     place,
-    outcomes("done", "done", "done", "done", SUSPENDED),
+    outcomes("done", rejected, "done", "done listed", SUSPENDED),
     uses_attempts = true,
     action = name,
   }

@@ -84,49 +84,152 @@ describe("an action with attempts = 1, whose node is killed,", function()
   end)
 end)
 
-describe("a workflow that fails because the second attempt of its call is rejected", function()
-  -- Returns the error of each listed workflow, by the workflow's name.
-  local function listed(body, expected)
-    local app = workflows.new(
-      ([[fsm.expected_errors = { %q }
-      function fsm.commands.undo() end
-      function flows.define.main(flow) %s end
-      function flows.define.pay(flow) flow:call "charge" end]]):format(
-        expected or "other",
-        body
-      )
-    )
-    app:start "w"
-    for _, answer in ipairs { { failure = "timeout" }, { error = { code = "denied" } } } do
-      app:pass(1000)
-      app:answer(app:take "charge"[1], answer)
-    end
-    app:pass(1000)
-    assert.equal("failed", app:get "w".status)
-    local errors = {}
-    for _, item in ipairs(app:query("$failures", { kind = "flows" }).items) do
-      errors[item.arguments.name] = item.error
-    end
-    return errors
-  end
-  local LEFT = "a call without a compensation may have had its effect before denied"
+describe("a call whose second attempt is rejected", function()
+  local SOURCE = [[
+    fsm.expected_errors = { "declined" }
+    function fsm.commands.undo() end
+    function fsm.commands.refuse() error { code = "no" } end
+    function flows.define.pay(flow) flow:call "charge" end
+    function flows.define.main(flow, input)
+      local function try(options) return moonclave.try(flow.call, flow, "charge", nil, options) end
+      %s
+    end]]
+  local UNKNOWN =
+    "^outcome unknown: .*fsm.expected_errors.*charge %%(key %s%%) was rejected with denied"
+  local app
 
-  it("is listed if the call has no compensation, even as a child", function()
-    assert.same({ main = LEFT }, listed 'flow:call "charge"')
-    assert.same({ pay = LEFT }, listed 'flow:child "pay"')
+  local function begin(body)
+    app = workflows.new(SOURCE:format(body))
+    app:start "w"
+    app:pass(1000)
+  end
+
+  -- Lets the first attempt time out, and gives the second this answer. Returns the call's key.
+  local function answer_twice(answer)
+    app:answer(app:take "charge"[1], { failure = "timeout" })
+    app:pass(1000)
+    local call = app:take "charge"[1]
+    app:answer(call, answer or { error = { code = "denied" } })
+    app:pass(1000)
+    return call.key
+  end
+
+  local function listed() return app:query("$failures", { kind = "flows" }).items end
+
+  local function assert_is_listed(key, status)
+    local items = listed()
+    assert.equal(1, #items)
+    assert.matches(UNKNOWN:format(key), items[1].error)
+    if status then assert.equal(status, app:get(items[1].id).status) end
+  end
+
+  local function dismiss() app:must("$failures.dismiss", { kind = "flows", all = true }) end
+
+  for _, row in ipairs {
+    { "fails with it", 'flow:call "charge"', "failed" },
+    { "fails with it as a child", 'flow:child "pay"', "failed" },
+    { "catches it, and fails with another error", 'try() error { code = "unpaid" }', "failed" },
+    { "catches it, and succeeds", "try()", "done" },
+    { "succeeds without running its compensation", 'try { compensation = "undo" }', "done" },
+    {
+      "restarts, and keeps running",
+      'if input then flow:wait "never" end try() flow:restart(true)',
+      "running",
+    },
+  } do
+    it(("is listed until it is dismissed if the workflow %s"):format(row[1]), function()
+      begin(row[2])
+      local key = answer_twice()
+      assert.matches("may have had its effect: charge %(key " .. key, app.machine:logged())
+      app:pass(2 * 86400000)
+      assert_is_listed(key, row[3])
+
+      dismiss()
+      assert.same({}, listed())
+    end)
+  end
+
+  it("is listed if that happens while the workflow is being cancelled", function()
+    begin 'flow:call "charge"'
+    app:answer(app:take "charge"[1], { failure = "timeout" })
+    app:pass(1000)
+    local call = app:take "charge"[1]
+    app:must("flows.cancel", { id = "w" })
+    app:answer(call, { error = { code = "denied" } })
+    assert_is_listed(call.key, "failed")
   end)
 
-  it(
-    "is not listed if the call is compensated, or the app expects or replaces the error",
-    function()
-      assert.same({}, listed 'flow:call("charge", nil, { compensation = "undo" })')
-      assert.same({}, listed('flow:call "charge"', "denied"))
-      assert.same(
-        {},
-        listed 'moonclave.try(flow.call, flow, "charge") error { code = "unpaid" }'
-      )
-    end
-  )
+  it("is listed if an operator skips its compensation", function()
+    begin 'flow:call("charge", nil, { compensation = "refuse" })'
+    local key = answer_twice()
+    app:must("flows.retry", { id = "w", skip = true })
+    assert_is_listed(key, "failed")
+  end)
+
+  it("is not listed if it is compensated, or the app expects the code", function()
+    begin 'flow:call("charge", nil, { compensation = "undo" })'
+    answer_twice()
+    assert.same({ "failed", {} }, { app:get "w".status, listed() })
+
+    begin "try()"
+    answer_twice { error = { code = "declined" } }
+    assert.same({ "done", {} }, { app:get "w".status, listed() })
+  end)
+
+  it("is not listed if it has used up its attempts, and the workflow catches that", function()
+    begin "try { attempts = 2 }"
+    answer_twice { failure = "timeout" }
+    assert.same({ "done", {} }, { app:get "w".status, listed() })
+  end)
+
+  it("is listed together with such calls of earlier rounds", function()
+    begin "try() flow:restart()"
+    local first, second = answer_twice(), answer_twice()
+    assert_is_listed(first)
+    assert_is_listed(second)
+  end)
+
+  it("stays listed when flows.retry starts the workflow again, and that succeeds", function()
+    begin 'flow:call "charge"'
+    local key = answer_twice()
+    app:must("flows.retry", { id = "w" })
+    app:answer(app:take "charge"[1], { result = true })
+    assert_is_listed(key, "done")
+  end)
+
+  it("stays listed when a later suspension of the workflow is dismissed", function()
+    begin 'if input then flow:sleep(5000) error "a bug" end try() flow:restart(true)'
+    local key = answer_twice()
+    app:pass(5000)
+    assert.matches("a bug", listed()[1].error)
+    dismiss()
+    app:must("flows.cancel", { id = "w", force = true })
+    app:pass(1000)
+    assert_is_listed(key, "cancelled")
+  end)
+
+  it("stays listed when the parent reuses the child's id", function()
+    begin [[
+      moonclave.try(flow.child, flow, "pay", nil, { id = "c" })
+      flow:child("pay", nil, { id = "c" })]]
+    local key = answer_twice()
+    assert_is_listed(key)
+    assert.equal("w", listed()[1].id)
+  end)
+
+  for whose, body in pairs { ["its workflow"] = "try()", ["its parent"] = 'flow:child "pay"' } do
+    it(("postpones the deletion of %s until it is dismissed"):format(whose), function()
+      begin(body)
+      local key = answer_twice()
+      local id = listed()[1].id
+      assert.equal(id ~= "w", app:command("flows.delete", { id = "w" }))
+      app:pass(1000)
+      assert_is_listed(key)
+
+      dismiss()
+      assert.equal("not_found", select(2, app:query("flows.get", { id = id })).code)
+    end)
+  end
 end)
 
 describe("an action suspends its workflow, and is compensated by a cancel, after", function()

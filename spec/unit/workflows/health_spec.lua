@@ -21,6 +21,29 @@ end
 local CALLS = 'function flows.define.order(flow) return flow:call "charge" end'
 
 describe("the health of workflows", function()
+  it("names a workflow that keeps running after a call with an unknown outcome", function()
+    local c <close> = start [[function flows.define.order(flow)
+      moonclave.try(flow.call, flow, "charge")
+      flow:restart()
+    end]]
+    begin(c, "order", "ann")
+    local call = take(c, "charge", 1)[1]
+    local err = { code = "denied", outcome_unknown = true }
+    assert(
+      c:command(
+        "flows.work",
+        { answers = { { key = call.key, token = call.token, error = err } } }
+      )
+    )
+    c:run(1)
+    local all, first = problems.of(c)
+    assert.equal("flows.failed 1", all)
+    assert.matches("a call whose outcome is unknown", first.text)
+
+    assert(c:dismiss "flows")
+    assert.equal("", (problems.of(c)))
+  end)
+
   it("names suspended workflows, until a deploy corrects them", function()
     local c <close> = start 'function flows.define.order() error "no card" end'
     assert.equal("", (problems.of(c)))

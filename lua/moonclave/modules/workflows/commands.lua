@@ -251,6 +251,12 @@ function clients.delete(world, command)
       run.parent
     )
   end
+
+  -- An app that deletes its workflows routinely must not thereby hide a possible charge.
+  if kept.unreversed(run) then
+    run.is_orphan = true
+    return false
+  end
   runs.delete(world, run)
   return true
 end
@@ -263,12 +269,23 @@ local listed = {}
 
 local function is_only_overtaken(run) return run.overtaken and not kept.is_stuck(run) end
 
+local UNREVERSED = "outcome unknown: ask the other service whether an attempt has had its effect, "
+  .. "or add the code to fsm.expected_errors if it rules that out or the app handles it: "
+
+local function describe_given_up(run)
+  local bug, unreversed, parts = kept.given_up_bug(run), kept.unreversed(run), {}
+  parts[#parts + 1] = unreversed and UNREVERSED .. unreversed
+  parts[#parts + 1] = bug and "given up after a bug: " .. bug
+  return table.concat(parts, ". Also ")
+end
+
 function listed.describe(world, id)
   local run = runs.get(world.state, id)
   local item = { arguments = { name = run.name, input = values.decode(run.input) } }
   if is_only_overtaken(run) then
-    item.error, item.failed = "given up after a bug: " .. run.overtaken, run.ended
+    item.error, item.failed = describe_given_up(run), run.ended
   elseif run.ended then
+    -- Only the module of 1.0.0-rc2 has kept workflows in this way for a rejected call.
     local err = values.decode(run.error)
     local is_rejected_call = err.outcome_unknown and err.code ~= "call_failed"
     local how = is_rejected_call
@@ -288,7 +305,14 @@ end
 -- when an operator retries all failed work.
 function listed.retry(world, id)
   local run = runs.get(world.state, id)
-  if is_only_overtaken(run) then
+  if is_only_overtaken(run) and kept.unreversed(run) then
+    reject(
+      "conflict",
+      "the workflow %s has gone on after a rejected call that may have had its effect: settle that "
+        .. "call with the other service, and dismiss it",
+      id
+    )
+  elseif is_only_overtaken(run) then
     reject(
       "conflict",
       "the failed work of %s was given up after a timeout or a cancel: correct the bug, "
@@ -340,7 +364,7 @@ end
 function listed.dismiss(world, id)
   local run = runs.get(world.state, id)
   if run.ended or is_only_overtaken(run) then
-    run.overtaken = nil
+    run.overtaken, run.unreversed = nil, nil
     kept.remove(world.state, run)
     if run.ended then runs.expire(world, run) end
     return
@@ -370,7 +394,7 @@ function listed.dismiss(world, id)
       world.ctx.name
     )
   end
-  run.overtaken = nil
+  kept.forget_bug(run)
   runs.note_cancel(run, "wait")
   runs.wake_later(world, run)
   return { warning = dismissal_warning(world.state, run) }

@@ -160,6 +160,7 @@ return function(name, given)
   end
 
   -- Deletes an ended workflow with its input, steps and result. Its id can then be used again.
+  -- Returns false if that must wait until a call with an unknown outcome has been dismissed.
   function module.commands.delete(state, command, ctx)
     return commands.clients.delete(world(state, ctx), command)
   end

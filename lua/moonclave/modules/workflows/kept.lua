@@ -2,41 +2,42 @@
 -- call after a bug, and the *kept* ones, which have failed although the app has not rejected them,
 -- and do not expire. A workflow is also listed, and kept when it ends, if other background work,
 -- such as a timeout, its parent or a schedule, has given up work that had met a bug, or a call of
--- an action that no worker has ever served. A workflow that a rejected call has ended is kept if
--- that call may have had an effect, and declares no compensation.
+-- an action that no worker has ever served.
 --
---   state.kept[id]     the time at which a kept workflow has ended
+-- A call is *unreversed* if it was rejected, may have had its effect, and was not compensated when
+-- its workflow ended or restarted. That workflow is kept from then on, even while it is open.
+--
+--   state.kept[id]     the time at which a kept workflow has ended, or started if it is open
 --   state.listed[id]   true for each listed workflow
 --   run.retries_bug    true from a bug in an attempt until the workflow has no failing call
 --   run.overtaken      the text of the first bug whose work was given up, until it is dismissed
+--   run.unreversed     a text that names the unreversed calls, if `overtaken` is set too
 --   run.is_unattended  true while a cancel from a timer or from a step of a workflow is under way
 --
 -- Both tables are created when the first workflow is listed.
+local calls = require "moonclave.workflows.calls"
 local values = require "moonclave.runner.values"
 
 local M = {}
 
+-- The value of run.overtaken if there are only unreversed calls. The module of 1.0.0-rc2 ignores
+-- run.unreversed, and so lists and dismisses the workflow by this text after a rollback.
+local ONLY_UNREVERSED = "a rejected call may have had its effect: the node's log has its key"
+
 ---Returns the table whose keys are the ids of the listed workflows.
 function M.items(state) return state.listed or state.runs.suspended end
 
--- Returns true if a rejection is that of a call which may have had its effect, and which declares
--- no compensation.
-local function leaves_effect(steps, err)
-  for _, step in ipairs(err.outcome_unknown and err.code ~= "call_failed" and steps or {}) do
-    local own = step.kind == "call" and not step.compensation and values.decode(step.error)
-    if own and own.outcome_unknown and own.code == err.code then return true end
-  end
-  return false
-end
+---Returns the text of the bug whose work a workflow has given up, or nil.
+function M.given_up_bug(run) return run.overtaken ~= ONLY_UNREVERSED and run.overtaken or nil end
 
----Returns true if a workflow that is ending must be kept. A child passes its error to its parent,
----which does not know whether the child has left an effect.
-function M.needs_operator(ctx, run, steps)
+---Returns the text that names a workflow's unreversed calls, or nil.
+function M.unreversed(run) return run.overtaken and run.unreversed end
+
+---Returns true if a workflow that is ending must be kept. A child passes its error to its parent.
+function M.needs_operator(run)
   if run.overtaken then return true end
-  if run.status ~= "failed" or run.cancel then return false end
+  if run.status ~= "failed" or run.cancel or run.parent then return false end
   local err = values.decode(run.error)
-  if leaves_effect(steps, err) then return not ctx.is_expected(err) end
-  if run.parent then return false end
   return err.code == "call_failed"
     or err.raised_by == "flow:child"
     or err.raised_by == "flow:map"
@@ -53,7 +54,7 @@ function M.lists_late_bugs(run) return run.cancel and (run.parent or run.is_unat
 
 local function is_listed(run) return M.is_stuck(run) or run.overtaken ~= nil end
 
----Returns true if an ended workflow is kept.
+---Returns true if a workflow is kept.
 function M.has(state, run) return state.kept and state.kept[run.id] end
 
 local function list(state, id)
@@ -63,22 +64,76 @@ local function list(state, id)
   if not state.listed[id] then state.listed[id] = true end
 end
 
----Lists a workflow that has ended.
+---Keeps a workflow until it is dismissed.
 function M.add(state, run)
   list(state, run.id)
-  state.kept[run.id] = run.ended
+  state.kept[run.id] = run.ended or run.started
 end
 
 ---Updates the list after a change of a workflow's status, or of its failing calls.
 function M.update(state, run)
+  if M.unreversed(run) then return M.add(state, run) end
   if is_listed(run) then return list(state, run.id) end
   if state.kept and not state.kept[run.id] then state.listed[run.id] = nil end
 end
 
 ---Keeps a workflow listed for a bug, although the work that has met the bug is being given up.
 function M.note_overtaken(state, run, text)
-  run.overtaken = run.overtaken or values.cut(text)
+  run.overtaken = M.given_up_bug(run) or values.cut(text)
   list(state, run.id)
+end
+
+---Forgets the bug whose work a workflow has given up, but not its unreversed calls.
+function M.forget_bug(run) run.overtaken = M.unreversed(run) and ONLY_UNREVERSED end
+
+local function add_unreversed(state, run, text)
+  local earlier = M.unreversed(run)
+  run.unreversed = values.cut(earlier and earlier .. "; " .. text or text)
+  run.overtaken = run.overtaken or ONLY_UNREVERSED
+  M.add(state, run)
+end
+
+-- Returns the error of a failed step if it is a rejected call that may have had its effect. That
+-- excludes `call_failed`, because the app has chosen both the limit on attempts and the catch.
+local function unknown_rejection(ctx, step)
+  local err = step.kind == "call" and values.decode(step.error)
+  if not (err and err.outcome_unknown) or err.code == "call_failed" then return nil end
+  return not ctx.is_expected(err) and err or nil
+end
+
+local function is_compensated(steps, call)
+  local place = "+" .. call.place
+  for i = #steps, 1, -1 do
+    if steps[i].place == place then return steps[i].done end
+  end
+  return false
+end
+
+---Keeps a workflow that is ending or restarting if its `steps` have unreversed calls. Each call is
+---also logged, because the stored text has space for only about ten.
+function M.note_unreversed(world, run, steps)
+  for _, step in ipairs(steps) do
+    local err = step.error and unknown_rejection(world.ctx, step)
+    if err and not (step.compensation and is_compensated(steps, step)) then
+      local text = ("%s (key %s) was rejected with %s"):format(
+        step.name,
+        calls.key(run, step),
+        values.text_of { code = err.code, from_module = err.from_module }
+      )
+      log(
+        ("warning: a call of the workflow %s may have had its effect: %s"):format(run.id, text)
+      )
+      add_unreversed(world.state, run, text)
+    end
+  end
+end
+
+---Lists a parent in the place of its child, whose record is about to be replaced.
+function M.pass_to_parent(state, child, parent)
+  local bug, unreversed = M.given_up_bug(child), M.unreversed(child)
+  local prefix = ("child %s: "):format(child.id)
+  if bug then M.note_overtaken(state, parent, prefix .. bug) end
+  if unreversed then add_unreversed(state, parent, prefix .. unreversed) end
 end
 
 ---Takes a workflow off the list.

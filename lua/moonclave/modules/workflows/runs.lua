@@ -320,7 +320,10 @@ end
 ---caller wakes the workflow.
 function M.begin_again(world, run, input)
   children.release(world, run)
-  if run.ended then run.overtaken = nil end
+  if run.ended then
+    kept_runs.forget_bug(run)
+    run.is_orphan = nil
+  end
   run = move(world.state, run, "running")
   for position, event in M.events(world.state, run.id) do
     if event.place then world.state.events[position] = nil end
@@ -372,8 +375,8 @@ function M.note_unattended_cancel(world, run, how)
   return M.note_cancel(run, how)
 end
 
----Lets an ended workflow expire after keep_ms, or deletes it if its parent was deleted. Does
----nothing while its parent or an operator still needs it.
+---Lets an ended workflow expire after keep_ms, or deletes it if it `is_orphan`, because it or its
+---parent was deleted earlier. Does nothing while its parent or an operator still needs it.
 function M.expire(world, run)
   if run.held or kept_runs.has(world.state, run) then return end
   if run.is_orphan then return M.delete(world, run) end
@@ -480,7 +483,8 @@ local function as_bug(err) return type(err) == "table" and err or { message = to
 local function end_run(world, run, steps, status, result)
   local state, ctx, hook = world.state, world.ctx, world.options.on_end
   run = move(state, run, status)
-  local is_listed = kept_runs.needs_operator(ctx, run, steps)
+  kept_runs.note_unreversed(world, run, steps)
+  local is_listed = kept_runs.needs_operator(run)
   run.ended, run.cancel, run.is_interrupted, run.app = ctx.time, nil, nil, nil
   run.result = result
   if run.is_unattended or run.has_returned then
@@ -677,6 +681,7 @@ local function advance(world, run)
   end
   local may_end, bug = run_compensations(world, run, steps)
   if may_end and pass.restart then
+    kept_runs.note_unreversed(world, run, steps)
     run = M.begin_again(world, run, pass.restart.input)
     M.save(run, pass.restart.steps)
     return M.wake_later(world, run)

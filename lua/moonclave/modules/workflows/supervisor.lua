@@ -24,10 +24,7 @@ local function start_child(world, group_key, group, item)
   -- The parent may have used the id in an earlier step, or before it was restarted or retried.
   local is_sibling = other and other.parent == group.parent
   if is_sibling and other.ended and not other.held then
-    if other.overtaken then
-      local text = ("child %s: %s"):format(id, other.overtaken)
-      kept_runs.note_overtaken(state, runs.find(state, group.parent), text)
-    end
+    kept_runs.pass_to_parent(state, other, runs.find(state, group.parent))
     runs.remove(state, other)
   elseif is_sibling and state.groups[other.group].for_held then
     group.awaits, state.groups[other.group].is_awaited = id, true
@@ -167,7 +164,7 @@ function timers.supervise(world, group_key)
 end
 
 -- Deletes the children of a workflow that was deleted, and then their children. A child that is
--- still open or held is deleted when it would otherwise begin to expire.
+-- still open or held, or has unreversed calls, is deleted when it would otherwise begin to expire.
 function timers.delete_children(world, page)
   local state, seen, last = world.state, 0, nil
   local within = { prefix = key(page.id), after = page.after, limit = BATCH }
@@ -175,7 +172,8 @@ function timers.delete_children(world, page)
     local run = runs.find(state, (select(2, unkey(position))))
     if run.started <= page.ended then -- the parent's id may be in use again
       run.is_orphan = true
-      if run.ended and not run.held then runs.delete(world, run) end
+      local must_stay = not run.ended or run.held or kept_runs.unreversed(run)
+      if not must_stay then runs.delete(world, run) end
     end
     seen, last = seen + 1, position
   end
