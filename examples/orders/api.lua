@@ -33,4 +33,6 @@ function api.actions.refund(charge, call)
   post("/refunds", charge.result or { key = charge.key }, call) -- no result: outcome unknown
 end
 
+function api.actions.transfer(payout, call) post("/transfers", payout, call) end
+
 return api

@@ -24,7 +24,7 @@ local APPS = {
   leaderboard = { public = "GET /, top", read = "player", write = "remove, score" },
   locks = { read = "locks.holder", write = "locks.acquire, locks.release" },
   mcp = { write = "DELETE /mcp, GET /mcp, POST /mcp" },
-  orders = { read = "flows.result, totals", write = "order, stock" },
+  orders = { read = "flows.result, owed, totals", write = "earn, order, stock" },
   queue = {
     read = "queue.counts, queue.ready",
     write = "queue.ack, queue.fail, queue.push, queue.release, queue.renew, queue.take, "
