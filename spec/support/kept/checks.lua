@@ -105,16 +105,16 @@ M.modules = with_advice(NEW_VERSION, function(release)
   assert_same(of_same_versions(released, now), of_same_versions(now, released))
 end)
 
----Takes the `source` and `upgrades` of nodes.continue. A provisional release's backup is restored
----with `--app`. Must be called within cluster.run.
+---Takes a release, and the further arguments of nodes.continue. A provisional release's backup is
+---restored with `--app`. Must be called within cluster.run.
 M.continue = with_advice(
   "The program must keep running the release's copies of the modules, and the current modules must "
     .. "take over their data. "
     .. NEW_LEVEL,
-  function(release, source, upgrades)
+  function(release, source, ...)
     local folder <close> = releases.unpack(release)
     if releases.is_provisional(release) and source == "backup" then convert(folder.path) end
-    nodes.continue(folder.path, source, upgrades)
+    nodes.continue(folder.path, source, ...)
   end
 )
 

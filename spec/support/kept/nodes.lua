@@ -165,7 +165,8 @@ end
 
 ---Starts a node from `folder`/`source`, one of the results of M.record, and finishes the open work
 ---of the scenario. With `upgrades`, it first raises the level and deploys the current modules.
-function M.continue(folder, source, upgrades)
+---With `rolls_back` too, it then goes back to the release's modules.
+function M.continue(folder, source, upgrades, rolls_back)
   local scenario, path = folder .. "/scenario", folder .. "/" .. source
   local steps = dofile(scenario .. "/steps.lua")
   local c <close> = cluster.new { nodes = 1 }
@@ -188,6 +189,7 @@ function M.continue(folder, source, upgrades)
     -- The current modules list the failed work that those of the release have left.
     assert(assert(client:query("$failures", { kind = "jobs" })).count == 1)
   end
+  if rolls_back then ask(c, "rollback", "--yes") end
   M.run_steps(c, client, scenario, steps.after_upgrade)
   ask(c, "repair", "time", "--forward", "--yes")
   M.run_steps(c, client, scenario, steps.after_jump)

@@ -44,6 +44,11 @@ for _, release in ipairs(releases.kept()) do
     )
 
     cluster.it(
+      "finishes the work in its data folder after a deploy of the current modules and a rollback",
+      function() checks.continue(release, "data", true, true) end
+    )
+
+    cluster.it(
       "finishes the work in its archive",
       function() checks.continue(release, "archive") end
     )
