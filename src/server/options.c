@@ -239,9 +239,9 @@ enum error_code options_read_params(struct slice params, struct slice *arguments
     reader = mp_reader_of(options);
     if (options.data[0] != EMPTY_ARRAY && options.data[0] != NIL && !mp_read_map(&reader, &count))
         return error_set(error, ERROR_BAD_REQUEST, "options are a map");
-    const char *known = request->kind == REQUEST_LIVE
-                            ? "consistency, timeout, after, wait, user"
-                            : "consistency, timeout, session, sequence, key, user";
+    const char *known = "consistency, timeout, session, sequence, key, user";
+    if (request->kind == REQUEST_LIVE) known = "consistency, timeout, after, wait, user";
+    if (request->kind == REQUEST_ADMIN) known = "consistency, timeout";
     (void)mp_map_get(options, "user", &request->as_user);
     if (options_check_names(options, known, error) != ERROR_OK ||
         read_common(options, false, request, error) != ERROR_OK)

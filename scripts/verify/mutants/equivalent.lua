@@ -162,9 +162,6 @@ return {
   ["host/requests/reads.c leave_unreachable remove: !round->answered"] = "an unanswered round has index 0",
   ["host/requests/submit.c route bound: full_until_us(host) < waiter->wake_us"] = EQUAL,
   ["host/members/labels.c labels_apply remove: mp_read(&reader, &item)"] = WHOLE,
-  ["host/members/admin.c unknown_argument remove: count > 0"] = WHOLE,
-  ["host/members/admin.c unknown_argument bound: count > 0"] = WHOLE,
-  ["host/members/admin.c unknown_argument remove: mp_skip(&reader, &value)"] = WHOLE,
   ["host/members/members.c cluster_recovered_from remove: first_configuration.size == 0"] = SPEED,
   ["host/members/members.c cluster_recovered_from remove: " .. "raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
   ["host/members/policy.c admission_of remove: free == NULL"] = "any free slot will do",
@@ -177,7 +174,6 @@ return {
   ["replica/system.c system_feed remove: code != ERROR_OK"] = "after an error the tree is not whole, "
     .. "or state_restore_finish "
     .. "returns the same error",
-  ["host/members/admin.c unknown_argument never: !mp_read_map(&reader, &count)"] = "the count stays 0",
   ["host/members/members.c cluster_recovered_from never: " .. "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
   ["host/entries/propose.c propose_for never: host->dead"] = "a proposal cannot end the node",
   ["host/snapshot/snapshot.c snapshot_abandon never: snapshots->stage == SNAPSHOT_NONE"] = SPEED,

@@ -22,6 +22,20 @@ bool admin_argument(struct slice arguments, const char *key, struct slice *value
     return item.type != MP_NIL;
 }
 
+bool admin_check_expected(struct host *host, struct waiter *waiter)
+{
+    struct slice action, arguments = {0};
+    uint64_t expected;
+    (void)admin_request_read(waiter, &action, &arguments);
+    if (!mp_get_u64(arguments, "expected", &expected)) return true;
+
+    if (host->raft != NULL) raft_status(host->raft, &host->status);
+    if (expected == host->status.configuration_index) return true;
+    answer_error(host, waiter, ERROR_CONFLICT,
+                 "the configuration is not the expected one any more: read it again");
+    return false;
+}
+
 bool is_admin_action(const struct waiter *waiter, const char *action, struct slice *arguments)
 {
     struct slice name, ignored;

@@ -345,6 +345,9 @@ void machine_end_snapshot(struct host *host);
 bool admin_request_read(const struct waiter *waiter, struct slice *action, struct slice *arguments);
 /* Finds an argument of an admin action. An argument that is null counts as missing. */
 bool admin_argument(struct slice arguments, const char *key, struct slice *value);
+/* Rejects an ADMIN request with CONFLICT, and returns false, if it has an argument `expected` that
+ * is not the index of this node's latest configuration. */
+bool admin_check_expected(struct host *host, struct waiter *waiter);
 /* Returns whether this is a local client's ADMIN request for that action. `arguments` may be
  * null. */
 bool is_admin_action(const struct waiter *waiter, const char *action, struct slice *arguments);

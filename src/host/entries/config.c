@@ -69,6 +69,8 @@ static enum error_code read_change(struct slice arguments, struct settings_chang
         if (slice_is(name, "experimental")) {
             if (!mp_read_boolean(&reader, &experimental))
                 return error_set(error, ERROR_BAD_REQUEST, "`experimental` must be true or false");
+        } else if (slice_is(name, "expected")) {
+            mp_skip(&reader, NULL); /* admin_check_expected reads it */
         } else if (add_pair(change, name, &reader, error) != ERROR_OK) {
             return error->code;
         }
@@ -152,6 +154,7 @@ bool settings_ask(struct host *host, struct waiter *waiter)
         return true;
     }
     if (scope == SETTING_REPLICATED) return false;
+    if (!admin_check_expected(host, waiter)) return true;
     settings_change_own(host, &change);
     answer_text(host, waiter, "id", host->identity.id);
     return true;

@@ -139,6 +139,13 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
                      "`config` is the app's config as bytes of msgpack, and needs `trial_only`");
         return;
     }
+    const bool follows_app = !deploy.any || deploy.rollback || deploy.drop_dormant;
+    if (follows_app && mp_is_true(arguments, "first")) {
+        answer_error(host, waiter, ERROR_BAD_REQUEST,
+                     "`first` is for a cluster without an app, so it takes no `replaces`, "
+                     "`rollback` or `drop_dormant`");
+        return;
+    }
     const char *conflict = find_conflict(host, arguments);
     if (conflict != NULL) {
         answer_error(host, waiter, ERROR_CONFLICT, conflict);

@@ -446,35 +446,35 @@ static void run_compare_rows(struct task *task)
 
 /* ---- carrying out a request ---- */
 
-static const struct {
+static const struct action {
     const char *name;
     enum error_code (*edit)(struct task *task); /* a change of the configuration */
     void (*run)(struct task *task);
     /* proposes an entry of another type */
     void (*propose)(struct host *host, struct waiter *waiter, struct slice arguments);
     bool names_server; /* needs the argument `id` */
-    /* the names allowed besides `id` and `expected`; null: the action checks them itself */
+    /* the names allowed besides `expected`; null: the action checks them itself */
     const char *arguments;
 } actions[] = {
-    {"add", edit_add, NULL, NULL, true, "address, force, incarnation, labels, learner"},
-    {"join", edit_join, NULL, NULL, true, NULL}, /* sent by a node, perhaps of a newer program */
-    {"remove", edit_remove, NULL, NULL, true, "force"},
-    {"promote", edit_promote, NULL, NULL, true, "force"},
-    {"demote", edit_demote, NULL, NULL, true, "force"},
-    {"unpin", edit_unpin, NULL, NULL, true, ""},
-    {"drain", edit_drain, NULL, NULL, false, "zone"},
-    {"undrain", edit_undrain, NULL, NULL, false, "zone"},
-    {"address", edit_address, NULL, NULL, true, "address"},
+    {"add", edit_add, NULL, NULL, true, "id, address, force, incarnation, labels, learner"},
+    {"join", edit_join, NULL, NULL, true, "id, address, incarnation, labels"},
+    {"remove", edit_remove, NULL, NULL, true, "id, force"},
+    {"promote", edit_promote, NULL, NULL, true, "id, force"},
+    {"demote", edit_demote, NULL, NULL, true, "id, force"},
+    {"unpin", edit_unpin, NULL, NULL, true, "id"},
+    {"drain", edit_drain, NULL, NULL, false, "id, zone"},
+    {"undrain", edit_undrain, NULL, NULL, false, "id, zone"},
+    {"address", edit_address, NULL, NULL, true, "id, address"},
     {"set", edit_set, NULL, NULL, false, "force, voters"},
-    {"labels", edit_labels, NULL, NULL, true, "labels"},
-    {"choose", NULL, run_choose, NULL, true, ""},
+    {"labels", edit_labels, NULL, NULL, true, "id, labels"},
+    {"choose", NULL, run_choose, NULL, true, "id"},
     {"compare_rows", NULL, run_compare_rows, NULL, false, "cursor, limit, nonce"},
-    {"transfer", NULL, run_transfer, NULL, false, ""},
+    {"transfer", NULL, run_transfer, NULL, false, "id"},
     {"drained", NULL, run_drained, NULL, false, ""},
-    {"pause", NULL, run_pause, NULL, false, ""},
-    {"resume", NULL, run_resume, NULL, false, ""},
+    {"pause", NULL, run_pause, NULL, false, "id"}, /* propose_pause rejects `id` with advice */
+    {"resume", NULL, run_resume, NULL, false, "id"},
     {"config", NULL, NULL, settings_propose, false, NULL},
-    {"revoke", NULL, NULL, revoke_propose, false, NULL},
+    {"revoke", NULL, NULL, revoke_propose, false, "name"},
     {"rewind", NULL, NULL, rewind_propose, false, "forward"},
     {"purge", NULL, run_purge, NULL, false, ""},
     {"finalize", NULL, NULL, level_propose, false, ""},
@@ -483,56 +483,109 @@ static const struct {
     {"deploy", NULL, NULL, deploy_propose, false,
      "bundle, config, drop_dormant, first, inexact, keep_data, replaces, replaces_index, "
      "rollback, shorten_retention, trial_only"},
+    /* The node that receives one of these carries it out (requests/submit.c). */
+    {"snapshot", NULL, NULL, NULL, false, ""},
+    {"backup", NULL, NULL, NULL, false, "tables"},
+    {"tables", NULL, NULL, NULL, false, "id, bytes, offset"},
 };
+
+static const struct action *find_action(struct slice name)
+{
+    for (size_t i = 0; i < sizeof actions / sizeof *actions; i++) {
+        if (slice_is(name, actions[i].name)) return &actions[i];
+    }
+    return NULL;
+}
+
+static bool is_for_leader(const struct action *action)
+{
+    return action->edit != NULL || action->run != NULL || action->propose != NULL;
+}
 
 /* Reads the id and checks the types of the arguments, so that an argument of the wrong type does
  * not count as missing. Returns the error text, or null. */
-static const char *wrong_argument(struct task *task, bool names_server)
+static const char *wrong_argument(struct task *task, const struct action *action)
 {
     static const struct {
         const char *key;
-        bool number;
+        enum mp_type type, or_type; /* An integer must not be negative. */
         const char *wrong;
     } rows[] = {
-        {"expected", true, "`expected` is the index of a configuration: a number from 0 on"},
-        {"incarnation", true, "`incarnation` is a number from 1 on"},
-        {"first", false, "`first` is true or false"},
-        {"force", false, "`force` is true or false"},
-        {"forward", false, "`forward` is true or false"},
-        {"learner", false, "`learner` is true or false"},
-        {"trial_only", false, "`trial_only` is true or false"},
+        {"expected", MP_INTEGER, MP_NIL,
+         "`expected` is the index of a configuration: a number from 0 on"},
+        {"incarnation", MP_INTEGER, MP_NIL, "`incarnation` is a number from 1 on"},
+        {"drop_dormant", MP_BOOLEAN, MP_STRING, "`drop_dormant` is true, false or a text of names"},
+        {"first", MP_BOOLEAN, MP_NIL, "`first` is true or false"},
+        {"force", MP_BOOLEAN, MP_NIL, "`force` is true or false"},
+        {"forward", MP_BOOLEAN, MP_NIL, "`forward` is true or false"},
+        {"inexact", MP_STRING, MP_NIL, "`inexact` is a string of bytes"},
+        {"keep_data", MP_BOOLEAN, MP_NIL, "`keep_data` is true or false"},
+        {"learner", MP_BOOLEAN, MP_NIL, "`learner` is true or false"},
+        {"rollback", MP_BOOLEAN, MP_NIL, "`rollback` is true or false"},
+        {"shorten_retention", MP_BOOLEAN, MP_NIL, "`shorten_retention` is true or false"},
+        {"tables", MP_BOOLEAN, MP_NIL, "`tables` is true or false"},
+        {"trial_only", MP_BOOLEAN, MP_NIL, "`trial_only` is true or false"},
     };
     struct slice value;
-    uint64_t number;
-    bool is,
-        named = mp_get_text(task->arguments, "id", task->id, sizeof task->id) && id_valid(task->id);
-    if (!named && (names_server || argument(task, "id", &value)))
+    const bool named =
+        mp_get_text(task->arguments, "id", task->id, sizeof task->id) && id_valid(task->id);
+    /* The `id` of `tables` is the number of an upload. */
+    if (!named && is_for_leader(action) && (action->names_server || argument(task, "id", &value)))
         return "`id` must name a node: 1 to 64 letters, digits, - _ .";
+
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         if (!argument(task, rows[i].key, &value)) continue;
         struct mp_reader reader = mp_reader_of(value);
-        bool right = rows[i].number ? mp_read_u64(&reader, &number) : mp_read_boolean(&reader, &is);
+        struct mp_item item;
+        const bool right = rows[i].type == MP_INTEGER
+                               ? mp_read_u64(&reader, &(uint64_t){0})
+                               : mp_read(&reader, &item) &&
+                                     (item.type == rows[i].type || item.type == rows[i].or_type);
         if (!right) return rows[i].wrong;
     }
     return NULL;
 }
 
-/* Finds misspelt arguments, which would have no effect. Returns the error text, or null. */
+/* Finds arguments that would have no effect, such as misspelt ones. Returns the error text, or
+ * null. */
 static const char *unknown_argument(struct task *task, const char *known)
 {
+    static const char not_named[] = "the arguments of an action are a map from names to values";
     struct mp_reader reader = mp_reader_of(task->arguments);
-    struct slice name, value;
-    uint32_t count = 0;
-    if (!mp_read_map(&reader, &count)) return NULL;
-    for (; count > 0 && mp_read_string(&reader, &name) && mp_skip(&reader, &value); count--) {
-        if (slice_is_listed(name, "id, expected") || slice_is_listed(name, known)) continue;
+    struct mp_item all = {.type = MP_NIL};
+    mp_read(&reader, &all);
+    /* An empty table of Lua arrives as an empty list. */
+    if (all.type == MP_NIL || (all.type == MP_ARRAY && all.count == 0)) return NULL;
+    if (all.type != MP_MAP) return not_named;
+
+    for (uint32_t i = 0; i < all.count; i++) {
+        struct slice name;
+        struct mp_item value = {.type = MP_NIL};
+        if (!mp_read_string(&reader, &name)) return not_named;
+        struct mp_reader at_value = reader;
+        mp_read(&at_value, &value);
+        mp_skip(&reader, NULL);
+        if (value.type == MP_NIL || slice_is(name, "expected") || slice_is_listed(name, known))
+            continue;
         struct slice shown = utf8_for_message(name, 64);
-        error_set(&task->error, ERROR_BAD_REQUEST,
-                  "there is no argument `%.*s`: there are id, expected%s%s", SLICE_PRINTF(shown),
-                  *known ? ", " : "", known);
+        error_set(&task->error, ERROR_BAD_REQUEST, "there is no argument `%.*s`: there %s%s%s",
+                  SLICE_PRINTF(shown), *known ? "are " : "is only ", known,
+                  *known ? ", expected" : "expected");
         return task->error.text;
     }
     return NULL;
+}
+
+/* Returns true if the arguments suit the action, and otherwise rejects the request. */
+static bool check_arguments(struct task *task, const struct action *action)
+{
+    /* A node that joins may run a newer program, which says more about itself. */
+    const bool is_from_newcomer = action->edit == edit_join && task->waiter->remote;
+    const char *wrong = wrong_argument(task, action);
+    if (wrong == NULL && action->arguments != NULL && !is_from_newcomer)
+        wrong = unknown_argument(task, action->arguments);
+    if (wrong != NULL) answer_error(task->host, task->waiter, ERROR_BAD_REQUEST, wrong);
+    return wrong == NULL;
 }
 
 /* A drain that is unsafe already prevents no change, so that a failed voter can be removed. */
@@ -614,7 +667,7 @@ static enum error_code step_configure(struct host *host, struct raft_configure *
     return code;
 }
 
-static void configure(struct task *task, raft_index expected)
+static void configure(struct task *task)
 {
     static const char *const texts[] = {
         [RAFT_REJECTION_NONE] = "rejected",
@@ -625,8 +678,7 @@ static void configure(struct task *task, raft_index expected)
         [RAFT_REJECTION_TOO_EARLY] = "the leader is new: try again in a moment",
         [RAFT_REJECTION_TRANSFER] =
             "a leadership transfer is in progress: try again when it is done",
-        [RAFT_REJECTION_STALE] =
-            "the configuration is not the expected one any more: read it again",
+        [RAFT_REJECTION_STALE] = NULL, /* admin_check_expected comes first */
         [RAFT_REJECTION_MALFORMED] = "the configuration asked for is malformed",
         [RAFT_REJECTION_NO_VOTERS] = "no voter would be left",
         [RAFT_REJECTION_NO_CHANGE] = "there is nothing to change",
@@ -636,8 +688,9 @@ static void configure(struct task *task, raft_index expected)
             "it has not caught up yet: it becomes a voter when it has, or by force",
     };
     struct host *host = task->host;
-    struct raft_configure change = {
-        .expected = expected, .wanted = task->wanted, .forced = task->forced};
+    struct raft_configure change = {.expected = host->status.configuration_index,
+                                    .wanted = task->wanted,
+                                    .forced = task->forced};
     enum error_code code = step_configure(host, &change);
     if (code == ERROR_OK) {
         waiter_drop_body(task->waiter);
@@ -657,7 +710,6 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     struct host *host = task->host;
     struct raft_configuration wanted;
     raft_status(host->raft, &host->status);
-    raft_index expected = argument_u64(task, "expected", host->status.configuration_index);
     raft_configuration_init(&wanted);
     raft_configuration_copy(&wanted, host->status.configuration);
     task->wanted = &wanted;
@@ -666,7 +718,7 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     if (code == ERROR_OK && !mp_is_true(task->arguments, "force"))
         code = check_rows_remain(host, &wanted, &task->error);
     if (code == ERROR_OK) {
-        configure(task, expected);
+        configure(task);
     } else if (code == ERROR_UNAVAILABLE && !task->final) {
         suspend(host, task->waiter, retry_at(host));
         task->waiter->message =
@@ -680,30 +732,37 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     task->wanted = NULL;
 }
 
+bool admin_check_arguments(struct host *host, struct waiter *waiter)
+{
+    struct task task = {.host = host, .waiter = waiter};
+    struct slice name;
+    if (!admin_request_read(waiter, &name, &task.arguments)) return true;
+    const struct action *action = find_action(name);
+    return action == NULL || check_arguments(&task, action);
+}
+
 void admin_run(struct host *host, struct waiter *waiter)
 {
     assert(host_is_leader(host));
     struct task task = {.host = host, .waiter = waiter};
-    struct slice name = {0};
-    bool valid = admin_request_read(waiter, &name, &task.arguments);
-    for (size_t i = 0; valid && i < sizeof actions / sizeof *actions; i++) {
-        if (!slice_is(name, actions[i].name)) continue;
-        const char *wrong = wrong_argument(&task, actions[i].names_server);
-        if (wrong == NULL && actions[i].arguments != NULL)
-            wrong = unknown_argument(&task, actions[i].arguments);
-        if (wrong != NULL) {
-            answer_error(host, waiter, ERROR_BAD_REQUEST, wrong);
-        } else if (actions[i].edit != NULL) {
-            run_edit(&task, actions[i].edit);
-        } else if (actions[i].propose != NULL) {
-            actions[i].propose(host, waiter, task.arguments);
-        } else {
-            actions[i].run(&task);
-        }
+    struct slice name;
+    if (!admin_request_read(waiter, &name, &task.arguments)) {
+        answer_error(host, waiter, ERROR_BAD_REQUEST, "an action is [name, arguments]");
         return;
     }
-    answer_error(host, waiter, valid ? ERROR_NO_SUCH_COMMAND : ERROR_BAD_REQUEST,
-                 valid ? "there is no such action" : "an action is [name, arguments]");
+    const struct action *action = find_action(name);
+    if (action == NULL || !is_for_leader(action)) {
+        answer_error(host, waiter, ERROR_NO_SUCH_COMMAND, "there is no such action");
+        return;
+    }
+    if (!check_arguments(&task, action) || !admin_check_expected(host, waiter)) return;
+
+    if (action->edit != NULL)
+        run_edit(&task, action->edit);
+    else if (action->propose != NULL)
+        action->propose(host, waiter, task.arguments);
+    else
+        action->run(&task);
 }
 
 /* ---- the leader's own changes ---- */

@@ -28,6 +28,9 @@ void survey_on_reply(struct host *host, struct member *from, struct slice note);
 
 /* ---- admin.c ---- */
 void admin_run(struct host *host, struct waiter *waiter); /* Carries out a request on the leader. */
+/* Checks the names and types of a request's arguments, on any node. Returns false if it has
+ * rejected the request. An action that this node does not know is left to the leader. */
+bool admin_check_arguments(struct host *host, struct waiter *waiter);
 /* Answers a request whose transfer of leadership has begun, or lets it wait for the outcome. */
 void admin_follow_transfer(struct host *host, struct waiter *waiter);
 

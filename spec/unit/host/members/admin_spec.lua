@@ -373,7 +373,7 @@ describe("an admin request", function()
   it("is rejected if it has an unknown argument", function()
     local w <close> = cluster()
     for action, message in pairs {
-      demote = "there is no argument `forse`: there are id, expected, force",
+      demote = "there is no argument `forse`: there are id, force, expected",
       transfer = "there is no argument `forse`: there are id, expected",
     } do
       local code, answer = admin(w, action, { id = "n3", forse = true })
@@ -381,6 +381,86 @@ describe("an admin request", function()
     end
     assert.equal("voter", role(w.n1, "n3"))
   end)
+
+  it("is rejected by any node if the action would ignore one of its arguments", function()
+    local w <close> = cluster()
+    local entries = #w.n1.disk.entries
+    for _, case in ipairs {
+      { "revoke", { name = "ann", dry_run = true }, "no argument `dry_run`" },
+      { "revoke", { name = "ann", id = "n2" }, "no argument `id`" },
+      { "snapshot", { dry_run = true }, "no argument `dry_run`: there is only expected" },
+      { "snapshot", { id = "n3" }, "no argument `id`" },
+      { "backup", { tables = "false" }, "`tables` is true or false" },
+      { "tables", { id = 1, offset = 0, bytes = "", last = true }, "no argument `last`" },
+      { "purge", { id = "n3" }, "no argument `id`" },
+      { "finalize", { id = "n3" }, "no argument `id`" },
+      { "rewind", { id = "n3" }, "no argument `id`" },
+      { "drained", { id = "n3" }, "no argument `id`" },
+      { "set", { voters = { "n1" }, id = "n3" }, "no argument `id`" },
+      {
+        "join",
+        { id = "n4", address = address "n4", incarnation = 7, learner = true },
+        "`learner`",
+      },
+      { "deploy", { bundle = "x", keep_data = "true" }, "`keep_data` is true or false" },
+      { "deploy", { bundle = "x", drop_dormant = { "a" } }, "`drop_dormant` is" },
+      { "deploy", { bundle = "x", first = true, rollback = true }, "takes no `replaces`" },
+    } do
+      for _, node in ipairs { w.n1, w.n2 } do
+        local code, answer = done(w, node, node:admin(case[1], case[2]))
+        assert.equal("bad_request", code, case[1])
+        assert.matches(case[3], answer.message, 1, true)
+      end
+    end
+    assert.equal(entries, #w.n1.disk.entries)
+  end)
+
+  it("is rejected if its arguments have no names", function()
+    local w <close> = cluster()
+    local function send(action, arguments)
+      return (done(w, w.n1, w.n1:submit(base.pack { action, arguments }, { kind = "admin" })))
+    end
+    for _, arguments in ipairs { "n3", { "n3" }, { [7] = "n3" } } do
+      assert.equal("bad_request", send("transfer", arguments))
+    end
+    assert.is_true(w.n1.host:is_leader())
+    assert.same({ "ok", "ok" }, { send("drained", {}), send("drained", base.null) })
+  end)
+
+  for _, case in ipairs {
+    { "transfer", { id = "n3" } },
+    { "pause", {} },
+    { "resume", {} },
+    { "purge", {} },
+    { "snapshot", {} },
+    { "drained", {} },
+    { "finalize", {} },
+    { "rewind", {} },
+    { "revoke", { name = "ann" } },
+    { "config", { experimental = true, session_window = 7 }, "a setting of the cluster" },
+    { "config", { waiting_requests_max = 77 }, "a setting of the node" },
+    { "unpin", { id = "n3" } },
+  } do
+    local action, arguments, what = case[1], case[2], case[3] and " for " .. case[3] or ""
+    it(
+      ("`%s`%s conflicts with a stale `expected`, and works with a current one"):format(
+        action,
+        what
+      ),
+      function()
+        local w <close> = cluster()
+        local _, change = admin(w, "labels", { id = "n2", labels = { rack = "7" } })
+        w:advance(3000)
+        local entries = #w.n1.disk.entries
+        arguments.expected = 0
+        assert.equal("conflict", (done(w, w.n2, w.n2:admin(action, arguments))))
+        assert.equal(entries, #w.n1.disk.entries)
+        assert.is_true(w.n1.host:is_leader())
+        arguments.expected = change.index
+        assert.equal("ok", (done(w, w.n2, w.n2:admin(action, arguments))))
+      end
+    )
+  end
 
   it("with `expected` is carried out only if the configuration has that index", function()
     local w <close> = cluster()

@@ -279,7 +279,9 @@ describe("a learner", function()
 
   it("cannot bypass the policy by joining with `force`", function()
     local w <close> = world.cluster { policy = function() return false end }
-    w.n1:admin("join", { id = "n4", address = "127.0.0.1:5004", incarnation = 7, force = true })
+    local who = { id = "n4", address = "127.0.0.1:5004", incarnation = 7, force = true }
+    local body = base.pack { "join", who }
+    w.n1.host:forwarded(w.n2:identity(), 77, { kind = "admin", timeout_ms = 5000, body = body })
     w:settle()
     assert.equal(3, #w.n1.host:members())
   end)
