@@ -42,6 +42,55 @@ local function check_id(name, id)
   return id
 end
 
+-- How many arguments the functions take. Lua would drop any others, such as { dry_run = true }.
+local ARGUMENTS_MAX = {
+  admin = 2,
+  all = 1,
+  as = 2,
+  backup = 2,
+  config = 1,
+  deploy = 2,
+  events = 1,
+  exec = 2,
+  health = 0,
+  inside = 1,
+  leader = 0,
+  live = 3,
+  members = 0,
+  on = 2,
+  rpc = 2,
+  snapshot = 0,
+  sql = 3,
+  status = 0,
+  ["member.add"] = 1,
+  ["member.demote"] = 2,
+  ["member.drain"] = 1,
+  ["member.pause"] = 0,
+  ["member.promote"] = 2,
+  ["member.remove"] = 2,
+  ["member.resume"] = 0,
+  ["member.set_voters"] = 2,
+  ["member.transfer"] = 1,
+  ["member.undrain"] = 1,
+  ["member.unpin"] = 1,
+  ["repair.choose"] = 1,
+}
+
+-- Returns a function that calls `f` unless it gets more than `max` arguments. An address may follow
+-- an id, so that member.drain(leader()) works.
+local function without_surplus(name, max, f)
+  return function(...)
+    for i = max + 1, select("#", ...) do
+      local value = select(i, ...)
+      local is_address = i == 2 and type(value) == "string" and value:find ":%d+$"
+      if value ~= nil and not is_address then
+        fail("usage", "%s takes no argument %d: see help %q", name, i, name)
+      end
+    end
+    return f(...)
+  end
+end
+
 -- ---- health ----
 
 -- Adds the problems that a node reports, by the id of the node that has them.
@@ -272,7 +321,10 @@ function M.install(session, env)
     if type(ids) ~= "table" or #ids == 0 then
       fail("usage", 'member.set_voters takes ids, as in member.set_voters{ "n1", "n4" }')
     end
-    for _, id in ipairs(ids) do
+    for key, id in pairs(ids) do
+      if math.type(key) ~= "integer" then
+        fail("usage", "member.set_voters has no option %s", key)
+      end
       check_id("member.set_voters", id)
     end
     return explained(session:set_voters(ids))
@@ -489,6 +541,12 @@ function M.install(session, env)
       )
     end
     session:print(text)
+  end
+
+  for name, max in pairs(ARGUMENTS_MAX) do
+    local group, own = name:match "^(%w+)%.(.+)$"
+    local into, key = group and env[group] or env, own or name
+    into[key] = without_surplus(name, max, into[key])
   end
 end
 

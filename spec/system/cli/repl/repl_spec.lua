@@ -677,6 +677,13 @@ describe("moonclave repl", function()
           'deploy("examples/kv", { dryrun = true })',
           "deploy has no option dryrun: did you mean dry_run",
         },
+        { 'member.drain("n2", { dry_run = true })', "member.drain takes no argument 2" },
+        { 'member.pause "n2"', "member.pause takes no argument 1" },
+        { 'member.set_voters{ "n1", dry_run = true }', "has no option dry_run" },
+        { 'snapshot{ id = "n2" }', "snapshot takes no argument 1" },
+        { "config({ clients_max = 50 }, { dry_run = true })", "config takes no argument 2" },
+        { 'admin("revoke", { name = "a" }, { dry_run = true })', "admin takes no argument 3" },
+        { 'admin("revoke", { name = "a", dry_run = true })', "no argument `dry_run`" },
         { 'backup("none/x", { histroy = true })', "backup has no option histroy" },
         { 'member.remove("n9", { force = true })', "remove has no option force" },
       } do
