@@ -1,6 +1,8 @@
 /* HMAC, scrypt and signatures for apps, with OpenSSL. See crypto.h. */
 #include "secure/crypto.h"
 
+#include <openssl/bn.h>
+#include <openssl/core_names.h>
 #include <openssl/decoder.h>
 #include <openssl/err.h>
 #include <openssl/hmac.h>
@@ -43,6 +45,18 @@ bool crypto_equal(struct slice a, struct slice b)
     return a.size == b.size && CRYPTO_memcmp(a.data, b.data, a.size) == 0;
 }
 
+/* An RSA exponent must be odd and at least 3 (RFC 8017, section 3.1), but OpenSSL reads any number.
+ * With the exponent 1, a signature proves nothing. */
+static bool has_invalid_exponent(const EVP_PKEY *key)
+{
+    if (!EVP_PKEY_is_a(key, "RSA")) return false;
+    BIGNUM *exponent = NULL;
+    const bool is_valid = EVP_PKEY_get_bn_param(key, OSSL_PKEY_PARAM_RSA_E, &exponent) == 1 &&
+                          BN_is_odd(exponent) && !BN_is_one(exponent);
+    BN_free(exponent);
+    return !is_valid;
+}
+
 EVP_PKEY *crypto_key_read(struct slice bytes, char kind[32], int *bits)
 {
     EVP_PKEY *key = NULL;
@@ -50,6 +64,10 @@ EVP_PKEY *crypto_key_read(struct slice bytes, char kind[32], int *bits)
         OSSL_DECODER_CTX_new_for_pkey(&key, NULL, NULL, NULL, 0, NULL, NULL);
     bool read = decoder != NULL && OSSL_DECODER_from_data(decoder, &bytes.data, &bytes.size) == 1;
     OSSL_DECODER_CTX_free(decoder);
+    if (read && has_invalid_exponent(key)) {
+        EVP_PKEY_free(key);
+        read = false;
+    }
     if (read && !EVP_PKEY_get_group_name(key, kind, 32, NULL))
         snprintf(kind, 32, "%s", EVP_PKEY_get0_type_name(key));
     if (read) *bits = EVP_PKEY_get_bits(key);

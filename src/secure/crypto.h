@@ -25,8 +25,8 @@ bool crypto_equal(struct slice a, struct slice b);
 struct evp_pkey_st; /* a public or private key */
 
 /* Reads a public or private key in PEM or DER. Sets *bits to its size, and `kind` to its curve or
- * else its type: "prime256v1", "RSA", "ED25519". Returns null if there is no key or it is
- * encrypted. Free the result with crypto_key_free. */
+ * else its type: "prime256v1", "RSA", "ED25519". Returns null if there is no key, if it is
+ * encrypted, or if it has an invalid RSA exponent. Free the result with crypto_key_free. */
 struct evp_pkey_st *crypto_key_read(struct slice bytes, char kind[32], int *bits);
 void crypto_key_free(struct evp_pkey_st *key); /* accepts null */
 

@@ -84,8 +84,8 @@ local function own_key(options)
   parsed[options.key] = parsed[options.key]
     or keys.read(options.key)
     or error(
-      "jwt: the key must be PEM without a password: RSA with 2048 bits or more, P-256, "
-        .. "P-384 or Ed25519",
+      "jwt: the key must be PEM without a password: RSA with 2048 bits or more and an odd "
+        .. "exponent from 3, P-256, P-384 or Ed25519",
       0
     )
   return parsed[options.key]

@@ -453,6 +453,25 @@ describe("in api.lua", function()
   end)
 
   describe("a provider's token", function()
+    -- The token is an ordinary one of another key. The error tells whether its `kid` is known.
+    cluster.it("is not checked with an RSA key whose exponent is 1 or even", function()
+      local modulus = run 'return base64.encode_url(("\\255"):rep(256))'
+      local function rsa(exponent)
+        return ('{"kty":"RSA","kid":"%s","n":"%s","e":"%s"}'):format(
+          exponent,
+          modulus,
+          exponent
+        )
+      end
+      publish(rsa "AQAB", rsa "Aw", rsa "AQ", rsa "AAAB", rsa "AA", rsa "Ag")
+      for _, valid in ipairs { "AQAB", "Aw" } do
+        assert.equal(OTHER_ALGORITHM, who(signed("a", valid)), valid)
+      end
+      for _, invalid in ipairs { "AQ", "AAAB", "AA", "Ag" } do
+        assert.equal(OTHER_KEY, who(signed("a", invalid)), invalid)
+      end
+    end)
+
     cluster.it(
       "is verified with keys that are fetched once, skipping the unusable keys",
       function()
