@@ -116,6 +116,24 @@ describe("the check of the deployed app", function()
     end
   )
 
+  it("reports the options of jwt.verifier that 1.0.0-rc2 has ignored", function()
+    local api = 'return { authenticate = require "moonclave.jwt".verifier { %s } }'
+    local provider, own = 'issuer = "https://a", audience = "b", ', 'secret = ("s"):rep(32), '
+    for options, expected in pairs {
+      [provider .. 'claims = { role = "admin" }'] = "claims cannot require a value",
+      [provider .. "lifetime_s = 60"] = "lifetime_s is for signing",
+      [provider .. 'key_id = "a"'] = "key_id is for signing",
+      [own .. 'ca_file = "a"'] = "ca_file has no effect",
+    } do
+      assert.matches(
+        "^api: api.lua does not load: [^\n]*" .. expected,
+        problems { ["fsm.lua"] = EMPTY, ["api.lua"] = api:format(options) }
+      )
+    end
+    local shared = api:format(own .. 'claims = { "role" }, lifetime_s = 60, key_id = "a"')
+    assert.equal("", problems { ["fsm.lua"] = EMPTY, ["api.lua"] = shared })
+  end)
+
   it("reports a module whose worker half the app lacks", function()
     local files = fsm.files(fsm.bundle {
       ["fsm.lua"] = [[

@@ -36,7 +36,7 @@ local jwt = {}
 ---@field cookie? string The name of a cookie from which to read the token if the request has no
 ---  bearer token.
 ---@field claims? string[] The claims to copy from the token into the user table, as in
----  `{ "email" }`.
+---  `{ "email" }`. A token need not have them, so test their values yourself.
 
 ---Creates an `api.authenticate` function that verifies the JSON Web Token in the
 ---`Authorization: Bearer` header. The user's `id` is the token's `sub` claim, and `expires` is its

@@ -42,7 +42,11 @@ local function objection(options)
       return name .. " is out of range"
     end
   end
-  for _, name in pairs(options.claims or {}) do
+  for position, name in pairs(options.claims or {}) do
+    if type(position) ~= "number" then
+      return 'claims cannot require a value: list the names to copy, as in { "role" }, and test '
+        .. "their values in the user table"
+    end
     if type(name) ~= "string" or name == "id" or name == "expires" then
       return 'claims is a list of names other than id and expires: { "email" }'
     end
@@ -217,8 +221,22 @@ local function user_of(token, options)
   return user
 end
 
+-- One table may serve to sign and to verify, so the options of `sign` are wrong only if it has no
+-- key to sign with. They would then read as requirements.
+local function unused_option(options)
+  if options.secret or options.key then
+    return options.ca_file and "ca_file has no effect with a secret or a key: leave it out"
+  end
+  local name = options.lifetime_s and "lifetime_s" or options.key_id and "key_id"
+  return name
+    and name .. " is for signing, and does not restrict a provider's tokens: leave it out"
+end
+
 function M.verifier(options)
   check("verifier", options)
+  local unused = unused_option(options)
+  if unused then error("jwt.verifier: " .. unused, 2) end
+
   return function(request)
     -- Other credentials, such as the key of a webhook, are left to the handler of a public route.
     local header = request.headers.authorization or ""
