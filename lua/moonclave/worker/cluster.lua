@@ -17,6 +17,7 @@ local REJECTION = define("moonclave.rejection", error_type {})
 local classify_error = require "moonclave.worker.classify_error"
 local error_kinds = require "moonclave.sandbox.error_kinds"
 local modules = require "moonclave.worker.modules"
+local surplus = require "moonclave.worker.surplus"
 local PAUSE_MS, PAUSE_MS_MAX = 100, 10000
 local LAST_TRY_MS = 200 -- before the action's timeout, so that its failure can name the error
 
@@ -94,7 +95,8 @@ local cluster = {
 }
 
 -- `of_app` makes the statement obey an import's locks (src/script/fsm/sql/selects.c).
-function cluster.sql(statement, arguments, options)
+function cluster.sql(statement, arguments, options, extra)
+  surplus.check("cluster.sql", extra)
   if type(statement) ~= "string" then
     error("cluster.sql: the first argument is a SELECT", 2)
   end

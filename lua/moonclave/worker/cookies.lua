@@ -1,5 +1,7 @@
 -- request.cookies and moonclave.cookie (RFC 6265). lua/moonclave/kit/meta/api.lua documents them.
 -- luacheck: read globals moonclave
+local surplus = require "moonclave.worker.surplus"
+
 local M = {}
 
 local BYTES_MAX = 4096 -- of the name and the value: browsers drop a larger cookie
@@ -74,7 +76,8 @@ local function objection(name, value, options)
 end
 
 ---Implements moonclave.cookie.
-function M.format(name, value, options)
+function M.format(name, value, options, extra)
+  surplus.check("moonclave.cookie", extra)
   options = options or {}
   local wrong = objection(name, value, options)
   if wrong then error("moonclave.cookie: " .. wrong, 2) end

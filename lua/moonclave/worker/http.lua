@@ -3,6 +3,7 @@
 -- trace() returns the lines traceparent and tracestate of the request that is being handled.
 local fetch, json, error_type, trace = ...
 local forms = require "moonclave.worker.forms"
+local surplus = require "moonclave.worker.surplus"
 local M = { parse_query = forms.parse_query, parse_multipart = forms.parse_multipart }
 local Error = error_type { is_http_error = true } -- for cluster_is_own_error
 -- The errors that blame the request and not the service, for runner/action.lua.
@@ -115,8 +116,9 @@ function Response.__index:json()
   return value
 end
 
-function M.request(options)
+function M.request(options, extra)
   check(options)
+  surplus.check("http.request", extra)
   local headers = header_lines(options)
   if not options.url:lower():find "^https?://[^%c ]+$" then
     return failure(

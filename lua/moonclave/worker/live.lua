@@ -1,6 +1,7 @@
 -- Implements cluster.live for api.lua. cluster.lua passes the dependencies as arguments.
 -- luacheck: read globals null
 local cluster, iterator, native, ERROR, REJECTION, live_queries = ...
+local surplus = require "moonclave.worker.surplus"
 
 local INTERRUPTED = { interrupted = true }
 local TIMEOUTS = { timeout_ms = true, total_timeout_ms = true, leader_timeout_ms = true }
@@ -30,7 +31,8 @@ local function check_options(options)
   end
 end
 
-function cluster.live(name, arguments, options)
+function cluster.live(name, arguments, options, extra)
+  surplus.check("cluster.live", extra)
   if type(name) ~= "string" then
     error("cluster.live: the first argument is the name of a query", 2)
   end

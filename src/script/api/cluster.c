@@ -56,6 +56,17 @@ static void check_names(lua_State *L, const struct verb *verb)
     }
 }
 
+/* Raises an error for a second table of options, as lua/moonclave/worker/surplus.lua does. */
+static void check_surplus(lua_State *L, const struct verb *verb)
+{
+    if (!lua_istable(L, 4) || lua_getfield(L, 4, "code") != LUA_TNIL) return;
+    lua_pushnil(L);
+    if (lua_next(L, 4))
+        luaL_error(L,
+                   "cluster.%s takes one table of options: merge the second table into the first",
+                   verb->name);
+}
+
 static bool consistency_option(lua_State *L, struct request *request)
 {
     /* in the order of enum consistency */
@@ -234,6 +245,7 @@ static int call_cluster(lua_State *L)
     const struct verb *verb = lua_touserdata(L, lua_upvalueindex(1));
     struct request request = {.kind = verb->kind, .provenance.owner = OWNER_APP};
     luaL_checkstring(L, 1);
+    check_surplus(L, verb);
     lua_settop(L, 3);
     check_waiting(L, verb->name);
     if (!lua_isnil(L, 3)) check_names(L, verb);

@@ -5,6 +5,7 @@ local base64 = require "moonclave.base64"
 local json = require "moonclave.json"
 local keys = native.library "moonclave/worker/jwt/keys.lua"(native)
 local providers = native.library "moonclave/worker/jwt/provider.lua"(native, keys)
+local surplus = require "moonclave.worker.surplus"
 local M = {}
 
 local SKEW_S, LIFETIME_S = 10, 3600
@@ -202,7 +203,8 @@ local function verify(text, options)
   return failure("unavailable", "the keys of the token's issuer cannot be fetched: try again")
 end
 
-function M.verify(token, options)
+function M.verify(token, options, extra)
+  surplus.check("jwt.verify", extra)
   check("verify", options)
   return verify(type(token) == "string" and token or "", options)
 end
@@ -232,7 +234,8 @@ local function unused_option(options)
     and name .. " is for signing, and does not restrict a provider's tokens: leave it out"
 end
 
-function M.verifier(options)
+function M.verifier(options, extra)
+  surplus.check("jwt.verifier", extra)
   check("verifier", options)
   local unused = unused_option(options)
   if unused then error("jwt.verifier: " .. unused, 2) end
@@ -254,7 +257,8 @@ end
 
 -- ---- signing ----
 
-function M.sign(claims, options)
+function M.sign(claims, options, extra)
+  surplus.check("jwt.sign", extra)
   check("sign", options)
   local key = own_key(options) or error("jwt.sign: give a secret or a key", 2)
   if type(claims) ~= "table" or claims.sub ~= nil and type(claims.sub) ~= "string" then

@@ -1,4 +1,5 @@
--- moonclave.cookie, and the mistakes in api.cors and api.secrets that keep api.lua from loading.
+-- moonclave.cookie, surplus arguments, and the mistakes in api.cors and api.secrets that keep
+-- api.lua from loading.
 local base = require "native.base"
 local apivm = require "native.apivm"
 local support = require "support.api"
@@ -55,6 +56,42 @@ describe("moonclave.cookie", function()
       })
     end
   )
+end)
+
+describe("a function of api.lua that takes options", function()
+  local API = 'local cluster, http, jwt = require "moonclave.cluster", require "moonclave.http", '
+    .. 'require "moonclave.jwt" local own = { secret = ("s"):rep(32) } %s return {}'
+  local CALLS = {
+    ["cluster.admin"] = '"snapshot", {}, {}',
+    ["cluster.command"] = '"a", {}, nil',
+    ["cluster.live"] = '"a", {}, {}',
+    ["cluster.query"] = '"a", {}, {}',
+    ["cluster.sql"] = '"SELECT 1", {}, {}',
+    ["http.request"] = '{ url = "" }',
+    ["jwt.sign"] = "{}, own",
+    ["jwt.verifier"] = "own",
+    ["jwt.verify"] = '"", own',
+    ["moonclave.cookie"] = '"a", "b", {}',
+  }
+
+  local function outcome_with(name, extra)
+    return outcome(API:format(("%s(%s, %s)"):format(name, CALLS[name], extra))) or "it loads"
+  end
+
+  it("rejects a second table of options", function()
+    for name in pairs(CALLS) do
+      local expected = "api.lua:1: " .. name .. " takes one table of options"
+      assert.matches(expected, outcome_with(name, "{ public_only = true }"), 1, true)
+    end
+  end)
+
+  it("accepts the further results of a nested call", function()
+    for name in pairs(CALLS) do
+      for _, extra in ipairs { "1", '"text"', "{}", '{ code = "missing" }' } do
+        assert.equal(outcome_with(name, "nil"), outcome_with(name, extra))
+      end
+    end
+  end)
 end)
 
 describe("api.cors", function()
