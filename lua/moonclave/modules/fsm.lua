@@ -830,6 +830,28 @@ local function handle_of(name, module, calls)
   return handle
 end
 
+-- The module never reads its handle, so only a function that the app adds or wraps can have an
+-- effect. mount.fields has the handle's original fields.
+local function check_handle(mount)
+  for field, value in pairs(mount.handle) do
+    local name, original = mount.name .. "." .. tostring(field), mount.fields[field]
+    if value ~= original and type(original) == "table" then
+      fail(
+        "fsm.lua replaces %s, so the module would not see its entries: add each entry by itself, "
+          .. "as in %s.NAME = ...",
+        name,
+        name
+      )
+    elseif value ~= original and type(value) ~= "function" then
+      fail(
+        "fsm.lua sets %s, which the module does not read: correct the name, or pass an option to "
+          .. "fsm.use",
+        name
+      )
+    end
+  end
+end
+
 return function(app)
   if type(app) ~= "table" then
     error('write: local fsm = require "moonclave.fsm" { version = 1 }', 2)
@@ -839,7 +861,8 @@ return function(app)
   local calls, attempt = calls_of(host)
   app.commands, app.queries = app.commands or {}, app.queries or {}
 
-  local function use(name, module, options)
+  local function use(name, module, options, surplus)
+    if type(surplus) == "table" then error("fsm.use: put all options into one table", 2) end
     if type(name) ~= "string" or not name:find "^%l[%l%d_]*$" then
       error(
         'fsm.use: a name has lower-case letters, digits and `_`, as in fsm.use("locks", module)',
@@ -862,13 +885,20 @@ return function(app)
     end
     check_module(name, module)
     if module.options then check_options(name, module.options, options) end
-    mounts[name] = { name = name, module = module, options = options }
+
+    local handle, fields = handle_of(name, module, calls), {}
+    for field, value in pairs(handle) do
+      fields[field] = value
+    end
+    mounts[name] =
+      { name = name, module = module, options = options, handle = handle, fields = fields }
     mounts[#mounts + 1] = mounts[name]
-    return handle_of(name, module, calls)
+    return handle
   end
 
   local feeds = {}
-  local function feed(name, options)
+  local function feed(name, options, surplus)
+    if type(surplus) == "table" then error("fsm.feed: put all options into one table", 2) end
     if host.ctx then error("fsm.feed: call it while fsm.lua loads", 2) end
     check_feed(name, options)
     if feeds[name] then error(("fsm.feed: the name %s is in use"):format(name), 2) end
@@ -913,6 +943,7 @@ return function(app)
     local function owner_of(name) return host.owners[name] end
     for _, mount in ipairs(mounts) do
       check_level(mount, level)
+      check_handle(mount)
       -- The ctx.downtime of a module includes the time for which it was dormant.
       mount.ctx = context_of(mount, calls, module_context(mount.name))
       mount.ctx.error_kind, mount.ctx.is_expected = error_kind, is_expected

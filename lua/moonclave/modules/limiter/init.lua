@@ -57,6 +57,9 @@ return function(name, options)
     end
     if value then take[option] = nil end
   end
+  if options.refund ~= nil and type(options.refund) ~= "boolean" then
+    error(("the module %s: the option `refund` must be true or false"):format(name), 3)
+  end
   return {
     kind = "limiter",
     version = 1,

@@ -269,6 +269,12 @@ describe("a module", function()
     ['fsm.use("a", { checks = { x = log } })'] = "`checks` names `x`",
     ['fsm.use("a", { sql = { query = {} } })'] = "`sql` has no option `query`",
     [A .. 'fsm.queries["a.all"] = log'] = "`a.all` is both a query in Lua and a SELECT",
+    ['fsm.use("f", require "moonclave.workflows").versions = { claim = 2 }'] = "replaces f.versions",
+    ['fsm.use("f", require "moonclave.workflows").define = { claim = log }'] = "replaces f.define",
+    ['fsm.use("f", require "moonclave.workflows").version = { claim = 2 }'] = "sets f.version, which",
+    ['fsm.use("l", require "moonclave.limiter", { refund = "no" })'] = "`refund` must be true or false",
+    ['fsm.use("a", tally, {}, { step = 2 })'] = "fsm.lua:2: fsm.use: put all options into one table",
+    ['fsm.feed("f", { table = "t" }, { where = "0" })'] = "fsm.feed: put all options into one table",
     [A .. "a.add()"] = "calls `a.add` while it loads",
     [A .. "fsm.on_deploi = log"] = "nothing reads `on_deploi`: write `on_deploy`",
   } do
