@@ -407,6 +407,41 @@ describe("moonclave check", function()
     assert.same({ 0, 1 }, { code, #lines }, lines[1])
   end)
 
+  it("finds an argument that a function of the program would ignore", function()
+    local code, _, text = check {
+      ["fsm.lua"] = machine [[ctx.sql.delete("t", {}, "all", { limit = 1 })
+        ctx.sql.get("t", {}, { columns = { "a" } })
+        ctx.sql.put("t", {}, command.options)
+        local sql, more = ctx.sql, { keep_ms = 1 } sql.insert("t", {}, more)
+        pcall(ctx.sql.update, "t", {}, {}, { upsert = true })
+        expire(state.items, 1, ctx.time, { renew = true })
+        ctx.after(1, "run", {}, { key = "a" })
+        require "moonclave.types".optional("integer", { default = 1 })
+        ctx.sql.delete("t", {}, { from = 1 }) ctx.sql.get("t", next(command)) log(1, {}, {})
+        command.sql.get("t", {}, {}) ctx.sql.get("t", {}, nil)
+        local function expire() end expire(1, 2, 3, {})
+        ctx.sql.get("t", {}, {}) -- check: ignore
+      ]],
+      ["api.lua"] = 'require "moonclave.crypto".token(64) return {}',
+    }
+    local found = {}
+    for place, name in text:gmatch "app/(%S+): ([%w.]+)%b() takes no further argument" do
+      found[#found + 1] = place .. " " .. name
+    end
+    assert.equal(1, code)
+    assert.same({
+      "api.lua:1 crypto.token",
+      "fsm.lua:1 ctx.sql.delete",
+      "fsm.lua:2 ctx.sql.get",
+      "fsm.lua:3 ctx.sql.put",
+      "fsm.lua:4 ctx.sql.insert",
+      "fsm.lua:5 ctx.sql.update",
+      "fsm.lua:6 expire",
+      "fsm.lua:7 ctx.after",
+      "fsm.lua:8 types.optional",
+    }, found)
+  end)
+
   it("notes a mistyped action, but not one whose worker may be elsewhere", function()
     local fsm = require "support.workflows".source(
       'function flows.define.a(f) f:call "mail"\nf:call("charge") end'

@@ -89,6 +89,18 @@ describe("moonclave deploy", function()
     end
   )
 
+  cluster.it("stops at a surplus argument, unless the running version has it", function()
+    local _ <close> = start {}
+    local fsm =
+      'function fsm.commands.trim(_, _, ctx) ctx.sql.delete("t", {}, "all", { limit = 1 }) end'
+    has(
+      deploy(1, { fsm = fsm }),
+      "nothing was sent: fsm.lua:6: ctx.sql.delete(table, key, range)"
+    )
+    deploy(0, { fsm = fsm }, "--force")
+    deploy(0, { fsm = "\n" .. fsm })
+  end)
+
   cluster.it("looks for a command in the new version, and not in the running one", function()
     local _ <close> = start {}
     deploy(0, { api = FINSH, fsm = "function fsm.commands.finsh() end" })

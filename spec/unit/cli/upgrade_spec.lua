@@ -6,6 +6,14 @@ local check_app = require "moonclave.cli.upgrade.app"
 local fsm = require "moonclave.fsmcore"
 local missing = require "moonclave.cli.upgrade.missing"
 
+-- Only the program has this module, which returns the files that are built into it.
+package.loaded["moonclave.library"] = {
+  read = function(path)
+    local file <close> = assert(io.open("lua/" .. path))
+    return file:read "a"
+  end,
+}
+
 local ROCKS = "lua_modules/share/lua/5.4/"
 
 local function text_of(findings)
@@ -76,10 +84,11 @@ describe("the check of the deployed app", function()
       level = channel.level_min,
       level_max = channel.level_max,
       problems = {},
+      warnings = {},
       not_covered = {},
     }
     check_app(report, { rpc = function() return {} end }, { bundle = fsm.bundle(files) })
-    return text_of(report.problems)
+    return text_of(report.problems), text_of(report.warnings)
   end
 
   it("reports each file that does not load, and does not run init", function()
@@ -132,6 +141,28 @@ describe("the check of the deployed app", function()
     end
     local shared = api:format(own .. 'claims = { "role" }, lifetime_s = 60, key_id = "a"')
     assert.equal("", problems { ["fsm.lua"] = EMPTY, ["api.lua"] = shared })
+  end)
+
+  it("reports the arguments in a handler that 1.0.0-rc2 has ignored", function()
+    local function findings(call)
+      local api = 'local http, jwt = require "moonclave.http", require "moonclave.jwt" '
+        .. 'return { routes = { ["GET /"] = function(request) %s end } }'
+      return table.concat(
+        { problems { ["fsm.lua"] = EMPTY, ["api.lua"] = api:format(call) } },
+        "|"
+      )
+    end
+    for _, call in ipairs {
+      'http.request({ url = "" }, { public_only = true })',
+      'local more = { key = "a" } pcall(require "moonclave.cluster".query, "a", {}, nil, more)',
+      'moonclave.cookie("a", "b", {}, { secure = true })',
+      "jwt.sign({}, {}, { lifetime_s = 1 })",
+      'jwt.verify("", { claims = { role = "admin" } })',
+    } do
+      assert.matches("^argument: .* raises an error at api.lua:1: .*|$", findings(call))
+    end
+    assert.matches("^|argument: .* may raise", findings "http.request({}, request.data)")
+    assert.equal("|", findings 'http.request({}, 5) http.parse_query("", { max = 1 })')
   end)
 
   it("reports a module whose worker half the app lacks", function()

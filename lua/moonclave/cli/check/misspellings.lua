@@ -1,6 +1,7 @@
 -- Finds literal names that can only be mistakes: a field that the declared arguments or a route's
 -- declarations lack, a command or query that the app lacks, a function that a shipped module lacks,
--- and a signal that nothing waits for. Also finds a PATCH route whose body is not a patch.
+-- and a signal that nothing waits for. Also finds a PATCH route whose body is not a patch, and
+-- arguments that a function of the program does not take.
 local collections = require "moonclave.base.collections"
 local names = require "moonclave.base.names"
 local reader = require "moonclave.cli.check.reader"
@@ -17,6 +18,8 @@ local SHIPPED = {
   sha256 = "pure",
   types = "types",
 }
+-- The tables whose functions raise an error for a second table of options (worker/surplus.lua).
+local REJECT_SURPLUS = { cluster = true, http = true, jwt = true, moonclave = true }
 local LISTS = { command = "commands", query = "queries", live = "queries" }
 local TIMERS = { after = true, at = true, every = true }
 -- The position of ctx among the parameters of an app's functions.
@@ -115,10 +118,13 @@ local function declared_in(file, app)
   return known
 end
 
+local function annotations_of(file)
+  return require "moonclave.library".read("moonclave/kit/meta/" .. file .. ".lua")
+end
+
 -- Returns the set of the fields that a file in kit/meta gives to the table with this name.
 local function annotated_fields(file, name)
-  local annotations = require "moonclave.library".read("moonclave/kit/meta/" .. file .. ".lua")
-  local fields = {}
+  local annotations, fields = annotations_of(file), {}
   for _, start in ipairs { "\nfunction ", "\n" } do
     for key in annotations:gmatch(start .. name .. "%.([%w_]+)") do
       fields[key] = true
@@ -198,14 +204,19 @@ local function context_of(file, node)
   return is_parameter and variable.name == "ctx" and "any" or nil
 end
 
--- If a call names a command or query, returns that kind, the expression with the name, the list of
--- the valid names, and optionally a set of further names that may be valid.
-local function named_by(file, app, call)
+-- Returns the function that a call runs, also through `pcall` or a local, and its arguments.
+local function callee_of(call)
   local target, arguments = call.target, call.arguments
   if target.name == "pcall" or target.key == "try" then
     target, arguments = arguments[1], { table.unpack(arguments, 2) }
   end
-  target = target and value_of(target) or {}
+  return target and value_of(target) or {}, arguments
+end
+
+-- If a call names a command or query, returns that kind, the expression with the name, the list of
+-- the valid names, and optionally a set of further names that may be valid.
+local function named_by(file, app, call)
+  local target, arguments = callee_of(call)
   if LISTS[target.key] and module_of(target.base) == "moonclave.cluster" then
     return target.key == "command" and "command" or "query",
       arguments[1],
@@ -228,8 +239,88 @@ local function check_calls(file, app, report)
       if not (is_excused or collections.set(valid)[name.value]) then
         local unknown = ("%s `%s`"):format(kind, name.value)
         local text = "the app has no " .. unknown .. names.hint(name.value, valid)
-        report(given, text, "name", unknown)
+        report(given, text, "name", { unknown = unknown })
       end
+    end
+  end
+end
+
+-- If an expression may be a function of the program, returns its name and its file in kit/meta.
+local function library_function(file, app, node)
+  if node.kind == "name" and not (node.variable or file.is_api) then return node.name, "fsm" end
+  if node.kind ~= "index" or not node.key then return nil end
+
+  local module, base = module_of(node.base, file.is_api), value_of(node.base)
+  if module then
+    local name = module:match "%w+$"
+    return name .. "." .. node.key, SHIPPED[name] or "api"
+  elseif file.is_api then
+    return nil
+  elseif base.key == "sql" and context_of(file, base.base) then
+    return "ctx.sql." .. node.key, "fsm"
+  elseif context_of(file, node.base) and not app.own_fields[node.key] then
+    return "ctx." .. node.key, "fsm"
+  end
+end
+
+-- Returns the list of the parameters of a function in kit/meta, or nil if there is no such function
+-- or it takes any number of arguments.
+local function parameters_of(name, meta)
+  local list = annotations_of(meta):match("\nfunction " .. name:gsub("%p", "%%%0") .. "(%b())")
+  return list and not list:find "%.%.%." and collections.matches(list, "[%w_]+") or nil
+end
+
+-- The state machine's functions cannot reject a surplus argument, because that would change the
+-- results of commands in the log. The functions of api.lua reject a table after their options.
+local function check_surplus(name, parameters, surplus, report)
+  -- A nested call or `...` may have no results.
+  if
+    not surplus
+    or surplus.kind == "call"
+    or surplus.kind == "other" and not surplus.operator
+  then
+    return
+  end
+  local module, kind = name:match "^%w+", value_of(surplus).kind
+  local has_options = REJECT_SURPLUS[module] and parameters[#parameters] == "options"
+  local is_table = kind == "table" and value_of(surplus).items[1] ~= nil
+  local unknown = ("argument %d of %s"):format(#parameters + 1, name)
+  local text = "%s(%s) takes no further argument: remove it"
+  if has_options then text = text .. ", or merge it into the options" end
+
+  report(surplus, text:format(name, table.concat(parameters, ", ")), "argument", {
+    unknown = unknown,
+    raises = has_options and kind ~= "value" and (is_table and "always" or "maybe") or nil,
+  })
+end
+
+-- Loading api.lua does not reach the calls of moonclave.jwt that are in handlers.
+local function check_claims(file, options, report)
+  for _, option in ipairs(options and value_of(options).items or {}) do
+    for _, item in ipairs(file.keys[option] == "claims" and value_of(option).items or {}) do
+      if file.keys[item] and not tonumber(file.keys[item]) then
+        local text = "`claims` cannot require a value of `%s`: list the names to copy, and test "
+          .. "their values yourself"
+        local unknown = "claim " .. file.keys[item]
+        report(
+          options,
+          text:format(file.keys[item]),
+          "argument",
+          { unknown = unknown, raises = "always" }
+        )
+      end
+    end
+  end
+end
+
+local function check_arguments(file, app, report)
+  for _, call in ipairs(file.calls) do
+    local callee, arguments = callee_of(call)
+    local name, meta = library_function(file, app, callee)
+    local parameters = name and not call.method and parameters_of(name, meta)
+    if parameters then
+      check_surplus(name, parameters, arguments[#parameters + 1], report)
+      if meta == "jwt" then check_claims(file, arguments[#parameters], report) end
     end
   end
 end
@@ -329,14 +420,15 @@ return function(files, served, routes)
   local waits = waits_of(parsed)
   for _, path in ipairs(names.of(parsed)) do
     local file = parsed[path]
-    local function report(node, text, rule, unknown)
+    local function report(node, text, rule, more)
       local comment = file.comments[node.line] or ""
       if own[path]:find "check: ignore file" or comment:find "check: ignore" then return end
-      findings[#findings + 1] =
-        { file = path, line = node.line, rule = rule or "name", text = text, unknown = unknown }
+      local finding = { file = path, line = node.line, rule = rule or "name", text = text }
+      findings[#findings + 1] = collections.merge(finding, more)
     end
     check_fields(file, app, report)
     check_calls(file, app, report)
+    check_arguments(file, app, report)
     check_patches(file, app, report)
     if waits then check_signals(file, waits, report) end
   end

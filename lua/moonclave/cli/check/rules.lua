@@ -16,7 +16,9 @@ local M = {}
 ---@field line integer
 ---@field rule string
 ---@field text string
----@field unknown? string the global, command or query that does not exist, if that is the finding
+---@field unknown? string the global, command, query or argument that does not exist, if that is the
+---  finding
+---@field raises? "always"|"maybe" whether a function of api.lua rejects the argument when it runs
 
 -- The functions for which table.NAME(t, ...) modifies t.
 local WRITERS = { insert = true, remove = true, sort = true, move = true }

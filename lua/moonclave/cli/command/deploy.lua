@@ -490,8 +490,8 @@ the cluster would reject the app, nothing is sent and the exit code is 1.
 
 The deploy needs --force in these cases, and then lists them as `forced`:
 
-  - `moonclave check` finds an unknown global, command or query, unless the running version has
-    the same finding. To accept a line, end it with `-- check: ignore`.
+  - `moonclave check` finds an unknown global, command or query, or a surplus argument, unless the
+    running version has the same finding. To accept a line, end it with `-- check: ignore`.
   - A recent command works with the running version, but the new one fails or always rejects it.
   - A pending timer fails only with the new version. The ten earliest of each command are tested.
   - The function of a `fill` or a `computed` column fails only with the new version.

@@ -52,9 +52,10 @@ local function text_of(one)
   return ("%s: %s [%s]"):format(position, one.text:gsub("\n", " "), one.rule)
 end
 
--- Sets found.unknown_names to the texts of the new findings about unknown globals, commands and
--- queries, and adds the other new findings to the report's warnings. `machine` has loaded the new
--- version. It is nil if that has failed. For a rejected version, all findings are warnings.
+-- Sets found.unknown_names to the texts of the new findings about unknown globals, commands,
+-- queries and arguments, and adds the other new findings to the report's warnings. `machine` has
+-- loaded the new version. It is nil if that has failed. For a rejected version, all findings are
+-- warnings.
 function M.check(found, cluster, machine)
   local report, served = found.report, machine and machine:names() or {}
   local fine, findings =

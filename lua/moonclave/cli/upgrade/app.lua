@@ -4,6 +4,7 @@ local add = require "moonclave.cli.upgrade.report".add
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsmcore"
 local missing = require "moonclave.cli.upgrade.missing"
+local misspellings = require "moonclave.cli.check.misspellings"
 local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
 
@@ -34,6 +35,19 @@ local function load_machine(app, files, level, problem)
     end
   end
   return machine:names()
+end
+
+-- Handlers and tasks are not run, so their source is searched for arguments that this program
+-- rejects, and that an earlier release may have ignored.
+local function check_arguments(report, files)
+  for _, one in ipairs(misspellings(files, {}, {})) do
+    local text = ("%s:%d: %s"):format(one.file, one.line, one.text)
+    if one.raises == "always" then
+      add(report.problems, "argument", "this program raises an error at %s", text)
+    elseif one.raises then
+      add(report.warnings, "argument", "this program may raise an error at %s", text)
+    end
+  end
 end
 
 local function note_coverage(list, names, files, succeeded)
@@ -81,6 +95,7 @@ return function(report, node, app, succeeded)
       note_coverage(report.not_covered, names, files, succeeded)
     end
   end
+  check_arguments(report, files)
   if report.level_max > report.level then
     add(
       report.not_covered,
