@@ -457,6 +457,31 @@ describe("moonclave check", function()
     assert.equal(1, #select(2, check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "charge" }))
   end)
 
+  it("notes options for an action that no workflow calls", function()
+    local function lines_for(actions)
+      local fsm = require "support.workflows".source(
+        'function flows.define.a(f) f:call("charge", 1, { compensation = "refund" }) end',
+        "{ actions = {\n" .. actions .. "\n} }"
+      )
+      return expect.exit(0, check { ["fsm.lua"] = fsm })
+    end
+    assert.equal(
+      "app/fsm.lua:2: note: the option `actions` names `chrage`, which no workflow calls: did you "
+        .. "mean `charge`? [action]",
+      lines_for("chrage = { attempts = 1 }")[1]
+    )
+    assert.equal(1, #lines_for "charge = { attempts = 1 }, refund = { attempts = 1 }")
+    assert.equal(1, #lines_for "computed = { attempts = 1 } -- check: ignore")
+  end)
+
+  it("notes a name that is both a command and an action", function()
+    local fsm = require "support.workflows".source "\nfunction fsm.commands.refund() end"
+    local api = "local function run() end return { actions = { %s = run } }"
+    local lines = expect.exit(0, check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "refund" })
+    assert.matches("^app/fsm.lua:2: note: `refund` is both a command and an action", lines[1])
+    assert.equal(1, #select(2, check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "repay" }))
+  end)
+
   it("notes a pcall around a step of a workflow, and no other pcall", function()
     local fsm =
       require "support.workflows".source [[local function pay(flow) pcall(flow.now, flow) end

@@ -101,6 +101,17 @@ describe("moonclave deploy", function()
     deploy(0, { fsm = "\n" .. fsm })
   end)
 
+  cluster.it("warns of a new command that hides a compensating action", function()
+    local flows = 'fsm.use("flows", require "moonclave.workflows").define.pay = function(flow) '
+      .. 'flow:call("charge", 1, { compensation = "refund" }) end\n'
+    local hidden = flows .. "function fsm.commands.refund() end"
+    local warning = "fsm.lua:7: `refund` is both a command and an action"
+    local _ <close> = start { fsm = flows } -- The actions have an external worker.
+    has(deploy(0, { fsm = hidden }), warning)
+    assert.not_matches("is both", deploy(0, { fsm = hidden .. " -- changed" }))
+    has(deploy(0, { fsm = hidden, api = "api.actions = { refund = print }" }), warning)
+  end)
+
   cluster.it("looks for a command in the new version, and not in the running one", function()
     local _ <close> = start {}
     deploy(0, { api = FINSH, fsm = "function fsm.commands.finsh() end" })

@@ -95,6 +95,7 @@ local function check_loading(bundle, options, files, findings, unhealthy)
   end
   local served, routes = code == "ok" and machine:names() or {}, report and report.route_types
   collections.append(findings, misspellings(files, served, routes or {}))
+  source.check_action_names(files, served, report and report.actions, findings)
   return code == "ok", rules
 end
 

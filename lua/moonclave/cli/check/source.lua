@@ -211,6 +211,74 @@ local function check_compensations(files, of_fsm, of_api, findings)
   end
 end
 
+-- Returns the set of the names in the option `actions` of the app's modules of workflows, or nil if
+-- it has no such module.
+local function configured_actions(served)
+  local configured
+  for _, module in ipairs(served.modules and served.modules.list or {}) do
+    if module.kind == "workflows" then
+      configured = collections.merge(configured or {}, (module.options or {}).actions)
+    end
+  end
+  return configured
+end
+
+-- Returns the use at which the state machine's source sets a name, as a field or as a function.
+local function definition_of(files, of_fsm, name)
+  local captured = "(" .. name:gsub("%p", "%%%0") .. ")"
+  local patterns = {
+    "()commands%." .. captured .. "%f[^%w_]",
+    "()%f[%w_]" .. captured .. "[\"']?%]?%s*=%s*{",
+    "()%f[%w_]" .. captured .. "%s*=%s*function",
+  }
+  return uses_of(files, of_fsm, patterns)[1] or { file = "fsm.lua", line = 0 }
+end
+
+---Returns the set of the names that an app uses as actions: those that its source spells out in
+---api.actions and in `flow:call`, and the compensations that are not commands.
+---@param served table machine:names(), or an empty table
+---@return table<string, true>
+function M.action_names(files, served)
+  local own, commands = M.own_files(files), collections.set(served.commands)
+  local of_fsm, actions = reached(own, "fsm.lua"), actions_of(own, reached(own, "api.lua"))
+  for _, use in ipairs(uses_of(own, of_fsm, CALLS)) do
+    actions[use.name] = true
+  end
+  for _, use in ipairs(uses_of(own, of_fsm, COMPENSATIONS)) do
+    if not commands[use.name] then actions[use.name] = true end
+  end
+  return actions
+end
+
+---Adds a note for each name in the option `actions` that is not known as an action, and for each
+---action that has the name of a command.
+---@param served table machine:names(), or an empty table
+---@param more? string[] further names of actions, such as those of the loaded api.actions
+function M.check_action_names(files, served, more, findings)
+  local configured, own = configured_actions(served), M.own_files(files)
+  if not configured then return end
+  local of_fsm = reached(own, "fsm.lua")
+  local actions = collections.merge(M.action_names(files, served), collections.set(more))
+
+  for _, name in ipairs(names.of(configured)) do
+    if not (actions[name] or name:find "^select:") then
+      local similar = nearest(name, actions)
+      local advice = similar and ("did you mean `%s`?"):format(similar)
+        or "remove it, or add `-- check: ignore` if a workflow computes the name"
+      local text = "the option `actions` names `%s`, which no workflow calls: %s"
+      note_use(findings, definition_of(own, of_fsm, name), text:format(name, advice))
+    end
+  end
+
+  for _, name in ipairs(served.commands or {}) do
+    if actions[name] or configured[name] then
+      local text = "`%s` is both a command and an action, so a compensation of that name runs the "
+        .. "command and never the action: rename the command"
+      note_use(findings, definition_of(own, of_fsm, name), text:format(name))
+    end
+  end
+end
+
 -- Returns true if the source of fsm.lua lists the file's module in reset_after_each_call. Such a
 -- file is a library, so the source rules do not apply to it.
 local function is_reset(files, path)

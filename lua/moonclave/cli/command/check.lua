@@ -21,7 +21,8 @@ finding with its file, its line and advice. These are the kinds of findings:
   never done    a command or query that always fails (one note for all whose arguments were guessed)
   health        a health function that raises an error, or does not return a list of problems
   status        an HTTP status of an error that is not a number from 400 to 599
-  action        a workflow's call whose name differs slightly from one in api.actions
+  action        a workflow's call whose name differs slightly from one in api.actions; options for
+                an action that nothing calls; a name that is both a command and an action
   json type     a result that is a JSON array in one call and an object in another, or an object
                 that always has the keys 1 to n
   undeclared    a command that is open to the public or to users, and declares no arguments

@@ -3,15 +3,18 @@
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local misspellings = require "moonclave.cli.check.misspellings"
+local names = require "moonclave.base.names"
 local scripts = require "moonclave.cli.deploy.scripts"
 local source = require "moonclave.cli.check.source"
 
 local M = {}
 
--- `served` has the app's `commands`, `queries` and `declare`, as far as they are known.
-local function findings_of(files, served, route_types)
+-- `served` has the app's `commands`, `queries`, `declare` and `modules`, as far as they are known.
+-- `actions` is nil, or a list of actions besides those that the source shows.
+local function findings_of(files, served, route_types, actions)
   local findings = {}
   source.check(files, findings)
+  source.check_action_names(files, served, actions, findings)
   return collections.append(findings, misspellings(files, served, route_types or {}))
 end
 
@@ -35,16 +38,19 @@ local function without(findings, known)
   return list
 end
 
+-- Returns the findings in the running version, and the list of its actions.
 local function running_findings(found, cluster)
   local bundle = found.app and found.app.bundle
     or found.report.replaces and cluster:rpc("app/bundles").running
-  if not bundle then return {} end -- No version is running.
+  if not bundle then return {}, {} end -- No version is running.
   local app = cluster.client:rpc("app", nil, { again = true })
   local settings = found.about and found.about.settings
   local served =
     scripts.running_declarations(cluster, app, settings, found.status.level, bundle)
-  local fine, findings = pcall(findings_of, fsm.files(bundle), served, served.route_types)
-  return fine and findings or {}
+  local files = fsm.files(bundle)
+  local fine, findings = pcall(findings_of, files, served, served.route_types)
+  if not fine then return {}, {} end
+  return findings, names.of(source.action_names(files, served))
 end
 
 local function text_of(one)
@@ -58,15 +64,15 @@ end
 -- warnings.
 function M.check(found, cluster, machine)
   local report, served = found.report, machine and machine:names() or {}
-  local fine, findings =
-    pcall(findings_of, found.contents, served, (found.api or {}).route_types)
+  -- If an external worker runs a compensation, only the running version shows that it is an action.
+  local api, known, actions = found.api or {}, running_findings(found, cluster)
+  collections.append(actions, api.actions)
+  local fine, findings = pcall(findings_of, found.contents, served, api.route_types, actions)
   if not fine then
     return table.insert(report.warnings, "the source cannot be checked: " .. tostring(findings))
   end
   found.unknown_names = {}
-  for _, one in
-    ipairs(findings[1] and without(findings, running_findings(found, cluster)) or {})
-  do
+  for _, one in ipairs(without(findings, known)) do
     local stops = one.unknown and not report.rejected
     table.insert(stops and found.unknown_names or report.warnings, text_of(one))
   end
