@@ -5,6 +5,7 @@ local errors = require "moonclave.base.errors"
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
 local printer = require "moonclave.base.printer"
+local prompt = require "moonclave.base.prompt"
 
 local M = {}
 
@@ -12,6 +13,7 @@ local plural = format.plural
 
 local BATCH_SIZE = 1000
 local DIFFERENCES_SHOWN = 10 -- of the state, and of each SQL table
+local STATUS_S, POLL_S = 2.0, 0.1 -- the timeout for a node's status, and the time between attempts
 local SQL_VERBS = { SELECT = true, INSERT = true, UPDATE = true, DELETE = true }
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
@@ -89,6 +91,10 @@ local ADVICE = {
   wrong_batch = "Another command has continued, restarted or abandoned the run",
 }
 
+local TABLE_IS_GONE = "The earlier batches stay applied, but the run cannot be resumed, because "
+  .. "its table is gone. End it with --abandon. If the table has a new name, use --restart with "
+  .. "that name instead, and with code that skips what is already changed"
+
 -- A rejection, or an error in one of the app's functions, names the line of the code only in its
 -- traceback.
 local function message_with_line(err)
@@ -116,6 +122,8 @@ local function send(cluster, request, seconds)
       .. (request.each and ". Allow" or ". Run it again for a new preview, or allow")
       .. " more with --max-rows or --max-keys"
       .. (request.fingerprint and ", and --skip-compare" or "")
+  elseif err.code == "cannot_walk" and request.batch > 1 then
+    err.message = err.message .. ". " .. TABLE_IS_GONE
   elseif ADVICE[err.code] then
     err.message = err.message .. ". " .. ADVICE[err.code]
   elseif
@@ -146,15 +154,26 @@ Choose one of these flags (in the REPL, an option such as { resume = true }):
   --restart  starts again from the beginning, and undoes nothing
   --abandon  ends it, and undoes nothing; give no code]]
 
--- Adds how to go on to the error of a batch.
-local function advise_on_batches(err, request)
+-- Returns true if the app no longer has the table or map of the run whose next batch is `request`.
+local function is_table_gone(cluster, request, seconds)
+  local probe = { code = "", dry_run = true, batch_size = 1 }
+  probe.each, probe.run, probe.batch = request.each, request.run, request.batch
+  local _, err = send(cluster, probe, seconds)
+  return err and err.code == "cannot_walk"
+end
+
+-- Adds how to go on to an error that has stopped a run before the batch `request`.
+local function advise_on_batches(cluster, err, request, seconds)
   local advice
+  local is_deploy = err.code == "app_changed" or err.code == "version_changed"
   if err.code == "data_replaced" and request.batch > 1 then
     advice =
       "The earlier batches may be undone: look at the data, and at what --resume --dry-run shows"
   elseif request.batch == 1 and UNKNOWN[err.code] then
     advice = "The first batch may be applied: --resume --dry-run shows where the latest run is"
-  elseif request.batch > 1 and err.code ~= "wrong_batch" then
+  elseif request.batch > 1 and is_deploy and is_table_gone(cluster, request, seconds) then
+    advice = TABLE_IS_GONE
+  elseif request.batch > 1 and err.code ~= "wrong_batch" and err.code ~= "cannot_walk" then
     advice = "The earlier batches stay applied: continue with --resume"
   end
   if advice then err.message = err.message .. ". " .. advice end
@@ -204,7 +223,12 @@ local function choose_batch(request, progress, options)
   request.batch_size = options.batch_size or BATCH_SIZE
   if options.resume then
     require_unfinished(progress)
-    request.each = options.each or progress.each
+    if (options.each or progress.each) ~= progress.each then
+      local text = "nothing was changed, because the unfinished run walks %s. To walk %s, even if "
+        .. "it is the same table under a new name, use --restart, which undoes nothing"
+      fail("unfinished_run", text, progress.each, options.each)
+    end
+    request.each = progress.each
     request.run, request.batch = progress.run, progress.batches + 1
   elseif is_unfinished and not options.restart then
     local text = "nothing was changed, because a run of batches is unfinished: %s. %s"
@@ -275,22 +299,93 @@ local function abandon(cluster, options, seconds)
   return report, options.dry_run and "dry run: this would abandon " .. what or "abandoned"
 end
 
-local function run_batches(cluster, request, seconds)
+-- Returns the log index of the latest deploy, rollback or restore, from a leader that has applied
+-- the entry at `index`. Returns nil if there is no such leader in time. The leader is asked because
+-- the node to which this program first connected may be down.
+local function app_index(cluster, index, seconds)
+  local client, deadline = cluster.client, prompt.clock() + seconds
+  repeat
+    local _, address = client:leader { timeout = STATUS_S }
+    local status = address
+      and client:rpc("status", nil, { address = address, timeout = STATUS_S })
+    if status and status.applied_index >= index then return status.app.index end
+    cluster.sleep(POLL_S)
+  until prompt.clock() > deadline
+end
+
+-- Returns an error if the app may have been replaced between the preview and the entry at `index`,
+-- or has been since then. A batch itself only notices a new `version`, although a deploy can rename
+-- a column without one.
+local function find_deploy(cluster, preview, index, seconds)
+  local latest = app_index(cluster, index, seconds)
+  if not latest then
+    return errors.new(
+      "unavailable",
+      "no leader confirms that the app is still that of the preview"
+    )
+  end
+  if latest <= preview.index then return nil end
+
+  local now = send(cluster, { code = "", dry_run = true }, seconds) or preview
+  if now.epoch ~= preview.epoch then
+    return errors.new("data_replaced", "a restore or an import has come after the preview")
+  end
+  local text = ("a deploy or a rollback at index %d has come after the preview"):format(latest)
+  if now.version ~= preview.version then
+    text = ("%s, and the app's version has gone from %d to %d"):format(
+      text,
+      preview.version,
+      now.version
+    )
+  end
+  return errors.new("app_changed", text .. ". Check that the code suits the new app")
+end
+
+-- Names a batch with its rows or items, which follow the path `after` and end with `last`.
+local function batch_text(request, after, last)
+  return ("%d (from %s to %s)"):format(
+    request.batch,
+    after and "after " .. place_text(request.each, after) or "the beginning",
+    last and place_text(request.each, last) or "the end"
+  )
+end
+
+local function run_batches(cluster, request, preview, seconds)
   local sum = { applied = true, batches = 0, total_rows = 0, total_keys = 0 }
+  local after = request.batch > 1 and preview.progress.position or nil
+  local function stop(err)
+    advise_on_batches(cluster, err, request, seconds)
+    error(err, 0)
+  end
+
+  -- The user may have taken a long time to confirm.
+  local early = find_deploy(cluster, preview, preview.index, seconds)
+  if early then fail(early.code, "nothing was changed: %s", early.message) end
+
   -- The progress is shown with --json too, because an interrupted run needs it.
   io.stderr:write "if this is interrupted, continue with --resume\n"
   repeat
     local report, err = send(cluster, request, seconds)
-    if err then advise_on_batches(err, request) end
-    must(report, err)
+    if err then stop(err) end
     sum.batches, sum.index = sum.batches + 1, report.index
     sum.total_rows = sum.total_rows + report.total_rows
     sum.total_keys = sum.total_keys + report.total_keys
+
     local lines, position = lines_of_code(report), report.position
     local reached = position and ", up to " .. place_text(request.each, position) or ""
     add(lines, "batch " .. request.batch, totals_text(report) .. reached)
     io.stderr:write(table.concat(lines, "\n"), "\n")
+
+    err = find_deploy(cluster, preview, report.index, seconds)
+    if err and err.code ~= "data_replaced" then
+      local text =
+        "%s. Batch %s may have run under another app, and is not repeated: check its data"
+      err.message = text:format(err.message, batch_text(request, after, position))
+    end
+    if err and not position then fail(err.code, "%s. That was the last batch", err.message) end
     request.batch, request.fingerprint, request.replaces = request.batch + 1, nil, nil
+    if err then stop(err) end
+    after = position
   until not position
   return sum, "applied: " .. totals_text(sum)
 end
@@ -305,6 +400,13 @@ local function check_options(code, options)
     fail("usage", "give either --resume or --restart")
   elseif (options.restart or options.batch_size) and not (options.each or options.resume) then
     fail("usage", "--restart and --batch-size need --each")
+  elseif options.stable_keys and not (options.each or options.resume) then
+    fail("usage", "--stable-keys needs --each")
+  elseif options.abandon and (options.max_rows or options.max_keys or options.skip_compare) then
+    fail(
+      "usage",
+      "--abandon changes no data: leave out --max-rows, --max-keys and --skip-compare"
+    )
   end
 end
 
@@ -344,7 +446,7 @@ function M.run(cluster, code, options)
   if request.each then
     local text = "this is one batch of %s, and later ones are neither previewed nor compared"
     cluster:confirm(text:format(request.each))
-    return run_batches(cluster, request, seconds)
+    return run_batches(cluster, request, preview, seconds)
   end
   request.max_rows = options.max_rows or preview.total_rows
   request.max_keys = options.max_keys or preview.total_keys

@@ -186,6 +186,8 @@ describe("moonclave exec --each", function()
       "orders[1]"
     )
     has(must("exec", "--abandon", "--dry-run"), "would abandon")
+    has(expect.exit(2, run("exec", "--abandon", "--max-rows=1")), "leave out --max-rows")
+    has(expect.exit(2, exec("return", "--stable-keys")), "--stable-keys needs --each")
     must("export", path "rows", "--table=orders")
     has(
       expect.exit(1, run("import", path "rows", "--mode=replace", "--yes")),
@@ -270,6 +272,53 @@ describe("moonclave exec --each", function()
       assert.same({ calls = 40, sum = 820 }, query "all")
     end
   )
+
+  -- Deploys the app with a rename, which needs no new version.
+  local function deploy_renamed(old, new, source)
+    local renamed = (source or FSM):gsub(old, new)
+    shell.write(path "app/fsm.lua", renamed)
+    must("deploy", path "app", "--yes", "--force")
+  end
+
+  cluster.it(
+    "stops at a deploy that keeps the version, and names the doubtful batch",
+    function()
+      start(1, 40)
+      local code = "if row.rank then " .. UPDATE .. "end"
+      local running <close> = launch(code, "--batch-size=1")
+      assert(running:read(2))
+      deploy_renamed(
+        'rank = "integer" },%s*indexes = { by_rank = { "rank" }',
+        'place = { type = "integer", renamed_from = "rank" } }, indexes = { by_rank = { "place" }'
+      )
+      local text = expect.exit(1, running:finish())
+      has(text, "a deploy or a rollback at index", "continue with --resume")
+      local batch = tonumber(text:match "Batch (%d+) ")
+      has(text, ("(from after orders[%d] to orders[%d])"):format(batch - 1, batch))
+      assert.is_true(query "all".calls >= batch - 1)
+      has(expect.exit(0, exec(UPDATE, "--resume")), ("applied: %d rows"):format(40 - batch))
+    end
+  )
+
+  cluster.it("does not advise --resume after its table has been renamed", function()
+    start(1, 40)
+    local running <close> = launch(COUNT, "--batch-size=1")
+    assert(running:read(2))
+    deploy_renamed(
+      "orders = {",
+      'sales = { renamed_from = "orders",',
+      (FSM:gsub("FROM orders", "FROM sales"))
+    )
+    for _, text in ipairs {
+      expect.exit(1, running:finish()),
+      (expect.exit(1, exec(COUNT, "--resume"))),
+    } do
+      has(text, "cannot be resumed", "use --restart")
+      assert.not_matches("applied: continue with --resume", text, 1, true)
+    end
+    has(expect.exit(1, exec(COUNT, "--resume", "--each=sales")), "use --restart")
+    expect.exit(0, exec(COUNT, "--restart", "--each=sales"))
+  end)
 
   cluster.it("can only abandon the unfinished run in the backup of 1.0.0-rc1 #extra", function()
     local kept <close> = releases.unpack(releases.open(releases.FOLDER .. "/1.0.0-rc1"))
