@@ -482,6 +482,21 @@ function cluster:move(...)
   end
 end
 
+-- Returns the words without each --NAME=VALUE that a later word overrides, because a node rejects a
+-- flag that has two values. Flags that take a list add up instead.
+local function without_overridden(words)
+  local is_list =
+    { peers = true, join = true, label = true, http_origins = true, trusted_proxies = true }
+  local kept, is_set = {}, {}
+  for i = #words, 1, -1 do
+    local name = (words[i]:match "^%-%-([^=]+)" or ""):gsub("-", "_")
+    local is_overridden = is_set[name] and not is_list[name] and words[i]:find "^%-%-[^=]+="
+    if not is_overridden then table.insert(kept, 1, words[i]) end
+    is_set[name] = true
+  end
+  return kept
+end
+
 function cluster:arguments(name, extra)
   local node = self.nodes[name]
   local arguments = { "start" }
@@ -509,7 +524,7 @@ function cluster:arguments(name, extra)
       arguments[#arguments + 1] = flag
     end
   end
-  return arguments
+  return without_overridden(arguments)
 end
 
 -- Starts the named nodes (default: all), without waiting.

@@ -173,6 +173,7 @@ with --unfollow.
     { "unfollow", "tell the nodes that the stopped archiver will not return" },
     { "without-rows", "leave out the rows of the SQL tables; works even if they are damaged" },
   },
+  excludes = { unfollow = "consistency history without-rows" },
   check = function(options)
     local path = options[1]
     if options.follow then return check_follow(options) end

@@ -138,6 +138,7 @@ end
 
 -- Splits each "NAME=VALUE" of the command line into { name, value }.
 local function check_set(options)
+  local texts = {}
   for i = 2, #options do
     local name, text = options[i]:match "^([^=]+)=(.+)$"
     if not name then
@@ -146,7 +147,11 @@ local function check_set(options)
         options[i]
       )
     end
-    options[i] = { (name:gsub("-", "_")), text }
+    name = name:gsub("-", "_")
+    if (texts[name] or text) ~= text then
+      flags.usage("%s is given twice, with different values: give one", name)
+    end
+    options[i], texts[name] = { name, text }, text
   end
 end
 
@@ -223,6 +228,10 @@ config file and the flags of `start` accept the same.
     end
     if action ~= "list" and not options[2] then
       flags.usage "name the settings: config get NAME ..., config set NAME=VALUE ..."
+    end
+    if options.changed and action ~= "list" then flags.usage "--changed goes with list" end
+    if options.experimental and action ~= "set" then
+      flags.usage "--experimental goes with set"
     end
     if action == "set" then check_set(options) end
   end,

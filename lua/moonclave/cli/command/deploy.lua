@@ -545,6 +545,7 @@ is never applied twice.
     },
     { "yes", "do not ask for confirmation" },
   },
+  excludes = { first = "keep-data shorten-retention skip-dry-run" },
   check = function(options)
     if not options[1] then
       flags.usage "which app? `moonclave deploy APP`, a folder with an fsm.lua or a .lua file"

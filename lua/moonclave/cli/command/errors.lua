@@ -77,6 +77,7 @@ You need the role `operate`. The exit code is 1 if a node did not answer.
       default = 10,
     },
   },
+  excludes = { json = "limit" },
   run = function(options, cluster)
     local report = cluster:rpc "cluster/errors"
     return report, report_text(report, options.limit), report.unanswered[1] and 1 or 0

@@ -68,9 +68,9 @@ exec.
     if options.once and options.new then
       flags.usage "--once prints old events, --new only new ones: give one of them"
     end
-    local known = table.concat(program.event_types(), " ") .. " "
+    local known = " " .. table.concat(program.event_types(), " ") .. " "
     for name in (options.type or ""):gmatch "[^,]+" do
-      if not known:find(name .. " ", 1, true) then
+      if not known:find(" " .. name .. " ", 1, true) then
         flags.usage(
           '--type %s: there is no type "%s": `%s help events` lists them',
           options.type,

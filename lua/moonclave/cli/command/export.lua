@@ -127,6 +127,8 @@ such data back.
     },
     { "without-rows", "leave out the rows of the SQL tables; works even if they are damaged" },
   },
+  excludes = { backup = "consistency" },
+  requires = { ["ignore-hashes"] = "to" },
   check = function(options)
     offline.check(options)
     local path = options[1] or "-"

@@ -222,6 +222,8 @@ work up for good, and ends a repeating timer if the app no longer has its comman
     },
     { "yes", "do not ask for confirmation" },
   },
+  excludes = { retry = "after limit", dismiss = "after limit" },
+  requires = { limit = "KIND" },
   check = function(options)
     local changes = options.retry or options.dismiss
     if options.retry and options.dismiss then

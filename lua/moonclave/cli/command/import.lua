@@ -415,6 +415,7 @@ This needs the role `admin`.
     },
     { "yes", "do not ask for confirmation" },
   },
+  excludes = { abandon = "from mode without-expiries without-modules without-timers" },
   check = function(options)
     if options.abandon then
       if options[1] or options.table or options.dry_run then

@@ -11,6 +11,9 @@
 --   arguments           the names of the arguments, in order; a last name like "ID..." may repeat
 --   needs               how many arguments are required
 --   flags               a list of flags, as ../shell/flags.lua describes them
+--   excludes            for a flag, the flags and arguments that it would make pointless, and that
+--                       are therefore rejected with it: { revoke = "days name role" }
+--   requires            for a flag, the flag or argument without which it has no effect
 --   unstable            true if any release may change the command, which its help then says
 --   settings            true if each setting of a node is a flag as well
 --   connects            true if the command talks to a cluster, which adds the flags --addr, --json

@@ -46,6 +46,7 @@ an empty value to keep no history. Set NO_COLOR to turn colours off.
     { "app", hidden = true, value = "FOLDER" },
     { "nodes", hidden = true, value = "FOLDER" },
   },
+  excludes = { addr = "ADDR" },
   run = function(options)
     options.address, options.expressions = options[1] or options.addr, options.eval
     return nil, nil, 0, { repl = options }

@@ -588,6 +588,12 @@ The exit code is 70 if a file is damaged.
     { "without-rows", "leave the SQL tables empty; FILE need not have their rows" },
     { "yes", "do not ask for confirmation" },
   },
+  excludes = {
+    abort = "app force ignore-hashes output settings tables to verify via without-rows",
+    output = "settings",
+    verify = "dry-run force settings",
+  },
+  requires = { ["ignore-hashes"] = "to" },
   check = function(options)
     local path = options[1]
     if options.abort and path then flags.usage "--abort takes no FILE" end
@@ -602,6 +608,9 @@ The exit code is 70 if a file is damaged.
     end
     if options.tables then backups.check_is_new("tables", options.tables) end
     if not is_archive then return check_backup(options, path) end
+    if options.verify and options.without_rows then
+      flags.usage "--verify checks all of an archive, so it takes no --without-rows"
+    end
     if options.to or not options.verify then offline.check_moment(options, path) end
   end,
   run = function(options, cluster)

@@ -95,6 +95,7 @@ an invalid command line.
     { "replay", "with --seed: repeat a printed failure", value = "TEXT" },
     { "json", "one JSON object" },
   },
+  excludes = { replay = "minutes seeds" },
   run = function(options)
     options.app = options[1]
     options.app_config = start.read_app_config(options.config)

@@ -70,6 +70,8 @@ instead. It then needs no running node, but enough free space in TMPDIR for a co
     offline.IGNORE_HASHES,
     files.VIA,
   },
+  excludes = { backup = "consistency" },
+  requires = { ["ignore-hashes"] = "to", consistency = "STATEMENT" },
   check = function(options)
     if options[1] == "" then flags.usage "the statement is empty" end
     offline.check(options)

@@ -310,6 +310,7 @@ end
 function start.run(options)
   local file = start.read_config(options)
   local given = options.settings
+  if options.http then file.http_port = nil end
   for name in pairs(options.defaults) do
     file.settings[name] = nil
   end
@@ -327,6 +328,13 @@ function start.run(options)
   options.secret_file = options.secret_file or os.getenv "MOONCLAVE_SECRET_FILE"
   if options.http_port and not options.http then
     options.http = options.addr:match "^(.*:)" .. options.http_port
+  end
+  if options.http_port and tonumber(options.http:match "%d+$") ~= options.http_port then
+    usage(
+      "--http %s has another port than --http-port %d: give one of them",
+      options.http,
+      options.http_port
+    )
   end
   if (options.tls_cert == nil) ~= (options.tls_key == nil) then
     usage "--tls-cert and --tls-key go together"

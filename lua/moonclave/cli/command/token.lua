@@ -41,6 +41,7 @@ does not confirm this within 5 seconds, the exit code is 1.
       default = "read",
     },
   },
+  excludes = { revoke = "days name role" },
   check = function(options)
     if options.revoke then return nil end
     local path = credentials.secret_file

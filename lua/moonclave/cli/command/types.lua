@@ -1,4 +1,5 @@
 local config = require "moonclave.cli.shell.config"
+local flags = require "moonclave.cli.shell.flags"
 local start = require "moonclave.cli.command.start"
 
 return {
@@ -34,6 +35,7 @@ SQL rows. It also creates .luarc.json, unless that exists.
   },
   run = function(options)
     if options.language == "lua" then
+      if options.config then flags.usage "--config cannot be used with --language lua" end
       require "moonclave.cli.types.editor".write(options[1])
       return nil, ("wrote %s/.types/"):format(options[1])
     end

@@ -1,7 +1,7 @@
 -- Parses a command line by the command's table of flags: --name VALUE or --name=VALUE. Names may
--- have `_` for `-`. `--` ends the flags. Everything else is an argument. If a flag is repeated,
--- the last value counts, except that lists are joined: those whose `value` has a comma, as "A,B,C".
--- A later --addr does replace an earlier one, which may belong to another cluster.
+-- have `_` for `-`. `--` ends the flags. Everything else is an argument. A flag that is repeated
+-- with another value is an error, except that lists are joined: those whose `value` has a comma, as
+-- "A,B,C". Two values of --addr are not joined, because they may belong to different clusters.
 --
 -- A flag is either a boolean, or takes a string as its value:
 --   { "force", "what it does" }
@@ -127,6 +127,15 @@ local function value_of(row, text)
   return number
 end
 
+local function reject_repeated(flag)
+  usage(
+    "--%s is given twice, with different values: %s",
+    dashed(flag),
+    flag == "addr" and "separate the addresses of one cluster by commas"
+      or "give one, or run the command once for each"
+  )
+end
+
 -- Sets one flag in the options. `text` is its value, or nil if none was given. Settings go into
 -- options.settings. Those that are set to "default" go into the set options.defaults, because a
 -- default may depend on the node's memory.
@@ -141,6 +150,10 @@ function M.set(name, command, options, flag, text)
     local value, problem = program.setting(flag, text)
     if not value then usage("%s", problem) end
     local key = flag:gsub("-", "_")
+    local earlier = options.defaults[key] and "default" or options.settings[key]
+    if earlier and earlier ~= (text == "default" and text or value) then
+      reject_repeated(flag)
+    end
     options.settings[key], options.defaults[key] =
       text ~= "default" and value or nil, text == "default" or nil
     return
@@ -151,6 +164,8 @@ function M.set(name, command, options, flag, text)
     table.insert(options[key], value)
   elseif options[key] and row.value and row.value:find "," and key ~= "addr" then
     options[key] = options[key] .. "," .. value
+  elseif options[key] ~= nil and options[key] ~= value then
+    reject_repeated(flag)
   else
     options[key] = value
   end
@@ -209,6 +224,28 @@ local function read_config(options)
     options.addr or address, options.secret_file or file["secret-file"]
 end
 
+-- Raises an error if the options break the command's `excludes` or `requires`. It runs before the
+-- defaults are filled in.
+local function check_combinations(command, options)
+  local positions = {}
+  for i, argument in ipairs(command.arguments or {}) do
+    positions[argument] = i
+  end
+  local function is_given(name) return options[positions[name] or name:gsub("-", "_")] end
+  local function shown(name) return positions[name] and name or "--" .. name end
+
+  for _, row in ipairs(command.flags or {}) do
+    local flag = row[1]
+    if is_given(flag) then
+      for other in ((command.excludes or {})[flag] or ""):gmatch "%S+" do
+        if is_given(other) then usage("%s cannot be used with --%s", shown(other), flag) end
+      end
+      local needed = (command.requires or {})[flag]
+      if needed and not is_given(needed) then usage("--%s needs %s", flag, shown(needed)) end
+    end
+  end
+end
+
 -- Parses `words`, which is everything after the command's name. Returns the options: flags by name,
 -- with `_` for `-`, and arguments by number.
 function M.parse(name, command, words)
@@ -246,6 +283,7 @@ function M.parse(name, command, words)
     end
     at = at + 1
   end
+  check_combinations(command, options)
   if options.config and find(command, "config") == M.CONFIG then read_config(options) end
   for _, row in ipairs(command.flags or {}) do
     local key = row[1]:gsub("-", "_")

@@ -8,6 +8,15 @@ local LABELS_MAX = 16
 local BYTES_MAX = 127
 local RESERVED = "^moonclave%."
 
+-- Adds a label to a map. An empty text gives null.
+local function add(labels, name, text)
+  local value = text ~= "" and text or moonclave.null
+  if labels[name] ~= nil and labels[name] ~= value then
+    fail("usage", "the label %s is given twice, with different values: give one", name)
+  end
+  labels[name] = value
+end
+
 -- Returns the value "zone=a,rack=7" of a flag as a map, and an empty map for nil. NAME= gives
 -- null, which removes the label.
 function M.read(flag, text)
@@ -29,7 +38,7 @@ function M.read(flag, text)
     elseif name:find(RESERVED) then
       fail("usage", "%s %s: names that begin with moonclave. are reserved", flag, pair)
     end
-    labels[name] = value ~= "" and value or moonclave.null
+    add(labels, name, value)
   end
   return labels
 end
@@ -42,7 +51,7 @@ function M.change(pairs_given)
     if not name then
       fail("usage", '"%s" is not NAME=TEXT, nor NAME= to remove a label', pair)
     end
-    labels[name] = value ~= "" and value or moonclave.null
+    add(labels, name, value)
   end
   return labels
 end

@@ -855,6 +855,7 @@ examples. --query also works on a backup that has no history.
     { "json", "one JSON object a line" },
     files.VIA,
   },
+  requires = { via = "DATA" },
   check = check,
   run = replay,
 }

@@ -537,6 +537,7 @@ for an invalid command line.
     { "json", "one JSON object" },
     { "rows", "compare the SQL tables of the running members" },
   },
+  excludes = { rows = "alone peers", alone = "peers" },
   check = function(options)
     if options.rows and options[1] then flags.usage "--rows takes no DATA" end
     if not options.rows and not options[1] then

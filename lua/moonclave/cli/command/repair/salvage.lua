@@ -465,6 +465,7 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
     { "json", "print the result as JSON; needs --yes if rows are lost" },
     { "yes", "do not ask for confirmation" },
   },
+  excludes = { output = "force" },
   run = function(options)
     local terminal, paths, notes = terminals.alone(options), { options[1] }, {}
     terminal.yes = options.yes
