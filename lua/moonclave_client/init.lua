@@ -83,8 +83,12 @@ local OPTIONS = {
 }
 
 -- Returns an error message if the options are invalid, or nil. `known` names the allowed options.
-local function wrong_option(options, known)
+-- `surplus` is the next argument, which may be a further result of a nested call, such as an error.
+local function wrong_option(options, known, surplus)
   if type(options) ~= "table" then return "the options must be a table" end
+  if type(surplus) == "table" and next(surplus) ~= nil and surplus.code == nil then
+    return "the options must be one table: merge the second table into the first"
+  end
   for name, value in pairs(options) do
     if not OPTIONS[name] or not known:find(name, 1, true) then
       return ("there is no option %s: the options are %s"):format(tostring(name), known)
@@ -96,14 +100,14 @@ local function wrong_option(options, known)
 end
 
 -- Checks the arguments of a method, and returns the call that retry.lua sends.
-local function new_call(self, kind, name, arguments, options, known)
+local function new_call(self, kind, name, arguments, options, known, surplus)
   if getmetatable(self) ~= client then
     error("call the client's methods with a colon: client:query(...)", 3)
   end
   if type(name) ~= "string" or name == "" then
     error(("the name of the %s must be a string"):format(kind), 3)
   end
-  local wrong = wrong_option(options, known)
+  local wrong = wrong_option(options, known, surplus)
   if wrong then error(wrong, 3) end
   local fine, call = pcall(retry.call, kind, name, arguments)
   if not fine then error(call, 3) end
@@ -179,8 +183,8 @@ end
 ---  ca_file: the certificates to trust for https; by default those of the system
 ---  log: receives the problems that the client handles by itself; by default they go to stderr
 ---@return moonclave_client
-function M.connect(options)
-  local wrong = wrong_option(options, "addresses, token, timeout, ca_file, log")
+function M.connect(options, surplus)
+  local wrong = wrong_option(options, "addresses, token, timeout, ca_file, log", surplus)
     or not options.addresses and "the option addresses is missing"
   if wrong then error(wrong, 2) end
   local given = options.token or os.getenv "MOONCLAVE_TOKEN"
@@ -222,9 +226,9 @@ end
 ---@return any result      `null` if the command has returned nothing; nil after an error
 ---@return table? err has `code`, `message`, and the app's own fields. With `outcome_unknown`, the
 ---  command may have been applied: send it again with `err.key` to learn its outcome
-function client:command(name, arguments, options)
+function client:command(name, arguments, options, surplus)
   options = options or {}
-  local call = new_call(self, "command", name, arguments, options, "timeout, key")
+  local call = new_call(self, "command", name, arguments, options, "timeout, key", surplus)
   call.key = options.key or new_key()
   call.once = "idempotency-key: " .. call.key .. "\r\n"
   local result, err = retry.ask(self, call, options.timeout or self.timeout)
@@ -238,9 +242,10 @@ end
 ---@param options? { timeout?: number, consistency?: "linearizable"|"lease"|"stale" }
 ---@return any result      may be nil without an error
 ---@return table? err
-function client:query(name, arguments, options)
+function client:query(name, arguments, options, surplus)
   options = options or {}
-  local call = new_call(self, "query", name, arguments, options, "timeout, consistency")
+  local call =
+    new_call(self, "query", name, arguments, options, "timeout, consistency", surplus)
   return outcome(self, retry.ask(self, call, options.timeout or self.timeout))
 end
 
@@ -257,9 +262,10 @@ end
 ---@param options? { timeout?: number, consistency?: string } timeout: the loop ends after so long
 ---  without a new result
 ---@return fun(): any, table?
-function client:live(name, arguments, options)
+function client:live(name, arguments, options, surplus)
   options = options or {}
-  local call = new_call(self, "query", name, arguments, options, "timeout, consistency")
+  local call =
+    new_call(self, "query", name, arguments, options, "timeout, consistency", surplus)
   return follow.live(self, call, options.timeout or math.huge)
 end
 
@@ -274,9 +280,9 @@ end
 ---@param options? { cursor?: string, timeout?: number } cursor: that of the last row that was
 ---  handled. timeout: the loop ends after so long without a new row
 ---@return fun(): table, string
-function client:feed(name, arguments, options)
+function client:feed(name, arguments, options, surplus)
   options = options or {}
-  new_call(self, "query", name, arguments, options, "cursor, timeout")
+  new_call(self, "query", name, arguments, options, "cursor, timeout", surplus)
   return follow.feed(
     self,
     name,
@@ -296,9 +302,9 @@ end
 ---  on_lost: called once, with an error, if the lock is lost
 ---@return moonclave_client.lock? lock
 ---@return table? err
-function client:lock(name, options)
+function client:lock(name, options, surplus)
   options = options or {}
-  new_call(self, "lock", name, nil, options, "ttl, wait, owner, module, on_lost")
+  new_call(self, "lock", name, nil, options, "ttl, wait, owner, module, on_lost", surplus)
   return outcome(self, acquire_lock(self, name, options, new_key()))
 end
 
@@ -310,9 +316,9 @@ end
 ---  on_lost: called once, with an error, if the lease is lost, but not for a mere outage
 ---@return moonclave_client.lease? lease
 ---@return table? err
-function client:lease(options)
+function client:lease(options, surplus)
   options = options or {}
-  new_call(self, "command", "grant", nil, options, "ttl, values, module, on_lost")
+  new_call(self, "command", "grant", nil, options, "ttl, values, module, on_lost", surplus)
   return outcome(self, take_lease(self, options, new_key()))
 end
 
@@ -326,9 +332,9 @@ end
 ---  lease: the length of leases in seconds; by default the action's lease_ms
 ---  grace: seconds for which actions may continue after worker:stop(); by default 10
 ---@return moonclave_client.worker
-function client:worker(actions, options)
+function client:worker(actions, options, surplus)
   options = options or {}
-  local wrong = wrong_option(options, "module, concurrency, lease, grace")
+  local wrong = wrong_option(options, "module, concurrency, lease, grace", surplus)
   if wrong then error(wrong, 2) end
   local is_valid = type(actions) == "table" and next(actions)
   for name, action in pairs(is_valid and actions or {}) do

@@ -12,6 +12,7 @@ local live = require "moonclave.worker.live_iterator"
 local credentials = require "moonclave.client.credentials"
 local sessions = require "moonclave.client.session"
 local waiters = require "moonclave.client.waiters"
+local surplus = require "moonclave.worker.surplus"
 
 -- How often the client refreshes the member list, along with other requests.
 local REFRESH_S = 5.0
@@ -205,8 +206,9 @@ end
 ---@return any result The value that the command returned, or nil after an error.
 ---@return moonclave.client.error? err The rejection or error, if any. After "timeout", the command
 ---  may or may not have been applied.
-function client:command(name, arguments, options)
+function client:command(name, arguments, options, extra)
   check.open(self)
+  surplus.check("command", extra)
   check.name("command", name)
   options = check.options("command", options, check.COMMAND)
   local packed = check.pack("command", arguments)
@@ -233,8 +235,9 @@ end
 ---@param options? moonclave.client.query_options The timeout, consistency and other options.
 ---@return any result The value that the query returned. It can be nil even if there is no error.
 ---@return moonclave.client.error? err The rejection or error, if any.
-function client:query(name, arguments, options)
+function client:query(name, arguments, options, extra)
   check.open(self)
+  surplus.check("query", extra)
   check.name("query", name)
   options = check.options("query", options, check.QUERY)
   local packed = check.pack("query", arguments)
@@ -265,8 +268,9 @@ end
 ---@param options? moonclave.client.query_options With `timeout`, the loop ends after that many
 ---  seconds without a new result.
 ---@return fun(): any, moonclave.client.error?
-function client:live(name, arguments, options)
+function client:live(name, arguments, options, extra)
   check.open(self)
+  surplus.check("live", extra)
   check.name("live", name)
   options = check.options("live", options, check.QUERY)
   local packed = check.pack("live", arguments)
@@ -306,8 +310,9 @@ local READ_ONLY = {
 ---@param options? moonclave.client.rpc_options The timeout, and the node to ask.
 ---@return any result The result of the method.
 ---@return moonclave.client.error? err The error, if the request failed.
-function client:rpc(method, params, options)
+function client:rpc(method, params, options, extra)
   check.open(self)
+  surplus.check("rpc", extra)
   check.name("rpc", method)
   options = check.options("rpc", options, check.RPC)
   local packed = params == nil and NO_PARAMS or check.pack("rpc", params)
@@ -364,8 +369,9 @@ end
 ---@param options? moonclave.client.rpc_options The timeout, and the node to ask.
 ---@return any result The result of the operation.
 ---@return moonclave.client.error? err The error, if the operation was rejected or timed out.
-function client:admin(action, arguments, options)
+function client:admin(action, arguments, options, extra)
   check.open(self)
+  surplus.check("admin", extra)
   check.name("admin", action)
   options = check.options("admin", options, check.RPC)
   local packed = arguments == nil and NO_ARGUMENTS or check.pack("admin", arguments)
@@ -434,7 +440,8 @@ end
 ---@param options moonclave.client.connect_options The addresses of the nodes, and the credentials.
 ---@return moonclave.client? client The connected client, or nil after an error.
 ---@return moonclave.client.error? err The reason why the client could not connect.
-function client.connect(options)
+function client.connect(options, extra)
+  surplus.check("connect", extra)
   options = check.connect(options)
   local self = setmetatable({
     connections = {},

@@ -66,10 +66,28 @@ const pathOf = (kind, name) => `/v1/${kind}/${encodeURIComponent(name)}`;
 // randomUUID is faster, but a page without HTTPS does not have it.
 const randomText = () => crypto.randomUUID?.() ?? crypto.getRandomValues(new Uint32Array(4)).join("-");
 
-// Returns the options. A misspelled `key` or `onLost` would otherwise go unnoticed until a failure.
-function checked(options, ...known) {
-  const wrong = Object.keys(options).find(name => !known.includes(name));
-  if (wrong) throw new TypeError(`there is no option ${wrong}: the options are ${known.join(", ")}`);
+// The options whose wrong values would have no effect, or only a late one. A number may be a string of digits.
+const FUNCTION = ["a function", value => typeof value === "function"];
+const SECONDS = ["a number of seconds", value => typeof value !== "boolean" && !Number.isNaN(Number(value))];
+const OPTION_TYPES = {
+  fetch: FUNCTION, log: FUNCTION, onLost: FUNCTION, onStatus: FUNCTION,
+  grace: SECONDS, lease: SECONDS, ttl: SECONDS, wait: SECONDS,
+  cookies: ["true or false", value => value === true],
+};
+
+// Takes the last arguments of a function, and returns its options. A misspelled `key` or `onLost` would otherwise go
+// unnoticed until a failure.
+function checked(rest, ...known) {
+  const [options = {}, surplus] = rest;
+  // An AbortController serves as options, because it has a `signal`.
+  if (!["Object", "AbortController"].includes(kindOf(options)) || kindOf(surplus) === "Object") {
+    throw new TypeError(`the options must be one object, with any of ${known.join(", ")}`);
+  }
+  for (const [name, value] of Object.entries(options)) {
+    if (!known.includes(name)) throw new TypeError(`there is no option ${name}: the options are ${known.join(", ")}`);
+    const [description, isValid] = OPTION_TYPES[name] ?? [];
+    if (value && isValid && !isValid(value)) throw new TypeError(`the option ${name} must be ${description}`);
+  }
   return options;
 }
 
@@ -368,10 +386,9 @@ class ClusterNode {
 // ---- the client ----
 
 /** @type {(options?: import("./client.js").Options) => import("./client.js").Client} */
-export function connect(settings = {}) {
-  checked(settings, "addresses", "token", "cookies", "timeout", "onStatus", "log", "fetch");
+export function connect(...rest) {
+  const settings = checked(rest, "addresses", "token", "cookies", "timeout", "onStatus", "log", "fetch");
   const { addresses, cookies = false, timeout = 30, onStatus, log = console.error } = settings;
-  if (settings.fetch && typeof settings.fetch !== "function") throw new TypeError("fetch must be a function");
   const token = settings.token ?? globalThis.process?.env?.MOONCLAVE_TOKEN;
   if (!addresses && !globalThis.origin) throw new TypeError("outside a browser, connect needs addresses");
   const urls = [addresses ?? (import.meta.url.startsWith("http") ? new URL("..", import.meta.url).href : origin)].flat()
@@ -612,20 +629,23 @@ export function connect(settings = {}) {
 
   const core = { ask, command, poll, log, timeout, closed: closing.signal, leaseGroups: new Map() };
   return {
-    command: async (name, args, options = {}) => command(name, args, checked(options, "key", "timeout", "signal")),
-    async query(name, args, options = {}) {
-      checked(options, "consistency", "timeout", "signal");
+    command: async (name, args, ...rest) => command(name, args, checked(rest, "key", "timeout", "signal")),
+    async query(name, args, ...rest) {
+      const options = checked(rest, "consistency", "timeout", "signal");
       const parameters = options.consistency && "&consistency=" + encodeURIComponent(options.consistency);
       return ask({ path: pathOf("query", name), parameters }, args, options);
     },
-    feed: (name, args, options = {}) => feed(core, name, args, checked(options, "cursor", "signal")),
-    lock: (name, options = {}) => lock(core, name, options),
-    lease: (options = {}) => lease(core, options),
-    worker: (actions, options = {}) =>
-      new Worker(core, actions, checked(options, "module", "concurrency", "lease", "grace")),
-    live(name, args, onResult, onError = console.error) {
+    feed: (name, args, ...rest) => feed(core, name, args, checked(rest, "cursor", "signal")),
+    lock: async (name, ...rest) =>
+      lock(core, name, checked(rest, "ttl", "wait", "owner", "module", "signal", "onLost")),
+    lease: async (...rest) => lease(core, checked(rest, "ttl", "values", "module", "signal", "onLost")),
+    worker: (actions, ...rest) => new Worker(core, actions, checked(rest, "module", "concurrency", "lease", "grace")),
+    live(name, args, onResult, onError = console.error, surplus = undefined) {
       if (typeof name !== "string" || typeof onResult !== "function") {
         throw new TypeError("live takes a name, arguments, and a function for the results");
+      }
+      if (onError && typeof onError !== "function" || kindOf(surplus) === "Object") {
+        throw new TypeError("live has no options: its last argument is a function for the errors");
       }
       closing.signal.throwIfAborted();
       const request = { query: name, arguments: parse(stringify(args ?? {})) };
@@ -873,7 +893,6 @@ function release({ ask }, module, args, ttl) {
 }
 
 async function lease(core, options) {
-  checked(options, "ttl", "values", "module", "signal", "onLost");
   const { ttl = 10, values, module = "leases", signal, onLost } = options;
   const ttlMs = Math.ceil(ttl * 1000), age = stopwatch();
   const { id } = await core.command(module + ".grant", { ttl_ms: ttlMs, values }, { signal, urgentMs: ttlMs });
@@ -904,7 +923,6 @@ async function lease(core, options) {
 }
 
 async function lock(core, name, options) {
-  checked(options, "ttl", "wait", "owner", "module", "signal", "onLost");
   const { ttl = 10, wait = Infinity, owner = "client", module = "locks", signal, onLost } = options;
   // The owner is unique, because the module would let two programs with the same owner both hold the lock.
   const args = { name, owner: `${owner}/${randomText()}`, ttl_ms: Math.ceil(ttl * 1000) };

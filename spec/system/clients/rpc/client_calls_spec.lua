@@ -427,6 +427,10 @@ describe("misuse of the client", function()
         function() client:query("get", {}, { consistency = "strong" }) end
       )
       raises(
+        "command takes one table of options",
+        function() client:command("add", {}, {}, { key = "a" }) end
+      )
+      raises(
         "command: options must be a table, not a number",
         function() client:command("add", {}, 5) end
       )

@@ -121,6 +121,23 @@ test("calls commands and queries as its user, and throws rejections", async t =>
   await assert.rejects(app.query("me", {}, { signal: AbortSignal.abort() }), { name: "AbortError" });
 });
 
+test("rejects options that would have no effect", async t => {
+  const app = client(t), ignore = () => {};
+  for (const [misuse, message] of [
+    [() => app.lock("a", 60), /must be one object, with any of ttl, /],
+    [() => app.lease(60), /must be one object/],
+    [() => app.worker({ ignore }, 4), /must be one object/],
+    [() => app.query("me", {}, AbortSignal.abort()), /must be one object/],
+    [() => app.command("caller", {}, {}, { key: "a" }), /must be one object/],
+    [() => connect({ addresses }, { token: "ann" }), /must be one object/],
+    [() => connect({ addresses, cookies: "false" }), /cookies must be true or false/],
+    [() => app.lock("a", { wait: "5s" }), /wait must be a number of seconds/],
+    [() => app.lock("a", { onLost: "exit" }), /onLost must be a function/],
+    [() => app.live("me", {}, ignore, { consistency: "stale" }), /live has no options/],
+  ]) await assert.rejects(async () => misuse(), { name: "TypeError", message });
+  connect({ addresses, timeout: "5", onStatus: undefined, log: null, cookies: false }, 0).close();
+});
+
 test("keeps large integers exact", async t => {
   const value = { big: 2n ** 62n + 1n, low: -(2n ** 60n), small: 7, float: 0.12345678901234567, text: "9".repeat(20) };
   assert.deepEqual(await client(t).query("echo", value), value);

@@ -1,6 +1,7 @@
 """The public interface. Times are in seconds, and arguments and results are JSON values."""
 from __future__ import annotations
 
+import inspect
 import logging
 import math
 import os
@@ -16,6 +17,12 @@ from ._transport import Credentials, Transport, path_of
 from ._worker import Call, Worker
 
 
+def check_callback(name: str, callback: object) -> None:
+    """Rejects a callback that could not run, which would otherwise show only after a failure."""
+    if callback is not None and (not callable(callback) or inspect.iscoroutinefunction(callback)):
+        raise TypeError(f"the option {name} must be a function, and not an async one")
+
+
 def connect(
     addresses: str | Sequence[str], *, token: str | Callable[[bool], str | None] | None = None,
     timeout: float = 30, ca_file: str | None = None,
@@ -28,6 +35,7 @@ def connect(
     `timeout` covers a request with all its retries. `ca_file` replaces the certificates that the
     system trusts. `log` receives the problems that the client handles by itself.
     """
+    check_callback("log", log)
     urls = [addresses] if isinstance(addresses, str) else addresses
     nodes: list[Node] = []
     nodes.extend(Node(url, ca_file, nodes) for url in urls)
@@ -83,6 +91,7 @@ class Client:
         Raises "held" after `wait`. `owner` is a label, which gets a random suffix so that no two
         programs share it. `on_lost` is called once, on another thread.
         """
+        check_callback("on_lost", on_lost)
         owner = f"{owner}/{uuid.uuid4().hex}"
         args = {"name": name, "owner": owner, "ttl_ms": math.ceil(ttl * 1000)}
         return Lock(self._transport, module, args, wait, on_lost)
@@ -96,6 +105,7 @@ class Client:
         The named `values` begin and end with the lease. `on_lost` is called once, on another
         thread. It is not called merely because the cluster is unreachable.
         """
+        check_callback("on_lost", on_lost)
         return Lease(self._transport, module, ttl, dict(values or {}), on_lost)
 
     def worker(
