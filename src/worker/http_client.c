@@ -9,7 +9,6 @@
 
 #include <curl/curl.h>
 #include <pthread.h>
-#include <strings.h>
 
 #define HEAD_BYTES_MAX     262144
 #define THREAD_STACK_BYTES 524288
@@ -27,7 +26,7 @@ struct transfer {
     struct buffer sent;
     struct received head, body;
     bool saw_public, saw_private; /* with public_only: the addresses that libcurl has tried */
-    bool was_sent;                /* only for a request that is not idempotent */
+    bool was_sent;                /* only for a request that is sent at most once */
     char problem[CURL_ERROR_SIZE];
 };
 
@@ -188,30 +187,26 @@ static int allow_first_send(void *context, char *peer, char *local, int peer_por
 #endif
 
 /* If a reused connection closes without a response, libcurl sends the request again, whatever its
- * method. The server may already have executed it. */
+ * method. The server may already have executed it, and may reject the copy. An action's rejection
+ * of its first attempt counts as proof that nothing has happened, so even a request that is
+ * idempotent must fail instead. */
 static void send_at_most_once(struct transfer *transfer)
 {
 #if LIBCURL_VERSION_NUM >= 0x075000
     curl_easy_setopt(transfer->easy, CURLOPT_PREREQFUNCTION, allow_first_send);
     curl_easy_setopt(transfer->easy, CURLOPT_PREREQDATA, transfer);
+    /* A request also fails if the server closes an idle connection just then, which servers do
+     * after a few seconds. libcurl may round the idle time down, so 1 means less than 2 s. */
+    curl_easy_setopt(transfer->easy, CURLOPT_MAXAGE_CONN, 1L);
 #else
     curl_easy_setopt(transfer->easy, CURLOPT_FRESH_CONNECT, 1L);
     curl_easy_setopt(transfer->easy, CURLOPT_FORBID_REUSE, 1L);
 #endif
 }
 
-static bool is_idempotent(struct slice method)
+static bool is_read_only(struct slice method)
 {
-    return slice_is(method, "GET") || slice_is(method, "HEAD") || slice_is(method, "OPTIONS") ||
-           slice_is(method, "PUT") || slice_is(method, "DELETE");
-}
-
-static bool has_idempotency_key(const struct curl_slist *header)
-{
-    static const char name[] = "idempotency-key:";
-    while (header != NULL && strncasecmp(header->data, name, sizeof name - 1) != 0)
-        header = header->next;
-    return header != NULL;
+    return slice_is(method, "GET") || slice_is(method, "HEAD") || slice_is(method, "OPTIONS");
 }
 
 static void set_request(struct transfer *transfer, struct slice options)
@@ -239,8 +234,7 @@ static void set_request(struct transfer *transfer, struct slice options)
     mp_get_string(options, "method", &value);
     curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(value));
     if (slice_is(value, "HEAD")) curl_easy_setopt(easy, CURLOPT_NOBODY, 1L);
-    if (!is_idempotent(value) && !has_idempotency_key(transfer->headers))
-        send_at_most_once(transfer);
+    if (!is_read_only(value)) send_at_most_once(transfer);
 }
 
 static void set_response(struct transfer *transfer, struct slice options)

@@ -41,9 +41,12 @@ local http = {}
 ---Sends an HTTP request, and waits for the response while other handlers keep running. The request
 ---is aborted if its caller is cancelled.
 ---
----If a connection that an earlier request has left open closes without a response, a GET, HEAD,
----OPTIONS, PUT or DELETE is sent again, and so is a request with an Idempotency-Key header. Any
----other request fails with "http_failed", because the other service may have executed it.
+---If a connection that an earlier request has left open closes without a response, a GET, HEAD or
+---OPTIONS is sent again. Any other request fails with "http_failed", even if it has an idempotency
+---key, because the other service may have executed it. To make this rare, such a request never
+---uses a connection that has been idle for two seconds. An action should raise the error, and is
+---then retried. For a handler, see
+---[Failed requests to other services](routes.md#failed-requests-to-other-services).
 ---
 ---An HTTP request can reach every address that the node can reach, including the node itself.
 ---Always set `public_only` for a URL that comes from a client.

@@ -168,27 +168,34 @@ describe("moonclave.http", function()
       socket:read_start(function() socket:close() end)
     end
 
-    cluster.it("does not repeat a POST or a PATCH that gets no response", function()
-      for _, method in ipairs { "POST", "PATCH" } do
+    for _, method in ipairs { "POST", "PATCH", "PUT", "DELETE" } do
+      cluster.it("does not repeat a " .. method .. ", even with an idempotency key", function()
+        for _, headers in ipairs { "{}", '{ ["Idempotency-Key"] = "k" }' } do
+          peers = {}
+          close_at_next_request(leave_open())
+          assert.matches("^http_failed: the connection was closed", send(method, headers))
+          cluster.eventually(
+            "the next connection is closed",
+            function() return peers[2] and peers[2].socket:is_closing() end
+          )
+          assert.equal("", peers[2].got)
+        end
+      end)
+    end
+
+    cluster.it("repeats a GET, a HEAD or an OPTIONS that gets no response", function()
+      for method, body in pairs { GET = "second", HEAD = "", OPTIONS = "second" } do
         peers = {}
         close_at_next_request(leave_open())
-        assert.matches("^http_failed: the connection was closed", send(method))
-        cluster.eventually(
-          "the next connection is closed",
-          function() return peers[2] and peers[2].socket:is_closing() end
-        )
-        assert.equal("", peers[2].got)
+        assert.equal(body, send(method))
+        assert.matches("^" .. method, peers[2].got)
       end
     end)
 
-    cluster.it("repeats a PUT that gets no response", function()
+    cluster.it("sends a PUT on a new connection after two idle seconds #extra", function()
       close_at_next_request(leave_open())
+      cluster.sleep(2100) -- A longer pause has the same result.
       assert.equal("second", send "PUT")
-    end)
-
-    cluster.it("repeats a POST with an idempotency key that gets no response", function()
-      close_at_next_request(leave_open())
-      assert.equal("second", send("POST", '{ ["Idempotency-Key"] = "k" }'))
     end)
 
     cluster.it("sends a POST if the server has closed that connection before", function()
