@@ -7,8 +7,9 @@
 --
 -- Usage: scripts/verify/workflows/run [NAME=VALUE ...], with the names in `options`.
 local cluster = require "support.cluster"
-local json = require "moonclave.json"
-local uv = require "luv"
+local testbed = require "scripts.verify.workflows.testbed"
+
+local ask, complain, say = testbed.ask, testbed.complain, testbed.say
 
 local options = {
   workflows = 10000,
@@ -20,47 +21,11 @@ local options = {
   route_ms = 2000, -- the longest time that the route may take
   patience_s = 300, -- how long to wait for the workflows after the last start, and then for health
 }
-for _, argument in ipairs(arg) do
-  local name, value = argument:match "^([%w_]+)=(%d+)$"
-  assert(options[name], "not an option of scripts/verify/workflows/run.lua: " .. argument)
-  options[name] = tonumber(value)
-end
 
-local APP, BAD_KINDS, CLIENTS = "scripts/verify/workflows/app/", { "hang", "block", "fail" }, 16
+local BAD_KINDS, CLIENTS = { "hang", "block", "fail" }, 16
 
-local c
-local began, problems, bad_ids = uv.hrtime(), {}, {}
-local counts = { healthy = 0, bad = 0, deploys = 0, kills = 0, pings = 0, slowest_ms = 0 }
-local lives = {} -- for each running node, a table that is replaced when the node starts again
-
-local function elapsed_s() return (uv.hrtime() - began) / 1e9 end
-
-local function sleep_until(time_s) cluster.sleep(math.max(time_s - elapsed_s(), 0) * 1000 // 1) end
-
-local function say(text, ...)
-  print(("%5.0f s  "):format(elapsed_s()) .. text:format(...))
-  io.stdout:flush()
-end
-
-local function complain(text, ...)
-  problems[#problems + 1] = text:format(...)
-  if #problems <= 20 then say("PROBLEM: " .. text, ...) end
-end
-
-local function addresses()
-  return ("--addr=%s,%s,%s"):format(c:address "n1", c:address "n2", c:address "n3")
-end
-
--- Sends a command or query to the nodes in turn until it has an outcome, and returns its result.
-local function ask(path, arguments, key)
-  local body, given = json.encode(arguments), { headers = { ["idempotency-key"] = key } }
-  local answer = cluster.eventually(path .. " has an outcome", function()
-    local one, why = c:http(c.names[math.random(#c.names)], "POST", "/v1/" .. path, body, given)
-    return one and one.status ~= 429 and one.status <= 500 and one, one and one.body or why
-  end)
-  assert(answer.status == 200, answer.body)
-  return (json.decode(answer.body))
-end
+local bad_ids = {}
+local counts = { healthy = 0, bad = 0, pings = 0, slowest_ms = 0 }
 
 -- ---- the load ----
 
@@ -77,13 +42,13 @@ local function start(number)
 end
 
 local function start_all()
-  local first_s, taken, clients = elapsed_s(), 0, {}
+  local first_s, taken, clients = testbed.elapsed_s(), 0, {}
   for i = 1, CLIENTS do
     clients[i] = function()
       while taken < options.workflows do
         taken = taken + 1
         local number = taken
-        sleep_until(first_s + options.seconds * number / options.workflows)
+        testbed.sleep_until(first_s + options.seconds * number / options.workflows)
         start(number)
       end
     end
@@ -91,12 +56,12 @@ local function start_all()
   cluster.all(clients)
 end
 
-local function ping(name, going)
+local function ping(c, name, going)
   while going() do
-    local life, sent_s = lives[name], elapsed_s()
+    local life, sent_s = testbed.lives[name], testbed.elapsed_s()
     local answer, why = c:http(name, "GET", "/ping")
-    local ms = (elapsed_s() - sent_s) * 1000 // 1
-    if life and life == lives[name] then
+    local ms = (testbed.elapsed_s() - sent_s) * 1000 // 1
+    if life and life == testbed.lives[name] then
       counts.pings, counts.slowest_ms = counts.pings + 1, math.max(counts.slowest_ms, ms)
       if not answer or answer.status ~= 200 then
         complain("the route of %s has failed: %s", name, answer and answer.body or why)
@@ -108,82 +73,15 @@ local function ping(name, going)
   end
 end
 
--- ---- the faults ----
-
-local function write_app()
-  for _, file in ipairs { "fsm.lua", "api.lua" } do
-    local text = ("%s-- revision %d\n"):format(cluster.read_file(APP .. file), counts.deploys)
-    cluster.write_file(c.app .. "/" .. file, text)
-  end
-end
-
-local function deploy()
-  counts.deploys = counts.deploys + 1
-  write_app()
-  local code, text = cluster.moonclave("deploy", c.app, "--yes", addresses())
-  if code ~= 0 then complain("a deploy has failed:\n%s", text) end
-end
-
-local function kill_leader()
-  local name = c:leader()
-  counts.kills, lives[name] = counts.kills + 1, nil
-  c:kill(name)
-  c:leader()
-  c:start(name)
-  lives[name] = {}
-end
-
--- The kill comes at a random time after the deploy, so it may hit attempts that are being drained.
-local function strike(going)
-  local due_s = elapsed_s() + options.period_s / 2
-  while true do
-    sleep_until(due_s)
-    if not going() then return end
-    deploy()
-    sleep_until(due_s + math.random() * options.period_s / 4)
-    kill_leader()
-    local now = ask("query/flows.counts", {})
-    say(
-      "a deploy and a kill: %d done, %d running, %d failed",
-      now.done,
-      now.running,
-      now.failed
-    )
-    due_s = due_s + options.period_s
-  end
-end
-
 -- ---- the checks ----
 
--- Calls `find` every second until it returns nil. If that takes too long, its result is a problem.
-local function wait_until_none(find)
-  local deadline_s = elapsed_s() + options.patience_s
-  while true do
-    local problem = find()
-    if not problem then return end
-    if elapsed_s() > deadline_s then return complain("%s", problem) end
-    cluster.sleep(1000)
-  end
-end
-
-local function each_workflow(filter, visit)
-  filter.limit = 500
-  repeat
-    local page = ask("query/flows.list", filter)
-    for _, workflow in ipairs(page.workflows) do
-      visit(workflow)
-    end
-    filter.after = page.after
-  until not page.after
-end
-
 local function check_healthy()
-  wait_until_none(function()
+  testbed.wait_until_none(function()
     local open = ask("query/flows.counts", {}).running - counts.bad
     return open > 0 and open .. " healthy workflows have not ended" or nil
   end)
   local done = 0
-  each_workflow({}, function(workflow)
+  testbed.each_workflow({}, function(workflow)
     local id, status = workflow.id, workflow.status
     if status == "done" and not bad_ids[id] then
       done = done + 1
@@ -199,8 +97,8 @@ end
 local function check_bad()
   local text
   local function names(action) return text:find("action " .. action .. "%f[^%w_]") end
-  wait_until_none(function()
-    text = select(2, cluster.moonclave("health", addresses()))
+  testbed.wait_until_none(function()
+    text = select(2, cluster.moonclave("health", testbed.addresses()))
     for _, action in pairs(bad_ids) do
       if not names(action) then return "`health` does not name the action " .. action end
     end
@@ -208,7 +106,7 @@ local function check_bad()
   say("moonclave health:\n%s", text)
   if options.shared == 0 and names "work" then complain "`health` names the healthy action" end
   local listed = 0
-  each_workflow({ failing = true }, function(workflow)
+  testbed.each_workflow({ failing = true }, function(workflow)
     listed = listed + 1
     if not bad_ids[workflow.id] then complain("%s is listed as failing", workflow.id) end
   end)
@@ -216,40 +114,14 @@ local function check_bad()
   if listed == 0 and counts.bad > 0 then complain "no workflow is listed as failing" end
 end
 
-local function run()
-  c.app = c.folder .. "/app"
-  assert(uv.fs_mkdir(c.app, tonumber("700", 8)))
-  write_app()
-  c:start()
-  for _, name in ipairs(c.names) do
-    lives[name] = {}
-  end
-  cluster.with_clients(#c.names, function(i, going) ping(c.names[i], going) end, function()
-    cluster.with_clients(1, function(_, going) strike(going) end, function()
+testbed.main("scripts/verify/workflows/app", options, function(c)
+  cluster.with_clients(#c.names, function(i, going) ping(c, c.names[i], going) end, function()
+    testbed.with_faults(function()
       start_all()
       say("%d healthy and %d bad workflows have started", counts.healthy, counts.bad)
       check_healthy()
     end)
     check_bad()
   end)
-end
-
-cluster.run(function()
-  local nodes <close> = cluster.new { nodes = 3, patient = true }
-  local sigpipe = uv.new_signal()
-  sigpipe:start("sigpipe", function() end) -- a killed node leaves broken connections
-  c = nodes
-  say("in %s", c.folder)
-  local fine, problem = xpcall(run, debug.traceback)
-  if not fine then complain("%s", problem) end
-  sigpipe:close()
+  say("%d requests to the route, the slowest in %d ms", counts.pings, counts.slowest_ms)
 end)
-say(
-  "%d deploys, %d kills of the leader, %d requests to the route, the slowest in %d ms",
-  counts.deploys,
-  counts.kills,
-  counts.pings,
-  counts.slowest_ms
-)
-print(problems[1] and ("FAILED: %d problems"):format(#problems) or "passed")
-os.exit(not problems[1], true)
