@@ -224,8 +224,12 @@ local function list_failures(run)
     local kind = group.kind
     local page = must(outcome(run.machine:query("$failures", { kind = kind, limit = 500 })))
     for _, failure in ipairs(page.items) do
-      failure.kind, failure.input = kind, failure.arguments.input or failure.arguments
-      failure.input = kind == "schedules" and failure.arguments.arguments or failure.input
+      failure.kind = kind
+      if kind == "schedules" then -- Only the latest failed run is listed with its arguments.
+        failure.input = run.model.items[failure.id].input
+      else
+        failure.input = failure.arguments.input or failure.arguments
+      end
       failure.label = failure.input.label
       listed[#listed + 1], listed[failure.label] = failure, failure
     end

@@ -3,6 +3,7 @@
 local failures = require "moonclave.failures"
 local health = require "moonclave.scheduler.health"
 local review = require "moonclave.scheduler.review"
+local runs = require "moonclave.scheduler.runs"
 local timers = require "moonclave.runner.timers"
 local times = require "moonclave.scheduler.times"
 local workflows = require "moonclave.scheduler.workflows"
@@ -10,9 +11,6 @@ local workflows = require "moonclave.scheduler.workflows"
 local commands, queries = {}, {}
 
 local NOT_ENDED = "the command has not ended"
-local ABORTED = "the command has exceeded a limit: the node's log has the error"
-local NOT_KEPT = "only the latest failed run was kept and retried: do the work of the earlier runs "
-  .. "in another way, and then dismiss them"
 local RESTARTS = "a retry starts the workflow again with new idempotency keys, "
   .. "so it repeats even the effects that were not compensated"
 local EXCESS_PERCENT = 5
@@ -24,10 +22,7 @@ local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones
 
 -- Two indexes let a health check find schedules in trouble without a walk over all. `failing` and
 -- `waiting` map a name to the time since which its runs have failed, or have waited for an earlier
--- run. `failed_runs` maps a name to { count, first, last, failure }: the number of failed runs
--- since `dismiss`, the times for which the first and the last were due, and the last error. Its
--- `task` has the `command` and the `arguments` of the last if the schedule may have changed since,
--- and is false once that run was retried.
+-- run. runs.lua describes `failed_runs`.
 -- `zones` counts the schedules in each time zone. `unfit` exists only after a rollback, and maps a
 -- name to the reason why the app cannot run that schedule.
 local function init()
@@ -106,38 +101,14 @@ local function record(state, name, failure, ctx)
   if not failure then schedule.runs = schedule.runs + 1 end
 end
 
--- `task` has the run's command and arguments, unless they are those of the schedule.
-local function note_failed_run(state, name, due, failure, task)
-  local failed = state.failed_runs[name] or { count = 0, first = due, last = due }
-  failed.count, failed.first = failed.count + 1, math.min(failed.first, due)
-  if due >= failed.last then
-    failed.last, failed.failure, failed.task = due, failure, task
-  end
-  state.failed_runs[name] = failed
-end
-
-local function task_of(state, name)
-  local task = state.failed_runs[name].task or state.schedules[name]
-  return { command = task.command, arguments = task.arguments }
-end
-
--- A command that exceeds a limit cannot record its failure. This records it later, unless the
--- run's timer is still pending.
-local function note_aborted_run(state, name, ctx)
-  local schedule = state.schedules[name]
-  if not schedule.run_timer or timers.is_pending(ctx, schedule.run_timer) then return end
-  note_failed_run(state, name, schedule.run_due, ABORTED)
-  schedule.run_timer, schedule.run_due = nil, nil
-end
-
 -- Notes that a schedule leaves out its times from `first` until before its next time.
 local function note_skipped(name, schedule, first)
   schedule.skipped = { from = first, before = schedule.time }
   log(
     ("warning: the schedule %s skips its times from %s until before %s"):format(
       name,
-      os.date("!%FT%TZ", first // 1000),
-      os.date("!%FT%TZ", schedule.time // 1000)
+      runs.date(first),
+      runs.date(schedule.time)
     )
   )
 end
@@ -154,31 +125,39 @@ local function count_zone(state, zone, change)
 end
 
 local function remove(state, name, ctx)
-  ctx.cancel(find(state, name).timer)
-  note_aborted_run(state, name, ctx)
+  ctx.cancel(state.schedules[name].timer)
   count_zone(state, state.schedules[name].timezone, -1)
   state.schedules[name], state.failing[name], state.waiting[name] = nil, nil, nil
   if state.unfit then state.unfit[name] = nil end
 end
 
--- Deletes a schedule. A workflow that it has started continues.
+-- Deletes a schedule, and ends a run or a retry that waits. A workflow that it has started
+-- continues.
 function commands.delete(state, command, ctx)
-  remove(state, command.name, ctx)
-  state.failed_runs[command.name] = nil
+  local name, schedule = command.name, find(state, command.name)
+  runs.note_aborted(state, name, ctx)
+  local first = runs.stop(schedule, ctx)
+  if first then
+    local text = "warning: the schedule %s is deleted, and skips its times from %s on"
+    log(text:format(name, runs.date(first)))
+  end
+
+  remove(state, name, ctx)
+  state.failed_runs[name] = nil
   return true
 end
 
 -- Forgets the failed runs of a schedule, so that `moonclave health` no longer reports them.
 function commands.dismiss(state, command, ctx)
   local schedule = find(state, command.name)
-  note_aborted_run(state, command.name, ctx)
+  runs.note_aborted(state, command.name, ctx)
   state.failed_runs[command.name] = nil
   if not schedule.run_timer then state.failing[command.name] = nil end
   return true
 end
 
 -- Stores and returns a new schedule with the line and the zone of `command`. It takes over the
--- workflow that an older schedule of that name has begun.
+-- workflow and the retries of an older schedule of that name, but ends a run that waits.
 local function replace(state, command, ctx)
   local name = command.name
   local old = state.schedules[name] or {}
@@ -187,9 +166,12 @@ local function replace(state, command, ctx)
     timezone = command.timezone,
     runs = 0,
     workflow = copy(old.workflow),
+    created = not old.time and ctx.time or old.created,
   }
   times.set_after(schedule, ctx.time, ctx)
-  if old.time and old.time <= ctx.time then note_skipped(name, schedule, old.time) end
+  local first = old.time and runs.stop(old, ctx)
+  if first then note_skipped(name, schedule, first) end
+
   set_timer(name, schedule, ctx)
   if old.time then remove(state, name, ctx) end
   state.schedules[name] = schedule
@@ -217,10 +199,9 @@ function commands.set(state, command, ctx)
   local objection = objection_to_zone(command.timezone, ctx)
     or objection_to(command.name, command, ctx)
   if objection then reject(objection) end
+
   local schedule, name = state.schedules[command.name], command.name
-  if schedule then note_aborted_run(state, name, ctx) end
-  local failed = state.failed_runs[name]
-  if failed and failed.task == nil then failed.task = copy(task_of(state, name)) end
+  if schedule then runs.save_tasks(state, name, ctx) end
   if not schedule or schedule.cron ~= command.cron or schedule.timezone ~= command.timezone then
     schedule = replace(state, command, ctx)
   end
@@ -270,43 +251,45 @@ function commands.wake(state, command, ctx)
   -- timer waits, and no further runs pile up behind it.
   if schedule.failure ~= NOT_ENDED then ctx.exceed_limit(EXCESS_PERCENT) end
   if not runs_now(state, command.name, schedule, ctx) then return end
-  note_aborted_run(state, command.name, ctx)
+  runs.note_aborted(state, command.name, ctx)
   record(state, command.name, NOT_ENDED, ctx)
-  schedule.run_timer, schedule.run_due = ctx.at(schedule.time, "run", command), schedule.time
+  runs.begin(command.name, schedule, ctx)
   times.advance(schedule, ctx)
   set_timer(command.name, schedule, ctx)
 end
 
+-- Runs the command of a task. Returns a result, or nil and an error.
+local function attempt(state, run, task, ctx)
+  local reason = unfit_reason(state, run.name)
+  if reason then return nil, { message = reason } end
+  if not workflows.module_of(task.command, ctx) then
+    return ctx._attempt("command", task.command, task.arguments)
+  end
+  if run.task then return workflows.retry(run.name, task, ctx) end
+  return workflows.start(state, run.name, task, ctx)
+end
+
 -- The second timer, which runs the schedule's command. Its ctx.due is the time of the run.
 -- The repetition of a failed run has that run's `task`.
-function commands.run(state, command, ctx)
+function commands.run(state, run, ctx)
   if not ctx.timer then reject "only the timer of a schedule calls this command" end
-  local schedule = state.schedules[command.name]
-  if not schedule then return end
-  if schedule.run_timer == ctx.timer then
-    schedule.run_timer, schedule.run_due = nil, nil
+  local name, task = run.name, runs.take_task(state, run, ctx)
+  if not task then
+    local text = "warning: the schedule %s was deleted or replaced, and skips its %s for %s"
+    return log(text:format(name, run.task and "retry" or "run", runs.date(ctx.due)))
   end
-  local task = command.task or schedule
-  local _, err
-  if unfit_reason(state, command.name) then
-    err = { message = unfit_reason(state, command.name) }
-  elseif not workflows.module_of(task.command, ctx) then
-    _, err = ctx._attempt("command", task.command, task.arguments)
-  elseif command.task then
-    _, err = workflows.retry(command.name, task, ctx)
-  else
-    _, err = workflows.start(command.name, schedule, ctx)
-  end
-  if not state.schedules[command.name] then return end -- The command has deleted its schedule.
+
+  local _, err = attempt(state, run, task, ctx)
+  local schedule = state.schedules[name]
+  if not schedule then return end -- The command has deleted its schedule.
   if err then timers.wait_if_temporary(err) end
-  if err and err.code then failures.report(ctx, "schedule", command.name, err) end
+  if err and err.code then failures.report(ctx, "schedule", name, err) end
+
   local failure = err and not ctx.is_expected(err) and failures.describe_bug(err) or nil
-  if not (command.task and schedule.run_timer) then
-    record(state, command.name, failure, ctx)
-  end
+  if not schedule.run_timer then record(state, name, failure, ctx) end
   if not failure then return end
-  note_failed_run(state, command.name, ctx.due, failure, command.task)
-  log(("the schedule %s has failed: %s"):format(command.name, failure))
+  runs.note_failed(state, name, ctx.due, failure, task)
+  log(("the schedule %s has failed: %s"):format(name, failure))
 end
 
 -- The timer that follows the workflow of a run. No client waits for that workflow, so its failure
@@ -316,39 +299,29 @@ function commands.check(state, run, ctx)
   -- The workflow's module may be dormant, and the workflow can still fail when it returns.
   if unfit_reason(state, run.name) then return ctx.after(PAUSE_MAX_MS, "check", run) end
   local failure = state.schedules[run.name] and workflows.check(run, ctx)
-  if failure then note_failed_run(state, run.name, run.due, failure) end
+  if not failure then return end
+  runs.note_failed(state, run.name, run.due, failure, workflows.task_of(run, ctx))
 end
 
 -- The module's `failures`. A schedule keeps only its latest failed run, which a retry repeats.
 local failed_runs = {
   items = function(state) return state.failed_runs end,
+  retry = runs.retry,
   dismiss = function(state, name, ctx) commands.dismiss(state, { name = name }, ctx) end,
 }
 
 function failed_runs.describe(state, name, ctx)
-  local failed, task = state.failed_runs[name], task_of(state, name)
-  local due = failed.task == false and failed.first or failed.last
+  local failed, task = state.failed_runs[name], runs.failed_task(state, name)
+  if not task then
+    return { error = failed.failure, count = failed.count, due = failed.first }
+  end
   return {
-    arguments = task,
+    arguments = { command = task.command, arguments = task.arguments },
     error = failed.failure,
     count = failed.count,
-    due = due,
+    due = failed.last,
     warning = workflows.module_of(task.command, ctx) and RESTARTS,
   }
-end
-
--- If every run of the schedule matters, the earlier failed runs must not vanish with the latest.
-function failed_runs.retry(state, name, ctx)
-  local failed = state.failed_runs[name]
-  if failed.task == false then
-    error { code = "conflict", message = name .. ": " .. NOT_KEPT }
-  end
-  ctx.at(failed.last, "run", { name = name, task = task_of(state, name) })
-  if failed.count > 1 and state.schedules[name].missed == "all" then
-    failed.count, failed.task, failed.failure = failed.count - 1, false, NOT_KEPT
-  else
-    state.failed_runs[name] = nil
-  end
 end
 
 -- Returns a schedule as clients see it.
@@ -422,6 +395,16 @@ local function on_deploy(state, ctx)
   state.unfit = next(unfit) and unfit
 end
 
+-- Version 3 has added the tasks of runs (runs.lua), and the time at which a schedule was `created`.
+-- Both are optional, so there is nothing to migrate. The retries of version 2 do not name that
+-- time, and after another deploy they would seem to belong to a deleted schedule.
+local function roll_back_to_2(state)
+  for _, schedule in pairs(state.schedules) do
+    schedule.created = nil
+  end
+  return state
+end
+
 return function(name, options)
   if type(options.commands) ~= "table" then
     error(('the module %s needs the option commands = { "NAME" }'):format(name), 3)
@@ -431,9 +414,12 @@ return function(name, options)
   end
   return {
     kind = "scheduler",
-    version = 2, -- Version 2 adds only the optional field `replaced` (workflows.lua).
+    version = 3,
     init = init,
-    rollback = { [2] = function(state) return state end },
+    rollback = {
+      [2] = function(state) return state end, -- It adds only the optional field `replaced`.
+      [3] = roll_back_to_2,
+    },
     health = health,
     review = review,
     failures = failed_runs,

@@ -1,5 +1,6 @@
 -- The scheduler's review function: what a deploy, a removal or a restore means for its schedules.
 local plural = require "moonclave.runner.health".plural
+local runs = require "moonclave.scheduler.runs"
 local workflows = require "moonclave.scheduler.workflows"
 
 local NOT_RETRIED = "the deploy does not retry the failed runs of %s. "
@@ -13,9 +14,9 @@ local OF_SCHEDULES = {
 }
 
 local function may_restart_workflow(state, ctx)
-  for name, failed in pairs(state.failed_runs) do
-    local task = failed.task or state.schedules[name]
-    if workflows.module_of(task.command, ctx) then return true end
+  for name in pairs(state.failed_runs) do
+    local task = runs.failed_task(state, name)
+    if task and workflows.module_of(task.command, ctx) then return true end
   end
   return false
 end

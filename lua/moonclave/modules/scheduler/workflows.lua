@@ -31,11 +31,13 @@ function M.objection_to(arguments)
   end
 end
 
+local function suffix_of(due_ms) return os.date("!-%FT%TZ", due_ms // 1000) end
+
 ---Returns the arguments of `start` for the run that is due at `due_ms`. The id has no other source
 ---than these, so a run that is repeated after a restore sends the same idempotency keys.
-function M.arguments_of(name, schedule, due_ms)
-  local arguments = copy(schedule.arguments)
-  arguments.id = (arguments.id or name) .. os.date("!-%FT%TZ", due_ms // 1000)
+function M.arguments_of(name, task, due_ms)
+  local arguments = copy(task.arguments)
+  arguments.id = (arguments.id or name) .. suffix_of(due_ms)
   local input = { due = due_ms }
   for field, value in pairs(arguments.input or {}) do
     input[field] = value
@@ -70,8 +72,8 @@ function M.pause_ms(schedule, ctx)
   return pause_for(schedule.workflow, ctx, PAUSE_MAX_MS)
 end
 
----Checks the workflow of a run, which is { name, due, workflow }. Returns a message if the workflow
----has failed. While it is open, this sets a timer for the next check.
+---Checks the workflow of a run, which is { name, due, task, workflow }. Returns a message if the
+---workflow has failed. While it is open, this sets a timer for the next check.
 function M.check(run, ctx)
   local workflow = run.workflow
   local is_found, outcome = find_outcome(workflow, ctx)
@@ -87,18 +89,37 @@ function M.check(run, ctx)
   end
 end
 
+---Returns the task of a run whose workflow has ended. The timers of version 2 do not carry it, so
+---it is then read from the workflow. Returns nil if flow:restart has left no trace of the input.
+function M.task_of(run, ctx)
+  if run.task then return run.task end
+  local module, id = run.workflow.module, run.workflow.id
+  local shown = ctx.query(module .. ".get", { id = id })
+  if type(shown.input) ~= "table" then return nil end
+
+  local input = copy(shown.input)
+  input.due = nil
+  local prefix = id:sub(1, -#suffix_of(run.due) - 1)
+  return {
+    command = module .. ".start",
+    arguments = { id = prefix, name = shown.name, input = input },
+  }
+end
+
 -- Sets the first timer that checks the workflow of the current run, and returns that workflow.
-local function follow(name, schedule, id, ctx, replaced)
-  local module = M.module_of(schedule.command, ctx)
+local function follow(name, task, id, ctx, replaced)
+  local module = M.module_of(task.command, ctx)
   local workflow = { module = module, id = id, started = ctx.time, replaced = replaced }
-  ctx.after(PAUSE_MIN_MS, "check", { name = name, due = ctx.due, workflow = workflow })
+  local run = { name = name, due = ctx.due, task = task, workflow = workflow }
+  ctx.after(PAUSE_MIN_MS, "check", run)
   return workflow
 end
 
 ---Starts the workflow of a run, and the timer that checks it. Returns a result, or nil and an
 ---error.
-function M.start(name, schedule, ctx)
-  local arguments, last = M.arguments_of(name, schedule, ctx.due), schedule.workflow
+function M.start(state, name, task, ctx)
+  local schedule = state.schedules[name]
+  local arguments, last = M.arguments_of(name, task, ctx.due), schedule.workflow
   local replaced
   if schedule.overlap == "replace" and is_open(last, ctx) then
     local _, err = ctx._attempt("command", last.module .. ".cancel", { id = last.id })
@@ -106,25 +127,26 @@ function M.start(name, schedule, ctx)
     if err and err.code ~= "ended" then return nil, err end
     replaced = not err and (last.replaced or 0) + 1 or nil
   end
-  local result, err = ctx._attempt("command", schedule.command, arguments)
-  if not err then schedule.workflow = follow(name, schedule, arguments.id, ctx, replaced) end
-  return result, err
+
+  local result, err = ctx._attempt("command", task.command, arguments)
+  if err then return nil, err end
+  local workflow = follow(name, task, arguments.id, ctx, replaced)
+  -- The workflow's first steps may have replaced or deleted its schedule.
+  if state.schedules[name] then state.schedules[name].workflow = workflow end
+  return result
 end
 
 ---Repeats a run that has failed: starts its workflow, or begins it again if it still exists. The
 ---rule `overlap` does not apply. Returns the same values as M.start.
-function M.retry(name, schedule, ctx)
-  local arguments = M.arguments_of(name, schedule, ctx.due)
-  local result, err = ctx._attempt("command", schedule.command, arguments)
+function M.retry(name, task, ctx)
+  local arguments = M.arguments_of(name, task, ctx.due)
+  local result, err = ctx._attempt("command", task.command, arguments)
   if err and err.code == "already_started" then
     if err.workflow.status == "done" then return true end
-    result, err = ctx._attempt(
-      "command",
-      M.module_of(schedule.command, ctx) .. ".retry",
-      { id = arguments.id }
-    )
+    result, err =
+      ctx._attempt("command", M.module_of(task.command, ctx) .. ".retry", { id = arguments.id })
   end
-  if not err then follow(name, schedule, arguments.id, ctx) end
+  if not err then follow(name, task, arguments.id, ctx) end
   return result, err
 end
 

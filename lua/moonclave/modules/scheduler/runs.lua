@@ -1,0 +1,133 @@
+-- The runs of a schedule, from their beginning until they have succeeded or are dismissed.
+--
+-- A run begins when `wake` sets its timer. From then on it keeps its *task*, which is the `command`
+-- and the `arguments` that the schedule had at that time. A schedule has these fields for the run
+-- whose timer is pending, as it is after a temporary error:
+--
+--   run_timer  the id of that timer
+--   run_due    the time for which the run was due
+--   run_saved  { timer, task } if `set` was called meanwhile. Version 2 of the module never clears
+--              this field, so it counts only if `timer` is the schedule's `run_timer`
+--
+-- `state.failed_runs` maps a name to { count, first, last, failure, task }: the number of failed
+-- runs since `dismiss`, the times for which the first and the last were due, and the error and the
+-- task of the last. `task` is false once that run was retried. Version 2 has left it out if it was
+-- the schedule's.
+--
+-- The timer of a retry carries the `task`, and the time at which its schedule was `created`.
+local timers = require "moonclave.runner.timers"
+
+local M = {}
+
+local ABORTED = "the command has exceeded a limit: the node's log has the error"
+local NOT_KEPT = "only the latest failed run was kept and retried: do the work of the earlier runs "
+  .. "in another way, and then dismiss them"
+
+---Returns a time in milliseconds as text for the log.
+function M.date(time_ms) return os.date("!%FT%TZ", time_ms // 1000) end
+
+local function copy_task(schedule)
+  return { command = schedule.command, arguments = copy(schedule.arguments) }
+end
+
+-- ---- the run whose timer is pending ----
+
+local function pending_task(schedule)
+  local saved = schedule.run_saved
+  if saved and saved.timer == schedule.run_timer then return copy(saved.task) end
+  return copy_task(schedule)
+end
+
+local function clear_pending(schedule)
+  schedule.run_timer, schedule.run_due, schedule.run_saved = nil, nil, nil
+end
+
+---Begins the run for the schedule's time.
+function M.begin(name, schedule, ctx)
+  clear_pending(schedule)
+  schedule.run_timer = ctx.at(schedule.time, "run", { name = name })
+  schedule.run_due = schedule.time
+end
+
+---Takes the arguments of the timer `run`. Returns the task of that run or retry, or nil if it has
+---been ended.
+function M.take_task(state, run, ctx)
+  local schedule = state.schedules[run.name]
+  if not schedule then return nil end
+  if run.task then
+    local is_set_again = schedule.created and schedule.created ~= run.created
+    return not is_set_again and run.task or nil
+  end
+
+  -- Version 2 did not cancel the timer when it deleted a schedule or changed its line.
+  if schedule.run_timer ~= ctx.timer then return nil end
+  local task = pending_task(schedule)
+  clear_pending(schedule)
+  return task
+end
+
+---Ends the pending run of a schedule, if there is one. Returns the first time that the schedule
+---leaves out if it stops now, or nil if there is none.
+function M.stop(schedule, ctx)
+  local due = schedule.run_due
+  if schedule.run_timer then ctx.cancel(schedule.run_timer) end
+  clear_pending(schedule)
+  return due or schedule.time <= ctx.time and schedule.time or nil
+end
+
+-- ---- failed runs ----
+
+---Lists a failed run. `due` is in milliseconds, and `failure` is the text of its error.
+function M.note_failed(state, name, due, failure, task)
+  local failed = state.failed_runs[name] or { count = 0, first = due, last = due }
+  failed.count, failed.first = failed.count + 1, math.min(failed.first, due)
+  if due >= failed.last then
+    failed.last, failed.failure, failed.task = due, failure, task
+  end
+  state.failed_runs[name] = failed
+end
+
+---A command that exceeds a limit cannot record its failure. This records it later, unless the
+---run's timer is still pending.
+function M.note_aborted(state, name, ctx)
+  local schedule = state.schedules[name]
+  if not schedule.run_timer or timers.is_pending(ctx, schedule.run_timer) then return end
+  M.note_failed(state, name, schedule.run_due, ABORTED, pending_task(schedule))
+  clear_pending(schedule)
+end
+
+---Returns the task of a schedule's latest failed run, or false if that run was retried.
+function M.failed_task(state, name)
+  local task = state.failed_runs[name].task
+  if task == nil then return copy_task(state.schedules[name]) end
+  return task
+end
+
+---Repeats the latest failed run. If every run of the schedule matters, the earlier failed runs must
+---not vanish with the latest. Rejects with "conflict" if only those are left.
+function M.retry(state, name, ctx)
+  local schedule, failed = state.schedules[name], state.failed_runs[name]
+  local task = M.failed_task(state, name)
+  if not task then error { code = "conflict", message = name .. ": " .. NOT_KEPT } end
+  ctx.at(failed.last, "run", { name = name, task = task, created = schedule.created })
+
+  if failed.count > 1 and schedule.missed == "all" then
+    failed.count, failed.task, failed.failure = failed.count - 1, false, NOT_KEPT
+  else
+    state.failed_runs[name] = nil
+  end
+end
+
+-- ---- before a schedule changes ----
+
+---Saves the task of each run that still takes it from the schedule.
+function M.save_tasks(state, name, ctx)
+  M.note_aborted(state, name, ctx)
+  local schedule, failed = state.schedules[name], state.failed_runs[name]
+  if schedule.run_timer then
+    schedule.run_saved = { timer = schedule.run_timer, task = pending_task(schedule) }
+  end
+  if failed and failed.task == nil then failed.task = copy_task(schedule) end
+end
+
+return M

@@ -1,0 +1,234 @@
+-- The runs of a schedule that is changed or deleted, also across deploys of the module of
+-- 1.0.0-rc2.
+local scheduled = require "support.scheduled"
+
+local MINUTE, HOUR = 60000, 3600000
+local ONE_O_CLOCK = scheduled.START + HOUR
+
+local it_with_rc2 = scheduled.has_rc2 and it or pending
+
+local app, logged
+
+local function start(modules)
+  app, logged = scheduled.new(modules), ""
+end
+
+local function set(line, to, is_workflow, payment)
+  payment = payment or {}
+  payment.name, payment.to = payment.name or "a", to
+  return app:must("cron.set", scheduled.schedule(line, payment, is_workflow))
+end
+
+local function set_outcome(outcome) app:must("outcome", { name = "a", outcome = outcome }) end
+local function delete() app:must("cron.delete", { name = "a" }) end
+local function retry(name) app:must("$failures.retry", { kind = "cron", id = name or "a" }) end
+local function shown() return app:query("cron.get", { name = "a" }) end
+local function listed_payee() return scheduled.payee_of(app:failure "a") end
+
+local function pass_minutes(minutes)
+  for _ = 1, minutes do
+    app:pass(MINUTE, true)
+  end
+end
+
+-- Lets payments succeed for three minutes. Returns all that have, as in "ann 01:00, bob 02:00".
+local function paid()
+  set_outcome(nil)
+  pass_minutes(3)
+  logged = logged .. app.machine:logged()
+  local list = {}
+  for to, due in logged:gmatch "payment %S+ (%S+) (%d+) done" do
+    list[#list + 1] = to .. " " .. os.date("!%R", tonumber(due) // 1000)
+  end
+  return table.concat(list, ", ")
+end
+
+-- Lets the hourly payment to Ann have this outcome at one o'clock.
+local function first_run(outcome, is_workflow, payment)
+  set("@hourly", "ann", is_workflow, payment)
+  set_outcome(outcome)
+  app:pass(HOUR, true)
+end
+
+local function waiting_retry()
+  first_run "failed"
+  set_outcome "busy"
+  retry()
+  pass_minutes(1)
+end
+
+before_each(function() start() end)
+
+describe("a scheduled run that waits after a temporary error", function()
+  it("keeps its arguments, however often the schedule is set", function()
+    first_run "busy"
+    set("@hourly", "eve")
+    assert.equal(ONE_O_CLOCK + HOUR, set("@hourly", "bob", true))
+    assert.equal("ann 01:00", paid())
+    app:pass(HOUR)
+    assert.equal("ann 01:00, bob 02:00", paid())
+  end)
+
+  for _, outcome in ipairs { "failed", "endless" } do
+    it("is listed with its own arguments if it is then " .. outcome, function()
+      first_run "busy"
+      set("@hourly", "bob")
+      set_outcome(outcome)
+      pass_minutes(1)
+      set("@hourly", "eve")
+      assert.equal("ann", listed_payee())
+    end)
+  end
+
+  it("is reported as skipped if the schedule gets another line", function()
+    first_run "busy"
+    local due = set("@yearly", "bob")
+    assert.same({ "", { from = ONE_O_CLOCK, before = due } }, { paid(), shown().skipped })
+  end)
+
+  it("is ended and logged by a delete, even if the schedule is set again", function()
+    first_run "busy"
+    delete()
+    set("@yearly", "bob")
+    assert.equal("", paid())
+    assert.matches(
+      "a is deleted, and skips its times from 2030-01-01T01:00:00Z",
+      logged,
+      1,
+      true
+    )
+  end)
+end)
+
+describe("an overdue scheduled run that has not begun", function()
+  it("takes the new arguments of its schedule", function()
+    set("@hourly", "ann")
+    app.time = app.time + HOUR + MINUTE
+    assert.equal(ONE_O_CLOCK, set("@hourly", "bob"))
+    assert.equal("bob 01:00", paid())
+  end)
+end)
+
+describe("the waiting retry of a scheduled run", function()
+  it("continues if the schedule gets another line", function()
+    waiting_retry()
+    set("@yearly", "bob")
+    assert.equal("ann 01:00", paid())
+  end)
+
+  it("is ended and logged by a delete, even if the schedule is set again", function()
+    waiting_retry()
+    delete()
+    set("@hourly", "bob")
+    assert.equal("", paid())
+    assert.matches("skips its retry for 2030-01-01T01:00:00Z", logged, 1, true)
+  end)
+end)
+
+describe("a scheduled workflow", function()
+  it("is listed and retried with its own input after the schedule was set", function()
+    first_run("failed", true)
+    set("@hourly", "bob", true)
+    pass_minutes(2)
+    assert.equal("ann", listed_payee())
+    retry()
+    assert.equal("ann 01:00", paid())
+  end)
+
+  it("is retried with its own input after it has moved its schedule on", function()
+    first_run("failed", true, { next = "bob" })
+    pass_minutes(2)
+    retry()
+    assert.equal("ann 01:00", paid())
+  end)
+
+  it("is awaited by the next run after it has changed its schedule's line", function()
+    first_run(nil, true, { next = "bob", next_line = "* * * * *", sleep_ms = HOUR })
+    assert.same({ "", true }, { paid(), shown().waiting })
+  end)
+end)
+
+describe("the earlier failed runs of a schedule", function()
+  it("are not listed with the arguments of a later run", function()
+    local schedule = scheduled.schedule("@hourly", { name = "a", to = "ann" })
+    schedule.missed = "all"
+    app:must("cron.set", schedule)
+    set_outcome "failed"
+    app:pass(HOUR)
+    schedule.arguments.to = "bob"
+    app:must("cron.set", schedule)
+    app:pass(HOUR)
+    retry()
+    assert.same({ "bob 02:00", ONE_O_CLOCK }, { paid(), app:failure("a").due })
+    assert.is_nil(listed_payee())
+  end)
+end)
+
+describe("work that the scheduler of 1.0.0-rc2 has stored", function()
+  local WORK = {
+    ["a waiting run"] = function() first_run "busy" end,
+    ["a waiting retry"] = waiting_retry,
+    ["a failed run"] = function() first_run "failed" end,
+    ["an open workflow"] = function() first_run(nil, true) end,
+    ["a workflow that is about to fail"] = function() first_run("failed", true) end,
+    ["a failed workflow"] = function()
+      first_run("failed", true)
+      pass_minutes(2)
+    end,
+  }
+
+  local function assert_finishes_once()
+    if app:failure "a" then retry() end
+    assert.same({ "ann 01:00" }, { paid(), app:failure "a" })
+  end
+
+  for name, store in pairs(WORK) do
+    it_with_rc2("finishes once after a deploy that changes the schedule: " .. name, function()
+      start "rc2"
+      store()
+      app:deploy "current"
+      set("@hourly", "bob")
+      pass_minutes(2)
+      assert_finishes_once()
+    end)
+
+    it_with_rc2("finishes once after a deploy and its rollback: " .. name, function()
+      start "rc2"
+      store()
+      app:deploy "current"
+      set("@hourly", "ann", shown().command ~= "pay")
+      pass_minutes(2)
+      app:deploy("rc2", true)
+      assert_finishes_once()
+    end)
+  end
+
+  it_with_rc2("does not run under a schedule that was deleted and set again", function()
+    start "rc2"
+    first_run "busy"
+    delete()
+    set("@yearly", "bob")
+    app:deploy "current"
+    assert.equal("", paid())
+    assert.matches("skips its run for 2030-01-01T01:00:00Z", logged, 1, true)
+  end)
+
+  it_with_rc2("does not take the arguments that were saved before a rollback", function()
+    first_run "busy"
+    set("@hourly", "bob")
+    app:deploy("rc2", true)
+    paid()
+    set_outcome "busy"
+    app:pass(HOUR, true)
+    app:deploy "current"
+    assert.matches(", bob 02:00$", paid())
+  end)
+
+  it_with_rc2("includes a retry of a schedule that the current module has created", function()
+    first_run "failed"
+    app:deploy("rc2", true)
+    retry()
+    app:deploy "current"
+    assert.equal("ann 01:00", paid())
+  end)
+end)
