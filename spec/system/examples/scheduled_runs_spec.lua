@@ -232,3 +232,42 @@ describe("work that the scheduler of 1.0.0-rc2 has stored", function()
     assert.equal("ann 01:00", paid())
   end)
 end)
+
+describe("a cron line of six fields", function()
+  local AMAZON = "0 12 * * ? *"
+
+  local function ambiguous_problem()
+    for _, problem in ipairs(app.machine:health(app.time).functions.cron.result) do
+      if problem.code == "schedule_ambiguous" and problem.count > 0 then return problem end
+    end
+  end
+
+  it("is rejected with the cause if it has `?` outside the day and the weekday", function()
+    for _, line in ipairs { AMAZON, "0 18 ? * MON-FRI *", "0 8 1 * ? 2031", "? * * * * *" } do
+      assert.error_matches(function() set(line, "ann") end, "bad_request: .*leave out the year")
+    end
+    for _, line in ipairs { "0 0 12 * * ?", "0 0 12 ? * *", "0 12 * * ?", "0 12 ? * *" } do
+      assert.equal(scheduled.START + 12 * HOUR, set(line, "ann"))
+    end
+  end)
+
+  for remedy, apply in pairs {
+    corrected = function() set("0 12 * * ?", "ann") end,
+    deleted = delete,
+  } do
+    it_with_rc2(
+      "that 1.0.0-rc2 has stored runs, and is reported until it is " .. remedy,
+      function()
+        start "rc2"
+        set(AMAZON, "ann")
+        app:deploy "current"
+        set(AMAZON, "bob")
+        app:pass(12 * MINUTE)
+        assert.equal("bob 00:12", paid())
+        assert.matches("^a: .*leave out the year", ambiguous_problem().detail)
+        apply()
+        assert.is_nil(ambiguous_problem())
+      end
+    )
+  end
+end)

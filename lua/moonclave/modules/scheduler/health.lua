@@ -3,6 +3,7 @@
 --
 -- A schedule can also be late because all timers are. The node reports that itself.
 local health = require "moonclave.runner.health"
+local times = require "moonclave.scheduler.times"
 
 local LATE_MS = 60000
 local EXAMINED_MAX = 200 -- of each index; further entries count without being examined
@@ -91,6 +92,19 @@ local function unfit(state, ctx)
   }
 end
 
+local function ambiguous(state, ctx)
+  local names, total = select_from(state.ambiguous or {}, function() return true end)
+  local reason = names[1] and times.ambiguity_of(state.schedules[names[1]].cron)
+  local message = "a schedule may run more often than intended, because its cron line seems to "
+    .. "end with a year, but is read as beginning with the second: correct it with %s.set"
+  return {
+    code = "schedule_ambiguous",
+    count = total,
+    message = message:format(ctx.name),
+    detail = reason and health.detail(names, total, reason),
+  }
+end
+
 -- The node reports a problem if it has newer rules for one of these zones.
 local function zones_in_use(state)
   local names = {}
@@ -106,6 +120,7 @@ return function(state, ctx)
     failed_earlier(state, ctx),
     late(state, ctx),
     unfit(state, ctx),
+    ambiguous(state, ctx),
     zones_in_use(state),
   }
 end

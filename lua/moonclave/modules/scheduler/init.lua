@@ -24,7 +24,8 @@ local TIMEZONES_OPTION = ("timezones = require %q"):format [[moonclave.timezones
 -- `waiting` map a name to the time since which its runs have failed, or have waited for an earlier
 -- run. runs.lua describes `failed_runs`.
 -- `zones` counts the schedules in each time zone. `unfit` exists only after a rollback, and maps a
--- name to the reason why the app cannot run that schedule.
+-- name to the reason why the app cannot run that schedule. `ambiguous` exists only if version 2
+-- has stored a cron line that `set` now rejects, and has the names of those schedules as keys.
 local function init()
   return { schedules = {}, failing = {}, waiting = {}, failed_runs = {}, zones = {} }
 end
@@ -144,6 +145,7 @@ function commands.delete(state, command, ctx)
 
   remove(state, name, ctx)
   state.failed_runs[name] = nil
+  if state.ambiguous then state.ambiguous[name] = nil end
   return true
 end
 
@@ -200,7 +202,11 @@ function commands.set(state, command, ctx)
     or objection_to(command.name, command, ctx)
   if objection then reject(objection) end
 
+  -- An app may set a stored line again, in each deploy or to advance a cursor.
   local schedule, name = state.schedules[command.name], command.name
+  local ambiguity = times.ambiguity_of(command.cron)
+  if ambiguity and not (schedule and schedule.cron == command.cron) then reject(ambiguity) end
+
   if schedule then runs.save_tasks(state, name, ctx) end
   if not schedule or schedule.cron ~= command.cron or schedule.timezone ~= command.timezone then
     schedule = replace(state, command, ctx)
@@ -208,6 +214,7 @@ function commands.set(state, command, ctx)
   schedule.command, schedule.arguments = command.command, command.arguments
   schedule.missed, schedule.overlap = command.missed, command.overlap
   if state.unfit then state.unfit[name] = nil end
+  if state.ambiguous and not ambiguity then state.ambiguous[name] = nil end
   return schedule.time
 end
 
@@ -362,7 +369,7 @@ function queries.list(state, query, ctx)
 end
 
 -- Rejects a version of the app under which a schedule could no longer run, unless it is a rollback.
--- Moves the schedules whose zones have new rules.
+-- Moves the schedules whose zones have new rules, and finds those with ambiguous lines.
 local function on_deploy(state, ctx)
   for _, command in ipairs(ctx.options.commands) do
     if ctx.has(command) ~= "command" then
@@ -374,8 +381,10 @@ local function on_deploy(state, ctx)
       )
     end
   end
-  local unfit = {}
+
+  local unfit, ambiguous = {}, {}
   for name, schedule in pairs(state.schedules) do
+    if times.ambiguity_of(schedule.cron) then ambiguous[name] = true end
     local was_unfit, unusable =
       unfit_reason(state, name), objection_to_zone(schedule.timezone, ctx)
     local is_overdue = was_unfit and schedule.time <= ctx.time
@@ -393,12 +402,14 @@ local function on_deploy(state, ctx)
     end
   end
   state.unfit = next(unfit) and unfit
+  state.ambiguous = next(ambiguous) and ambiguous
 end
 
 -- Version 3 has added the tasks of runs (runs.lua), and the time at which a schedule was `created`.
 -- Both are optional, so there is nothing to migrate. The retries of version 2 do not name that
 -- time, and after another deploy they would seem to belong to a deleted schedule.
 local function roll_back_to_2(state)
+  state.ambiguous = nil
   for _, schedule in pairs(state.schedules) do
     schedule.created = nil
   end

@@ -12,6 +12,24 @@ local M = {}
 
 local ON_TIME_MS = 60000 -- A run is not missed until it is later than this.
 
+---Returns why a cron line probably does not mean what its author has intended, or nil. Amazon's
+---lines have six fields too, and always a `?` in the third or the fifth. The parser accepts them,
+---because schedules that were stored with such a line must keep running.
+function M.ambiguity_of(line)
+  if not line:find("?", 1, true) then return nil end
+  local fields, is_misplaced = 0, false
+  for field in line:gmatch "%S+" do
+    fields = fields + 1
+    is_misplaced = is_misplaced or field == "?" and fields ~= 4 and fields ~= 6
+  end
+  if fields ~= 6 or not is_misplaced then return nil end
+
+  local text = "%q has `?` outside the day and the weekday: the first of six fields is the second. "
+    .. "If this is a line of Amazon's, whose sixth field is the year, leave out the year. "
+    .. "Otherwise write `*`"
+  return text:format(line)
+end
+
 ---Makes the first time after `time_ms` the schedule's next time.
 function M.set_after(schedule, time_ms, ctx)
   local timezones, zone = ctx.options.timezones, schedule.timezone

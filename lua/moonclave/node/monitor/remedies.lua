@@ -43,7 +43,7 @@ M.LIST = {
       module_dormant no_api plan_oscillates policy slow_apply task timer_failed timers_late tzdata
       worker]],
     module_codes = [[dead_letters failed failing not_started on_end_failed runs_failed
-      schedule_failed schedule_late schedule_unfit suspended unchecked]],
+      schedule_ambiguous schedule_failed schedule_late schedule_unfit suspended unchecked]],
   },
   {
     name = "replace_node",
