@@ -142,6 +142,22 @@ describe("a scheduled workflow", function()
     assert.equal("ann 01:00", paid())
   end)
 
+  it("is not taken over by the retry of another schedule with the same id", function()
+    set("@hourly", "ann", true)
+    local other = scheduled.schedule("@hourly", { name = "b", to = "bob" }, true)
+    other.arguments.id = "ann"
+    app:must("cron.set", other)
+    app:pass(HOUR)
+    pass_minutes(1)
+    retry "b"
+    assert.equal("ann 01:00", paid())
+    assert.matches("was started before", app:failure("b").error)
+
+    app:must("flows.delete", { id = "ann-2030-01-01T01:00:00Z" })
+    retry "b"
+    assert.equal("ann 01:00, bob 01:00", paid())
+  end)
+
   it("is awaited by the next run after it has changed its schedule's line", function()
     first_run(nil, true, { next = "bob", next_line = "* * * * *", sleep_ms = HOUR })
     assert.same({ "", true }, { paid(), shown().waiting })

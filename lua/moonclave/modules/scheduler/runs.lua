@@ -14,6 +14,8 @@
 -- task of the last. `task` is false once that run was retried. Version 2 has left it out if it was
 -- the schedule's.
 --
+-- A task has `is_unstarted` until its run has started a workflow (workflows.lua).
+--
 -- The timer of a retry carries the `task`, and the time at which its schedule was `created`.
 local timers = require "moonclave.runner.timers"
 
@@ -34,8 +36,9 @@ end
 
 local function pending_task(schedule)
   local saved = schedule.run_saved
-  if saved and saved.timer == schedule.run_timer then return copy(saved.task) end
-  return copy_task(schedule)
+  local task = copy_task(saved and saved.timer == schedule.run_timer and saved.task or schedule)
+  task.is_unstarted = true
+  return task
 end
 
 local function clear_pending(schedule)

@@ -110,8 +110,12 @@ end
 local function follow(name, task, id, ctx, replaced)
   local module = M.module_of(task.command, ctx)
   local workflow = { module = module, id = id, started = ctx.time, replaced = replaced }
-  local run = { name = name, due = ctx.due, task = task, workflow = workflow }
-  ctx.after(PAUSE_MIN_MS, "check", run)
+  local started = { command = task.command, arguments = task.arguments }
+  ctx.after(
+    PAUSE_MIN_MS,
+    "check",
+    { name = name, due = ctx.due, task = started, workflow = workflow }
+  )
   return workflow
 end
 
@@ -141,7 +145,8 @@ end
 function M.retry(name, task, ctx)
   local arguments = M.arguments_of(name, task, ctx.due)
   local result, err = ctx._attempt("command", task.command, arguments)
-  if err and err.code == "already_started" then
+  -- If the run has never started a workflow, the id is taken by somebody else's.
+  if err and err.code == "already_started" and not task.is_unstarted then
     if err.workflow.status == "done" then return true end
     result, err =
       ctx._attempt("command", M.module_of(task.command, ctx) .. ".retry", { id = arguments.id })
