@@ -158,6 +158,33 @@ describe("a scheduled workflow", function()
     assert.equal("ann 01:00, bob 01:00", paid())
   end)
 
+  local function fail_after_delete()
+    first_run("failed", true)
+    delete()
+    pass_minutes(2)
+    assert.equal("ann", listed_payee())
+  end
+
+  it("that fails after its schedule was deleted is listed, and can be retried", function()
+    fail_after_delete()
+    retry()
+    assert.same({ "ann 01:00" }, { paid(), app:failure "a" })
+  end)
+
+  it("that fails after its schedule was deleted can be dismissed", function()
+    fail_after_delete()
+    app:must("$failures.dismiss", { kind = "cron", id = "a" })
+    assert.is_nil(app:failure "a")
+    assert.equal("not_found", app:rejection("cron.dismiss", { name = "a" }))
+  end)
+
+  it_with_rc2("that fails after its schedule was deleted is logged by a rollback", function()
+    fail_after_delete()
+    app:deploy("rc2", true)
+    assert.is_nil(app:failure "a")
+    assert.matches("forgets the failed runs of the deleted schedule a", app.machine:logged())
+  end)
+
   it("is awaited by the next run after it has changed its schedule's line", function()
     first_run(nil, true, { next = "bob", next_line = "* * * * *", sleep_ms = HOUR })
     assert.same({ "", true }, { paid(), shown().waiting })

@@ -151,10 +151,12 @@ end
 
 -- Forgets the failed runs of a schedule, so that `moonclave health` no longer reports them.
 function commands.dismiss(state, command, ctx)
-  local schedule = find(state, command.name)
-  runs.note_aborted(state, command.name, ctx)
-  state.failed_runs[command.name] = nil
-  if not schedule.run_timer then state.failing[command.name] = nil end
+  local name = command.name
+  local schedule = state.schedules[name]
+  if not state.failed_runs[name] then find(state, name) end
+  if schedule then runs.note_aborted(state, name, ctx) end
+  state.failed_runs[name] = nil
+  if schedule and not schedule.run_timer then state.failing[name] = nil end
   return true
 end
 
@@ -287,25 +289,24 @@ function commands.run(state, run, ctx)
   end
 
   local _, err = attempt(state, run, task, ctx)
-  local schedule = state.schedules[name]
-  if not schedule then return end -- The command has deleted its schedule.
   if err then timers.wait_if_temporary(err) end
   if err and err.code then failures.report(ctx, "schedule", name, err) end
 
   local failure = err and not ctx.is_expected(err) and failures.describe_bug(err) or nil
-  if not schedule.run_timer then record(state, name, failure, ctx) end
+  local schedule = state.schedules[name] -- The command may have replaced or deleted it.
+  if schedule and not schedule.run_timer then record(state, name, failure, ctx) end
   if not failure then return end
   runs.note_failed(state, name, ctx.due, failure, task)
   log(("the schedule %s has failed: %s"):format(name, failure))
 end
 
 -- The timer that follows the workflow of a run. No client waits for that workflow, so its failure
--- counts as a failed run.
+-- counts as a failed run, even if the schedule has been deleted.
 function commands.check(state, run, ctx)
   if not ctx.timer then reject "only the timer of a schedule calls this command" end
   -- The workflow's module may be dormant, and the workflow can still fail when it returns.
   if unfit_reason(state, run.name) then return ctx.after(PAUSE_MAX_MS, "check", run) end
-  local failure = state.schedules[run.name] and workflows.check(run, ctx)
+  local failure = workflows.check(run, ctx)
   if not failure then return end
   runs.note_failed(state, run.name, run.due, failure, workflows.task_of(run, ctx))
 end
@@ -412,6 +413,16 @@ local function roll_back_to_2(state)
   state.ambiguous = nil
   for _, schedule in pairs(state.schedules) do
     schedule.created = nil
+  end
+
+  -- Version 2 can neither retry nor dismiss the runs of a deleted schedule.
+  for name, failed in pairs(state.failed_runs) do
+    if not state.schedules[name] then
+      local text =
+        "warning: the rollback forgets the failed runs of the deleted schedule %s: %s"
+      log(text:format(name, failed.failure))
+      state.failed_runs[name] = nil
+    end
   end
   return state
 end

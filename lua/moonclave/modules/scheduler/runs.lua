@@ -12,11 +12,12 @@
 -- `state.failed_runs` maps a name to { count, first, last, failure, task }: the number of failed
 -- runs since `dismiss`, the times for which the first and the last were due, and the error and the
 -- task of the last. `task` is false once that run was retried. Version 2 has left it out if it was
--- the schedule's.
+-- the schedule's. A workflow that fails after `delete` is listed there without a schedule.
 --
 -- A task has `is_unstarted` until its run has started a workflow (workflows.lua).
 --
--- The timer of a retry carries the `task`, and the time at which its schedule was `created`.
+-- The timer of a retry carries the `task`, and the time at which its schedule was `created`. If the
+-- schedule had been deleted before the retry, it has `is_detached` instead.
 local timers = require "moonclave.runner.timers"
 
 local M = {}
@@ -56,6 +57,7 @@ end
 ---been ended.
 function M.take_task(state, run, ctx)
   local schedule = state.schedules[run.name]
+  if run.is_detached then return run.task end
   if not schedule then return nil end
   if run.task then
     local is_set_again = schedule.created and schedule.created ~= run.created
@@ -99,7 +101,7 @@ function M.note_aborted(state, name, ctx)
   clear_pending(schedule)
 end
 
----Returns the task of a schedule's latest failed run, or false if that run was retried.
+---Returns the task of a schedule's latest failed run, or false if it is not kept.
 function M.failed_task(state, name)
   local task = state.failed_runs[name].task
   if task == nil then return copy_task(state.schedules[name]) end
@@ -112,9 +114,11 @@ function M.retry(state, name, ctx)
   local schedule, failed = state.schedules[name], state.failed_runs[name]
   local task = M.failed_task(state, name)
   if not task then error { code = "conflict", message = name .. ": " .. NOT_KEPT } end
-  ctx.at(failed.last, "run", { name = name, task = task, created = schedule.created })
+  local retry = { name = name, task = task }
+  retry.created, retry.is_detached = schedule and schedule.created, not schedule or nil
+  ctx.at(failed.last, "run", retry)
 
-  if failed.count > 1 and schedule.missed == "all" then
+  if failed.count > 1 and (not schedule or schedule.missed == "all") then
     failed.count, failed.task, failed.failure = failed.count - 1, false, NOT_KEPT
   else
     state.failed_runs[name] = nil

@@ -90,12 +90,12 @@ function M.check(run, ctx)
 end
 
 ---Returns the task of a run whose workflow has ended. The timers of version 2 do not carry it, so
----it is then read from the workflow. Returns nil if flow:restart has left no trace of the input.
+---it is then read from the workflow. Returns false if flow:restart has left no trace of the input.
 function M.task_of(run, ctx)
   if run.task then return run.task end
   local module, id = run.workflow.module, run.workflow.id
   local shown = ctx.query(module .. ".get", { id = id })
-  if type(shown.input) ~= "table" then return nil end
+  if type(shown.input) ~= "table" then return false end
 
   local input = copy(shown.input)
   input.due = nil
