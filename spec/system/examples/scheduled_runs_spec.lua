@@ -294,6 +294,18 @@ describe("a cron line of six fields", function()
     end
   end)
 
+  it(
+    "is rejected with advice that keeps the weekday, which Amazon numbers differently",
+    function()
+      local advice = "leave out the year, and write weekdays by name"
+      assert.error_matches(function() set("0 12 ? * 2 *", "ann") end, advice)
+
+      -- Amazon's weekday 2 is Monday.
+      assert.equal("Tue", os.date("!%a", set("0 12 ? * 2", "ann") // 1000))
+      assert.equal("Mon", os.date("!%a", set("0 12 ? * MON", "ann") // 1000))
+    end
+  )
+
   for remedy, apply in pairs {
     corrected = function() set("0 12 * * ?", "ann") end,
     deleted = delete,

@@ -25,8 +25,8 @@ function M.ambiguity_of(line)
   if fields ~= 6 or not is_misplaced then return nil end
 
   local text = "%q has `?` outside the day and the weekday: the first of six fields is the second. "
-    .. "If this is a line of Amazon's, whose sixth field is the year, leave out the year. "
-    .. "Otherwise write `*`"
+    .. "If this is a line of Amazon's, whose sixth field is the year, leave out the year, "
+    .. "and write weekdays by name, because 1 is Monday here. Otherwise write `*`"
   return text:format(line)
 end
 
