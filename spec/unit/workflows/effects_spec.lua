@@ -182,6 +182,17 @@ describe("a call whose second attempt is rejected", function()
     assert.same({ "done", {} }, { app:get "w".status, listed() })
   end)
 
+  it("is not listed if the workflow has abandoned it before the rejection", function()
+    begin [[
+      flow:first { function() flow:call "charge" end, function() flow:wait "stop" end }]]
+    app:answer(app:take "charge"[1], { failure = "timeout" })
+    app:pass(1000)
+    local call = app:take "charge"[1]
+    app:signal("w", "stop")
+    app:answer(call, { error = { code = "denied" } })
+    assert.same({ "done", {} }, { app:get "w".status, listed() })
+  end)
+
   it("is listed together with such calls of earlier rounds", function()
     begin "try() flow:restart()"
     local first, second = answer_twice(), answer_twice()
