@@ -276,7 +276,7 @@ describe("work that the scheduler of 1.0.0-rc2 has stored", function()
   end)
 end)
 
-describe("a cron line of six fields", function()
+describe("a cron line of another scheduler", function()
   local AMAZON = "0 12 * * ? *"
 
   local function ambiguous_problem()
@@ -294,17 +294,16 @@ describe("a cron line of six fields", function()
     end
   end)
 
-  it(
-    "is rejected with advice that keeps the weekday, which Amazon numbers differently",
-    function()
-      local advice = "leave out the year, and write weekdays by name"
-      assert.error_matches(function() set("0 12 ? * 2 *", "ann") end, advice)
-
-      -- Amazon's weekday 2 is Monday.
-      assert.equal("Tue", os.date("!%a", set("0 12 ? * 2", "ann") // 1000))
-      assert.equal("Mon", os.date("!%a", set("0 12 ? * MON", "ann") // 1000))
+  -- For Quartz and Amazon, 2-6 is Monday to Friday.
+  -- See https://github.com/quartznet/quartznet/issues/3605.
+  it("is rejected if its day is `?` and its weekday is a number", function()
+    for _, line in ipairs { "0 12 ? * 2-6", "0 0 12 ? * 2", "0 12 ? * MON,3", "0 12 ? * 1/2" } do
+      assert.error_matches(function() set(line, "ann") end, "bad_request: .*1 is Sunday")
     end
-  )
+    for _, line in ipairs { "0 12 * * 2-6", "0 0 12 ? * MON-FRI", "0 12 ? * */2", "0 12 1 1 ?" } do
+      assert.equal(scheduled.START + 12 * HOUR, set(line, "ann"))
+    end
+  end)
 
   for remedy, apply in pairs {
     corrected = function() set("0 12 * * ?", "ann") end,

@@ -95,8 +95,8 @@ end
 local function ambiguous(state, ctx)
   local names, total = select_from(state.ambiguous or {}, function() return true end)
   local reason = names[1] and times.ambiguity_of(state.schedules[names[1]].cron)
-  local message = "a schedule may run more often than intended, because its cron line seems to "
-    .. "end with a year, but is read as beginning with the second: correct it with %s.set"
+  local message = "a schedule may run at the wrong times, because its cron line seems to be "
+    .. "written for another scheduler, which reads it differently: correct it with %s.set"
   return {
     code = "schedule_ambiguous",
     count = total,

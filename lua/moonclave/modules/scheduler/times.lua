@@ -12,22 +12,28 @@ local M = {}
 
 local ON_TIME_MS = 60000 -- A run is not missed until it is later than this.
 
----Returns why a cron line probably does not mean what its author has intended, or nil. Amazon's
----lines have six fields too, and always a `?` in the third or the fifth. The parser accepts them,
----because schedules that were stored with such a line must keep running.
+local ENDS_WITH_YEAR = "%q has `?` outside the day and the weekday: the first of six fields is "
+  .. "the second. If this is a line of Amazon's, whose sixth field is the year, leave out the "
+  .. "year. Otherwise write `*`"
+local NUMBERS_WEEKDAYS = "%q looks like a line of Quartz's or Amazon's, where the weekday 1 is "
+  .. "Sunday, but here it is Monday: write the weekdays as names, such as MON-FRI"
+
+---Returns why a cron line probably does not mean what its author has intended, or nil. The lines of
+---Quartz and Amazon always have `?` as the day or the weekday, and count weekdays from Sunday as 1.
+---Amazon's have six fields, of which the last is the year. The parser accepts them all, because
+---schedules that were stored with such a line must keep running.
 function M.ambiguity_of(line)
   if not line:find("?", 1, true) then return nil end
-  local fields, is_misplaced = 0, false
+  local fields, is_misplaced = {}, false
   for field in line:gmatch "%S+" do
-    fields = fields + 1
-    is_misplaced = is_misplaced or field == "?" and fields ~= 4 and fields ~= 6
+    fields[#fields + 1] = field
+    is_misplaced = is_misplaced or field == "?" and #fields ~= 4 and #fields ~= 6
   end
-  if fields ~= 6 or not is_misplaced then return nil end
+  if #fields == 6 and is_misplaced then return ENDS_WITH_YEAR:format(line) end
+  if #fields ~= 5 and #fields ~= 6 then return nil end
 
-  local text = "%q has `?` outside the day and the weekday: the first of six fields is the second. "
-    .. "If this is a line of Amazon's, whose sixth field is the year, leave out the year, "
-    .. "and write weekdays by name, because 1 is Monday here. Otherwise write `*`"
-  return text:format(line)
+  local day, weekdays = fields[#fields - 2], fields[#fields]:gsub("/%d+", "")
+  return day == "?" and weekdays:find "%d" and NUMBERS_WEEKDAYS:format(line) or nil
 end
 
 ---Makes the first time after `time_ms` the schedule's next time.
