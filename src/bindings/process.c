@@ -22,8 +22,9 @@
  *   child:pid() -> number     Returns the process id, or 0 after the end. A program leads its own
  *                             process group.
  *   child:terminate()         Sends SIGTERM.
- *   child:kill()              Sends SIGKILL, also to the rest of a program's group, and waits for
- *                             the end.
+ *   child:signal(name)        Sends "KILL", "STOP" or "CONT" to a program and the rest of its
+ * group. child:kill()              Sends SIGKILL, also to the rest of a program's group, and waits
+ * for the end.
  *
  * A child is killed when it is collected. Of the output of a function, only the last 16 KiB are
  * kept. A message is its length (4 bytes, little-endian) and its bytes.
@@ -269,6 +270,17 @@ static int terminate(lua_State *L)
     return 0;
 }
 
+static int signal_group(lua_State *L)
+{
+    static const char *const names[] = {"KILL", "STOP", "CONT", NULL};
+    static const int numbers[] = {SIGKILL, SIGSTOP, SIGCONT};
+    const struct child *child = to_child(L, 1);
+    const int number = numbers[luaL_checkoption(L, 2, NULL, names)];
+    /* A child that has only just been forked has no group of its own yet. */
+    if (child->pid > 0 && kill(-child->pid, number) != 0) kill(child->pid, number);
+    return 0;
+}
+
 static int stop(lua_State *L)
 {
     struct child *child = to_child(L, 1);
@@ -346,8 +358,9 @@ static int cores(lua_State *L)
 int luaopen_moonclave_process(struct lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"take", take}, {"printed", printed}, {"ended", ended},  {"terminate", terminate},
-        {"kill", stop}, {"pid", get_pid},     {"__gc", collect}, {NULL, NULL},
+        {"take", take},           {"printed", printed},     {"ended", ended},
+        {"terminate", terminate}, {"kill", stop},           {"pid", get_pid},
+        {"__gc", collect},        {"signal", signal_group}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
         {"start", start}, {"run", run}, {"wait", wait_for}, {"take_signal", take_signal},

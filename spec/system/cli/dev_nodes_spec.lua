@@ -172,4 +172,29 @@ describe("moonclave dev", function()
       assert.same({}, processes_with(folder .. "/moonclave-cluster-"))
     end)
   end)
+
+  cluster.it("survives Ctrl-C before and during reset() #extra", function()
+    cluster.in_folder(function(folder)
+      local screen <close> = screens.open(
+        { cluster.program, "dev", "--no-open", "examples/counter.lua", "--nodes=1" },
+        { rows = 100, environment = { TMPDIR = folder, MOONCLAVE_REPL_HISTORY = "" } }
+      )
+      screen:expect("n1 leader t%d+ #%d+>$", 60000)
+      screen:keys "C-c"
+      screen:expect "Ctrl%-D or exit ends it"
+
+      screen:type "reset()\n"
+      screen:expect("reset%(%).*starting", 60000)
+      cluster.eventually("the new REPL gets Ctrl-C", function()
+        screen:keys "C-c"
+        local text = screen:text()
+        return text:find "reset%(%).*starting.*Ctrl%-D or exit ends it", text
+      end, 60000)
+
+      screen:type 'kill "n1" start "n1" print("ba" .. "ck")\n'
+      screen:expect("\nback.*>$", 60000)
+      screen:keys "C-d"
+      assert.equal(0, screen:ended())
+    end)
+  end)
 end)

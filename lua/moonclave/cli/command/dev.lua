@@ -64,7 +64,7 @@ end
 -- Runs a cluster. Returns the exit code, or nil if the user wants a fresh state.
 function dev:run_cluster()
   local folder <close> = setup.make_folder(self.options.data)
-  local reload, show, addresses, held, restart_wanted = self.reload, self.show, {}, {}, false
+  local reload, show, addresses, held = self.reload, self.show, {}, {}
   local plan = {
     nodes = setup.plan_nodes(
       self.options,
@@ -76,6 +76,7 @@ function dev:run_cluster()
     app_folder = program.folder(self.options[1]) and self.options[1] or ".",
     stop_s = (self.options.settings.stop_timeout_ms or 10000) / 1000,
     has_repl = self.has_repl,
+    is_reset = self.is_reset,
   }
   for i, node in ipairs(plan.nodes) do
     addresses[i] = node.address
@@ -104,8 +105,8 @@ function dev:run_cluster()
     if self.options.data then
       return nil, ("reset does not delete --data: exit, and remove %s"):format(folder.path)
     end
-    restart_wanted = self:loads()
-    if restart_wanted then plan:stop() end
+    plan.must_restart = self:loads()
+    if plan.must_restart then plan:stop() end
     return nil, "the state is kept, because the app does not load"
   end
   function plan.tick()
@@ -127,7 +128,8 @@ function dev:run_cluster()
   local status = children.run(plan)
   show.out = io.stdout
   reload:cancel()
-  if plan.signal or not restart_wanted then return status end
+  if not plan.must_restart then return status end
+  self.is_reset = true
 end
 
 -- Reads the nodes' config file, if there is one. From now on this process uses the secret that it

@@ -37,7 +37,8 @@ local RELAY = 'ulimit -Sn "$(ulimit -Hn)" 2>/dev/null; exec "$0" dev --relay "$1
 ---@field news? file* is set while there is a REPL, which shows the lines that are written to it
 ---@field print fun(self, number: integer, line: string) receives the nodes' log lines
 ---@field tick fun(self)   called in each step while the cluster runs
----@field signal? integer   is set to the signal that asked this process to end
+---@field is_reset? boolean true if this cluster replaces one that reset() has stopped
+---@field must_restart? boolean is set by `reset`, and cleared if a signal asks this process to end
 local children = {}
 children.__index = children
 
@@ -178,7 +179,10 @@ function children:await()
   end
   self.all_ready = true
   self.ready()
-  if not self.has_repl then return end
+  if self.has_repl then self:open_repl() end
+end
+
+function children:open_repl()
   local addresses = collections.pluck(self.nodes, "address")
   self.repl = process.run(program.path(), {
     arg[0],
@@ -229,21 +233,31 @@ end
 
 -- A request that stops the cluster gets no reply, because the REPL ends.
 function children:serve_all()
-  for request in self.mailbox:lines "requests" do
+  for line in self.mailbox:lines "requests" do
+    local number, request = line:match "^(%d+) (.*)$"
     local text, why = self:serve(request)
     if self.kill_at then return end
-    self.mailbox:send("replies", text and "done " .. text or "failed " .. why)
+    self.mailbox:send("replies", number .. (text and " done " .. text or " failed " .. why))
   end
 end
 
 -- ---- the loop ----
 
+-- Returns a signal that asks this process to end, or nil. Ctrl-C is meant for the REPL, even while
+-- reset() replaces that.
+function children:take_signal()
+  local signal = process.take_signal()
+  local is_resetting = self.must_restart or self.is_reset and not self.kill_at
+  if not signal or signal == SIGINT and (self.repl or is_resetting) then return nil end
+  self.must_restart = false
+  return signal
+end
+
 function children:step()
-  local signal, all = process.take_signal(), { self.repl }
-  self.signal = signal or self.signal
+  local signal, all = self:take_signal(), { self.repl }
   if signal and self.kill_at then
     self:each "kill" -- this is the second signal
-  elseif signal and not (self.repl and signal == SIGINT) then -- the REPL handles Ctrl-C itself
+  elseif signal then
     self:stop()
   end
   if self.repl and not self.kill_at then self:serve_all() end
@@ -256,7 +270,9 @@ function children:step()
     end
   end
   local ending = self.repl and self.repl:ended()
-  if ending then
+  if ending and ending.signal == SIGINT and not self.kill_at then
+    self:open_repl() -- Ctrl-C has come before the REPL could handle it.
+  elseif ending then
     self.repl, self.news = nil, nil
     if ending.status ~= 0 and not self.kill_at then self.status = 1 end
     self:stop()
@@ -280,8 +296,7 @@ end
 function M.run(plan)
   local self = setmetatable(plan, children)
   self.status, self.running = 0, 0
-  self.signal = process.take_signal()
-  if self.signal then return 0 end
+  if self:take_signal() then return 0 end
   local folder <close> = self.has_repl and setup.make_folder() or nil
   if folder then
     self.folder, self.mailbox = folder.path, mailboxes.open(folder.path)

@@ -6,15 +6,10 @@ local relay = require "moonclave.cli.nodes.relay"
 
 local M = {}
 
--- The signal goes to the node's process group, which has the process of its api.lua, too.
-local function signal(node, name)
-  os.execute(("kill -s %s -- -%d 2>/dev/null"):format(name, node.child:pid()))
-end
-
 local function ids_of(nodes) return table.concat(collections.pluck(nodes, "id"), ", ") end
 
 local function resume(node)
-  if node.is_paused and not node.over then signal(node, "CONT") end
+  if node.is_paused and not node.over then node.child:signal "CONT" end
   node.is_paused = false
 end
 
@@ -46,7 +41,7 @@ end
 function M.kill(cluster, nodes)
   if reject_ended(nodes) then return nil, reject_ended(nodes) end
   for _, node in ipairs(nodes) do
-    signal(node, "KILL")
+    node.child:signal "KILL"
   end
   for _, node in ipairs(nodes) do
     cluster:await_end(node)
@@ -79,7 +74,7 @@ end
 function M.pause(_, nodes)
   if reject_ended(nodes) then return nil, reject_ended(nodes) end
   for _, node in ipairs(nodes) do
-    signal(node, "STOP")
+    node.child:signal "STOP"
     node.is_paused = true
   end
   return ("paused %s; heal() resumes %s"):format(ids_of(nodes), nodes[2] and "them" or "it")

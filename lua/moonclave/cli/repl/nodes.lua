@@ -84,28 +84,28 @@ end
 
 -- Puts the functions into `env`, and sets session.news. `folder` has the mailbox.
 function M.install(session, env, folder)
-  local mailbox, unanswered = mailboxes.open(folder), 0
+  local mailbox, requests = mailboxes.open(folder), 0
   function session.news() return news(mailbox) end
   local function show(text)
     if text and text ~= "" then session:print(text) end
   end
 
+  -- Replies have the number of their request, because Ctrl-C may have ended the wait for others.
   local function ask(name, ids)
-    local deadline, reply = channel.clock() + REPLY_S, nil
-    unanswered = unanswered + 1 -- Ctrl-C may have ended the wait for an earlier reply
-    mailbox:send("requests", name .. " " .. table.concat(ids, " "))
-    while unanswered > 0 do
+    local deadline = channel.clock() + REPLY_S
+    requests = requests + 1
+    mailbox:send("requests", ("%d %s %s"):format(requests, name, table.concat(ids, " ")))
+
+    local outcome, text
+    repeat
       if channel.clock() > deadline then
         fail("timeout", "the process that runs the nodes does not respond")
       end
-      reply = mailbox:receive "replies"
-      if reply then
-        unanswered = unanswered - 1
-      else
-        cluster.sleep(POLL_S)
-      end
-    end
-    local outcome, text = reply:match "^(%l+) (.*)$"
+      local reply = mailbox:receive "replies"
+      if not reply then cluster.sleep(POLL_S) end
+      outcome, text = (reply or ""):match("^" .. requests .. " (%l+) (.*)$")
+    until outcome
+
     show(news(mailbox))
     if outcome ~= "done" then fail("usage", "%s", text) end
     return text
