@@ -18,7 +18,10 @@
  *   suspend()                       Does what Ctrl-Z does in other programs. Call raw(false) first.
  *   width(code) -> columns          Returns how many columns the terminal uses for this character.
  *   interruptible(f, ...)           Is like pcall, but Ctrl-C raises the value `interrupted` in f.
- *   survive_interrupts()            Makes Ctrl-C do nothing outside raw mode and interruptible().
+ *                                   So does a Ctrl-C since raw(true) that keys() has not reported.
+ *   interrupt()                     Raises the value `interrupted`, as Ctrl-C does.
+ *   interrupts() -> count           Returns how often that value has been raised.
+ *   survive_interrupts()            Keeps Ctrl-C from ending the program.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -40,13 +43,25 @@ static volatile sig_atomic_t interrupted, ended, resized;
 /* Ctrl-C raises an error in this state, unless it is null. */
 static lua_State *interruptible_state;
 static const char interrupted_value;
+static uint64_t interrupts_raised;
+
+static int interrupt(lua_State *L)
+{
+    interrupts_raised++;
+    lua_pushlightuserdata(L, (void *)(uintptr_t)&interrupted_value);
+    return lua_error(L);
+}
+
+static int interrupts(lua_State *L)
+{
+    return push_u64(L, interrupts_raised);
+}
 
 static void raise_interrupted(lua_State *L, lua_Debug *where)
 {
     (void)where;
     lua_sethook(L, NULL, 0, 0);
-    lua_pushlightuserdata(L, (void *)(uintptr_t)&interrupted_value);
-    lua_error(L);
+    interrupt(L);
 }
 
 static void note_signal(int number)
@@ -71,6 +86,7 @@ static int interruptible(lua_State *L)
     luaL_checktype(L, 1, LUA_TFUNCTION);
     interruptible_state = L;
     catch_signal(SIGINT, &previous);
+    if (interrupted) note_signal(SIGINT); /* Ctrl-C has come just after Enter. */
     int status = lua_pcall(L, lua_gettop(L) - 1, LUA_MULTRET, 0);
     sigaction(SIGINT, &previous, NULL);
     interruptible_state = outer;
@@ -81,16 +97,11 @@ static int interruptible(lua_State *L)
     return lua_gettop(L);
 }
 
-static void ignore_signal(int number)
-{
-    (void)number;
-}
-
 /* This installs a handler, because child processes would inherit SIG_IGN. */
 static int survive_interrupts(lua_State *L)
 {
     (void)L;
-    const struct sigaction action = {.sa_handler = ignore_signal, .sa_flags = SA_RESTART};
+    const struct sigaction action = {.sa_handler = note_signal, .sa_flags = SA_RESTART};
     sigaction(SIGINT, &action, NULL);
     return 0;
 }
@@ -127,7 +138,7 @@ static int raw(lua_State *L)
          * suspend. */
         keys.c_cc[VSUSP] = _POSIX_VDISABLE;
     }
-    interrupted = ended = resized = 0;
+    if (on) interrupted = resized = 0;
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
         if (on)
             catch_signal(numbers[i], &actions[i]);
@@ -208,6 +219,8 @@ int luaopen_moonclave_tty(lua_State *L)
         {"suspend", suspend},
         {"width", width},
         {"interruptible", interruptible},
+        {"interrupt", interrupt},
+        {"interrupts", interrupts},
         {"survive_interrupts", survive_interrupts},
         {NULL, NULL},
     };

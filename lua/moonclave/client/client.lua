@@ -434,15 +434,8 @@ function client:use_luv()
   return self
 end
 
----Connects to a cluster. Returns nil and an error if no node accepts the client: "unauthorized" if
----the secret or token is missing, unreadable or rejected, and "unavailable" if no node responds at
----any of the addresses.
----@param options moonclave.client.connect_options The addresses of the nodes, and the credentials.
----@return moonclave.client? client The connected client, or nil after an error.
----@return moonclave.client.error? err The reason why the client could not connect.
-function client.connect(options, extra)
-  surplus.check("connect", extra)
-  options = check.connect(options)
+-- Returns a client that has asked no node yet.
+local function new(options)
   local self = setmetatable({
     connections = {},
     address_book = address_book.new(options.addresses),
@@ -467,6 +460,32 @@ function client.connect(options, extra)
     end,
     function(request, deadline) return self.waiter:wait(request, deadline) end
   )
+  return self
+end
+
+-- Closes a client without a session, and returns a new one for the same nodes. This neither waits
+-- nor fails, even if Ctrl-C has left the old client in the middle of a request.
+---@private
+function client:replace()
+  local addresses = collections.append({}, self.credentials.addresses)
+  collections.append(addresses, collections.pluck(self.address_book.nodes, "address"))
+  pcall(self.close, self)
+
+  local successor = new(self.credentials)
+  successor.address_book, successor.cluster = address_book.new(addresses), self.cluster
+  return successor
+end
+
+---Connects to a cluster. Returns nil and an error if no node accepts the client: "unauthorized" if
+---the secret or token is missing, unreadable or rejected, and "unavailable" if no node responds at
+---any of the addresses.
+---@param options moonclave.client.connect_options The addresses of the nodes, and the credentials.
+---@return moonclave.client? client The connected client, or nil after an error.
+---@return moonclave.client.error? err The reason why the client could not connect.
+function client.connect(options, extra)
+  surplus.check("connect", extra)
+  options = check.connect(options)
+  local self = new(options)
   local ok, err = self:contact_any(options.addresses, channel.clock() + options.timeout)
   if ok then return self end
   self:close()

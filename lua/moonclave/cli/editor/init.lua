@@ -349,7 +349,7 @@ local function search(self, step)
       wanted = wanted:sub(1, motions.left(wanted, #wanted))
       find(recalled)
     elseif key and key:find "^[^%c]" then
-      wanted = wanted .. key
+      wanted = wanted .. (utf8.len(key) and key or "?")
       find(self.recalled)
     else
       self.below = nil

@@ -503,7 +503,7 @@ function M.install(session, env)
   function env.all(what)
     local results = {}
     for _, member in ipairs(session:rpc "members") do
-      local ok, result = session:try(function() return session:on(member.id, what) end)
+      local ok, result = pcall(session.on, session, member.id, what)
       results[member.id] = ok and result or (not ok and { error = tostring(result) }) or nil
     end
     return results
@@ -601,15 +601,14 @@ local function module_table(module)
 end
 
 -- Makes each command and query a global, and each module a table of its functions, as in
--- `locks.take`. They replace the REPL's own globals, which remain in the table `repl`.
+-- `locks.take`. They replace the REPL's own globals, which remain in the table `repl`, but never a
+-- variable that the user has assigned.
 function M.install_app(session, env, app)
   local reserved, globals = session.reserved, {}
-  for name in pairs(session.app_names) do
-    rawset(env, name, reserved[name])
-  end
   for kind, names in pairs { query = app.queries, command = app.commands } do
-    reserved[kind] = {}
-    rawset(env, kind, reserved[kind])
+    for name in pairs(reserved[kind]) do
+      reserved[kind][name] = nil
+    end
     for _, name in ipairs(names) do
       reserved[kind][name] = function(...)
         check_call(app, kind, name, ...)
@@ -617,7 +616,7 @@ function M.install_app(session, env, app)
       end
     end
   end
-  workflows.install(session, env, app)
+  workflows.install(session, reserved, app)
   for _, kind in ipairs { "query", "command" } do
     for name, f in pairs(reserved[kind]) do
       globals[name] = type(reserved[name]) == "function" and shared(f, reserved[name])
@@ -630,10 +629,18 @@ function M.install_app(session, env, app)
       end
     end
   end
-  globals.repl, session.app_names = nil, globals
-  for name, value in pairs(globals) do
-    rawset(env, name, value)
+  globals.repl = nil
+
+  -- `installed` maps each value that a call has set to its name, even if Ctrl-C has stopped that.
+  local installed = session.installed
+  for name in pairs(collections.merge(collections.merge({}, session.app_names), globals)) do
+    local current, new = rawget(env, name), globals[name]
+    if new then installed[new] = name end
+    if current == nil or rawequal(current, reserved[name]) or installed[current] == name then
+      rawset(env, name, new or reserved[name])
+    end
   end
+  session.app_names = globals
 end
 
 return M

@@ -25,18 +25,10 @@ local function parse_target(where)
   return { socket }, socket
 end
 
-local function open_client(addresses, cluster_id)
-  return moonclave.connect {
-    addresses = addresses,
-    timeout = TIMEOUT_S,
-    session = false,
-    cluster = cluster_id,
-  }
-end
-
 local function connect(where)
   local addresses, socket = parse_target(where)
-  local client, err = open_client(addresses)
+  local client, err =
+    moonclave.connect { addresses = addresses, timeout = TIMEOUT_S, session = false }
   if not client then
     if err.code == "unauthorized" then return nil, cluster.explain_rejection(err, where) end
     if socket then
@@ -55,29 +47,15 @@ local function connect(where)
   }
 end
 
--- Lets the terminal connect again, or connect to another cluster.
+-- Lets the terminal connect to another cluster.
 local function connection_of(session, made)
   local connection = { session = session, follower = made.follower, connect = connect }
   function connection.adopt(other)
-    pcall(session.client.close, session.client)
+    local _ <close> = session.client
     session.client, session.addresses, session.socket =
       other.client, other.addresses, other.socket
     session.is_inside, session.target, session.every = other.socket ~= nil, nil, false
     session.app_at, session.app_known, session.saved_globals = nil, nil, nil
-  end
-  -- Connects to the same cluster with a new client, which has no pending requests.
-  function connection.reconnect()
-    local list, known = {}, {}
-    for _, node in ipairs(session.client:nodes()) do
-      list[#list + 1], known[node.address] = node.address, true
-    end
-    for _, address in ipairs(session.addresses) do
-      if not known[address] then list[#list + 1] = address end
-    end
-    pcall(session.client.close, session.client)
-    local client =
-      open_client(session.socket and { session.socket } or list, session.client.cluster)
-    if client then session.client = client end
   end
   return connection
 end
@@ -102,6 +80,8 @@ function M.main(options)
   local colours = interactive
     and not (no_colour and no_colour ~= "")
     and os.getenv "TERM" ~= "dumb"
+  if interactive then require "moonclave.cli.repl.interrupts".install() end
+
   local made, err = connect(options.address or "127.0.0.1:5001")
   if not made then
     report(err, options.json)

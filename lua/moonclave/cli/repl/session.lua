@@ -127,6 +127,7 @@ function session.new(options)
     inputs = 0,
     sources = {},
     app_names = {},
+    installed = setmetatable({}, { __mode = "k" }),
     table_styles = setmetatable({}, { __mode = "k" }),
   }, session)
   self.tag = ("repl-%08x%08x-"):format(
@@ -245,11 +246,9 @@ local function run_with(self, field, value, what, usage)
     raise { code = "usage", message = usage }
   end
   local before = self[field]
+  local _ <close> = setmetatable({}, { __close = function() self[field] = before end })
   self[field] = value
-  local results = table.pack(pcall(f))
-  self[field] = before
-  if not results[1] then error(results[2], 0) end
-  return table.unpack(results, 2, results.n)
+  return f()
 end
 
 -- Runs `what` with all calls going to this node.
@@ -269,13 +268,6 @@ function session:as(user, what)
   if type(user) == "string" then user = { id = user } end
   if type(user) ~= "table" then raise { code = "usage", message = usage } end
   return run_with(self, "user", state.plain(user), what, usage)
-end
-
--- Calls `f` as pcall does, but lets Ctrl-C pass.
-function session:try(f)
-  local ok, result = pcall(f)
-  if not ok and self.is_interrupt and self.is_interrupt(result) then error(result, 0) end
-  return ok, result
 end
 
 -- Asks before something that cannot be undone; raises unless the user agrees.

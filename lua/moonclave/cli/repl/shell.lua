@@ -13,8 +13,6 @@ local program = require "moonclave.program"
 
 local M = {}
 
-local SIGINT = 2
-
 -- These commands are only in the table `shell`, because their names would be misleading as globals.
 local NOT_GLOBAL = { start = true, dev = true, repl = true }
 
@@ -95,6 +93,7 @@ local function run(session, name, ...)
   ) -- the REPL's own input may be a pipe
   local values, done, how, number = {}
   io.stdout:flush()
+  session.app_at, session.app_known = nil, nil -- The command may replace the app.
   if wants_value then
     local pipe = assert(io.popen(line))
     for text in pipe:lines() do
@@ -105,8 +104,6 @@ local function run(session, name, ...)
   else
     done, how, number = os.execute(line)
   end
-  session.app_at, session.app_known = nil, nil -- the command may have replaced the app
-  if how == "signal" and number == SIGINT then return session:print "\ncancelled" end
   if not done then
     fail(
       "command_failed",

@@ -26,6 +26,7 @@ local M = {}
 local FIRST_S, AFTER_S = 1.5, 0.3
 -- How long Tab waits for the member list before it offers the last known members.
 local IDS_S = 0.5
+local EDITOR_ERRORS_MAX = 20
 local TIME_COLUMN = 66 -- the column of the time after a result of one line
 
 local function write(text) io.stdout:write(text, "\n") end
@@ -108,52 +109,43 @@ end
 
 -- ---- running ----
 
--- Replaces the client after a cancelled call, since its state is not known.
-local function cancelled(console)
-  write "\ncancelled" -- this begins a new line after the terminal's ^C
-  console.reconnect()
-end
-
 local function run_lua(console, text)
-  local session = console.session
-  -- Retry if the last attempt to replace the client failed.
-  if session.client.closed then console.reconnect() end
   local began = channel.clock()
-  local whole, ok, results = tty.interruptible(session.evaluate, session, text)
-  local seconds = channel.clock() - began
-  if not whole then
-    if ok == tty.interrupted then return cancelled(console) end
-    return report_error(console, { err = ok })
-  end
-  if ok then
-    local shown, problem = tty.interruptible(show, console, results, seconds)
-    if not shown and problem ~= tty.interrupted then
-      report_error(console, { err = problem })
-    end
-  elseif results.err == tty.interrupted then
-    cancelled(console)
-  else
-    report_error(console, results)
-  end
+  local ok, results = console.session:evaluate(text)
+  if not ok then return report_error(console, results) end
+  show(console, results, channel.clock() - began)
 end
 
 local function run(console, text)
   local name, rest = reader.command(text)
-  if name then
-    local ok, err = tty.interruptible(commands.run, console, name, rest)
-    if not ok and err == tty.interrupted then return cancelled(console) end
-    if not ok then report_error(console, { err = err }) end
-    return
-  end
+  if name then return commands.run(console, name, rest) end
   if reader.is_empty(text) then return end
   if hints.ends(console.session.environment, text) then
     console.over = true
     return
   end
+
   if console.session.every and not reader.transaction(text) then
     text = "all(" .. printer.quote(text) .. ")"
   end
   run_lua(console, text)
+end
+
+-- Calls `f`, and reports its error or Ctrl-C. An error may be any value of the user's, whose
+-- description can fail or be interrupted too.
+local function guarded(console, f, ...)
+  local fine, err = tty.interruptible(f, console, ...)
+  if fine then return end
+  if err ~= tty.interrupted then
+    fine, err = tty.interruptible(report_error, console, { err = err })
+    if fine then return end
+  end
+  if err ~= tty.interrupted then return write "error: the error cannot be shown" end
+
+  -- The client may have stopped at any instruction, and the app's functions may be half installed.
+  local session = console.session
+  session.client, session.app_at = session.client:replace(), -math.huge
+  write "\ncancelled: a change that was already sent may still be applied" -- after the ^C
 end
 
 local function lines_of(text) return collections.matches(text .. "\n", "(.-)\n") end
@@ -178,7 +170,6 @@ local function watch(console, seconds, text)
         collections.append(lines, lines_of(session:render(results[i])))
       end
     else
-      if results.err == tty.interrupted then error(results.err, 0) end
       collections.append(lines, lines_of("error: " .. session:explain(results)))
     end
     for i = #lines, rows, -1 do
@@ -342,30 +333,80 @@ local function greet(console)
   session:app()
 end
 
+-- Adds an input to the history, and runs it.
+local function enter(console, text)
+  local lines, ending = split_ending(text)
+  local kept = lines or text
+  if kept ~= "" and console.inputs[#console.inputs] ~= kept then
+    console.inputs[#console.inputs + 1] = kept
+    history.append(console.history_file, kept)
+  end
+
+  if ending == "e" or ending == "q" then
+    guarded(console, run, "\\" .. ending)
+  elseif ending ~= "r" then
+    guarded(console, run, kept)
+  end
+  io.stdout:flush()
+  console.follower:refresh(AFTER_S)
+end
+
+-- Returns the results of editor:read. An error, as in a completion, costs only the current line,
+-- unless it keeps coming back.
+local function read(console, editor)
+  local draft = console.draft
+  console.draft = nil
+  for _ = 1, EDITOR_ERRORS_MAX do
+    local fine, text, why, was_empty = pcall(editor.read, editor, draft)
+    if fine then return text, why, was_empty end
+    write ""
+    guarded(console, report_error, { err = text })
+    draft = nil
+  end
+  return editor:read()
+end
+
+-- Reads and runs one input.
+local function step(console, editor)
+  local style = console.session.style
+  style.width = tty.size()
+  local text, why, was_empty = read(console, editor)
+  style.width = tty.size() -- The window may have been resized meanwhile.
+
+  if text then
+    if text:find "%S" then enter(console, (text:gsub("%s+$", ""))) end
+  elseif why ~= "cancelled" then
+    write ""
+    console.over = true
+  elseif was_empty then
+    write "Ctrl-D or exit ends it"
+  end
+end
+
 -- Runs the REPL, and returns the exit code. `connection` is from main.lua: { session, follower,
--- connect, adopt, reconnect }.
+-- connect, adopt }.
 function M.run(connection, options)
   local console = {
     session = connection.session,
     follower = connection.follower,
     print = page,
-    inputs = {},
     shows_time = true,
     colours = options.colours,
     version = options.version,
   }
-  local file = history.path()
+  console.history_file = history.path()
+  console.inputs = history.load(console.history_file)
   function console.run(text) return run_lua(console, text) end
   function console.follow(id) console.follower:follow(id) end
   function console.watch(seconds, text) return watch(console, seconds, text) end
   function console.edit(text) console.draft = edit(text) end
-  function console.reconnect() connection.reconnect() end
   function console.attach(where)
     local made, err = connection.connect(where)
     if not made then error(errors.of(err), 0) end
-    console.follower:close()
+    local old = console.follower
     connection.adopt(made)
     console.follower = made.follower
+    old:close()
     console.follower:refresh(FIRST_S)
   end
   function console.detach()
@@ -373,40 +414,12 @@ function M.run(connection, options)
     console.follower:refresh(FIRST_S)
   end
   console.session.ask_person = ask
-  console.session.is_interrupt = function(value) return value == tty.interrupted end
-  console.inputs = history.load(file)
+
   local editor = open_editor(console)
   console.follower:refresh(FIRST_S)
-  greet(console)
-  tty.survive_interrupts()
+  guarded(console, greet)
   while not console.over do
-    console.session.style.width = tty.size()
-    local text, why, was_empty = editor:read(console.draft)
-    console.draft = nil
-    if text then
-      if text:find "%S" then
-        text = text:gsub("%s+$", "")
-        console.session.style.width = tty.size() -- the window may have been resized meanwhile
-        local lines, ending = split_ending(text)
-        local kept = lines or text
-        if kept ~= "" and console.inputs[#console.inputs] ~= kept then
-          console.inputs[#console.inputs + 1] = kept
-          history.append(file, kept)
-        end
-        if ending == "e" or ending == "q" then
-          run(console, "\\" .. ending)
-        elseif ending ~= "r" then
-          run(console, kept)
-        end
-        io.stdout:flush()
-        console.follower:refresh(AFTER_S)
-      end
-    elseif why ~= "cancelled" then
-      write ""
-      break
-    elseif was_empty then
-      write "Ctrl-D or exit ends it"
-    end
+    step(console, editor)
   end
   return 0
 end

@@ -54,7 +54,7 @@ local function cancel(screen, prompt)
   screen:expect_line_mode() -- Before that, Ctrl-C would discard the input.
   cluster.eventually("it is cancelled", function()
     local text = screen:text()
-    if text:find("while true do end\n[C^]+\ncancelled\n" .. prompt) then return true end
+    if text:find("while true do end\n[C^]+\ncancelled: .*\n" .. prompt) then return true end
     if not pressed_at or os.time() > pressed_at + 2 then
       screen:keys "C-c"
       pressed_at = os.time()
@@ -105,7 +105,7 @@ local function lead(c, id, dead)
 end
 
 describe("moonclave repl at a terminal", function()
-  cluster.it("survives Ctrl-C between reading an input and running it", function()
+  cluster.it("cancels an input if Ctrl-C comes between reading and running it", function()
     local c <close> = cluster.started { nodes = 1 }
     local screen <close> = open(c)
     local history = c.folder .. "/history"
@@ -116,7 +116,7 @@ describe("moonclave repl at a terminal", function()
     screen:keys "C-c"
     screen:expect "%^C"
     local _ <close> = assert(io.open(history, "r+"))
-    screen:expect "42 +%-%- "
+    assert.not_matches("42 +%-%- ", screen:expect("\ncancelled.*\n" .. PROMPT .. "$"))
   end)
 
   cluster.it(

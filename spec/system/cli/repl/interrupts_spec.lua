@@ -1,0 +1,137 @@
+-- Ctrl-C in the REPL ends the whole input, and leaves a session that works. The inputs send the
+-- signal to their own process, so that it arrives at a known point.
+local cluster = require "support.cluster"
+local depth = require "support.depth"
+local screens = require "support.screen"
+local shell = require "support.shell"
+
+local APP = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+function fsm.init() return { items = { "tea" } } end
+function fsm.commands.add(state, args) table.insert(state.items, args.name) end
+function fsm.queries.list(state) return state.items end
+return fsm]]
+
+local PRESS = 'function press() io.popen "kill -INT $PPID":close() end'
+local CANCELLED = "cancelled: a change that was already sent may still be applied"
+
+-- Types an input, and returns its output. A second input marks the end of that output.
+local function ask(screen, text)
+  screen.asked = (screen.asked or 0) + 1
+  screen:keys "C-l"
+  screen:type(("%s\nprint('input' .. %d)\n"):format(text, screen.asked))
+  return screen:expect(("\ninput%d\n"):format(screen.asked), 120000)
+end
+
+local function open(c, ...)
+  local command = { cluster.program, "repl", c:address "n1", ... }
+  local options = { columns = 200, rows = 50, environment = { MOONCLAVE_REPL_HISTORY = "" } }
+  local screen = screens.open(command, options)
+  screen:expect "n1 leader.*>$"
+  ask(screen, PRESS)
+  return screen
+end
+
+local function start(folder)
+  shell.write_files(folder.path, { ["old/fsm.lua"] = APP, ["new/fsm.lua"] = APP .. " -- new" })
+  return cluster.new { nodes = 1, app = folder.path .. "/old" }:start()
+end
+
+describe("Ctrl-C in the REPL", function()
+  cluster.it("passes every kind of protected call, and ends the loop around it", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c)
+    for _, call in ipairs {
+      "pcall(press)",
+      'xpcall(press, function() return "another error" end)',
+      "pcall(function() local _ <close> = setmetatable({}, { __close = error }) press() end)",
+      "all(press)",
+      'as("ann", press)',
+      'os.execute "kill -INT $$"',
+    } do
+      local output = ask(screen, ("for _ = 1, 2 do %s went_on = true end"):format(call))
+      assert.matches(CANCELLED, output, 1, true)
+      assert.matches("\nnil", ask(screen, 'rawget(_G, "went_on")'), 1, true)
+    end
+
+    -- A transaction cannot run while `as` is in effect.
+    assert.not_matches("error", ask(screen, 'exec("return 1", { dry_run = true })'))
+  end)
+
+  cluster.it("leaves a client that works after an outage", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c)
+    c:kill "n1"
+    assert.matches(CANCELLED, ask(screen, "press()"), 1, true)
+    screen:type 'member.remove "n\t' -- This asks the cluster for its members.
+    screen:expect '> member.remove "n1'
+    screen:keys "C-u"
+
+    c:start "n1"
+    cluster.eventually(
+      "the query works",
+      function() return ask(screen, "list{}"):find "tea" end
+    )
+  end)
+
+  cluster.it("keeps a deploy from being sent, wherever it stops its checks", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c, "-y")
+    local app = ("%q"):format(folder.path .. "/new")
+
+    -- A deploy does at least the work of its dry run before it sends the app. The first dry run
+    -- also loads code, so the second one is counted, in thousands of instructions.
+    local count = "n = 0 debug.sethook(function() n = n + 1 end, '', 1000) "
+      .. "deploy(%s, { dry_run = true }) debug.sethook() hash = status().app.hash"
+    ask(screen, count:format(app))
+    ask(screen, count:format(app))
+
+    -- A hook cannot be interrupted, so the signal takes effect just after it.
+    local attempt = "debug.sethook(press, '', n * 900 * %d // %d) deploy(%s)"
+    local total = depth(20, 100)
+    for i = 1, total do
+      assert.matches("\ncancelled", ask(screen, attempt:format(i, total, app)))
+    end
+    assert.matches("\ntrue", ask(screen, "hash == status().app.hash"))
+    assert.matches("deployed at index", ask(screen, ("deploy(%s)"):format(app)))
+  end)
+end)
+
+describe("the REPL", function()
+  cluster.it("survives a search for a byte that is not UTF-8, and errors in Tab", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c)
+    screen:keys("-H", "12", "80")
+    screen:expect "bck:%?"
+    screen:keys "C-g"
+
+    ask(
+      screen,
+      'local sort = table.sort function table.sort() table.sort = sort error "no names" end'
+    )
+    screen:type "x\t"
+    screen:expect "\nerror: no names"
+    assert.matches("\n42", ask(screen, "6 * 7"))
+  end)
+
+  cluster.it("survives an error that cannot be described", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c)
+    local text = "error(setmetatable({}, { __index = function(self) error(self) end }))"
+    assert.matches("error: the error cannot be shown", ask(screen, text))
+  end)
+
+  cluster.it("keeps a variable that has the name of one of the app's functions", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c, "-y")
+    ask(screen, "list, command = list{}, 7")
+    ask(screen, ("deploy %q"):format(folder.path .. "/new"))
+    assert.matches('"tea7"', ask(screen, "list[1] .. command"))
+  end)
+end)
