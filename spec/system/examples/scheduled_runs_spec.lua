@@ -100,6 +100,15 @@ describe("a scheduled run that waits after a temporary error", function()
   end)
 end)
 
+describe("a schedule with a failed run", function()
+  it("logs that run when it is deleted", function()
+    first_run "bug"
+    delete()
+    paid()
+    assert.matches("forgets its failed runs (1) since 2030-01-01T01:00:00Z", logged, 1, true)
+  end)
+end)
+
 describe("an overdue scheduled run that has not begun", function()
   it("takes the new arguments of its schedule", function()
     set("@hourly", "ann")

@@ -74,8 +74,9 @@ local function late(state, ctx)
   return {
     code = "schedule_late",
     count = total,
-    message = "a schedule is late, because it waits for its earlier runs: cancel the workflow, "
-      .. "or give the schedule another `overlap` or `missed`",
+    message = "a schedule is late, because it waits for its earlier runs: correct what its "
+      .. "workflow waits for, cancel the workflow to give up that run, or give the schedule "
+      .. "another `overlap` or `missed`",
     detail = first and health.detail(names, total, reason),
   }
 end

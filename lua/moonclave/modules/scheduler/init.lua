@@ -12,7 +12,8 @@ local commands, queries = {}, {}
 
 local NOT_ENDED = "the command has not ended"
 local RESTARTS = "a retry starts the workflow again with new idempotency keys, "
-  .. "so it repeats even the effects that were not compensated"
+  .. "so it repeats even the effects that were not compensated. If you have already retried the "
+  .. "workflow itself, dismiss this run instead"
 local EXCESS_PERCENT = 5
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
 
@@ -141,6 +142,13 @@ function commands.delete(state, command, ctx)
   if first then
     local text = "warning: the schedule %s is deleted, and skips its times from %s on"
     log(text:format(name, runs.date(first)))
+  end
+
+  local failed = state.failed_runs[name]
+  if failed then
+    local text =
+      "warning: the schedule %s is deleted, and forgets its failed runs (%d) since %s"
+    log(text:format(name, failed.count, runs.date(failed.first)))
   end
 
   remove(state, name, ctx)
