@@ -1,7 +1,7 @@
 -- The REPL and the process that runs its nodes communicate through files in a private folder. One
 -- process appends lines to a file, and the other reads them.
 --
---   requests   from the REPL: a number, a name and its words, as in "7 kill n2" or "8 join n4 zone=a"
+--   requests   from the REPL: a number, a name and words, as in "7 kill n2" or "8 join n4 zone=a"
 --   replies    to the REPL, one for each request: "7 done TEXT" or "7 failed TEXT"
 --   news       to the REPL: lines to display
 --   ended      to the REPL: the id of each node that has ended by itself
