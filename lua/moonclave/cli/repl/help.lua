@@ -1,5 +1,5 @@
--- The help texts: a row for each function and command of the REPL. Help for the app's commands and
--- queries comes from the node.
+-- Formats the REPL's help, from the rows of its functions (functions/init.lua) and commands. Help
+-- for the app's commands and queries comes from the node.
 local LUA_FUNCTIONS = require "moonclave.base.names".LUA_FUNCTIONS
 local collections = require "moonclave.base.collections"
 local format = require "moonclave.base.format"
@@ -9,338 +9,32 @@ local workflows = require "moonclave.cli.repl.workflows"
 
 local M = {}
 
--- Each row has the name, how to call it, a summary, and optionally details and examples.
-M.functions = {
-  {
-    "status",
-    "status()",
-    "show the status of the leader, or of the node chosen with `\\use`",
-    "The REPL prints a summary, as `moonclave status` does. The value has many more fields, "
-      .. "such as the node's role, log indexes and app. `\\format lua` shows them all.",
-    { "status().term", 'on("n2", status).applied_index' },
-  },
-  {
-    "members",
-    "members()",
-    "list the cluster's members with their roles and progress",
-    "The column match is the last log index that a member has stored, lag is the "
-      .. "number of entries that it is behind, and contact is the time since the leader "
-      .. "last heard from it. These columns are empty when there is no leader.",
-    { "members()", "#members()" },
-  },
-  {
-    "leader",
-    "leader()",
-    "return the leader's id and address",
-    nil,
-    { "on(leader(), status)" },
-  },
-  {
-    "health",
-    "health()",
-    "show whether each member is ready, and any problems",
-    nil,
-    { "health()", "\\watch 1 health()" },
-  },
-  {
-    "member.add",
-    'member.add{ id = "n4", address = "127.0.0.1:5004" }',
-    "add a node to the cluster",
-    "Start the node with --join and an empty data folder. It joins as a learner, and "
-      .. "the policy decides whether it votes, unless you give learner = true. A node "
-      .. "that is started with --join also asks to be added by itself.",
-    { 'member.add{ id = "n4", address = "127.0.0.1:5004", learner = true }' },
-  },
-  {
-    "member.remove",
-    'member.remove "n4"',
-    "remove a node, after confirmation",
-    "The node stops when it learns that it was removed.",
-  },
-  {
-    "member.promote",
-    'member.promote "n4"',
-    "make a node a voter, and pin that role",
-    "The function returns when the node has caught up and is a voter.",
-  },
-  { "member.demote", 'member.demote "n4"', "pin a node as a learner, after confirmation" },
-  { "member.unpin", 'member.unpin "n4"', "let the policy choose a node's role again" },
-  {
-    "member.drain",
-    'member.drain "n2"',
-    "prepare a node or a zone for being stopped",
-    "The function returns when a majority would remain with all drained nodes stopped.",
-    { 'member.drain "n2"', 'member.drain{ zone = "b" }' },
-  },
-  { "member.undrain", 'member.undrain "n2"', "end the drain of a node or a zone" },
-  { "member.pause", "member.pause()", "stop the policy from changing roles and the leader" },
-  { "member.resume", "member.resume()", "end the pause of the policy" },
-  {
-    "member.set_voters",
-    'member.set_voters{ "n1", "n4", "n5" }',
-    "replace the set of voters in one step, after confirmation",
-    "The named nodes are pinned as voters, and the others become learners.",
-  },
-  {
-    "member.transfer",
-    'member.transfer "n2"',
-    "transfer leadership to another node",
-    "Without an id, the most up-to-date node becomes the leader.",
-    { 'member.transfer "n2"', "member.transfer()" },
-  },
-  {
-    "repair.choose",
-    'repair.choose "n2"',
-    "choose the correct state when the nodes disagree",
-    "This is needed only when no majority has the same state. Every node whose state "
-      .. "differs replaces it with the state of the chosen node.",
-  },
-  {
-    "snapshot",
-    "snapshot()",
-    "take a snapshot on the leader, or on the node chosen with `\\use`",
-    "A node restarts faster after a snapshot, because it has less of the log to " .. "replay.",
-    { "snapshot()", 'on("n2", snapshot)', "all(snapshot)" },
-  },
-  {
-    "config",
-    "config()",
-    "show the settings, or change them with config{ NAME = value }",
-    "A change needs confirmation. A cluster setting changes on every node. A node "
-      .. "setting changes only on the leader, or on the node chosen with `\\use`, and lasts"
-      .. " until that node restarts. To change an experimental setting, add `experimental = true`.",
-    {
-      "config().settings.command_steps_max",
-      "config{ command_steps_max = 1000000 }",
-      'on("n2", function() return config{ clients_max = 5000 } end)',
-    },
-  },
-  {
-    "events",
-    "events()",
-    "show events as they happen, until Ctrl-C",
-    "With a number, the function returns after that many events.",
-    { "events(5)" },
-  },
-  {
-    "live",
-    "live QUERY{ ... }",
-    "show a query's result whenever it changes, until Ctrl-C",
-    'For example, type live get{ key = "a" }. Within Lua code, call live with the '
-      .. "query's name, its arguments, and the number of results to show.",
-    { 'live("get", { key = "a" }, 5)' },
-  },
-  {
-    "sql",
-    'sql "SELECT ..."',
-    "run a SELECT on the app's SQL tables; sql() lists them",
-    "The result is a list of rows. Pass the values of the statement's parameters in a"
-      .. " table. This needs the role `operate`. You can also type a statement directly, and "
-      .. "end it with a semicolon.",
-    {
-      'sql "SELECT count(*) FROM entries"',
-      'sql("SELECT * FROM entries WHERE account = ?", { "ann" })',
-    },
-  },
-  {
-    "transaction",
-    'transaction ["REASON"] ... end',
-    "change data with Lua that runs as one command, after confirmation",
-    "The block runs on the cluster, with state, ctx, command and query, and without the "
-      .. "REPL's variables. Its effect is shown first. This "
-      .. 'needs the role `admin`. See help "repair-data".',
-  },
-  {
-    "exec",
-    'exec "CODE"',
-    "run a text as a transaction, and return the report",
-    "The options are dry_run, reason, max_rows, max_keys, skip_compare, each, batch_size, "
-      .. "stable_keys, resume, restart and abandon (with empty code). See `moonclave help exec`.",
-    { 'exec("state.count = 0", { dry_run = true }).total_keys' },
-  },
-  {
-    "deploy",
-    'deploy "APP"',
-    "deploy a new version of the app, after confirmation",
-    "The new version is first tested on a copy of the state, and is not sent if it "
-      .. "fails. With dry_run = true, the function only shows what would change. With "
-      .. "force, keep_data and shorten_retention, it acts as with those flags: "
-      .. "see `moonclave help deploy`.",
-    { 'deploy "examples/kv"', 'deploy("examples/kv", { dry_run = true })' },
-  },
-  {
-    "backup",
-    'backup "FILE"',
-    "write the cluster's state to a file",
-    "See `moonclave help backup`.",
-    { 'backup "kv.backup"', 'backup("kv.backup", { history = true })' },
-  },
-  {
-    "export",
-    'export "FILE"',
-    "write the state, or one table, as JSON lines",
-    "See `moonclave help export`.",
-    { 'export "state.jsonl"', 'export("items.jsonl", { table = "items" })' },
-  },
-  {
-    "import",
-    'import "FILE"',
-    "load JSON lines into the state, after confirmation",
-    "See `moonclave help import`.",
-    { 'import "state.jsonl"' },
-  },
-  {
-    "state",
-    "state",
-    "read the cluster's state, as in state.items.a",
-    "A table is shown in pages of 20 keys. You can use pairs, #, range, count, at, "
-      .. "rank and copy as in fsm.lua, but the last three fetch the whole table. Each "
-      .. "access is a request to the leader, or to the node chosen with `\\use`, so the "
-      .. "state may change during a loop. For a consistent view, use at(INDEX) or export. "
-      .. "If there is no leader, any node returns its own state. This needs the role "
-      .. "`operate`.",
-    {
-      "state.items.a",
-      "count(state.items)",
-      'for k, v in range(state.items, { prefix = "user/", limit = 5 }) do print(k, v.value) end',
-    },
-  },
-  {
-    "more",
-    "more()",
-    "show the next page of a table of the state",
-    nil,
-    { "state.items", "more" },
-  },
-  {
-    "at",
-    "at(INDEX)",
-    "return the state as it was after a log entry",
-    "The REPL fetches the recent history of the leader, or of the node chosen with "
-      .. "`\\use`, and replays it. The result is a copy in plain tables. This needs the "
-      .. "role `operate`. If the first argument is a table, at(t, n) returns its nth key "
-      .. "and value, as in fsm.lua.",
-    { "at(120).items.a", "old = at(status().applied_index - 10)" },
-  },
-  {
-    "on",
-    'on("n2", status)',
-    "run a function or an expression against one node",
-    "The node still forwards commands to the leader, and queries are still "
-      .. "linearizable. To read the node's own state, give a query the option { "
-      .. 'consistency = "stale" }.',
-    { 'on("n2", status)', 'on("n3", \'get({ key = "a" }, { consistency = "stale" })\')' },
-  },
-  {
-    "as",
-    'as("ann", "rooms{}")',
-    "call commands and queries as a user of the app",
-    "The first argument is a user's id, or the table that becomes ctx.user. The "
-      .. "second is a function or an expression, which can call only the names that "
-      .. "the app opens to users or to the public. This needs the role `admin`, and is "
-      .. "audited.",
-    { 'as({ id = "ann", team = "red" }, "live rooms{}")' },
-  },
-  {
-    "all",
-    "all(status)",
-    "run a function or an expression against every member",
-    "The result is a table with each member's result under its id.",
-    { "all(status)", "all 'status().applied_index'" },
-  },
-  {
-    "command",
-    'command["NAME"]{ ... }',
-    "send a command whose name is not a Lua name",
-    nil,
-    { 'command["sign-up"]{ name = "ann" }' },
-  },
-  {
-    "query",
-    'query["NAME"]{ ... }',
-    "run a query whose name is not a Lua name",
-    nil,
-    { 'query["top-ten"]{}' },
-  },
-  { "rpc", 'rpc("METHOD", params)', "send any RPC request", nil, { 'rpc("status")' } },
-  {
-    "admin",
-    'admin("ACTION", { ... })',
-    "send any administrative request",
-    'help "http/admin-actions" lists them.',
-    { 'admin("address", { id = "n2", address = "127.0.0.1:6002" })' },
-  },
-  {
-    "inside",
-    'inside "count(state.items)"',
-    "run Lua on a node whose control socket is attached",
-    "The node runs the text as a query, so it has `state`, ctx.time and the functions"
-      .. " of fsm.lua, such as range and count. It also has status() and members(). Large "
-      .. "results are truncated. The node applies no commands while the text runs, so "
-      .. "attach a follower for long loops.",
-    { "\\attach data/n1", "state.items.a", "count(state.items)", "\\detach" },
-  },
-  {
-    "shell",
-    "shell.NAME(...)",
-    "run any command of the moonclave program on this cluster",
-    "Pass the command's arguments as strings and numbers, and its flags in a table. "
-      .. "With json = true, the function returns the command's output as a value. You can "
-      .. "omit `shell.` if the name has no other meaning in the REPL.",
-    {
-      "top()",
-      'restore "kv.backup"',
-      "bench{ seconds = 2 }",
-      'member.label("n1", "zone=a")',
-      "shell.health{ json = true }.state",
-    },
-  },
-  { "sleep", "sleep(SECONDS)", "wait for that long, or until Ctrl-C", nil, { "sleep(0.5)" } },
-  { "json", "json(value)", "return a value as JSON text", nil, { "json(status())" } },
-  {
-    "show",
-    "show(value)",
-    "return the text that the REPL would print for a value",
-    nil,
-    { "print(show(members()))" },
-  },
-  {
-    "help",
-    'help "NAME"',
-    "explain a function, or search the guide",
-    "NAME can be a function of the app or the REPL, a function that apps can use, a "
-      .. "command of the moonclave program, or a page of the guide. For any other text, "
-      .. "the guide is searched.",
-    { 'help "member.add"', 'help "ctx.after"', 'help "\\\\watch"' },
-  },
-}
+M.functions = require "moonclave.cli.repl.functions".rows
 
+-- These rows have the same help fields as those of the functions.
 M.commands = {
   { "?", "\\?", "list the commands that begin with a backslash" },
   {
     "all",
     "\\all [EXPR]",
     "run an expression against every member; without one, every input until `\\use`",
-    nil,
-    { "\\all status().applied_index" },
+    examples = { "\\all status().applied_index" },
   },
   {
     "attach",
     "\\attach ADDR | PATH",
     "connect to another cluster, or to the control socket in a data folder",
-    nil,
-    { "\\attach 127.0.0.1:5001", "\\attach data/n1" },
+    examples = { "\\attach 127.0.0.1:5001", "\\attach data/n1" },
   },
   { "d", "\\d [TABLE]", "show an SQL table's columns, key, indexes and references" },
   { "detach", "\\detach", "stop running Lua on the node" },
-  { "dt", "\\dt [PATTERN]", "list the SQL tables", nil, { "\\dt order*" } },
+  { "dt", "\\dt [PATTERN]", "list the SQL tables", examples = { "\\dt order*" } },
   { "e", "\\e", "edit the unfinished or the last input in $EDITOR" },
   {
     "format",
     "\\format table|lua|json",
     "set how results are shown",
-    nil,
-    { "\\format json" },
+    examples = { "\\format json" },
   },
   { "help", "\\help", "show the same text as help()" },
   { "history", "\\history [N]", "list the last inputs" },
@@ -350,15 +44,13 @@ M.commands = {
     "use",
     "\\use [ID]",
     "send all requests to this node, or to the leader if there is no id",
-    nil,
-    { "\\use n2" },
+    examples = { "\\use n2" },
   },
   {
     "watch",
     "\\watch [SECONDS] EXPR",
     "repeat an expression until Enter or Ctrl-C",
-    nil,
-    { "\\watch 1 members()" },
+    examples = { "\\watch 1 members()" },
   },
   { "x", "\\x [on|off]", "show each column of a row on its own line, in full" },
 }
@@ -617,8 +309,8 @@ function M.topic(name, app, width)
     or M.row(M.commands, (name:gsub("^\\", "")))
   if not row then return from_guide(name, width) end
   local lines = { (own and own .. "\n\nrepl." or "") .. row[2] .. "    " .. row[3] }
-  if row[4] then lines[#lines + 1] = wrap(row[4], width or 100) end
-  for i, example in ipairs(row[5] or {}) do
+  if row.details then lines[#lines + 1] = wrap(row.details, width or 100) end
+  for i, example in ipairs(row.examples or {}) do
     lines[#lines + 1] = (i == 1 and "\n" or "") .. "  " .. example
   end
   return table.concat(lines, "\n")

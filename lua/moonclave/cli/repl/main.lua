@@ -70,7 +70,7 @@ local function report(err, json)
 end
 
 -- Runs the REPL, and returns the exit code. `options` may have `address`, `expressions` (a list),
--- `json` and `yes`; and in a local cluster `nodes`, for nodes.lua, and the folder `app`.
+-- `json` and `yes`; and in a local cluster `nodes`, for session.lua, and the folder `app`.
 function M.main(options)
   local interactive = not options.expressions
     and not options.json

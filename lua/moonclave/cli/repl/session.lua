@@ -5,17 +5,19 @@
 --   session:evaluate(text) -> true, results (packed) | false, problem { err, line }
 --   session:render(value, style) -> text
 --
--- Inputs run in this process, and reach the cluster through functions (cluster.lua). If
+-- Inputs run in this process, and reach the cluster through functions (functions/). If
 -- session.is_inside is set, they run on the node whose control socket is attached (session.socket).
+local app_functions = require "moonclave.cli.repl.app"
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local collections = require "moonclave.base.collections"
 local errors = require "moonclave.base.errors"
-local functions = require "moonclave.cli.repl.cluster"
+local functions = require "moonclave.cli.repl.functions"
 local help = require "moonclave.cli.repl.help"
 local names = require "moonclave.base.names"
 local hints = require "moonclave.cli.repl.hints"
 local libraries = require "moonclave.cli.repl.libraries"
+local nodes = require "moonclave.cli.repl.functions.nodes"
 local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
 local reader = require "moonclave.cli.repl.reader"
@@ -52,12 +54,9 @@ local function new_environment()
   return env
 end
 
-local LOCAL_ONLY =
-  { kill = true, start = true, join = true, pause = true, partition = true, heal = true }
-
 -- Returns advice about an unknown global. `known` lists the globals that exist.
 local function advice(name, known)
-  if LOCAL_ONLY[name] then return "only the REPL of `moonclave dev` has it" end
+  if help.row(nodes.rows, name) then return "only the REPL of `moonclave dev` has it" end
   if help.row(help.functions, "member." .. name) then
     return ("did you mean member.%s?"):format(name)
   end
@@ -113,7 +112,7 @@ end
 --   yes                true to skip confirmations
 --   style              as for printer.show
 --   app                the folder in which `require` searches; by default the current one
---   nodes              only in a local cluster (nodes.lua)
+--   nodes              only in a local cluster (functions/nodes.lua)
 function session.new(options)
   local self = setmetatable({
     client = options.client,
@@ -146,12 +145,10 @@ function session.new(options)
   end
   local fallbacks
   self.shell, fallbacks = shell.functions(self)
-  functions.install(self, env)
-  state.install(self, env)
+  functions.install(self, env, options.nodes)
+  env.next = state.next
   libraries.install(env, options.app or ".")
-  if options.nodes then require "moonclave.cli.repl.nodes".install(self, env, options.nodes) end
   collections.merge(fallbacks, state.ranges)
-  env.shell, env.command, env.query = self.shell, {}, {}
   -- The globals of Lua and of the REPL, before the app's names replace any.
   self.reserved = collections.merge({}, env)
   env.repl = setmetatable({}, { __index = self.reserved })
@@ -168,6 +165,25 @@ function session.wait_text() end
 -- Sets how a table is displayed. `hint` has either `text(value, style)`, or `columns` and
 -- optionally `rows(value)`, `note` and `remarks`.
 function session:hint(value, hint) self.table_styles[value] = hint end
+
+-- Prints the help for a name or a function, or the overview if `name` is nil.
+function session:help(name)
+  if name == nil then return self:print(help.overview(self:app(), self.style.width)) end
+  for global, value in pairs(self.environment) do -- help(status) is help "status"
+    if rawequal(value, name) and (self.reserved[global] or self.app_names[global]) then
+      name = global
+    end
+  end
+  local text = help.topic(tostring(name), self:app(), self.style.width)
+  if not text then
+    errors.fail(
+      "not_found",
+      'there is no help about "%s": see help() and help "repl"',
+      tostring(name)
+    )
+  end
+  self:print(text)
+end
 
 -- ---- the cluster ----
 
@@ -230,7 +246,7 @@ function session:ask_app(options)
   local app = self.client:rpc("app", nil, options)
   if app then
     self.app_known = app
-    functions.install_app(self, self.environment, app)
+    app_functions.install(self, self.environment, app)
   end
   return self.app_known
 end

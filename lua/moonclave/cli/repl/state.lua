@@ -256,22 +256,22 @@ function M.ranges.at(t, ...) return ranges.at(one_level(t), ...) end
 
 function M.ranges.rank(t, ...) return ranges.rank(one_level(t), ...) end
 
--- Puts `state`, `more` and a `next` that knows handles into `env`.
-function M.install(session, env)
-  env.state = setmetatable({ [ABOUT] = { session = session, path = {} } }, handle)
+-- Is like Lua's `next`, and also takes a handle.
+function M.next(t, key)
+  if is_handle(t) then return scan(t[ABOUT], { after = key, limit = 1 })() end
+  return next(t, key)
+end
 
-  function env.next(t, key)
-    if is_handle(t) then return scan(t[ABOUT], { after = key, limit = 1 })() end
-    return next(t, key)
-  end
+-- Returns the handle of the whole state.
+function M.root(session)
+  return setmetatable({ [ABOUT] = { session = session, path = {} } }, handle)
+end
 
-  function env.more()
-    local wanted = session.next_page
-    if not wanted then
-      fail("usage", "there is no next page: show a table of the state first")
-    end
-    session:print(M.render(wanted[1], session.style, wanted[2], wanted[3]))
-  end
+-- Prints the page after the one that was shown last.
+function M.more(session)
+  local wanted = session.next_page
+  if not wanted then fail("usage", "there is no next page: show a table of the state first") end
+  session:print(M.render(wanted[1], session.style, wanted[2], wanted[3]))
 end
 
 return M

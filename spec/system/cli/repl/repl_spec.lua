@@ -395,11 +395,24 @@ describe("the warning before a change of voters", function()
 end)
 
 describe("the REPL's help", function()
+  it("has an entry for each global that Lua itself does not have", function()
+    local session = require "moonclave.cli.repl.session".new {}
+    for name, value in pairs(session.reserved) do
+      if name == "member" or name == "repair" then
+        for own in pairs(value) do
+          assert.is_table(help.row(help.functions, name .. "." .. own), own)
+        end
+      elseif _G[name] == nil then
+        assert.is_table(help.row(help.functions, name), name)
+      end
+    end
+  end)
+
   it("has an entry with valid examples for each function and command", function()
     for _, row in ipairs(help.functions) do
       local text = help.topic(row[1])
       assert.is_truthy(text:find(row[3], 1, true))
-      for _, example in ipairs(row[5] or {}) do
+      for _, example in ipairs(row.examples or {}) do
         assert.is_truthy(reader.command(example) or reader.compile(example, {}), example)
         assert.is_truthy(text:find(example, 1, true))
       end

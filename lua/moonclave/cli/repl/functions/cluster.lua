@@ -1,0 +1,308 @@
+-- The REPL's functions that show the cluster, change its settings, and send requests to chosen
+-- nodes. init.lua describes the rows.
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
+local printer = require "moonclave.base.printer"
+local view = require "moonclave.cli.shell.view"
+
+local RESPONSE_S = 1.0
+local HEALTH_COLUMNS =
+  { "id", "address", "role", "state", "ready", "term", "applied", "behind" }
+
+-- ---- health ----
+
+-- Adds the problems that a node reports, by the id of the node that has them.
+local function add_problems(says, health)
+  for _, problem in ipairs(health.problems or {}) do
+    local id = problem.id or health.id
+    says[id] = says[id] or {}
+    if not says[id][problem.code] then
+      says[id][problem.code] = true
+      table.insert(says[id], problem.text)
+    end
+  end
+end
+
+-- Asks every member, and returns a row for each.
+local function health_rows(session, members)
+  local rows, says, furthest = {}, {}, 0
+  local addresses = collections.pluck(members, "address")
+  local responses = session.client:ask_each(addresses, "status", RESPONSE_S)
+  local healths = session.client:ask_each(addresses, "health", RESPONSE_S)
+  for i, member in ipairs(members) do
+    local row = { id = member.id, address = member.address, role = member.role, ready = false }
+    local status, health = responses[i].result, healths[i].result
+    if status then
+      row.state, row.ready, row.term, row.applied =
+        status.role, status.ready, status.term, status.applied_index
+      furthest = math.max(furthest, status.applied_index)
+    else
+      row.state = "gone"
+      -- "127.0.0.1:5004: Connection refused"
+      says[member.id] = { responses[i].err.message:sub(#member.address + 3) }
+    end
+    if status and health then add_problems(says, health) end
+    rows[i] = row
+  end
+  for _, row in ipairs(rows) do
+    row.behind = row.applied and furthest - row.applied
+    row.says = says[row.id] and table.concat(says[row.id], "; ") or nil
+  end
+  return rows
+end
+
+-- ---- settings ----
+
+local CONFIG_COLUMNS = { "name", "value", "default", "scope", "source", "stability" }
+
+local function config_rows(response)
+  local rows = {}
+  for name, setting in pairs(response.settings) do
+    local source = setting.source == "changed" and setting.index and "index " .. setting.index
+      or setting.source
+    rows[#rows + 1] = {
+      name = name,
+      value = setting.value,
+      default = setting.default,
+      scope = setting.scope,
+      source = source,
+      stability = setting.experimental and "experimental" or "stable",
+    }
+  end
+  table.sort(rows, function(a, b)
+    if a.scope ~= b.scope then return a.scope < b.scope end
+    return a.name < b.name
+  end)
+  return rows
+end
+
+-- Describes a change, as in "clients_max becomes 5000 on n1 only, until it restarts". The node
+-- itself rejects unknown settings.
+local function consequence_of_config(changes, response)
+  local lines, names = {}, {}
+  for name in pairs(changes) do
+    if name ~= "experimental" then names[#names + 1] = tostring(name) end
+  end
+  table.sort(names)
+  for i, name in ipairs(names) do
+    local setting = response.settings[name] or {}
+    lines[i] = ("%s becomes %s %s"):format(
+      name,
+      printer.lua(changes[name]),
+      setting.scope == "node" and ("on %s only, until it restarts"):format(response.id)
+        or "in the whole cluster"
+    )
+  end
+  return table.concat(lines, "\n")
+end
+
+-- Formats an event, as in "05:20:55.717 n2  leader  { term = 3 }".
+local function event_line(session, event)
+  if session.style.format == "json" or session.style.format == "lua" then
+    return session:render(event)
+  end
+  local ms = event.time_ms
+  local time = ms and ("%s.%03d"):format(os.date("%H:%M:%S", ms // 1000), ms % 1000) or "-"
+  return ("%s %-4s %-14s %s"):format(
+    time,
+    event.node or "-",
+    event.type,
+    printer.lua(event.data, {
+      colours = session.style.colours,
+      width = math.huge,
+      whole = session.style.whole,
+    })
+  )
+end
+
+-- ---- the functions ----
+
+return {
+  {
+    "status",
+    "status()",
+    "show the status of the leader, or of the node chosen with `\\use`",
+    details = "The REPL prints a summary, as `moonclave status` does. The value has many more "
+      .. "fields, such as the node's role, log indexes and app. "
+      .. "`\\format lua` shows them all.",
+    examples = { "status().term", 'on("n2", status).applied_index' },
+    arguments_max = 0,
+    run = function(session)
+      local describe = require "moonclave.cli.command.status".describe
+      local status = session:ask_leader "status"
+      session:hint(
+        status,
+        { text = function() return describe(status, session:ask_leader "members", status) end }
+      )
+      return status
+    end,
+  },
+  {
+    "members",
+    "members()",
+    "list the cluster's members with their roles and progress",
+    details = "The column match is the last log index that a member has stored, lag is the "
+      .. "number of entries that it is behind, and contact is the time since the leader "
+      .. "last heard from it. These columns are empty when there is no leader.",
+    examples = { "members()", "#members()" },
+    arguments_max = 0,
+    run = function(session)
+      local list = session:ask_leader "members"
+      local _, columns = view.member_rows(list)
+      session:hint(
+        list,
+        { rows = view.member_rows, columns = columns, remarks = view.member_reasons(list) }
+      )
+      return list
+    end,
+  },
+  {
+    "leader",
+    "leader()",
+    "return the leader's id and address",
+    examples = { "on(leader(), status)" },
+    arguments_max = 0,
+    run = function(session)
+      for _, member in ipairs(session:ask_leader "members") do
+        if member.state == "leader" then return member.id, member.address end
+      end
+    end,
+  },
+  {
+    "health",
+    "health()",
+    "show whether each member is ready, and any problems",
+    examples = { "health()", "\\watch 1 health()" },
+    arguments_max = 0,
+    run = function(session)
+      local health = require "moonclave.cli.command.health"
+      local rows, remarks = health_rows(session, session:rpc "members"), {}
+      for _, row in ipairs(rows) do
+        if row.state == "gone" then
+          remarks[#remarks + 1] = ("%s: %s"):format(row.id, row.says)
+        end
+      end
+      local report = health.examine(session)
+      local problems = health.problem_lines(report, 'help "troubleshoot"')
+      collections.append(remarks, problems)
+      session:hint(rows, { columns = HEALTH_COLUMNS, note = report.text, remarks = remarks })
+      return rows
+    end,
+  },
+  {
+    "snapshot",
+    "snapshot()",
+    "take a snapshot on the leader, or on the node chosen with `\\use`",
+    details = "A node restarts faster after a snapshot, because it has less of the log to replay.",
+    examples = { "snapshot()", 'on("n2", snapshot)', "all(snapshot)" },
+    arguments_max = 0,
+    run = function(session) return session:snapshot() end,
+  },
+  {
+    "config",
+    "config()",
+    "show the settings, or change them with config{ NAME = value }",
+    details = "A change needs confirmation. A cluster setting changes on every node. A node "
+      .. "setting changes only on the leader, or on the node chosen with `\\use`, and lasts"
+      .. " until that node restarts. To change an experimental setting, add `experimental = true`.",
+    examples = {
+      "config().settings.command_steps_max",
+      "config{ command_steps_max = 1000000 }",
+      'on("n2", function() return config{ clients_max = 5000 } end)',
+    },
+    arguments_max = 1,
+    run = function(session, changes)
+      if changes == nil then
+        local response = session:rpc "config"
+        session:hint(response, { rows = config_rows, columns = CONFIG_COLUMNS })
+        return response
+      end
+      if type(changes) ~= "table" or next(changes) == nil then
+        fail("usage", "config takes a table, as in config{ command_steps_max = 1000000 }")
+      end
+      local response = session:ask_leader "config"
+      session:confirm(consequence_of_config(changes, response))
+      return session:on(response.id, function() return session:admin("config", changes) end)
+    end,
+  },
+  {
+    "events",
+    "events()",
+    "show events as they happen, until Ctrl-C",
+    details = "With a number, the function returns after that many events.",
+    examples = { "events(5)" },
+    arguments_max = 1,
+    run = function(session, count)
+      local next_event = session.client:events { node = session.target }
+      for _ = 1, count or math.maxinteger do
+        local event, err = next_event()
+        if not event then session.explain_call(err, "events") end
+        session:print(event_line(session, event))
+      end
+    end,
+  },
+  {
+    "on",
+    'on("n2", status)',
+    "run a function or an expression against one node",
+    details = "The node still forwards commands to the leader, and queries are still "
+      .. "linearizable. To read the node's own state, give a query the option { "
+      .. 'consistency = "stale" }.',
+    examples = {
+      'on("n2", status)',
+      'on("n3", \'get({ key = "a" }, { consistency = "stale" })\')',
+    },
+    arguments_max = 2,
+    run = function(session, id, what)
+      if type(id) ~= "string" or id == "" then
+        fail("usage", 'on takes a node\'s id, as in on("n2", status)')
+      end
+      return session:on(id, what)
+    end,
+  },
+  {
+    "all",
+    "all(status)",
+    "run a function or an expression against every member",
+    details = "The result is a table with each member's result under its id.",
+    examples = { "all(status)", "all 'status().applied_index'" },
+    arguments_max = 1,
+    run = function(session, what)
+      local results = {}
+      for _, member in ipairs(session:rpc "members") do
+        local ok, result = pcall(session.on, session, member.id, what)
+        results[member.id] = ok and result or (not ok and { error = tostring(result) }) or nil
+      end
+      return results
+    end,
+  },
+  {
+    "rpc",
+    'rpc("METHOD", params)',
+    "send any RPC request",
+    examples = { 'rpc("status")' },
+    arguments_max = 2,
+    run = function(session, method, params) return session:rpc(method, params) end,
+  },
+  {
+    "admin",
+    'admin("ACTION", { ... })',
+    "send any administrative request",
+    details = 'help "http/admin-actions" lists them.',
+    examples = { 'admin("address", { id = "n2", address = "127.0.0.1:6002" })' },
+    arguments_max = 2,
+    run = function(session, action, arguments) return session:admin(action, arguments) end,
+  },
+  {
+    "inside",
+    'inside "count(state.items)"',
+    "run Lua on a node whose control socket is attached",
+    details = "The node runs the text as a query, so it has `state`, ctx.time and the functions"
+      .. " of fsm.lua, such as range and count. It also has status() and members(). Large "
+      .. "results are truncated. The node applies no commands while the text runs, so "
+      .. "attach a follower for long loops.",
+    examples = { "\\attach data/n1", "state.items.a", "count(state.items)", "\\detach" },
+    arguments_max = 1,
+    run = function(session, text) return session:inside(text) end,
+  },
+}
