@@ -208,8 +208,8 @@ local function pretty(value, style, indent, depth, seen)
   return "{\n" .. table.concat(texts, "\n") .. "\n" .. margin .. "}"
 end
 
--- Returns a value as Lua. `style` may have `colours`, `width` (100), `depth` (8), and `whole` to
--- leave nothing out.
+-- Returns a value as Lua. `style` may have `colours`, `width` (100), `depth` (8), `items` (200
+-- for each table), and `whole` to leave nothing out.
 function M.lua(value, style)
   style = style or {}
   return (
@@ -217,7 +217,7 @@ function M.lua(value, style)
       paint = M.painter(style.colours),
       width = style.width or 100,
       depth = style.whole and math.huge or style.depth or DEPTH,
-      items = style.whole and math.huge or ITEMS,
+      items = style.whole and math.huge or style.items or ITEMS,
     }, 0, 1, {})
   )
 end

@@ -99,6 +99,8 @@ function M.main(options)
       format = options.json and "json" or "table",
       colours = colours,
       whole = not interactive,
+      depth = math.huge, -- A long result goes to the pager.
+      items = math.huge,
     },
   }
   session.socket, session.is_inside = made.socket, made.socket ~= nil

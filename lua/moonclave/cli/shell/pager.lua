@@ -4,8 +4,8 @@ local tty = require "moonclave.tty"
 local M = {}
 
 -- If the user leaves the pager early, `cat` reads the rest, so that SIGPIPE does not end this
--- process. The shell has to survive Ctrl-C for that.
-local SCRIPT = 'trap : INT; LESS="${LESS-FX} -R" %s\ncat >/dev/null'
+-- process. The shell and `cat` have to survive Ctrl-C for that. With -K, Ctrl-C ends less.
+local SCRIPT = 'trap : INT; LESS="${LESS-FX} -R -K" %s\ntrap "" INT; cat >/dev/null'
 
 local function fits(text)
   local columns, rows = tty.size()

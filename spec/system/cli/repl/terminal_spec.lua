@@ -423,6 +423,28 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     end
   )
 
+  cluster.it("shows all of a long or deep result in the pager, which Ctrl-C ends", function()
+    local c <close> = cluster.started { nodes = 1 }
+    local screen <close> =
+      open(c, { environment = { PAGER = "less", LESS = "X", MOONCLAVE_REPL_HISTORY = "" } })
+    screen:type "t = { z = {{{{{{{{{{ 6 * 7 }}}}}}}}}} } for i = 1, 20000 do t[i] = i end\n"
+    screen:expect("end\n.*" .. PROMPT .. "$")
+
+    screen:type "t\n"
+    screen:expect "\n  22,\n:$"
+    screen:type "G"
+    screen:expect "\n  20000,\n  z = [{ ]+42[ }]+,\n}\n"
+    screen:keys "C-c"
+    screen:expect(PROMPT .. "$")
+
+    screen:type "t\n" -- This time the REPL is still writing to the pager.
+    screen:expect "\n  22,\n:$"
+    screen:keys "C-c"
+    screen:expect(PROMPT .. "$")
+    screen:type "#t\n"
+    screen:expect "\n20000 +%-%- "
+  end)
+
   cluster.it("supports multi-line editing in a terminal of an unknown type", function()
     local c <close> = cluster.started { nodes = 1 }
     local screen <close> =
