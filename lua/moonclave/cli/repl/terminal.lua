@@ -114,6 +114,9 @@ local function run_lua(console, text)
   local ok, results = console.session:evaluate(text)
   if not ok then return report_error(console, results) end
   show(console, results, channel.clock() - began)
+  if results.n == 0 and sql.after_comments(text):find "^%s*local%s" then
+    write "note: a local variable ends with its input; omit `local` to keep the variable"
+  end
 end
 
 local function run(console, text)

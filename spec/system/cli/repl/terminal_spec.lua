@@ -445,6 +445,16 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     screen:expect "\n20000 +%-%- "
   end)
 
+  cluster.it("says that a local variable ends with its input", function()
+    local c <close> = cluster.started { nodes = 1 }
+    local screen <close> = open(c)
+    screen:type "local x = 5\n"
+    screen:expect("x = 5\nnote: a local variable ends with its input.*\n" .. PROMPT .. "$")
+    screen:keys "C-l"
+    screen:type "locale = 5\nlocal y = locale return y\n"
+    assert.not_matches("note:", screen:expect("\n5 +%-%- .*\n" .. PROMPT .. "$"))
+  end)
+
   cluster.it("supports multi-line editing in a terminal of an unknown type", function()
     local c <close> = cluster.started { nodes = 1 }
     local screen <close> =
