@@ -18,6 +18,8 @@
 --   idle()              returns the seconds until its next call, and a descriptor that triggers
 --                       that call earlier
 --   news()              optional; returns lines to print above the input, or nil
+--
+-- `handlers.continuation` is an optional prompt for the further lines of an input, in plain ASCII.
 local tty = require "moonclave.tty"
 
 local M = {}
@@ -59,7 +61,7 @@ function editor:layout(columns)
     rows[#rows] = rows[#rows] .. "\r\n"
     rows[#rows + 1], column = "", 0
   end
-  local text = self.text .. (self.below or "")
+  local text, continuation = self.text .. (self.below or ""), self.handlers.continuation or ""
   for at, code in utf8.codes(text .. "\0") do
     if at == self.at + 1 then
       if column == columns and code ~= 10 then break_line() end
@@ -68,6 +70,7 @@ function editor:layout(columns)
     local instead = shown(code, column)
     if code == 10 then
       break_line()
+      if at <= #self.text then put(continuation, #continuation) end
     elseif at <= #text and instead then
       for char in instead:gmatch "." do
         put(char, 1)

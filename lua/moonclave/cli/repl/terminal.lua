@@ -305,6 +305,7 @@ local function split_ending(text) return ("\n" .. text):match "^%s*(.-)\n *\\([e
 local function open_editor(console)
   return editors.new({
     prompt = function() return prompt(console) end,
+    continuation = ">> ",
     finished = function(text)
       if split_ending(text) or reader.finished(text) then return true end
       return false, sql.is_select(text) and "-- End the statement with ; or an empty line."

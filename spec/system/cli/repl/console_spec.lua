@@ -163,7 +163,7 @@ describe("the REPL", function()
     local screen <close> = open {}
     screen:type "SELECT ce\t FROM i\t i\nWHERE mo\t = 'm2' AND i.p\t IS NULL;\n"
     screen:expect(
-      "cents FROM invoices i\nWHERE month = 'm2' " .. "AND i.plan IS NULL;\ncents\n +5\n1 row\n"
+      "cents FROM invoices i\n>> WHERE month = 'm2' AND i.plan IS NULL;\ncents\n +5\n1 row\n"
     )
   end)
 

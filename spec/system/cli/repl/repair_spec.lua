@@ -74,7 +74,7 @@ describe("the guide's session on repairing data", function()
     end
 
     for step in steps() do
-      local input = step:match "^transaction.-\nend\n" or step:match "^.-\n"
+      local input = step:gsub("\n>> ", "\r"):match("^.-\n"):gsub("\r", "\n")
       local wanted = alike("> " .. step .. "> ")
       if input == "health()\n" then -- Indexes are checked and timers run in the background.
         cluster.eventually(wanted, function()

@@ -366,19 +366,22 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
         local screen <close> = open(c)
         assert.matches("\27%[1mn1\27", screen:text(true))
         screen:type "for i = 1, 2 do\n  print(i * 11)\nend\n"
-        screen:expect "> for i = 1, 2 do\n  print%(i %* 11%)\nend\n11\n22\nn1 leader"
+        screen:expect "> for i = 1, 2 do\n>>   print%(i %* 11%)\n>> end\n11\n22\nn1 leader"
         screen:keys "Up" -- the whole input comes back, and is changed in its middle
-        screen:expect "end\n11\n22\nn1 leader t%d+ #%d+> for i = 1, 2 do\n  print%(i %* 11%)\nend$"
+        screen:expect(
+          "end\n11\n22\nn1 leader t%d+ #%d+> for i = 1, 2 do\n"
+            .. ">>   print%(i %* 11%)\n>> end$"
+        )
         screen:keys("Up", "End", "BSpace", "BSpace")
         screen:type "2)\n"
-        screen:expect "print%(i %* 12%)\nend\n12\n24\nn1 leader t%d+ #%d+>$"
+        screen:expect "print%(i %* 12%)\n>> end\n12\n24\nn1 leader t%d+ #%d+>$"
 
         screen:type '"painted"\n'
         screen:expect '\n"painted" +%-%- '
         assert.matches('\27%[32m"painted"\27', screen:text(true))
 
         screen:paste "function f(x)\n\tlocal y = x\n\n  return y * 3\nend\n"
-        screen:expect "return y %* 3\nend$"
+        screen:expect "return y %* 3\n>> end$"
         screen:type "\nf(14)\n"
         screen:expect "> f%(14%)\n42 "
 
@@ -465,7 +468,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
     screen:keys("Up", "Up", "End", "BSpace", "BSpace")
     screen:type "2)\n"
     screen:expect(
-      "22\n[^\n]+> for i = 1, 2 do\n  print%(i %* 12%)\nend\n12\n24\n"
+      "22\n[^\n]+> for i = 1, 2 do\n>>   print%(i %* 12%)\n>> end\n12\n24\n"
         .. "n1 leader t%d+ #%d+>$"
     )
     screen:type(("#'%s'"):format(("x"):rep(100))) -- longer than the screen is wide
