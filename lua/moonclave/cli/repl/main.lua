@@ -3,6 +3,7 @@
 local batch = require "moonclave.cli.repl.batch"
 local cluster = require "moonclave.cli.cluster"
 local collections = require "moonclave.base.collections"
+local flags = require "moonclave.cli.shell.flags"
 local follower = require "moonclave.cli.repl.follower"
 local moonclave = require "moonclave"
 local sessions = require "moonclave.cli.repl.session"
@@ -12,13 +13,27 @@ local M = {}
 
 local TIMEOUT_S = 5.0
 local SOCKET = "control.sock"
+local ENOENT = 2
+
+-- Returns true if `where` is meant as a path. A mere word, such as 10.0.0.1, has to exist for that.
+local function is_path(where)
+  if where:find "^unix:" then return true end
+  if where:find "://" or where:find "^[^/]*:%d+$" then return false end
+  local file <close>, _, number = io.open(where .. "/")
+  return where:find "/" ~= nil or file ~= nil or number ~= ENOENT
+end
 
 -- Returns the addresses to connect to. If `where` is a path (a node's data folder, or the socket),
--- the second result is the control socket.
+-- the second result is the control socket. Raises a usage error if it is neither.
 local function parse_target(where)
-  if not where:find "/" and where:find ":%d+$" then
-    return collections.matches(where, "[^,%s]+")
+  if not is_path(where) then
+    local addresses = collections.matches(where, "[^,%s]+")
+    for _, address in ipairs(addresses[1] and addresses or { where }) do
+      flags.check_address(address, ", and there is no data folder of that name")
+    end
+    return addresses
   end
+
   local path = where:gsub("^unix:", "")
   if not path:find "%.sock$" then path = path:gsub("/+$", "") .. "/" .. SOCKET end
   local socket = "unix:" .. path

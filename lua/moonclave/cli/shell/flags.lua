@@ -51,10 +51,11 @@ function M.describe(row) return (row.unstable and "[unstable] " or "") .. row[2]
 
 function M.usage(text, ...) fail("usage", text, ...) end
 
--- Raises a usage error unless `text` has the form HOST:PORT.
-function M.check_address(text)
-  if not text:find "^.+:%d+$" then
-    M.usage("%s: an address is HOST:PORT, as in 127.0.0.1:5001", text)
+-- Raises a usage error unless `text` has the form HOST:PORT. `remark` is an optional end of
+-- the message.
+function M.check_address(text, remark)
+  if not text:find "^[^/]+:%d+$" then
+    M.usage("%s: an address is HOST:PORT, as in 127.0.0.1:5001%s", text, remark or "")
   end
 end
 

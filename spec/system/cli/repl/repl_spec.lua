@@ -476,6 +476,21 @@ describe("moonclave repl", function()
     assert.matches('^{"error":{"code":"unavailable","message":".+"}}\n$', complaint)
   end)
 
+  it("says that an address is HOST:PORT, unless a folder has that name", function()
+    for _, wrong in ipairs { "10.0.0.1", "db", "10.0.0.1,127.0.0.1:1", "http://127.0.0.1:1" } do
+      for _, words in ipairs { { "repl" }, { "repl", "--addr" }, { "status", "--addr" } } do
+        local line = { table.unpack(words) }
+        line[#line + 1] = wrong
+        local _, complaint = expect.exit(2, shell.moonclave(line, "/dev/null"))
+        assert.matches("an address is HOST:PORT", complaint, 1, true)
+      end
+    end
+    expect.exit(2, run { "," })
+    expect.exit(2, shell.moonclave { "repair", "doctor", "spec", "--peers", "n1=10.0.0.1" })
+    local _, complaint = expect.exit(1, run { "spec", "-e", "1" })
+    assert.matches("is this its data folder?", complaint, 1, true)
+  end)
+
   cluster.it("runs Lua on a node that has no app yet, because it has no leader", function()
     local c <close> = cluster.new { nodes = 3 }
     c:launch "n1"

@@ -543,6 +543,9 @@ for an invalid command line.
     if not options.rows and not options[1] then
       flags.usage("DATA is missing: %s repair doctor DATA", arg[0])
     end
+    for peer in (options.peers or ""):gmatch "[^,]+" do
+      flags.check_address(peer)
+    end
   end,
   run = function(options, connected)
     if options.rows then return require "moonclave.cli.compare_rows"(connected) end
