@@ -60,6 +60,7 @@ local function advice(name, known)
   if help.row(help.functions, "member." .. name) then
     return ("did you mean member.%s?"):format(name)
   end
+  if name == "ctx" then return 'only a transaction has it (see help "transaction")' end
   if name == "expires" then
     return "`export` shows expiry times, and a query of the app can return them"
   end
@@ -331,6 +332,8 @@ function session:inside(text)
     if name then
       local meant = not rawget(self.environment, name) and advice(name, help.INSIDE)
       message = message .. ": " .. (meant or "the REPL has it, but Lua on a node does not")
+    elseif message:find "a query cannot change the state" then
+      message = message .. ": " .. state.HOW_TO_WRITE
     end
     error(
       self.is_inside and message:gsub("^input:", ("input %d:"):format(self.inputs)) or message,

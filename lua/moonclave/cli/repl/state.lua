@@ -12,6 +12,8 @@ local ranges = require("moonclave.fsmcore").ranges
 
 local M = {}
 
+M.HOW_TO_WRITE = 'call a command, or use `transaction ... end` (see help "transaction")'
+
 local PAGE_SHOWN, PAGE_MAX = 20, 500
 
 -- A handle has a single key, which is not plain data, so that a handle is never sent as an empty
@@ -98,10 +100,7 @@ function handle:__index(key)
 end
 
 function handle:__newindex()
-  error(
-    name_of(self[ABOUT]) .. " cannot be written here: only commands of the app change the state",
-    2
-  )
+  error(name_of(self[ABOUT]) .. " cannot be written here: " .. M.HOW_TO_WRITE, 2)
 end
 
 function handle:__len() return page(self[ABOUT], { limit = 1 }).border end

@@ -491,6 +491,16 @@ describe("moonclave repl", function()
     assert.matches("is this its data folder?", complaint, 1, true)
   end)
 
+  cluster.it("names `transaction` when an input writes to the state", function()
+    local c <close> = cluster.started { nodes = 1 }
+    for _, where in ipairs { c:address "n1", c.nodes.n1.data } do
+      local _, complaint = expect.exit(1, run { where, "-e", "state.items.a = 1" })
+      assert.matches("use `transaction ... end`", complaint, 1, true)
+    end
+    local _, complaint = expect.exit(1, run { c:address "n1", "-e", "ctx.sql.put('t', {})" })
+    assert.matches("only a transaction has it", complaint, 1, true)
+  end)
+
   cluster.it("runs Lua on a node that has no app yet, because it has no leader", function()
     local c <close> = cluster.new { nodes = 3 }
     c:launch "n1"
