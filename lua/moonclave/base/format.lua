@@ -56,6 +56,17 @@ function M.utf8(text)
   return table.concat(parts) .. text:sub(at)
 end
 
+local function escape(control)
+  local code = utf8.codepoint(control)
+  return (code < 128 and "\\x%02x" or "\\u{%x}"):format(code)
+end
+
+-- Escapes the control characters of a text, except for line breaks and tabs. A terminal would obey
+-- them, and a text may come from an app or from its clients.
+function M.printable(text)
+  return (text:gsub("[^\n\t%C]", escape):gsub("\xc2[\x80-\x9f]", escape))
+end
+
 -- Returns the number of characters, without colour codes, or of bytes if the text is not UTF-8.
 function M.width(text) return utf8.len((text:gsub("\27%[%d+m", ""))) or #text end
 

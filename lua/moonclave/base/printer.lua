@@ -2,6 +2,7 @@
 -- Keys are sorted (integers, then strings), so that the same value always gives the same text.
 local channel = require "moonclave.channel"
 local fail = require "moonclave.base.errors".fail
+local printable = require "moonclave.base.format".printable
 
 local null = channel.null
 
@@ -97,7 +98,7 @@ function M.quote(text)
       function(byte) return ("\\x%02x"):format(byte:byte()) end
     )
   end
-  return '"' .. escaped .. '"'
+  return '"' .. printable(escaped) .. '"'
 end
 
 function M.number(value)
@@ -229,7 +230,8 @@ local function quote_line(text)
     return byte ~= "\27" and ESCAPES[byte] or ("\\x%02x"):format(byte:byte())
   end
   local escaped = text:gsub('[%c"\\]', escape)
-  return '"' .. (utf8.len(text) and escaped or escaped:gsub("[\128-\255]", escape)) .. '"'
+  if not utf8.len(text) then escaped = escaped:gsub("[\128-\255]", escape) end
+  return '"' .. printable(escaped) .. '"'
 end
 
 -- Returns a value on one line. Long texts and tables are shortened, unless `all` is set.
@@ -295,8 +297,8 @@ local function cell(value, whole)
     return M.lua(value, { width = math.huge, depth = 2, whole = whole }), "dim"
   end
   if type(value) == "string" then
-    return utf8.len(value) and not value:find "%c" and value or M.quote(value):sub(2, -2),
-      "string"
+    local is_plain = utf8.len(value) and not value:find "%c"
+    return is_plain and printable(value) or M.quote(value):sub(2, -2), "string"
   end
   return scalar(value), kind_of(value)
 end
@@ -331,13 +333,13 @@ end
 local function expanded(list, columns, paint)
   local lines, widest = {}, 0
   for _, name in ipairs(columns) do
-    widest = math.max(widest, width_of(name))
+    widest = math.max(widest, width_of(cell(name)))
   end
   for r, record in ipairs(list) do
     lines[#lines + 1] = paint(("-[ row %d ]-"):format(r), "head")
     for _, name in ipairs(columns) do
-      lines[#lines + 1] = name
-        .. (" "):rep(widest - width_of(name) + 2)
+      lines[#lines + 1] = cell(name)
+        .. (" "):rep(widest - width_of(cell(name)) + 2)
         .. cell(record[name], true)
     end
   end
@@ -353,9 +355,10 @@ function M.columns(list, style)
   if not columns or type(list) ~= "table" or #list == 0 then return nil end
   local paint = M.painter(style.colours)
   if style.expanded then return expanded(list, columns, paint) end
-  local rows, widths, right = {}, {}, {}
+  local head, rows, widths, right = {}, {}, {}, {}
   for c, name in ipairs(columns) do
-    widths[c], right[c] = width_of(name), true
+    head[c] = cell(name)
+    widths[c], right[c] = width_of(head[c]), true
   end
   for r, record in ipairs(list) do
     rows[r] = {}
@@ -378,7 +381,7 @@ function M.columns(list, style)
     local whole = table.concat(out, "  ")
     return kind and paint(whole, kind) or whole
   end
-  local lines = { line(columns, "head") }
+  local lines = { line(head, "head") }
   for r, cells in ipairs(rows) do
     lines[r + 1] = line(cells)
   end

@@ -1,5 +1,6 @@
 -- Asks the user for confirmation at a terminal.
 local channel = require "moonclave.channel"
+local format = require "moonclave.base.format"
 local tty = require "moonclave.tty"
 
 local M = {}
@@ -16,7 +17,7 @@ function M.confirm(output, text)
   local began = channel.clock()
   io.stdout:flush()
   tty.discard_input()
-  output:write(text, "\ncontinue? [y/N] ")
+  output:write(format.printable(text), "\ncontinue? [y/N] ")
   output:flush()
   local answer = tty.stdin():read()
   waited_s = waited_s + channel.clock() - began

@@ -4,6 +4,7 @@ local channel = require "moonclave.channel"
 local commands = require "moonclave.cli.command"
 local flags = require "moonclave.cli.shell.flags"
 local credentials = require "moonclave.client.credentials"
+local format = require "moonclave.base.format"
 
 local M = {}
 
@@ -57,7 +58,7 @@ local function report(err, name)
   if type(err) ~= "table" or not err.code then error(err, 0) end
   io.stdout:flush()
   local message = credentials.redact(tostring(err.message or err.code))
-  io.stderr:write("moonclave: ", name and name .. ": " or "", message, "\n")
+  io.stderr:write("moonclave: ", name and name .. ": " or "", format.printable(message), "\n")
   return EXIT_CODES[err.code] or 1
 end
 
@@ -106,7 +107,7 @@ local function run(name, command, words)
   if options.json and response ~= nil then
     write(require "moonclave.base.printer".json(response))
   elseif text and text ~= "" then
-    write(text)
+    write(command.colours and text or format.printable(text))
   end
   return status or 0, next
 end

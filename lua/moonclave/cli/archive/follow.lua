@@ -52,7 +52,7 @@ local Archiver = {}
 Archiver.__index = Archiver
 
 local function say(text, ...)
-  io.stderr:write(os.date "!%Y-%m-%dT%H:%M:%SZ ", text:format(...), "\n")
+  io.stderr:write(os.date "!%Y-%m-%dT%H:%M:%SZ ", format.printable(text:format(...)), "\n")
 end
 
 -- Like pcall, for errors that have a code. Returns the error, or nil.

@@ -18,6 +18,7 @@ local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.base.errors".fail
 local findings = require "moonclave.cli.deploy.findings"
 local flags = require "moonclave.cli.shell.flags"
+local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
 local inexact = require "moonclave.cli.deploy.inexact"
 local level = require "moonclave.cli.deploy.level"
@@ -297,7 +298,7 @@ local function review(options, found)
   local list = report.rejected and objections.to_kinds(found) or objections.list(found)
   local why = not options.force and list[1] and table.concat(list, ";\n")
   report[options.force and "forced" or "objections"] = list[1] and list
-  if not options.json then print(reports.text(found)) end
+  if not options.json then print(format.printable(reports.text(found))) end
   if not report.rejected and not why then return end
   if options.json then print(require "moonclave.base.printer".json(report)) end
   io.stdout:flush()
@@ -306,7 +307,7 @@ local function review(options, found)
     fail(code, "nothing was sent: %s; --force sends it anyway", why)
   end
   if report.traceback and not options.json then
-    io.stderr:write(table.concat(report.traceback, "\n"), "\n")
+    io.stderr:write(format.printable(table.concat(report.traceback, "\n")), "\n")
   end
   fail(
     "script_error",
@@ -393,7 +394,7 @@ local function try_on_members(options, cluster, found)
   end
   if not warning then return end
   table.insert(found.report.warnings, warning)
-  if not options.json then print("warning   " .. warning) end
+  if not options.json then print("warning   " .. format.printable(warning)) end
 end
 
 -- Completes the report after the deploy. `response.from` is nil if an earlier attempt was applied.

@@ -1,4 +1,5 @@
 local flags = require "moonclave.cli.shell.flags"
+local format = require "moonclave.base.format"
 local iso8601 = require "moonclave.base.iso8601"
 local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
@@ -21,7 +22,7 @@ local function line(event)
       .. "="
       .. (type(value) == "string" and value or printer.json(value))
   end
-  return table.concat(parts, " ")
+  return format.printable(table.concat(parts, " "))
 end
 
 local function print_answer(cursor, response, options)

@@ -15,6 +15,7 @@
 --                       are therefore rejected with it: { revoke = "days name role" }
 --   requires            for a flag, the flag or argument without which it has no effect
 --   unstable            true if any release may change the command, which its help then says
+--   colours             true if its text has colours; otherwise control characters are escaped
 --   settings            true if each setting of a node is a flag as well
 --   connects            true if the command talks to a cluster, which adds the flags --addr, --json
 --                       and --timeout; or a function(options) that decides for each run

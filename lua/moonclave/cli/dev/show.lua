@@ -1,5 +1,6 @@
 -- What `moonclave dev` prints: errors with their source lines, and the app's part of the nodes'
 -- logs.
+local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
 local tty = require "moonclave.tty"
 local warnings = require "moonclave.cli.check.warnings"
@@ -27,7 +28,13 @@ end
 function show:say(label, text)
   local head = ("%-9s"):format(label)
   if self.colour then head = ("\27[%dm%s\27[0m"):format(COLOURS[label] or 2, head) end
-  self.out:write(os.date "%H:%M:%S ", head, " ", text:gsub("\n", INDENT), "\n")
+  self.out:write(
+    os.date "%H:%M:%S ",
+    head,
+    " ",
+    format.printable(text):gsub("\n", INDENT),
+    "\n"
+  )
   self.closed = not self.out:flush()
 end
 

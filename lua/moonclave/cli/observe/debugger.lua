@@ -5,6 +5,7 @@ local completer = require "moonclave.cli.editor.completer"
 local editors = require "moonclave.cli.editor"
 local fail = require "moonclave.base.errors".fail
 local look = require "moonclave.cli.observe.look"
+local printable = require "moonclave.base.format".printable
 local printer = require "moonclave.base.printer"
 local tty = require "moonclave.tty"
 
@@ -24,7 +25,7 @@ local function is_engine(frame)
   return frame.fn.file.path:find "^lua_modules/.*/moonclave/" ~= nil
 end
 
-local function say(format, ...) io.stdout:write(format:format(...), "\n") end
+local function say(format, ...) io.stdout:write(printable(format:format(...)), "\n") end
 
 -- `stops` says where the call stops, apart from breakpoints: true for every line, a set of frames,
 -- or false. `has_run` is true once any call has stopped, and `failed` if a command from a pipe has

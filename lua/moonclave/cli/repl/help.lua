@@ -240,7 +240,7 @@ local function app_topic(app, name)
   local about = app.about and app.about[kind] and app.about[kind][name]
   if about and about ~= "" then lines[#lines + 1] = about end
   add_declared(lines, "", M.record(app, name))
-  return table.concat(lines, "\n")
+  return format.printable(table.concat(lines, "\n"))
 end
 
 local WORKFLOWS = {

@@ -12,6 +12,7 @@ local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local collections = require "moonclave.base.collections"
 local errors = require "moonclave.base.errors"
+local format = require "moonclave.base.format"
 local functions = require "moonclave.cli.repl.functions"
 local help = require "moonclave.cli.repl.help"
 local names = require "moonclave.base.names"
@@ -142,7 +143,7 @@ function session.new(options)
     for i = 1, parts.n do
       parts[i] = type(parts[i]) == "string" and parts[i] or self:render(parts[i])
     end
-    self:print(table.concat(parts, "\t"))
+    self.print_line(table.concat(parts, "\t"))
   end
   local fallbacks
   self.shell, fallbacks = shell.functions(self)
@@ -160,7 +161,8 @@ function session.new(options)
   return self
 end
 
-function session:print(text) self.print_line(text) end
+-- Prints a message. A text from session:render may have colours, and goes to session.print_line.
+function session:print(text) self.print_line(format.printable(text)) end
 function session.wait_text() end
 
 -- Sets how a table is displayed. `hint` has either `text(value, style)`, or `columns` and
@@ -342,7 +344,7 @@ function session:inside(text)
   end
   if err then raise(err) end
   self.saved_globals = result.saved
-  if result.output ~= "" then self:print((result.output:gsub("\n$", ""))) end
+  if result.output ~= "" then self.print_line((result.output:gsub("\n$", ""))) end
   local must_be_whole = self.style.whole or self.style.format == "json"
   if result.cut and must_be_whole then raise { code = "too_large", message = CUT } end
   if result.cut then self.was_cut = true end
@@ -411,10 +413,11 @@ end
 -- Returns the text of a table with its note above and its remarks below.
 local function framed(text, hint, width)
   local lines = { text }
-  if hint.note then table.insert(lines, 1, help.wrap(hint.note, width)) end
+  if hint.note then table.insert(lines, 1, help.wrap(format.printable(hint.note), width)) end
   for _, remark in ipairs(hint.remarks or {}) do
     local indent = remark:match "^ *"
-    lines[#lines + 1] = indent .. help.wrap(remark, width - #indent - 2, indent .. "  ")
+    lines[#lines + 1] = indent
+      .. help.wrap(format.printable(remark), width - #indent - 2, indent .. "  ")
   end
   return table.concat(lines, "\n")
 end
@@ -459,6 +462,7 @@ end
 -- problem occurred.
 function session:explain(problem)
   local message, input, number = locate(problem)
+  message = format.printable(message)
   local source = self.sources[input]
   local line = source and number and reader.line(source, number)
   if not line or sql.is_select(source) or reader.transaction(source) then return message end
@@ -474,7 +478,7 @@ function session:error_fields(problem)
     collections.merge(fields, err)
     fields.message = fields.message or tostring(err.code)
   else
-    fields.code, fields.message = "lua_error", (self:explain(problem))
+    fields.code, fields.message = "lua_error", (locate(problem))
   end
   local _, position = self:explain(problem)
   fields.line = position and position.number or nil

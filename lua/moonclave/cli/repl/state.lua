@@ -270,7 +270,7 @@ end
 function M.more(session)
   local wanted = session.next_page
   if not wanted then fail("usage", "there is no next page: show a table of the state first") end
-  session:print(M.render(wanted[1], session.style, wanted[2], wanted[3]))
+  session.print_line(M.render(wanted[1], session.style, wanted[2], wanted[3]))
 end
 
 return M

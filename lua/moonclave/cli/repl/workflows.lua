@@ -2,6 +2,7 @@
 -- answers unchanged; this file only formats the answers. `app` is the answer of the RPC method
 -- `app`.
 local collections = require "moonclave.base.collections"
+local format = require "moonclave.base.format"
 local printer = require "moonclave.base.printer"
 
 local M = {}
@@ -29,7 +30,7 @@ end
 
 -- Clients choose ids and messages, so their control characters must not reach the terminal.
 local function safe(text)
-  return utf8.len(text) and not text:find "%c" and text or printer.quote(text)
+  return utf8.len(text) and not text:find "%c" and format.printable(text) or printer.quote(text)
 end
 
 local function date(ms) return os.date("%Y-%m-%d %H:%M:%S", ms // 1000) end

@@ -5,6 +5,7 @@ local collections = require "moonclave.base.collections"
 local errors = require "moonclave.base.errors"
 local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
+local format = require "moonclave.base.format"
 local moonclave = require "moonclave"
 local prompt = require "moonclave.base.prompt"
 local tty = require "moonclave.tty"
@@ -16,7 +17,7 @@ terminal.__index = terminal
 local CONNECT_S, CONNECT_S_ALONE = 2.0, 5.0
 
 function terminal:print(text)
-  if not self.json then io.stderr:write(text, "\n") end
+  if not self.json then io.stderr:write(format.printable(text), "\n") end
 end
 
 function terminal:wait_text(text)

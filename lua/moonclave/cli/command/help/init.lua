@@ -61,6 +61,7 @@ This command can also print manual pages and completion scripts, in case they ar
     { "commands", hidden = true },
     { "topics", hidden = true },
   },
+  colours = true,
   excludes = { completion = "TOPIC man" },
   run = function(options)
     if options.completion then

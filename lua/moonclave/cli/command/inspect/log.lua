@@ -5,6 +5,7 @@ local files = require "moonclave.cli.archive.files"
 local folders = require "moonclave.folders"
 local fsm = require "moonclave.fsmcore"
 local plural = require "moonclave.base.format".plural
+local printable = require "moonclave.base.format".printable
 local printer = require "moonclave.base.printer"
 local tty = require "moonclave.tty"
 
@@ -266,7 +267,9 @@ The code of a one-off transaction follows its entry, with line numbers.
       shown, damaged = shown + 1, damaged + (entry.damaged and 1 or 0)
       io.write(
         options.json and json_of(entry)
-          or line_of(entry, #tostring(about.last_entry), all) .. listing_of(entry, all),
+          or printable(
+            line_of(entry, #tostring(about.last_entry), all) .. listing_of(entry, all)
+          ),
         "\n"
       )
       return shown == options.first

@@ -12,6 +12,7 @@ local history = require "moonclave.cli.history"
 local levels = require "moonclave.cli.deploy.level"
 local log = require "moonclave.cli.command.inspect.log"
 local mirror = require "moonclave.cli.stored.mirror"
+local printable = require "moonclave.base.format".printable
 local printer = require "moonclave.base.printer"
 local profiles = require "moonclave.cli.observe.profile"
 local readers = require "moonclave.cli.backups.reader"
@@ -290,13 +291,19 @@ local Run = {}
 Run.__index = Run
 
 function Run:note(format, ...)
-  (self.options.json and io.stderr or io.stdout):write("-- ", format:format(...), "\n")
+  (self.options.json and io.stderr or io.stdout):write(
+    "-- ",
+    printable(format:format(...)),
+    "\n"
+  )
 end
 
 -- Writes a part of an entry to stdout, or to the entry that Run:print holds back.
 function Run:write(...)
-  if not self.parts then return io.write(...) end
-  table.insert(self.parts, table.concat { ... })
+  local text = table.concat { ... }
+  if not self.options.json then text = printable(text) end
+  if not self.parts then return io.write(text) end
+  table.insert(self.parts, text)
 end
 
 function Run:text(value)
@@ -601,7 +608,7 @@ function Run:ask(index)
   end
   if self.options.json then return io.write(printer.json(outcome), "\n") end
   self:print_logged(outcome, "log")
-  io.write("    => ", self:answer(outcome), "\n")
+  io.write("    => ", printable(self:answer(outcome)), "\n")
 end
 
 -- Continues the search for a key at the archive's next snapshot, because the entries from `index`

@@ -2,6 +2,7 @@
 -- nodes. init.lua describes the rows.
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
+local format = require "moonclave.base.format"
 local printer = require "moonclave.base.printer"
 local view = require "moonclave.cli.shell.view"
 
@@ -130,10 +131,11 @@ return {
     run = function(session)
       local describe = require "moonclave.cli.command.status".describe
       local status = session:ask_leader "status"
-      session:hint(
-        status,
-        { text = function() return describe(status, session:ask_leader "members", status) end }
-      )
+      session:hint(status, {
+        text = function()
+          return format.printable(describe(status, session:ask_leader "members", status))
+        end,
+      })
       return status
     end,
   },
@@ -237,7 +239,7 @@ return {
       for _ = 1, count or math.maxinteger do
         local event, err = next_event()
         if not event then session.explain_call(err, "events") end
-        session:print(event_line(session, event))
+        session.print_line(event_line(session, event))
       end
     end,
   },

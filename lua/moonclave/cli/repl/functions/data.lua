@@ -2,6 +2,7 @@
 local backups = require "moonclave.cli.backups"
 local exec = require "moonclave.cli.exec"
 local fail = require "moonclave.base.errors".fail
+local format = require "moonclave.base.format"
 local history = require "moonclave.cli.history"
 local check_options = require("moonclave.base.names").check
 local sql = require "moonclave.cli.sql"
@@ -84,7 +85,7 @@ return {
         session.client:live(name, arguments, { node = session.target, user = session.user })
       for _ = 1, count or math.maxinteger do
         local result, err = next_result()
-        session:print(session:render(err and { error = err } or result))
+        session.print_line(session:render(err and { error = err } or result))
         io.stdout:flush()
       end
     end,
@@ -154,7 +155,7 @@ return {
       local caller = is_quiet
         and setmetatable({ print = function() end }, { __index = session })
       local report, text = exec.run(caller or session, code, state.plain(options or {}))
-      session:hint(report, { text = function() return text end })
+      session:hint(report, { text = function() return format.printable(text) end })
       return report
     end,
   },
