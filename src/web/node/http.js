@@ -1,4 +1,6 @@
-// Requests to this node, with the tab's token.
+// Requests to this node, with the tab's token. The page says "Loading…" while one is unanswered.
+import { $ } from "./dom.js";
+
 const ROLES = ["read", "write", "operate", "admin"];
 
 export const token = sessionStorage.getItem("token");
@@ -23,9 +25,20 @@ async function send(path, body, { headers, signal }) {
   throw Object.assign(new Error(error?.message ?? answer.statusText), { status: answer.status, error });
 }
 
+let unanswered = 0;
+function countRequests(change) {
+  unanswered += change;
+  $("loading").hidden = unanswered === 0;
+}
+
 // GET, or POST if there is a body. Throws an Error, which has `status` and `error` if the node has answered.
 export async function ask(path, body, { headers, ms = 60000 } = {}) {
-  return parse(await (await send(path, body, { headers, signal: AbortSignal.timeout(ms) })).text());
+  countRequests(1);
+  try {
+    return parse(await (await send(path, body, { headers, signal: AbortSignal.timeout(ms) })).text());
+  } finally {
+    countRequests(-1);
+  }
 }
 
 // Server-sent events, since EventSource cannot send a token. Connects again until `signal` ends it or the node rejects.

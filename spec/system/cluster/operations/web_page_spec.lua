@@ -123,6 +123,34 @@ end)
 describe("the dashboard #extra", function()
   if not browser.exists() then return pending "there is no chromium, or only a snap" end
 
+  cluster.it("says that it is loading until the node has answered", function()
+    local c <close> = cluster.started { nodes = 1 }
+    local site = ("http://127.0.0.1:%d/"):format(c.nodes.n1.http_port)
+    local page <close> = browser.open(c.folder, "about:blank")
+    -- Requests wait while their path matches `held`, until release() is called.
+    page:call("Page.enable", "")
+    page:call(
+      "Page.addScriptToEvaluateOnNewDocument",
+      '"source":"const send = fetch, waiting = []; var held = /v1/;'
+        .. " function release() { held = /^$/; waiting.splice(0).forEach(go => go()) }"
+        .. " fetch = async (path, how) => { if (held.test(path))"
+        .. ' await new Promise(go => waiting.push(go)); return send(path, how) }"'
+    )
+
+    page:go(site)
+    page:sees("#loading", "Loading")
+    page:eval "release()"
+    page:sees("#health", "1 of 1 voters")
+    page:sees("#loading", "^$")
+
+    page:eval "held = /v1.state/"
+    page:choose "State"
+    page:sees("#loading", "Loading")
+    page:eval "release()"
+    page:sees("#items", "items")
+    page:sees("#loading", "^$")
+  end)
+
   cluster.it(
     "keeps serving an operator while the leader and then its own node are killed",
     function()
