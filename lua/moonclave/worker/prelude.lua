@@ -30,6 +30,7 @@ registry["moonclave.request_id"] = native.request_id
 
 -- The app may replace these globals.
 local tostring, type, metatable_of = tostring, type, debug.getmetatable
+local find, next = string.find, next
 
 -- Formats an error, as in "conflict: the key has changed".
 local function error_text(err)
@@ -47,7 +48,29 @@ local function error_type(metatable)
   return metatable
 end
 
+-- The advice for Lua's own errors about a request, by a pattern for the message. Lua names only the
+-- field, which may belong to another table.
+local REQUEST_ADVICE = {
+  ["a nil value %(field 'data'%)$"] = "request.data is nil unless the route declares `body`: "
+    .. "declare it, or call request:json()",
+  ["a nil value %(field 'parts'%)$"] = "request.parts is nil unless the route declares "
+    .. "`multipart`: declare it, or call http.parse_multipart(request)",
+  ["a nil value %(field 'user'%)$"] = "request.user is nil unless api.authenticate has returned "
+    .. "a user: test it for nil first",
+  ["index a function value %(field 'json'%)$"] = "json is a method: write request:json().NAME",
+  ["bad argument #1 to 'json' %(table expected, got no value%)$"] = "json is a method: "
+    .. "write request:json(), with a colon",
+}
+
+local function with_advice(message)
+  for pattern, advice in next, REQUEST_ADVICE do
+    if find(message, pattern) then return message .. ". " .. advice end
+  end
+  return message
+end
+
 registry["moonclave.to_text"] = function(err)
+  if type(err) == "string" then return with_advice(err) end
   local is_plain = type(err) == "table" and not (metatable_of(err) or {}).__tostring
   return is_plain and error_text(err) or tostring(err)
 end

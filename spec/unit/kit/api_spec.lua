@@ -194,6 +194,33 @@ describe("api.lua in the test kit", function()
     assert.matches("x%-token", preflight.headers["access-control-allow-headers"])
   end)
 
+  it("names the cure when a handler uses a part of the request that is absent", function()
+    local api = [[
+      return { route_middleware = %s, routes = {
+        ["POST /data"] = function(request) return 200, request.data.count end,
+        ["POST /parts"] = function(request) return 200, #request.parts end,
+        ["POST /user"] = function(request) return 200, request.user.id end,
+        ["POST /field"] = function(request) return 200, request.json.count end,
+        ["POST /dot"] = function(request) return 200, request.json().count end,
+        ["POST /other"] = function(request) return 200, request.other.count end,
+        ["POST /nil"] = function(request) return 200, { request.data == nil } end } }]]
+    for _, middleware in ipairs { "nil", "{ function(request, next) return next(request) end }" } do
+      local c <close> = start(api:format(middleware))
+      for path, cure in pairs {
+        ["/data"] = "declares `body`: declare it, or call request:json()",
+        ["/parts"] = "declares `multipart`",
+        ["/user"] = "unless api.authenticate has returned a user",
+        ["/field"] = "write request:json().NAME",
+        ["/dot"] = "write request:json(), with a colon",
+        ["/other"] = "(field 'other') | stack traceback",
+      } do
+        assert.equal(500, c:request({ path = path, json = { count = 1 } }).status)
+        assert.matches(cure, c:log()[#c:log()], 1, true)
+      end
+      assert.same({ true }, c:request({ path = "/nil", json = { count = 1 } }):json())
+    end
+  end)
+
   it('rejects the form of a site that only the origin "*" allows', function()
     local api = [[
       return { cors = { origins = { "*", "https://own.example" } }, authenticate = function() end,
