@@ -356,7 +356,8 @@ static bool is_form_type(struct slice type)
 }
 
 /* Returns true if no browser sends this POST to another origin without a preflight. A browser adds
- * an Authorization of its own only for schemes such as Basic. */
+ * an Authorization of its own only for schemes such as Basic. An Idempotency-Key proves nothing,
+ * because a load balancer may have added it. */
 static bool needs_preflight(const struct server *server, const struct http_request *http)
 {
     const char *token_header = outline_token_header(server->app.outline);
@@ -367,7 +368,7 @@ static bool needs_preflight(const struct server *server, const struct http_reque
         if (slice_is(at->name, "authorization") &&
             slice_is_word(slice_split(&value, ' '), "bearer"))
             return true;
-        if (slice_is_listed(at->name, "idempotency-key, moonclave-session")) return true;
+        if (slice_is(at->name, "moonclave-session")) return true;
         if (token_header != NULL && slice_is_word(at->name, token_header)) return true;
     }
     return false;

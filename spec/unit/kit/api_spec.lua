@@ -240,6 +240,8 @@ describe("api.lua in the test kit", function()
     end
     assert.equal(403, status {})
     assert.equal(403, status { authorization = "Basic YTpi" })
+    -- A load balancer may add a key to a form's request.
+    assert.equal(403, status { ["idempotency-key"] = ("k"):rep(36) })
     assert.equal(204, status { authorization = "Bearer a" })
     assert.equal(204, status { ["content-type"] = "application/json" })
   end)
