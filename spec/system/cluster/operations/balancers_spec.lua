@@ -2,6 +2,7 @@
 -- guide/howto/balancers.md. Only the addresses are replaced. The nodes have no secret, so their
 -- HTTP port stands in for the public port.
 local cluster = require "support.cluster"
+local depth = require "support.depth"
 local shell = require "support.shell"
 
 local UNPACKED = shell.here .. "/build/unpacked"
@@ -15,6 +16,7 @@ function fsm.commands.add(state, args)
   return state.counts[args.id]
 end
 function fsm.commands.pay() end
+function fsm.commands.echo(_, args) return args.text end
 function fsm.queries.count(state, args) return state.counts[args.id] or 0 end
 function fsm.queries.node(state, args) return state.nodes[args.id] end
 function fsm.queries.counts(state) return state.counts end
@@ -25,6 +27,18 @@ local API = [[
 local cluster = require "moonclave.cluster"
 local api = { routes = { ["POST /orders"] = function() return 201 end } }
 api.routes["GET /node"] = function() return 200, cluster.status().id end
+api.routes["GET /count/:id"] = function(request)
+  return 200, { cluster.query("count", { id = request.params.id }) }
+end
+api.routes["POST /pair/:id"] = function(request)
+  cluster.command("add", { id = request.params.id .. "-first" })
+  return 200, { cluster.command("add", { id = request.params.id }) }
+end
+api.routes["POST /unavailable"] = function()
+  cluster.command("add", { id = "every-attempt" }, { key = false })
+  cluster.command("add", { id = "first-attempt" })
+  return 503
+end
 local function held(request)
   local id, node = request.params.id, cluster.status().id
   local count = cluster.command("add", { id = id, node = node }, { may_differ = { "node" } })
@@ -52,6 +66,16 @@ describe("#extra with a load balancer in front of three nodes,", function()
         :gsub("10%.0%.0%.(%d):8081", "127.0.0.%1:" .. c.http_port)
         :gsub("port 8081", "port " .. c.http_port)
         :gsub("( :?)8080%f[%D]", " 127.0.0.1:" .. front.http)
+    )
+  end
+
+  -- Returns the guide's section for HAProxy without the directives that make HAProxy retry.
+  local function section_without_retries()
+    return (
+      block("haproxy", fronts.no_retries)
+        :match("listen moonclave.*")
+        :gsub("listen moonclave", "listen no_retries")
+        :gsub(" *acl .*retry%-on[^\n]*\n", "")
     )
   end
 
@@ -94,6 +118,15 @@ describe("#extra with a load balancer in front of three nodes,", function()
     end)
   end
 
+  -- Returns how often each id was added, as text.
+  local function all_counts()
+    local counts = {}
+    for id, count in query "counts":gmatch '"([^"]+)":(%d+)' do
+      counts[id] = count
+    end
+    return counts
+  end
+
   local function host_of(name) return "127.0.0." .. name:match "%d" end
 
   -- The guide gives all nodes the same HTTP port. Each node opens it on its own address, and
@@ -115,7 +148,7 @@ describe("#extra with a load balancer in front of three nodes,", function()
       shell.must("mkdir '%s'", c.app)
       cluster.write_file(c.app .. "/fsm.lua", FSM)
       cluster.write_file(c.app .. "/api.lua", API)
-      for _, name in ipairs { "haproxy", "nginx", "plain", "portless" } do
+      for _, name in ipairs { "haproxy", "no_retries", "nginx", "plain", "portless" } do
         fronts[name] = { http = cluster.free_port(c.claims) }
       end
       table.insert(c.flags, "--http-origins=http://shop.test:" .. fronts.nginx.http)
@@ -133,7 +166,12 @@ describe("#extra with a load balancer in front of three nodes,", function()
         :gsub("errorfile[^\n]*", "")
       launch(
         "haproxy",
-        "global\n maxconn 200\n" .. debian .. "\n" .. block("haproxy", fronts.haproxy),
+        table.concat({
+          "global\n maxconn 200",
+          debian,
+          block("haproxy", fronts.haproxy),
+          section_without_retries(),
+        }, "\n"),
         "-db",
         "-f",
         "haproxy.conf"
@@ -229,10 +267,6 @@ describe("#extra with a load balancer in front of three nodes,", function()
         assert.equal("201", order("http://127.0.0.1:" .. port))
         assert.equal("403", order("http://127.0.0.1:1"))
         assert.equal("403", (curl(port, "/v1/status", "-HHost: evil.example")))
-        assert.matches(
-          "needs the header Idempotency%-Key.* 400$",
-          select(2, curl(port, "/v1/command/pay", "-d{}"))
-        )
       end
     )
 
@@ -260,10 +294,7 @@ describe("#extra with a load balancer in front of three nodes,", function()
             start(node)
           end
         end)
-        local counts = {}
-        for id, count in query "counts":gmatch '"([^"]+)":(%d+)' do
-          counts[id] = count
-        end
+        local counts = all_counts()
         for _, id in ipairs(sent) do
           assert.equal("1", counts[id], id)
         end
@@ -290,14 +321,99 @@ describe("#extra with a load balancer in front of three nodes,", function()
     assert.equal(0, #rejections, rejections[1])
   end)
 
-  -- Kills the node that holds the request of `send`. After `send` has returned, returns how often
-  -- its command was applied.
-  local function count_after_kill(front, id, send)
-    local seen, node = {}, nil
+  local function wait_for_all_nodes(front)
+    local seen = {}
     cluster.eventually("all nodes are in use again", function()
       seen[request(front.http, "GET", "/node").body] = true
       return seen.n1 and seen.n2 and seen.n3
     end)
+  end
+
+  local function find_leader()
+    return cluster.eventually("a leader", function()
+      local status = request(fronts.haproxy.http, "GET", "/v1/status").body
+      return status:find '"role":"leader"' and status:match '"leader":"(n%d)"', status
+    end)
+  end
+
+  -- Each function sends one request, on a connection that may have been used before.
+  local SENDERS = {
+    command = function(client, id)
+      return client:request("POST", "/v1/command/add", ('{"id":"%s"}'):format(id))
+    end,
+    route = function(client, id) return client:request("POST", "/pair/" .. id, "") end,
+  }
+
+  cluster.it(
+    "haproxy hides leader kills from clients that send no key and never retry",
+    function()
+      local kills, runs = depth(2, 20), {}
+      for _, front in ipairs { "haproxy", "no_retries" } do
+        for _, kind in ipairs { "command", "route" } do
+          runs[#runs + 1] = { front = front, kind = kind, done = {}, errors = {} }
+        end
+      end
+
+      -- Each run has two clients. One keeps its connection, and the other always opens a new one.
+      local function send_requests(number, going)
+        local run = runs[(number + 1) // 2]
+        local client, sequence = cluster.client(fronts[run.front].http), 0
+        while going() do
+          sequence = sequence + 1
+          local id = ("kills-%d-%d"):format(number, sequence)
+          local answer, why = SENDERS[run.kind](client, id)
+          if answer and answer.status == 200 then
+            table.insert(run.done, id)
+          elseif why ~= "refused" then -- That request was not sent, not even to HAProxy.
+            table.insert(run.errors, answer and answer.status .. " " .. answer.body or why)
+          end
+          if number % 2 == 0 then client:close() end
+        end
+        client:close()
+      end
+
+      local function wait_for_writes()
+        for _, run in ipairs(runs) do
+          local before = #run.done
+          cluster.eventually(
+            "commands are applied",
+            function() return #run.done > before + 5 end
+          )
+        end
+      end
+
+      cluster.with_clients(2 * #runs, send_requests, function()
+        for _ = 1, kills do
+          wait_for_all_nodes(fronts.haproxy)
+          wait_for_writes()
+          local leader = find_leader()
+          c:kill(leader)
+          wait_for_writes()
+          start(leader)
+        end
+      end)
+
+      local counts = all_counts()
+      for _, run in ipairs(runs) do
+        for _, id in ipairs(run.done) do
+          assert.equal("1", counts[id], id)
+          if run.kind == "route" then assert.equal("1", counts[id .. "-first"], id) end
+        end
+        if run.front == "haproxy" then assert.same({}, run.errors) end
+        if depth.is_deep then
+          local line = "%s, %s: %d leader kills, %d requests applied once, %d errors"
+          print(line:format(run.front, run.kind, kills, #run.done, #run.errors))
+          if run.front == "no_retries" then assert.is_true(#run.errors > 0) end
+        end
+      end
+    end
+  )
+
+  -- Kills the node that holds the request of `send`. After `send` has returned, returns how often
+  -- its command was applied.
+  local function count_after_kill(front, id, send)
+    local node
+    wait_for_all_nodes(front)
     cluster.all {
       send,
       function()
@@ -312,6 +428,122 @@ describe("#extra with a load balancer in front of three nodes,", function()
     return query("count?id=" .. id)
   end
 
+  -- Sends a POST whose node is killed after it has applied the command. Returns the status, and how
+  -- often the command was applied.
+  local function post_through_kill(front, id, body)
+    local answer
+    local function send() answer = request(front.http, "POST", "/held/" .. id, body) end
+    local count = count_after_kill(front, id, send)
+    return { answer.status, count }
+  end
+
+  cluster.it(
+    "haproxy repeats a POST without a key only if it has the guide's directives",
+    function()
+      assert.same({ 502, "1" }, post_through_kill(fronts.no_retries, "not-repeated", ""))
+      local body = ("x"):rep(14000)
+      assert.same({ 200, "1" }, post_through_kill(fronts.haproxy, "repeated", body))
+    end
+  )
+
+  cluster.it(
+    "haproxy runs a handler up to four times, and its key covers the commands",
+    function()
+      wait_for_all_nodes(fronts.haproxy)
+      assert.equal("503", (curl(fronts.haproxy.http, "/unavailable", "-d{}")))
+      assert.same(
+        { "4", "1" },
+        { query "count?id=every-attempt", query "count?id=first-attempt" }
+      )
+    end
+  )
+
+  cluster.it("haproxy does not repeat a request that is larger than its buffer", function()
+    local body = ("x"):rep(17000)
+    assert.same({ 502, "1" }, post_through_kill(fronts.haproxy, "large", body))
+  end)
+
+  cluster.it(
+    "haproxy's key satisfies require_key, but does not protect a client's retry",
+    function()
+      assert.equal("200", (curl(fronts.haproxy.http, "/v1/command/pay", "-d{}")))
+      assert.equal("201", (curl(fronts.haproxy.http, "/orders", "-d{}")))
+      for _, name in ipairs { "no_retries", "nginx" } do
+        local _, text = curl(fronts[name].http, "/v1/command/pay", "-d{}")
+        assert.matches("needs the header Idempotency%-Key.* 400$", text)
+      end
+
+      for _ = 1, 2 do
+        assert.equal("200", (curl(fronts.haproxy.http, "/v1/command/add", '-d{"id":"twice"}')))
+      end
+      assert.equal("2", query "count?id=twice")
+    end
+  )
+
+  cluster.it("haproxy leaves a client's own key or session in effect", function()
+    local port = fronts.haproxy.http
+    local session = request(port, "POST", "/v1/sessions", "").body:match '"session":"?(%d+)'
+    for id, headers in pairs {
+      key = { ["idempotency-key"] = "own" },
+      session = { ["moonclave-session"] = session, ["moonclave-sequence"] = 1 },
+    } do
+      for _ = 1, 2 do
+        local answer =
+          request(port, "POST", "/v1/command/add", ('{"id":"%s"}'):format(id), headers)
+        assert.same({ 200, "1" }, { answer.status, answer.body })
+      end
+    end
+  end)
+
+  cluster.it(
+    "haproxy's keys store each command's result, until there is no space left",
+    function()
+      local port = fronts.haproxy.http
+      local function echo(size)
+        return request(
+          port,
+          "POST",
+          "/v1/command/echo",
+          ('{"text":"%s"}'):format(("x"):rep(size))
+        )
+      end
+      local function set_limit(bytes)
+        local body = ('{"idempotency_bytes_max":%d}'):format(bytes)
+        assert.equal(200, request(port, "POST", "/v1/admin/config", body).status)
+      end
+
+      -- Returns the size of all keys on n1. The query makes n1 apply all committed commands.
+      local function stored_bytes()
+        assert.equal(200, c:http("n1", "GET", "/v1/query/count?id=none").status)
+        return tonumber(
+          c:http("n1", "GET", "/metrics").body:match "\n%S*idempotency_bytes%f[%s{]%S* (%d+)"
+        )
+      end
+      local function read()
+        assert.equal("200", (curl(port, "/v1/query/count?id=none")))
+        assert.equal("200", (curl(port, "/v1/query/count?id=none&wait=1s")))
+        assert.equal("200", (curl(port, "/count/none")))
+      end
+
+      local before = stored_bytes()
+      read()
+      assert.equal(before, stored_bytes())
+      assert.equal(200, echo(2000).status)
+      assert.near(2000 + 50, stored_bytes() - before, 25)
+
+      set_limit(1024)
+      local _ <close> = setmetatable({}, { __close = function() set_limit(160 << 20) end })
+      local answer = echo(1)
+      assert.equal(429, answer.status)
+      assert.matches("idempotency_bytes_max", answer.body)
+      read()
+      assert.equal(
+        "200",
+        (curl(fronts.no_retries.http, "/v1/command/add", '-d{"id":"no-key"}'))
+      )
+    end
+  )
+
   cluster.it("a PUT that nginx repeats on another node is applied once", function()
     assert.equal(
       "1",
@@ -324,10 +556,10 @@ describe("#extra with a load balancer in front of three nodes,", function()
   end)
 
   cluster.it("a POST with a key that curl repeats through haproxy is applied once", function()
-    local url = ("http://127.0.0.1:%d"):format(fronts.haproxy.http)
+    local url = ("http://127.0.0.1:%d"):format(fronts.no_retries.http)
     assert.equal(
       "1",
-      count_after_kill(fronts.haproxy, "post", function()
+      count_after_kill(fronts.no_retries, "post", function()
         cluster.eventually("the POST is answered", function()
           -- curl repeats a request only on a connection that it has used before.
           local _, text = cluster.execute("curl", {
