@@ -92,6 +92,7 @@ describe("moonclave dev", function()
       author.sees "the old version keeps running"
       author.types "reset"
       author.sees "a new cluster needs an app that loads"
+      assert.not_matches("\\x1b", author.screen:text(), 1, true) -- Its colours are not escaped.
       assert.matches('"count":4', author.asks("/items/fig/add", '{"count":1}'))
       author.edit("fsm.lua", "= = count", "= count + 0")
       author.sees "state kept"
