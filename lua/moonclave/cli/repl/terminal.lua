@@ -48,7 +48,12 @@ end
 
 local function prompt(console)
   local id, what, term, index = console.follower:view()
-  if not id then return painted(console, "no node responds", "1;31") .. "> " end
+  if not id then
+    local target = console.follower.target
+    local text = target and target .. " does not respond" or "no node responds"
+    return painted(console, text, "1;31") .. "> "
+  end
+
   local inside = console.session.is_inside and " inside"
     or console.session.every and " all"
     or ""

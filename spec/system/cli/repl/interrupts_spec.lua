@@ -27,7 +27,7 @@ local function open(c, ...)
   local command = { cluster.program, "repl", c:address "n1", ... }
   local options = { columns = 200, rows = 50, environment = { MOONCLAVE_REPL_HISTORY = "" } }
   local screen = screens.open(command, options)
-  screen:expect "n1 leader.*>$"
+  screen:expect "n%d leader.*>$"
   ask(screen, PRESS)
   return screen
 end
@@ -101,6 +101,17 @@ describe("Ctrl-C in the REPL", function()
 end)
 
 describe("the REPL", function()
+  cluster.it("takes a stale backup without a leader, and names a node that is down", function()
+    local c <close> = cluster.started { nodes = 2 }
+    local screen <close> = open(c)
+    ask(screen, "\\use n2")
+    c:kill "n2"
+    screen:expect "n2 does not respond>$"
+    ask(screen, "\\use n1")
+    local input = ('backup(%q, { consistency = "stale" })'):format(c.folder .. "/backup")
+    assert.matches("backup: index %d+", ask(screen, input))
+  end)
+
   cluster.it("survives a search for a byte that is not UTF-8, and errors in Tab", function()
     local folder <close> = shell.folder()
     local c <close> = start(folder)

@@ -1,5 +1,6 @@
 -- The REPL's functions that read and change the app and its data. init.lua describes the rows.
 local backups = require "moonclave.cli.backups"
+local collections = require "moonclave.base.collections"
 local exec = require "moonclave.cli.exec"
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
@@ -23,6 +24,8 @@ local EXEC_OPTIONS = {
 }
 
 -- ---- commands of the program ----
+
+local BACKUP_S = 60 -- how long a node may take to begin, as in the command `backup`
 
 -- Runs a command and prints its text; with options.json, returns its response instead.
 local function run_command(session, name, options)
@@ -201,19 +204,17 @@ return {
     "backup",
     'backup "FILE"',
     "write the cluster's state to a file",
-    details = "See `moonclave help backup`.",
+    details = 'This replaces an existing file. Without a leader, add { consistency = "stale" } '
+      .. "to get what one node has. See `moonclave help backup`.",
     examples = { 'backup "kv.backup"', 'backup("kv.backup", { history = true })' },
     arguments_max = 2,
     run = function(session, file, options)
       if type(file) ~= "string" then
         fail("usage", 'backup takes the name of a file, as in backup "kv.backup"')
       end
-      check_options("backup", options, { "history" }, 0)
-      return run_command(
-        session,
-        "backup",
-        { file, json = session.style.format == "json", history = options and options.history }
-      )
+      check_options("backup", options, { "history", "consistency" }, 0)
+      local given = { file, json = session.style.format == "json", timeout = BACKUP_S }
+      return run_command(session, "backup", collections.merge(given, options))
     end,
   },
   {
