@@ -246,8 +246,8 @@ describe("a user without root who follows the README and the guide #deep #plain"
     someone:run "rm -r ~/moonclave/*"
     someone:keep(guide 'eval "$(~/.luarocks/bin/moonclave env)"')
 
-    someone:run(guide "mkdir ~/shop && cd ~/shop")
-    someone:keep "cd ~/shop"
+    someone:run(guide "mkdir ~/hello && cd ~/hello")
+    someone:keep "cd ~/hello"
     someone:run(guide "luarocks init --lua-version 5.4")
     someone:run(guide "moonclave new .")
     someone:run(guide "luarocks install dkjson")
@@ -268,7 +268,7 @@ describe("a user without root who follows the README and the guide #deep #plain"
     end
     assert.is_true(count >= 3, shell.read(log))
 
-    local fsm = someone.home .. "/shop/fsm.lua"
+    local fsm = someone.home .. "/hello/fsm.lua"
     local addition = [[
       local dkjson = require "dkjson"
       function fsm.queries.encoded() return dkjson.encode { 1, 2 } end
