@@ -31,6 +31,10 @@ reader.__index = reader
 -- The pattern of the REPL's prompt at the beginning of a line.
 reader.PROMPT = "\nn%d leader t%d+ #%d+> "
 
+-- The pattern of a fenced block. It captures the text before the block, the two words after the
+-- fence, and the contents.
+reader.BLOCK = "(.-)```(%l*) ?(%l*)\n(.-)```"
+
 local PORTS = {
   "5001",
   "5002",
@@ -231,7 +235,7 @@ function reader:type(command, shown, varies)
       :gsub("\r\n", "\n")
     return plain(text):find(pattern), ("$ %s\n%s"):format(command, text)
   end
-  local only_reads = READ_ONLY[command:match "^moonclave (%l+)"]
+  local only_reads = READ_ONLY[command:gsub("^sudo ", ""):match "^moonclave (%l+)"]
     or command:find "^moonclave member list"
     or command:find "^moonclave inspect replay"
     or command:find "^etcdctl endpoint"
@@ -264,10 +268,19 @@ function reader:save(before, block)
   return true
 end
 
+-- Iterates over the commands in a block that begins with a newline, and the output shown for each.
+function reader.commands(block)
+  local next_command = block:gsub("\n%$ ", "\0"):gmatch "\0([^\n\0]+)([^\0]*)"
+  return function()
+    local command, shown = next_command()
+    return command, shown and shown:match "^%s*(.-)%s*$"
+  end
+end
+
 -- Follows the page, and returns the number of commands that it has run.
 function reader:follow(page)
   local count = 0
-  for before, kind, note, block in cluster.read_file(page):gmatch "(.-)```(%l*) ?(%l*)\n(.-)```" do
+  for before, kind, note, block in cluster.read_file(page):gmatch(reader.BLOCK) do
     local text = kind == "sh" and block:gsub("\\\n", "") or before
     local head, app, flags = text:match "([^`\n]*)moonclave dev (%l[%w/._-]*%w)([^`\n]*)"
     if self.nodes and before:find "Press Ctrl%-D" then
@@ -287,8 +300,8 @@ function reader:follow(page)
       typed =
         typed:gsub(reader.PROMPT .. "([^\n]*)", "\n$ moonclave repl 127.0.0.1:5001 -e '%1'")
     end
-    for command, shown in typed:gsub("\n%$ ", "\0"):gmatch "\0([^\n\0]+)([^\0]*)" do
-      self:type(command, shown:match "^%s*(.-)%s*$", note == "varies")
+    for command, shown in reader.commands(typed) do
+      self:type(command, shown, note == "varies")
       count = count + 1
     end
   end

@@ -146,8 +146,8 @@ describe("the guide's production cluster", function()
       :gsub("8081", "9094")
     save_files(someone, text)
     for block in text:gmatch "```text(\n.-)```" do
-      for command, shown in block:gsub("\n%$ ", "\0"):gmatch "\0([^\n\0]+)([^\0]*)" do
-        someone:type(command, shown:match "^%s*(.-)%s*$")
+      for command, shown in reader.commands(block) do
+        someone:type(command, shown)
       end
     end
   end

@@ -1,0 +1,195 @@
+-- Follows the pages under "Start here" in /guide, up to the restore, in one home folder. Each page
+-- begins in a new terminal. A command must print what the page shows, or succeed if the page shows
+-- nothing. README.md lists the differences from what a person does.
+local HOME = os.getenv "HOME"
+package.path = ("/spec/?.lua;~/?.lua;~/?/init.lua;"):gsub(
+  "~",
+  HOME .. "/.luarocks/share/lua/5.4"
+) .. package.path
+package.cpath = HOME .. "/.luarocks/lib/lua/5.4/?.so;" .. package.cpath
+
+local cluster = require "support.cluster"
+local reader = require "support.reader"
+local shell = require "support.shell"
+
+local CONFIG = " --config /etc/moonclave/n1.lua"
+local LAST_FOLDER = os.tmpname()
+
+local count = 0
+
+-- ---- the terminal ----
+
+-- Replaces reader:shell. The ports stay as they are, and only the user's profile sets PATH.
+local function login_shell(_, command)
+  local preamble = [[curl() { command curl -sS "$@"; }; trap 'pwd >%s' EXIT; ]]
+  return { "-c", "exec bash -lc " .. shell.quote(preamble:format(LAST_FOLDER) .. command) }
+end
+
+local function open_terminal()
+  local terminal = reader.new(HOME)
+  terminal.shell, terminal.port, terminal.real, terminal.shown = login_shell, 5001, {}, {}
+  return terminal
+end
+
+local function succeeds(terminal, command)
+  local code, text = cluster.execute("sh", terminal:shell(command), { cwd = terminal.folder })
+  if code ~= 0 then return false, ("$ %s\n%sexit code %d"):format(command, text, code) end
+  terminal.folder = shell.read(LAST_FOLDER):match "[^\n]*"
+  return true
+end
+
+local function announce(command)
+  print("$ " .. command:gsub("%s+", " "))
+  count = count + 1
+end
+
+-- Runs one command of a page.
+local function enter(terminal, command, shown, block)
+  announce(command)
+  local app, flags = command:match "^moonclave dev (%S+)(.*)"
+  if app then
+    terminal:start(app, flags, "")
+  elseif shown ~= "" or command:find "%$!$" or command:find "^kill %$" then
+    terminal:type(command, shown, block.note == "varies")
+  else
+    assert(succeeds(terminal, command))
+  end
+end
+
+-- ---- what the text of a page tells its reader to do ----
+
+-- Each function takes the place of `enter` for one page.
+local enter_on = {}
+
+function enter_on.install(terminal, command, shown, block)
+  local is_other_method = block.section == "Install from source"
+    or block.section == "Install a package"
+  -- luarocks.sh has run the first block. The binary rock is an alternative to that block.
+  if is_other_method or block.text:find "luarocks install [^\n]*moonclave" then return end
+
+  if command:find "^eval " then
+    command = ("echo %s >>~/.profile"):format(shell.quote(command))
+  end
+  enter(terminal, command, shown, block)
+end
+
+local function enter_on_each_machine(terminal, command, shown, block)
+  for n = 1, 3 do
+    enter(terminal, command:gsub("n1$", "n" .. n), shown, block)
+  end
+end
+
+enter_on["start-a-cluster"] = function(terminal, command, shown, block)
+  if shown:find "leader n1" then
+    assert(succeeds(terminal, "sudo moonclave member transfer n1" .. CONFIG))
+  end
+  local run = command:find "systemctl enable" and enter_on_each_machine or enter
+  run(terminal, command, shown, block)
+end
+
+-- The pages on backups say how to run their commands on a machine of the production cluster.
+local function enter_in_production(terminal, command, shown, block)
+  if command:find "^sudo .*n1$" then
+    return enter_on_each_machine(terminal, command, shown, block)
+  end
+  if command:find "^moonclave" then
+    command = "sudo " .. command .. (command:find "^moonclave inspect" and "" or CONFIG)
+  end
+  if block.kind ~= "sh" then return enter(terminal, command, shown, block) end
+
+  announce(command)
+  if command:find "%-%-follow" then
+    local options = { cwd = terminal.folder, output = 1 }
+    cluster.process("sh", terminal:shell(command), options)
+  else
+    -- The archive is up to a second behind the cluster.
+    cluster.eventually(
+      "the command succeeds",
+      function() return succeeds(terminal, command) end
+    )
+  end
+end
+
+enter_on["back-up"] = enter_in_production
+
+-- The numbered steps restore from the archive, and the loss of all data from `shop.backup`.
+local time_before_mistake, extracted
+enter_on["restore-a-backup"] = function(terminal, command, shown, block)
+  time_before_mistake = time_before_mistake or shell.must "date -u +%FT%T.%3NZ":match "%S+"
+  command = command:gsub("%-%-to %d%S+Z", "--to " .. time_before_mistake)
+  if extracted and block.section:find "^%d" then
+    command = command:gsub("shop%.backup", extracted)
+  end
+  extracted = command:match "%-%-output (%S+)" or extracted
+  enter_in_production(terminal, command, shown, block)
+end
+
+-- Installs the config file of start-a-cluster.md for each node. The nodes share one machine, so
+-- each also gets its own address for the public port.
+local function configure(terminal, path, text)
+  for n = 1, 3 do
+    local own = text
+      :gsub('id = "n1"', ('id = "n%d"'):format(n))
+      :gsub('addr = "10%.0%.0%.1', 'addr = "10.0.0.' .. n)
+      :gsub("0%.0%.0%.0", "10.0.0." .. n)
+    local command = "printf %%s %s | sudo tee %s"
+    assert(succeeds(terminal, command:format(shell.quote(own), (path:gsub("n1", "n" .. n)))))
+  end
+end
+
+-- Runs `systemctl edit` for each node, in a pseudo-terminal, with an editor that enters the text.
+local function edit_units(terminal, command, text)
+  local entered = os.tmpname()
+  shell.write(entered, text)
+  for n = 1, 3 do
+    local own = command:gsub("n1$", "n" .. n)
+    announce(own)
+    own = own:gsub("^sudo", "sudo SYSTEMD_EDITOR='cp --no-preserve=mode " .. entered .. "'")
+    assert(succeeds(terminal, ("script -qec %s /dev/null"):format(shell.quote(own))))
+  end
+end
+
+-- ---- the pages ----
+
+local function follow_block(terminal, topic, block)
+  local before = block.before:gsub("\n", " ")
+  local dev = before:match "Run `(moonclave dev [^`]*)` in a second terminal"
+  if dev then enter(terminal, dev, "", block) end
+
+  if terminal:save(before, block.text) then return end
+  local config = before:match "create the config file `(.-)`"
+  if config then return configure(terminal, config, block.text) end
+  local edit = before:match "`(sudo systemctl edit .-)`"
+  if edit then return edit_units(terminal, edit, block.text) end
+
+  local is_shell = block.kind == "console" or block.kind == "text" or block.kind == "sh"
+  assert(is_shell, "this block is not saved:\n" .. block.text)
+  local text = block.text:gsub("\\\n", "")
+  if block.kind == "sh" then text = text:gsub("[^\n]+", "$ %0") end
+  for command, shown in reader.commands("\n" .. text) do
+    (enter_on[topic] or enter)(terminal, command, shown, block)
+  end
+end
+
+local function follow(path, topic)
+  print("== " .. path)
+  local terminal <close> = open_terminal()
+  local section
+  for before, kind, note, text in shell.read("/guide/" .. path):gmatch(reader.BLOCK) do
+    section = before:match ".*\n## ([^\n]*)" or section
+    local block = { section = section, before = before, kind = kind, note = note, text = text }
+    follow_block(terminal, topic, block)
+  end
+end
+
+io.stdout:setvbuf "line"
+cluster.program = "moonclave"
+cluster.run(function()
+  local list = shell.read("/guide/README.md"):match "\n## Start here\n(.-)\n## "
+  for path, topic in list:gmatch "%]%((%l+/([%l-]+)%.md)%)" do
+    follow(path, topic)
+    if topic == "restore-a-backup" then return end
+  end
+  error '"Start here" does not lead to restore-a-backup.md'
+end)
+print(count .. " commands did what the pages show")
