@@ -148,7 +148,11 @@ function editor:key()
     elseif why then
       return nil, why
     end
-    if key == "\27" and byte and byte:find "[\r\n\27]" then key = "" end -- Escape was pressed alone
+
+    -- ESC always begins a new key, even after Ctrl-V. Otherwise the start of a paste would be
+    -- missed, and its lines would run one by one.
+    if byte == "\27" then key = "" end
+    if key == "\27" and byte and byte:find "[\r\n]" then key = "" end -- Escape was pressed alone
     key = key .. (byte or "")
   until key ~= "" and not is_partial(key)
   return key

@@ -68,6 +68,14 @@ describe("the line editor", function()
     end)
   end)
 
+  it("does not run pasted lines after Ctrl-V or another unfinished key", function()
+    edit(function(_, typed)
+      for _, key in ipairs { "\22", "\27", "\27O", "\27[" } do
+        assert.equal("a\\b", typed(key .. "\27[200~a\nb\27[201~"))
+      end
+    end)
+  end)
+
   it("browses and searches the history, and returns to the unfinished input", function()
     edit(function(_, typed)
       assert.equal("draft!", typed("draft", "Up", "C-p", "Down", "C-n", "C-n", "!"))
