@@ -123,7 +123,7 @@ end
 local function is_partial(key)
   local lead = key:byte()
   if lead >= 0xc2 then return #key < (lead < 0xe0 and 2 or lead < 0xf0 and 3 or 4) end
-  return key == "\22" or key:find "^\27O?$" ~= nil or key:find "^\27%[[%d;]*$" ~= nil
+  return key == "\22" or key:find "^\27O?$" ~= nil or key:find "^\27%[[%d:;<=>?]*$" ~= nil
 end
 
 -- Returns the next key's bytes, or nil and the reason. Keeps the prompt up to date while it waits.

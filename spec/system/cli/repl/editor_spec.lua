@@ -76,6 +76,10 @@ describe("the line editor", function()
     end)
   end)
 
+  it("ignores the whole of a mouse report or of a terminal's reply", function()
+    edit(function(_, typed) assert.equal("ab", typed "a\27[<0;9;9M\27[?1;2c\27[97:65;2ub") end)
+  end)
+
   it("browses and searches the history, and returns to the unfinished input", function()
     edit(function(_, typed)
       assert.equal("draft!", typed("draft", "Up", "C-p", "Down", "C-n", "C-n", "!"))
