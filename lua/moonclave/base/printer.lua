@@ -402,11 +402,13 @@ local JSON_ESCAPES = {
 
 local function not_json(what) fail("bad_request", "%s cannot be shown as JSON", what) end
 
+local function json_escape(char)
+  return JSON_ESCAPES[char] or ("\\u%04x"):format(utf8.codepoint(char))
+end
+
+-- JSON allows the C1 control characters in a string, but a terminal would obey them.
 local function json_string(text)
-  local escaped = text:gsub(
-    '[%c"\\\127]',
-    function(byte) return JSON_ESCAPES[byte] or ("\\u%04x"):format(byte:byte()) end
-  )
+  local escaped = text:gsub('[%c"\\\127]', json_escape):gsub("\xc2[\x80-\x9f]", json_escape)
   return '"' .. escaped .. '"'
 end
 

@@ -46,6 +46,7 @@ describe("control characters in an app's text", function()
       assert_escaped(online("repl", "-e", input:format(LITERAL)))
     end
     assert_escaped(online("repl", "-e", "\\x", "-e", ("rows{ text = %s }"):format(LITERAL)))
+    assert_escaped(online("repl", "--json", "-e", ("rows{ text = %s }"):format(LITERAL)))
     cluster.eventually(
       "the error is listed",
       function() return online("errors"):find "evil" end

@@ -39,6 +39,7 @@ end
 local function shown(code, column)
   if code == 9 then return (" "):rep(8 - column % 8) end
   if code < 32 or code == 127 then return "^" .. string.char(code ~ 64) end
+  if code >= 0x80 and code <= 0x9f then return ("\\u{%x}"):format(code) end
 end
 
 -- Returns the prompt and the text as rows of the terminal, and the row and the column of the

@@ -80,6 +80,13 @@ describe("the line editor", function()
     edit(function(_, typed) assert.equal("ab", typed "a\27[<0;9;9M\27[?1;2c\27[97:65;2ub") end)
   end)
 
+  it("shows a C1 control character, which the terminal would obey, as its code", function()
+    edit(function(screen)
+      screen:type "a\u{9b}2Jb"
+      screen:expect "^> a\\u{9b}2Jb$"
+    end)
+  end)
+
   it("browses and searches the history, and returns to the unfinished input", function()
     edit(function(_, typed)
       assert.equal("draft!", typed("draft", "Up", "C-p", "Down", "C-n", "C-n", "!"))
