@@ -22,9 +22,9 @@
  *   child:pid() -> number     Returns the process id, or 0 after the end. A program leads its own
  *                             process group.
  *   child:terminate()         Sends SIGTERM.
- *   child:signal(name)        Sends "KILL", "STOP" or "CONT" to a program and the rest of its
- * group. child:kill()              Sends SIGKILL, also to the rest of a program's group, and waits
- * for the end.
+ *   child:signal(name)        Sends "KILL", "STOP" or "CONT" to a program's group.
+ *   child:kill()              Sends SIGKILL, also to the rest of a program's group, and waits for
+ *                             the end.
  *
  * A child is killed when it is collected. Of the output of a function, only the last 16 KiB are
  * kept. A message is its length (4 bytes, little-endian) and its bytes.
