@@ -85,25 +85,29 @@ local function run(session, name, ...)
   for i, word in ipairs(words) do
     words[i] = format.shell_word(word)
   end
-  local line = ("exec %s %s %s%s"):format(
+  local line = ("exec %s %s %s"):format(
     format.shell_word(program.path()),
     name,
-    table.concat(words, " "),
-    session.ask_person and "" or " </dev/null"
-  ) -- the REPL's own input may be a pipe
-  local values, done, how, number = {}
+    table.concat(words, " ")
+  )
+  if not session.ask_person then
+    line = line .. " </dev/null" -- The REPL's own input may be a pipe.
+  elseif not wants_value then
+    line = line .. " <&1" -- The command reads from the terminal, instead of the pipe below.
+  end
   io.stdout:flush()
   session.app_at, session.app_known = nil, nil -- The command may replace the app.
+
+  -- os.execute would ignore Ctrl-C while it waits. The input would then go on after a command that
+  -- handles the signal itself, as `import` does.
+  local pipe <close>, values = assert(io.popen(line, wants_value and "r" or "w")), {}
   if wants_value then
-    local pipe = assert(io.popen(line))
     for text in pipe:lines() do
       local bytes = archive.from_json(text)
       values[#values + 1] = bytes and channel.unpack(bytes)[1] or text
     end
-    done, how, number = pipe:close()
-  else
-    done, how, number = os.execute(line)
   end
+  local done, how, number = pipe:close()
   if not done then
     fail(
       "command_failed",

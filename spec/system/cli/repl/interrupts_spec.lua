@@ -59,6 +59,19 @@ describe("Ctrl-C in the REPL", function()
     assert.not_matches("error", ask(screen, 'exec("return 1", { dry_run = true })'))
   end)
 
+  cluster.it("ends the input even if a command of the shell handles the signal", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c)
+    screen:keys "C-l"
+    local input = "pcall(shell.backup, { follow = %q }) went_on = true\n"
+    screen:type(input:format(folder.path .. "/archive"))
+    screen:expect "\n%d+%-%d+%-%d+T" -- The archiver logs only after it has installed its handler.
+    screen:keys "C-c"
+    assert.matches(CANCELLED, screen:expect "\nn1 leader[^\n]*>$", 1, true)
+    assert.matches("\nnil", ask(screen, 'rawget(_G, "went_on")'), 1, true)
+  end)
+
   cluster.it("leaves a client that works after an outage", function()
     local folder <close> = shell.folder()
     local c <close> = start(folder)
@@ -127,6 +140,19 @@ describe("the REPL", function()
     screen:type "x\t"
     screen:expect "\nerror: no names"
     assert.matches("\n42", ask(screen, "6 * 7"))
+  end)
+
+  cluster.it("lets a command of the shell read from the terminal", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c)
+    local file = ("%q"):format(folder.path .. "/backup")
+    ask(screen, ("backup(%s) add{ name = 'milk' }"):format(file))
+    screen:type(("restore(%s)\n"):format(file))
+    screen:expect "continue%? %[y/N%]$"
+    screen:type "y\n"
+    screen:expect("%[y/N%] y\n.*\nn1 leader[^\n]*>$", 120000)
+    assert.matches('\n{ "tea" }', ask(screen, "list{}"), 1, true)
   end)
 
   cluster.it("survives an error that cannot be described", function()
