@@ -155,6 +155,17 @@ describe("the REPL", function()
     assert.matches('\n{ "tea" }', ask(screen, "list{}"), 1, true)
   end)
 
+  cluster.it("goes on after Ctrl-D has ended a \\watch", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c)
+    screen:type "\\watch 60 1 + 1\n"
+    screen:expect "every 60 s"
+    screen:keys "C-d"
+    screen:expect "\nn1 leader[^\n]*>$"
+    assert.matches("\n42", ask(screen, "6 * 7"))
+  end)
+
   cluster.it("survives an error that cannot be described", function()
     local folder <close> = shell.folder()
     local c <close> = start(folder)
