@@ -292,6 +292,11 @@ bind({ "\27[200~" }, function(self)
   local bytes = {}
   repeat
     local byte, why = tty.keys(PASTE_S, 1)
+    if why == "interrupted" then
+      self:leave()
+      return false, "cancelled"
+    end
+
     bytes[#bytes + 1] = byte
     local is_whole = byte == "~"
       and table.concat(bytes, "", math.max(#bytes - 5, 1)) == "\27[201~"

@@ -104,6 +104,15 @@ describe("the line editor", function()
     end)
   end)
 
+  it("cancels the input if Ctrl-C comes in the middle of a paste", function()
+    edit(function(screen)
+      screen:type "a\27[200~b"
+      screen:expect "^> a"
+      screen:keys "C-c"
+      screen:expect '1: "cancelled"\n>$'
+    end)
+  end)
+
   it("shows input that is wider or taller than the screen", function()
     edit(function(screen, typed)
       assert.equal(("x"):rep(17) .. "yz", typed(("x"):rep(17), "y", "z"))
