@@ -21,7 +21,8 @@
  *                                   So does a Ctrl-C since raw(true) that keys() has not reported.
  *   interrupt()                     Raises the value `interrupted`, as Ctrl-C does.
  *   interrupts() -> count           Returns how often that value has been raised.
- *   survive_interrupts()            Keeps Ctrl-C from ending the program.
+ *   survive_interrupts()            Keeps Ctrl-C from ending the program, also through SIGPIPE when
+ *                                   it has ended the reader of a pipe.
  */
 #include "bindings/common/fields.h"
 #include "bindings/modules.h"
@@ -97,12 +98,19 @@ static int interruptible(lua_State *L)
     return lua_gettop(L);
 }
 
-/* This installs a handler, because child processes would inherit SIG_IGN. */
+static void ignore_signal(int number)
+{
+    (void)number;
+}
+
+/* This installs handlers, because child processes would inherit SIG_IGN. */
 static int survive_interrupts(lua_State *L)
 {
     (void)L;
-    const struct sigaction action = {.sa_handler = note_signal, .sa_flags = SA_RESTART};
+    struct sigaction action = {.sa_handler = note_signal, .sa_flags = SA_RESTART};
     sigaction(SIGINT, &action, NULL);
+    action.sa_handler = ignore_signal;
+    sigaction(SIGPIPE, &action, NULL);
     return 0;
 }
 

@@ -111,6 +111,13 @@ describe("Ctrl-C in the REPL", function()
     assert.matches("\ntrue", ask(screen, "hash == status().app.hash"))
     assert.matches("deployed at index", ask(screen, ("deploy(%s)"):format(app)))
   end)
+
+  cluster.it("does not end the program by ending the pager, or another reader", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c)
+    assert.matches("Broken pipe", ask(screen, 'io.popen("true", "w"):write(("x"):rep(1e6))'))
+  end)
 end)
 
 describe("the REPL", function()
