@@ -166,9 +166,11 @@ static int keys(lua_State *L)
     luaL_argcheck(L, max > 0 && max <= KEYS_MAX, 2, "1 to 256 bytes");
     int timeout_ms =
         seconds > 0 ? (int)((seconds < SECONDS_MAX ? seconds : SECONDS_MAX) * 1000) + 1 : 0;
+    if (!interrupted && !ended && !resized) (void)poll(polls, 2, timeout_ms);
+
     bool is_at_end = false; /* This does not last, because input can follow a Ctrl-D. */
-    if (!interrupted && !ended && !resized && poll(polls, 2, timeout_ms) > 0 &&
-        polls[0].revents != 0) {
+    /* Ctrl-C has discarded the keys before it, so any others belong to the next input. */
+    if (!interrupted && polls[0].revents != 0) {
         ssize_t length = read(STDIN_FILENO, typed, (size_t)max);
         if (length > 0) return push_slice(L, slice_of(typed, (size_t)length));
         is_at_end = length == 0 || errno != EINTR;

@@ -118,6 +118,13 @@ describe("Ctrl-C in the REPL", function()
     local screen <close> = open(c)
     assert.matches("Broken pipe", ask(screen, 'io.popen("true", "w"):write(("x"):rep(1e6))'))
   end)
+
+  it("is reported before keys that have arrived in the same wait #plain", function()
+    local code =
+      'local tty = require "moonclave.tty" tty.survive_interrupts() print(tty.keys(1))'
+    local strace = "strace -o /dev/null -e inject=/poll:signal=INT"
+    assert.equal("nil\tinterrupted\n", shell.must("%s lua5.4 -e '%s' </dev/zero", strace, code))
+  end)
 end)
 
 describe("the REPL", function()
