@@ -22,7 +22,7 @@
  *   child:pid() -> number     Returns the process id, or 0 after the end. A program leads its own
  *                             process group.
  *   child:terminate()         Sends SIGTERM.
- *   child:signal(name)        Sends "KILL", "STOP" or "CONT" to a program's group.
+ *   child:signal(name)        Sends "KILL", "STOP" or "CONT" to a program's whole group.
  *   child:kill()              Sends SIGKILL, also to the rest of a program's group, and waits for
  *                             the end.
  *
@@ -331,7 +331,8 @@ static int wait_for(lua_State *L)
 
 static void note_signal(int number)
 {
-    caught_signal = number;
+    /* The caller may ignore Ctrl-C, which therefore must not replace another signal. */
+    if (number != SIGINT || caught_signal == 0) caught_signal = number;
 }
 
 static int take_signal(lua_State *L)

@@ -125,6 +125,12 @@ describe("Ctrl-C in the REPL", function()
     local strace = "strace -o /dev/null -e inject=/poll:signal=INT"
     assert.equal("nil\tinterrupted\n", shell.must("%s lua5.4 -e '%s' </dev/zero", strace, code))
   end)
+
+  it("does not hide an earlier SIGTERM from the process that runs the nodes", function()
+    local code = 'local take = require "moonclave.process".take_signal take() '
+      .. 'io.popen "kill -TERM $PPID":close() io.popen "kill -INT $PPID":close() print(take())'
+    assert.equal("15\n", shell.must("lua5.4 -e '%s'", code))
+  end)
 end)
 
 describe("the REPL", function()
