@@ -146,6 +146,9 @@ static int raw(lua_State *L)
          * suspend. */
         keys.c_cc[VSUSP] = _POSIX_VDISABLE;
     }
+
+    /* A write that Ctrl-C or a resize has interrupted must not change the exit code. */
+    clearerr(stdout);
     if (on) interrupted = resized = 0;
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
         if (on)

@@ -95,16 +95,15 @@ function editor:draw()
   local first = math.max(row - height + 1, 1)
   local last = math.min(first + height - 1, #rows)
   rows[last] = rows[last]:gsub("\r\n$", "")
-  io.stdout
-    :write(
-      move(self.row, "A"),
-      "\r\27[J",
-      table.concat(rows, "", first, last),
-      move(last - row, "A"),
-      "\r",
-      move(column, "C")
-    )
-    :flush()
+  io.stdout:write(
+    move(self.row, "A"),
+    "\r\27[J",
+    table.concat(rows, "", first, last),
+    move(last - row, "A"),
+    "\r",
+    move(column, "C")
+  )
+  io.stdout:flush() -- The write returns no file if Ctrl-C or a resize has interrupted it.
   self.row = row - first
 end
 
@@ -326,7 +325,8 @@ local function take_terminal()
 end
 
 local function return_terminal()
-  io.stdout:write "\27[?2004l":flush()
+  io.stdout:write "\27[?2004l"
+  io.stdout:flush()
   tty.raw(false)
 end
 

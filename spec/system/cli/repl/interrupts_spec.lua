@@ -145,6 +145,18 @@ describe("the REPL", function()
     assert.matches("backup: index %d+", ask(screen, input))
   end)
 
+  cluster.it("goes on, and ends with code 0, if a signal makes a write fail", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c)
+    local failing = "local real = io.stdout io.stdout = "
+      .. "{ write = function(_, ...) real:write(...) end, flush = function() real:flush() end }"
+    ask(screen, "io.stdout:read()") -- This sets the stream's error indicator.
+    assert.not_matches("error", ask(screen, failing))
+    screen:keys "C-d"
+    assert.equal(0, screen:ended())
+  end)
+
   cluster.it("survives a search for a byte that is not UTF-8, and errors in Tab", function()
     local folder <close> = shell.folder()
     local c <close> = start(folder)
