@@ -150,9 +150,11 @@ local function guarded(console, f, ...)
   end
   if err ~= tty.interrupted then return write "error: the error cannot be shown" end
 
-  -- The client may have stopped at any instruction, and the app's functions may be half installed.
+  -- The input may have stopped at any instruction: in the client, while the app's functions were
+  -- being installed, or while `as` or `on` was being undone.
   local session = console.session
   session.client, session.app_at = session.client:replace(), -math.huge
+  session.user, session.target = nil, console.follower.target
   write "\ncancelled: a change that was already sent may still be applied" -- after the ^C
 end
 
