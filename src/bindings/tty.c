@@ -45,6 +45,7 @@ static volatile sig_atomic_t interrupted, ended, resized;
 static lua_State *interruptible_state;
 static const char interrupted_value;
 static uint64_t interrupts_raised;
+static bool is_raw;
 
 static int interrupt(lua_State *L)
 {
@@ -140,7 +141,8 @@ static int raw(lua_State *L)
     if (on) {
         keys.c_iflag &= ~(tcflag_t)IXON;
         keys.c_lflag &= ~(tcflag_t)(ICANON | ECHO | IEXTEN);
-        keys.c_cc[VMIN] = 1;
+        /* A read must not wait, because Ctrl-C can discard the keys that poll has reported. */
+        keys.c_cc[VMIN] = 0;
         keys.c_cc[VTIME] = 0;
         /* The terminal must not suspend the process by itself, because raw mode must end first. See
          * suspend. */
@@ -149,6 +151,7 @@ static int raw(lua_State *L)
 
     /* A write that Ctrl-C or a resize has interrupted must not change the exit code. */
     clearerr(stdout);
+    is_raw = on;
     if (on) interrupted = resized = 0;
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
         if (on)
@@ -176,7 +179,7 @@ static int keys(lua_State *L)
     if (!interrupted && polls[0].revents != 0) {
         ssize_t length = read(STDIN_FILENO, typed, (size_t)max);
         if (length > 0) return push_slice(L, slice_of(typed, (size_t)length));
-        is_at_end = length == 0 || errno != EINTR;
+        is_at_end = length < 0 ? errno != EINTR : !is_raw || (polls[0].revents & POLLHUP) != 0;
     }
     lua_pushnil(L);
     const char *why = interrupted ? "interrupted" : resized ? "resized" : NULL;
