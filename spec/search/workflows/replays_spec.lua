@@ -306,12 +306,6 @@ local MISTAKES = {
     "    compare_input(pass, step, input)",
     "if M.must_compare(pass.run) then %0 end",
   },
-  {
-    "keeps the old app's hash after a pass with a bug",
-    "runs.lua",
-    "not pass.bug and app or nil",
-    "not pass.bug and app or run.app",
-  },
   { "ignores a change of the app's hash", "replay.lua", "run.app ~= app", "run.app == nil" },
   {
     "hides the newest call of an action in a span",

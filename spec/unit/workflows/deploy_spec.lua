@@ -236,3 +236,27 @@ describe("a deploy with open workflows", function()
     end
   )
 end)
+
+describe("a rollback to the last app that has replayed a workflow without a bug", function()
+  it("compares the inputs of the steps that faulty versions have added since", function()
+    local function version(first, rest)
+      local source = [[function flows.define.main(flow)
+        flow:wait "go"
+        flow:command("note", { text = %q })
+        flow:command("note", { text = "second" })
+        %s
+      end]]
+      return source:format(first, rest)
+    end
+    local third = 'flow:command("note", { text = "third" })'
+    local app = apps.new(version("old", third))
+    app:start "w"
+
+    -- The second faulty version replays the steps of the first, which folds them into a span.
+    assert(app:deploy(version("new", 'error "a bug"')))
+    app:signal("w", "go")
+    assert(app:deploy(version("new", third .. ' error "a bug"')))
+    assert(app:deploy(version("old", third)))
+    assert.matches('had the input {"text":"new"}', app:get "w".problem, 1, true)
+  end)
+end)
