@@ -76,7 +76,7 @@ ifneq ($(shell lua5.4 scripts/verify/mutants/generate.lua --named $(BUILD) && ec
 $(error the mutants do not fit src: see above)
 endif
 endif
-# The one C++ file has the same compiler and options, so that sanitizers and link-time optimisation match.
+# The C++ files have the same compiler and options, so that sanitizers and link-time optimisation match.
 C_ONLY   := -std=c11 -Wstrict-prototypes -Wmissing-prototypes
 CXX_FLAGS = $(filter-out $(C_ONLY),$(subst $(MUTANT_HEADER),,$(CFLAGS))) -std=c++17 -fno-exceptions -fno-rtti
 # clang's check of function pointers needs the sanitizer's C++ library, which a C compiler does not link.

@@ -155,7 +155,7 @@ do
   PLAIN[name .. ".h"] = true
 end
 -- The same for C++.
-for name in ("clocale cmath cstdio cstdlib cstring new string"):gmatch "%S+" do
+for name in ("cassert charconv clocale cmath cstdio cstdlib cstring new string"):gmatch "%S+" do
   PLAIN[name] = true
 end
 -- These folders do no I/O themselves, and include no other header of the system.

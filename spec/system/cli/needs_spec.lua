@@ -97,6 +97,12 @@ describe("the check of the dependencies", function()
     assert.same({ "a C compiler, but no-such-cc cannot build a program." }, problems(text))
   end)
 
+  it("rejects a C++ library that cannot convert floats", function()
+    shell.write(folder .. "/charconv", "")
+    local text = expect.exit(1, shell.run("CFLAGS=-I%s scripts/needs", folder))
+    assert.matches("needs a C++ compiler, but its library lacks std::to_chars", text, 1, true)
+  end)
+
   it("rejects a Lua of another version", function()
     shell.write(
       folder .. "/lua.h",

@@ -2,12 +2,11 @@
 #include "protocol/http/json.h"
 
 #include "base/msgpack/mp.h"
+#include "protocol/http/float_text.h"
 #include "secure/base64.h"
 
 #include <inttypes.h>
 #include <math.h>
-#include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 static bool print_value(struct mp_reader *reader, struct buffer *out, int depth);
@@ -125,7 +124,6 @@ static bool print_container(struct mp_reader *reader, const struct mp_item *head
  * 1.0, not 1. */
 static void append_number(struct buffer *out, double number)
 {
-    char text[32];
     if (!isfinite(number)) {
         buffer_append_format(out, "{\"$float\":\"%s\"}",
                              isnan(number) ? "nan"
@@ -133,10 +131,9 @@ static void append_number(struct buffer *out, double number)
                                            : "-inf");
         return;
     }
-    for (int digits = 15; digits <= 17; digits++) {
-        snprintf(text, sizeof text, "%.*g", digits, number);
-        if (digits == 17 || strtod(text, NULL) == number) break;
-    }
+
+    char text[32];
+    float_text_write(text, sizeof text, number);
     buffer_append_text(out, text);
     if (!strpbrk(text, ".e")) buffer_append_text(out, ".0");
 }

@@ -1,5 +1,5 @@
 /*
- * See json_tokens.h. This is the only C++ in the program, and it is compiled without exceptions.
+ * See json_tokens.h. Like all C++ in the program, it is compiled without exceptions.
  *
  * It uses simdjson's On-Demand interface, because the DOM interface gives no positions and rejects
  * large integers. On-Demand validates only the values that are read, so every value is read.
