@@ -104,6 +104,31 @@ function M.wrong_collation(path)
   )
 end
 
+-- Like wrong_strtod, but puts the clocks of libcurl ahead by one second for each byte in the file
+-- `path`.
+function M.libcurl_clock(path)
+  return preload(
+    path,
+    ([[
+    #include <dlfcn.h>
+    #include <string.h>
+    #include <sys/stat.h>
+    #include <sys/syscall.h>
+    #include <time.h>
+    #include <unistd.h>
+    int clock_gettime(clockid_t clock, struct timespec *now)
+    {
+        Dl_info caller;
+        struct stat file;
+        int result = syscall(SYS_clock_gettime, clock, now);
+        if (syscall(SYS_newfstatat, 0, "%s", &file, 0) == 0 &&
+            dladdr(__builtin_return_address(0), &caller) && strstr(caller.dli_fname, "libcurl"))
+            now->tv_sec += file.st_size;
+        return result;
+    }]]):format(path)
+  )
+end
+
 -- Takes effect at the node's next call. The file is replaced atomically, so that a node never reads
 -- half of it.
 function M.set(c, name, orders)

@@ -12,6 +12,18 @@
 
 #define HEAD_BYTES_MAX     262144
 #define THREAD_STACK_BYTES 524288
+#define CA_CACHE_S         600L
+
+/* A multi handle of libcurl, with the connections and the certificates that it caches. */
+struct multi {
+    CURLM *handle;
+    uv_timer_t timer;
+};
+
+struct polled_socket {
+    uv_poll_t poll;
+    struct multi *multi;
+};
 
 struct received {
     struct buffer bytes;
@@ -21,6 +33,7 @@ struct received {
 struct transfer {
     LIST_ENTRY(transfer) link;
     uint64_t request_id;
+    struct multi *multi;
     CURL *easy;
     struct curl_slist *headers;
     struct buffer sent;
@@ -32,8 +45,9 @@ struct transfer {
 
 /* libcurl is started by the first request, and lasts until the process ends. */
 static struct {
-    uv_timer_t timer;
-    CURLM *multi;
+    /* A multi handle caches the certificates of only one file. Requests with a ca_file have their
+     * own handle, so that they do not displace the system's, which are slow to parse. */
+    struct multi system_trust, custom_trust;
     LIST_HEAD(, transfer) transfers;
     struct buffer text;
     fetch_done *done;
@@ -44,7 +58,7 @@ static struct {
 static void transfer_free(struct transfer *transfer)
 {
     LIST_REMOVE(transfer, link);
-    curl_multi_remove_handle(client.multi, transfer->easy);
+    curl_multi_remove_handle(transfer->multi->handle, transfer->easy);
     curl_easy_cleanup(transfer->easy);
     curl_slist_free_all(transfer->headers);
     buffer_deinit(&transfer->sent);
@@ -93,12 +107,12 @@ static void finish(struct transfer *transfer, CURLcode result)
 
 /* ---- the loop ---- */
 
-static void act(curl_socket_t fd, int events)
+static void act(struct multi *multi, curl_socket_t fd, int events)
 {
     int count;
     const CURLMsg *message;
-    curl_multi_socket_action(client.multi, fd, events, &count);
-    while ((message = curl_multi_info_read(client.multi, &count)) != NULL) {
+    curl_multi_socket_action(multi->handle, fd, events, &count);
+    while ((message = curl_multi_info_read(multi->handle, &count)) != NULL) {
         char *transfer;
         curl_easy_getinfo(message->easy_handle, CURLINFO_PRIVATE, &transfer);
         finish((void *)transfer, message->data.result);
@@ -108,40 +122,46 @@ static void act(curl_socket_t fd, int events)
 /* After an error on the socket, libcurl reads what has arrived and finds the reason itself. */
 static void on_socket(uv_poll_t *poll, int status, int events)
 {
+    const struct polled_socket *polled = poll->data;
     uv_os_fd_t fd = -1;
     uv_fileno((uv_handle_t *)poll, &fd);
     /* libuv stops polling after an error, so polling is restarted. */
     if (status < 0) uv_poll_start(poll, events = UV_READABLE | UV_WRITABLE, on_socket);
-    act(fd, (events & UV_READABLE ? CURL_CSELECT_IN : 0) |
-                (events & UV_WRITABLE ? CURL_CSELECT_OUT : 0));
+    act(polled->multi, fd,
+        (events & UV_READABLE ? CURL_CSELECT_IN : 0) |
+            (events & UV_WRITABLE ? CURL_CSELECT_OUT : 0));
 }
 
 static void on_timer(uv_timer_t *timer)
 {
-    (void)timer;
-    act(CURL_SOCKET_TIMEOUT, 0);
+    act(timer->data, CURL_SOCKET_TIMEOUT, 0);
 }
 
 static int poll_socket(CURL *easy, curl_socket_t fd, int what, void *context, void *assigned)
 {
-    (void)easy, (void)context;
-    uv_poll_t *poll = assigned;
+    (void)easy;
+    struct multi *multi = context;
+    struct polled_socket *polled = assigned;
     if (what == CURL_POLL_REMOVE) {
-        if (poll != NULL) uv_close((uv_handle_t *)poll, net_free_data);
+        if (polled != NULL) uv_close((uv_handle_t *)&polled->poll, net_free_data);
         return 0;
     }
-    if (poll == NULL) {
-        poll = memory_zero(1, sizeof *poll);
-        if (uv_poll_init_socket(client.timer.loop, poll, fd) != 0) {
-            memory_free(poll);
+
+    if (polled == NULL) {
+        polled = memory_zero(1, sizeof *polled);
+        if (uv_poll_init_socket(multi->timer.loop, &polled->poll, fd) != 0) {
+            memory_free(polled);
             return 0; /* this transfer times out; an error would end all of them */
         }
-        poll->data = poll;
-        curl_multi_assign(client.multi, fd, poll);
+        polled->poll.data = polled;
+        polled->multi = multi;
+        curl_multi_assign(multi->handle, fd, polled);
     }
-    uv_poll_start(
-        poll, (what & CURL_POLL_IN ? UV_READABLE : 0) | (what & CURL_POLL_OUT ? UV_WRITABLE : 0),
-        on_socket);
+
+    uv_poll_start(&polled->poll,
+                  (what & CURL_POLL_IN ? UV_READABLE : 0) |
+                      (what & CURL_POLL_OUT ? UV_WRITABLE : 0),
+                  on_socket);
     return 0;
 }
 
@@ -220,10 +240,6 @@ static void set_request(struct transfer *transfer, struct slice options)
     curl_easy_setopt(easy, CURLOPT_HTTPHEADER, transfer->headers);
     if (mp_get_string(options, "url", &value))
         curl_easy_setopt(easy, CURLOPT_URL, terminated(value));
-    if (mp_get_string(options, "ca_file", &value)) {
-        curl_easy_setopt(easy, CURLOPT_CAINFO, terminated(value));
-        curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
-    }
     bool has_body = mp_get_string(options, "body", &value);
     if (has_body) buffer_append_slice(&transfer->sent, value);
     if (has_body || transfer->sent.size > 0) {
@@ -256,6 +272,30 @@ static void set_response(struct transfer *transfer, struct slice options)
     curl_easy_setopt(easy, CURLOPT_HEADERDATA, &transfer->head);
     curl_easy_setopt(easy, CURLOPT_ERRORBUFFER, transfer->problem);
     curl_easy_setopt(easy, CURLOPT_PRIVATE, transfer);
+}
+
+/* Trusts the certificate authorities in `ca_file`, or the system's if it is NULL. */
+static void set_trust(CURL *easy, const char *ca_file)
+{
+    if (ca_file != NULL) {
+        curl_easy_setopt(easy, CURLOPT_CAINFO, ca_file);
+        curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
+    }
+
+#if LIBCURL_VERSION_NUM >= 0x075700
+    /* libcurl caches parsed certificates only if it trusts no folder. Debian's build trusts a file
+     * and a folder, and would parse the whole file for each connection. */
+    char *default_file = NULL;
+    curl_easy_getinfo(easy, CURLINFO_CAINFO, &default_file);
+    if (default_file != NULL) {
+        curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
+        curl_easy_setopt(easy, CURLOPT_PROXY_CAPATH, NULL);
+    }
+    curl_easy_setopt(easy, CURLOPT_CA_CACHE_TIMEOUT, CA_CACHE_S);
+#endif
+
+    /* A resumed TLS session is not verified again, so it would outlast its authority's removal. */
+    curl_easy_setopt(easy, CURLOPT_SSL_SESSIONID_CACHE, 0L);
 }
 
 /* libcurl calls this for each address that it is about to connect to, after resolving the name. */
@@ -294,37 +334,48 @@ static void shrink_thread_stacks(void)
     pthread_attr_destroy(&attributes);
 }
 
-static bool start_libcurl(uv_loop_t *loop)
+static bool start_multi(struct multi *multi, uv_loop_t *loop)
 {
     shrink_thread_stacks();
     if (curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK ||
-        (client.multi = curl_multi_init()) == NULL)
+        (multi->handle = curl_multi_init()) == NULL)
         return false;
-    uv_timer_init(loop, &client.timer);
-    curl_multi_setopt(client.multi, CURLMOPT_SOCKETFUNCTION, poll_socket);
-    curl_multi_setopt(client.multi, CURLMOPT_TIMERFUNCTION, set_timer);
-    curl_multi_setopt(client.multi, CURLMOPT_TIMERDATA, &client.timer);
+
+    uv_timer_init(loop, &multi->timer);
+    multi->timer.data = multi;
+    curl_multi_setopt(multi->handle, CURLMOPT_SOCKETFUNCTION, poll_socket);
+    curl_multi_setopt(multi->handle, CURLMOPT_SOCKETDATA, multi);
+    curl_multi_setopt(multi->handle, CURLMOPT_TIMERFUNCTION, set_timer);
+    curl_multi_setopt(multi->handle, CURLMOPT_TIMERDATA, &multi->timer);
     return true;
 }
 
 enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_id,
                             struct slice options, struct error *error)
 {
-    if (client.multi == NULL && !start_libcurl(loop))
+    struct slice ca_file;
+    bool has_ca_file = mp_get_string(options, "ca_file", &ca_file);
+    struct multi *multi = has_ca_file ? &client.custom_trust : &client.system_trust;
+    if (multi->handle == NULL && !start_multi(multi, loop))
         return error_set(error, ERROR_INTERNAL, "libcurl failed to start");
     client.done = done;
+
     struct transfer *transfer = memory_alloc(sizeof *transfer);
-    struct slice json;
-    *transfer = (struct transfer){.request_id = request_id, .easy = curl_easy_init()};
+    *transfer =
+        (struct transfer){.request_id = request_id, .multi = multi, .easy = curl_easy_init()};
     LIST_INSERT_HEAD(&client.transfers, transfer, link);
+
+    struct slice json;
     if (!mp_map_get(options, "json", &json) ||
         json_from_value(json, &transfer->sent, error) == ERROR_OK) {
         set_request(transfer, options);
         set_response(transfer, options);
+        set_trust(transfer->easy, has_ca_file ? terminated(ca_file) : NULL);
         if (mp_is_true(options, "public_only")) limit_to_public(transfer);
-        if (curl_multi_add_handle(client.multi, transfer->easy) == CURLM_OK) return ERROR_OK;
+        if (curl_multi_add_handle(multi->handle, transfer->easy) == CURLM_OK) return ERROR_OK;
         error_set(error, ERROR_OVERLOADED, "libcurl cannot start another request: try again later");
     }
+
     transfer_free(transfer);
     return error->code;
 }

@@ -15,7 +15,7 @@ typedef void fetch_done(uint64_t request_id, const struct reply *reply);
 /* Starts a request. All calls must pass the same `loop` and `done`. `options` is a map, which is
  * copied: url, method, headers (a list of lines), timeout_ms, bytes_max, and perhaps ca_file,
  * public_only, and body or json. After OK, `done` is called once from the loop, unless the request
- * is cancelled. USAGE: the program was built without libcurl. */
+ * is cancelled. */
 enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_id,
                             struct slice options, struct error *error);
 void fetch_cancel(uint64_t request_id); /* ignores an unknown id */
