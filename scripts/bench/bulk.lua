@@ -11,7 +11,7 @@ local usage = require "scripts.bench.support.usage"
 local options = kit.options {
   { "rows", 500000, "the number of rows or records" },
   { "rounds", 5, "how often each read is measured; all other work is measured once" },
-  baseline.OPTION,
+  baseline.option "1.0.0-rc1",
   { "without", "", "postgres: do not measure it" },
 }
 local VISIT_INTERVAL_MS = 20

@@ -17,7 +17,7 @@ local options = kit.options {
     7,
     "how often each figure is measured; the longest workflow at most three times",
   },
-  baseline.OPTION,
+  baseline.option "1.0.0-rc1",
 }
 local OTHER = baseline.choose(options)
 local APP, CLIENTS, KEYS = "scripts/bench/apps/growth", 64, kit.shrunk(1000)

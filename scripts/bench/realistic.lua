@@ -14,7 +14,7 @@ local expect, fill, repeated = requests.expect, requests.fill, requests.repeated
 local options = kit.options {
   { "rounds", 9, "how often requests are measured; memory and the deploy are measured once" },
   { "records", 3000000, "the number of records in the section deploy" },
-  baseline.OPTION,
+  baseline.option "1.0.0-rc1",
 }
 local OTHER = baseline.choose(options)
 local APP = "scripts/bench/apps/realistic"

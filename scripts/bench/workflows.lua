@@ -303,24 +303,8 @@ local function restate()
   end
 end
 
--- Restate calls its makers. So the script starts again in a network namespace that has only the
--- loopback interface.
-local function isolate()
-  local interfaces = uv.interface_addresses()
-  if interfaces.lo and next(interfaces) == "lo" and not next(interfaces, "lo") then return end
-  local words = { shell.quote(arg[-1]), shell.quote(arg[0]) }
-  for i, word in ipairs(arg) do
-    words[i + 2] = shell.quote(word)
-  end
-  os.exit(
-    os.execute(
-      [[unshare -rn sh -c 'PATH=$PATH:/usr/sbin ip link set lo up && exec "$@"' sh ]]
-        .. table.concat(words, " ")
-    ) == true
-  )
-end
-
-if options.only == "" or options.only:find "restate" then isolate() end
+-- Restate calls its makers, so it must have no network.
+if options.only == "" or options.only:find "restate" then kit.isolate() end
 kit.main({
   { "orders", orders },
   { "restate", restate },

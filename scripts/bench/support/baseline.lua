@@ -6,11 +6,16 @@ local releases = require "support.releases"
 local uv = require "luv"
 
 local M = {}
-local RELEASE, built = releases.list(true)[1], uv.fs_realpath(cluster.program)
+local built = uv.fs_realpath(cluster.program)
+local release
 
--- A row for kit.options.
-M.OPTION =
-  { "against", "", "the program to compare with, instead of release " .. RELEASE.version }
+-- Selects the release with this version, and returns a row for kit.options.
+function M.option(version)
+  for _, recorded in ipairs(releases.list(true)) do
+    if recorded.version == version then release = recorded end
+  end
+  return { "against", "", "the program to compare with, instead of release " .. release.version }
+end
 
 -- Builds the release if `options.against` is empty, and stores its path there. Returns the title of
 -- the other program.
@@ -19,9 +24,9 @@ function M.choose(options)
   if cluster.program ~= built then
     kit.reject "--program needs --against, with a program that was built in the same way"
   end
-  kit.say("building release %s, unless an earlier run has done so ...", RELEASE.version)
-  options.against = programs.of_commit(RELEASE.commit)
-  return RELEASE.version
+  kit.say("building release %s, unless an earlier run has done so ...", release.version)
+  options.against = programs.of_commit(release.commit)
+  return release.version
 end
 
 return M

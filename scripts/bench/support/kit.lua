@@ -76,6 +76,21 @@ end
 
 function M.shrunk(count) return math.ceil(count / options.shrink) end
 
+-- Starts the script again in its own mount namespace, and in a network namespace that has only the
+-- loopback interface. Returns only there.
+function M.isolate()
+  if os.getenv "MOONCLAVE_BENCH_ISOLATED" then return end
+
+  local words = {
+    "MOONCLAVE_BENCH_ISOLATED=yes unshare -rmn",
+    [[sh -c 'PATH=$PATH:/usr/sbin ip link set lo up && exec "$@"' sh]],
+  }
+  for i = -1, #arg do
+    table.insert(words, shell.quote(arg[i]))
+  end
+  os.exit(os.execute(table.concat(words, " ")) == true)
+end
+
 -- Runs the chosen sections, each { name, body }, then `report`, and exits. A failed section does
 -- not end the others.
 function M.main(sections, report)

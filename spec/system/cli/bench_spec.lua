@@ -47,6 +47,15 @@ describe("the benchmarks #deep", function()
     end)
   end)
 
+  it("compare webhooks and floats in two programs", function()
+    if not os.execute "unshare -rmn true" then return pending "there are no user namespaces" end
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("services", folder, "--against=" .. cluster.program))
+      assert.matches("\n| a webhook as a job +| ms +| [%d.]+ +| [%d.]+ +| %d", text)
+      assert.matches("\n| a vector of 1,536 floats +| ms +| [%d.]+ +| [%d.]+ +| %d", text)
+    end)
+  end)
+
   it("compare an agent, a large app and more timers", function()
     cluster.in_folder(function(folder)
       local flags = "--only=agent,app,timers --against=" .. cluster.program
