@@ -50,7 +50,7 @@ static struct {
     struct multi system_trust, custom_trust;
     LIST_HEAD(, transfer) transfers;
     struct buffer text;
-    fetch_done *done;
+    struct fetch_callbacks callbacks;
 } client;
 
 /* ---- the end of a transfer ---- */
@@ -101,7 +101,8 @@ static void finish(struct transfer *transfer, CURLcode result)
                     transfer->problem[0] != 0 ? transfer->problem : curl_easy_strerror(result));
     }
     transfer_free(transfer);
-    client.done(request_id, &(struct reply){.code = ERROR_OK, .body = buffer_slice(&out)});
+    client.callbacks.done(request_id,
+                          &(struct reply){.code = ERROR_OK, .body = buffer_slice(&out)});
     buffer_deinit(&out);
 }
 
@@ -111,6 +112,7 @@ static void act(struct multi *multi, curl_socket_t fd, int events)
 {
     int count;
     const CURLMsg *message;
+    client.callbacks.progress();
     curl_multi_socket_action(multi->handle, fd, events, &count);
     while ((message = curl_multi_info_read(multi->handle, &count)) != NULL) {
         char *transfer;
@@ -140,6 +142,8 @@ static void on_timer(uv_timer_t *timer)
 static int poll_socket(CURL *easy, curl_socket_t fd, int what, void *context, void *assigned)
 {
     (void)easy;
+    client.callbacks.progress();
+
     struct multi *multi = context;
     struct polled_socket *polled = assigned;
     if (what == CURL_POLL_REMOVE) {
@@ -350,7 +354,7 @@ static bool start_multi(struct multi *multi, uv_loop_t *loop)
     return true;
 }
 
-enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_id,
+enum error_code fetch_start(uv_loop_t *loop, struct fetch_callbacks callbacks, uint64_t request_id,
                             struct slice options, struct error *error)
 {
     struct slice ca_file;
@@ -358,7 +362,7 @@ enum error_code fetch_start(uv_loop_t *loop, fetch_done *done, uint64_t request_
     struct multi *multi = has_ca_file ? &client.custom_trust : &client.system_trust;
     if (multi->handle == NULL && !start_multi(multi, loop))
         return error_set(error, ERROR_INTERNAL, "libcurl failed to start");
-    client.done = done;
+    client.callbacks = callbacks;
 
     struct transfer *transfer = memory_alloc(sizeof *transfer);
     *transfer =

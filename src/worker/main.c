@@ -249,7 +249,8 @@ static enum error_code fetch(void *context, uint64_t request_id, struct slice op
                              struct error *error)
 {
     (void)context;
-    return fetch_start(&self.loop, resume, request_id, options, error);
+    struct fetch_callbacks callbacks = {.done = resume, .progress = note_progress};
+    return fetch_start(&self.loop, callbacks, request_id, options, error);
 }
 
 struct computation {
