@@ -15,8 +15,11 @@
 #include <assert.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/resource.h>
 
 #define PROGRAM_MAX 200 /* a longer name would leave no space for the rest of a message */
+
+#define STACK_KIB_MIN 1024u
 
 static char program[PROGRAM_MAX] = "moonclave";
 
@@ -157,6 +160,19 @@ static void note_program(const char *name)
     snprintf(program, sizeof program, plain ? "%s" : "'%s'", name);
 }
 
+/* The sandbox limits the depth of calls equally on all nodes, so the stack must hold the deepest
+ * calls that it allows. Most commands run scripts, and workers inherit the limit of their node. */
+static bool check_stack_limit(void)
+{
+    struct rlimit stack;
+    if (getrlimit(RLIMIT_STACK, &stack) != 0 || stack.rlim_cur / 1024 >= STACK_KIB_MIN) return true;
+    fprintf(stderr,
+            "moonclave: the stack is limited to %u KiB, and scripts need %u KiB: raise the limit "
+            "with `ulimit -s 8192`, or with LimitSTACK=8M in a systemd unit\n",
+            (unsigned)(stack.rlim_cur / 1024), STACK_KIB_MIN);
+    return false;
+}
+
 int cli_main(int argc, char **argv)
 {
     static const struct library_module modules[] = {
@@ -171,6 +187,7 @@ int cli_main(int argc, char **argv)
         worker_run();
         return EXIT_USAGE;
     }
+    if (!check_stack_limit()) return EXIT_FAILED;
     numbers_verify();
     sql_reader_limit_memory();
     if (argc > 0) note_program(argv[0]);
