@@ -181,7 +181,8 @@ $(BUILD)/spec/native/explore.so: $(EXPLORE_OBJ)
 $(BUILD)/spec/native/explore.so: override LDFLAGS += -Wl,--wrap=__assert_fail
 
 # The node's threads, for their spec: all of the node that a module may know.
-$(BUILD)/spec/native/threads.so: $(addprefix $(BUILD)/node/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)
+$(BUILD)/spec/native/threads.so: $(BUILD)/net/thread.o \
+    $(addprefix $(BUILD)/node/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)
 
 # The fuzz targets, around a whole node (spec/search/fuzz/README.md).
 FUZZ_WRAPS := uv_run uv_tcp_connect uv_getaddrinfo hash_header raft_chunk_checksum

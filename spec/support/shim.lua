@@ -129,6 +129,25 @@ function M.libcurl_clock(path)
   )
 end
 
+-- Like wrong_strtod, but a process can start only as many threads as the environment variable
+-- THREADS_MAX says. (The kernel's limit counts all processes of a user, and exempts root.)
+function M.few_threads(path)
+  return preload(
+    path,
+    [[
+    #include <dlfcn.h>
+    #include <errno.h>
+    #include <stdlib.h>
+    int pthread_create(void *thread, void *attributes, void *run, void *context)
+    {
+        static _Atomic int started;
+        __typeof__(pthread_create) *create = dlsym(RTLD_NEXT, __func__);
+        if (started++ >= atoi(getenv("THREADS_MAX"))) return EAGAIN;
+        return create(thread, attributes, run, context);
+    }]]
+  )
+end
+
 -- Takes effect at the node's next call. The file is replaced atomically, so that a node never reads
 -- half of it.
 function M.set(c, name, orders)

@@ -6,6 +6,7 @@
 #include "net/internal.h"
 
 #include "base/memory.h"
+#include "net/thread.h"
 
 #include <assert.h>
 #include <netdb.h>
@@ -189,6 +190,7 @@ int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb re
     char service[8];
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
     snprintf(service, sizeof service, "%u", (unsigned)port);
+    if (resolved != NULL) thread_pool_start(net->loop);
     return uv_getaddrinfo(net->loop, request, resolved, host, service, &hints);
 }
 

@@ -7,12 +7,10 @@
 #include "node/internal.h"
 
 #include "base/memory.h"
+#include "net/thread.h"
 #include "state/state.h"
 
 #include <assert.h>
-
-/* The usual stack size of the main thread, because scripts nest equally deeply on both threads. */
-#define STACK_BYTES (8u << 20)
 
 struct machine_thread {
     struct net *net;
@@ -62,16 +60,14 @@ static void thread_main(void *context)
 
 void machine_thread_open(struct node *node)
 {
-    const uv_thread_options_t options = {.flags = UV_THREAD_HAS_STACK_SIZE,
-                                         .stack_size = STACK_BYTES};
     struct machine_thread *thread = node->machine_thread = memory_zero(1, sizeof *thread);
     thread->net = node->net;
     thread->memory_lock = (struct state_lock){&thread->memory_mutex, acquire, release};
     int status = uv_mutex_init(&thread->mutex);
     if (status == 0) status = uv_mutex_init(&thread->memory_mutex);
     if (status == 0) status = uv_cond_init(&thread->changed);
-    if (status == 0) status = uv_thread_create_ex(&thread->id, &options, thread_main, thread);
     assert(status == 0);
+    thread->id = thread_start("long commands", thread_main, thread);
 }
 
 void machine_thread_run(void *node, void (*run)(void *job), void *job)

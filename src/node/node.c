@@ -11,6 +11,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "base/stderr.h"
+#include "net/thread.h"
 #include "node/disk/retention.h"
 #include "node/memory_limit.h"
 #include "node/monitor/monitor.h"
@@ -420,6 +421,7 @@ static enum exit_status run(struct node *node, struct slice bundle)
     if (uv_loop_init(&node->loop) != 0)
         return print_error(
             &(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});
+    thread_pool_start(&node->loop);
     node->net = net_new(&node->loop, &hooks);
     enum exit_status status = serve(node, bundle);
     net_close(node->net);

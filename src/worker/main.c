@@ -10,6 +10,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "net/net.h"
+#include "net/thread.h"
 #include "worker/http_client.h"
 #include "worker/protocol.h"
 #include "worker/pool.h"
@@ -287,6 +288,7 @@ static void compute(void *context, uint64_t request_id, api_work *function, stru
         .work.data = computation, .request_id = request_id, .function = function};
     buffer_append_slice(&computation->input, input);
     LIST_INSERT_HEAD(&self.computations, computation, link);
+    thread_pool_start(&self.loop);
     uv_queue_work(&self.loop, &computation->work, run_computation, end_computation);
 }
 

@@ -4,6 +4,7 @@
 #include "node/disk/log_thread.h"
 
 #include "base/memory.h"
+#include "net/thread.h"
 
 #include <assert.h>
 #include <stdatomic.h>
@@ -327,8 +328,8 @@ struct log_thread *log_thread_start(struct store *store, const struct log_thread
     STAILQ_INIT(&thread->done);
     int status = uv_mutex_init(&thread->mutex);
     if (status == 0) status = uv_cond_init(&thread->work);
-    if (status == 0) status = uv_thread_create(&thread->id, thread_main, thread);
     assert(status == 0);
+    thread->id = thread_start("the log", thread_main, thread);
     return thread;
 }
 

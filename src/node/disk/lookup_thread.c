@@ -8,6 +8,7 @@
 #include "node/internal.h"
 
 #include "base/memory.h"
+#include "net/thread.h"
 #include "store/sql/tables.h"
 
 #include <assert.h>
@@ -52,8 +53,8 @@ struct lookup_thread *lookup_thread_new(struct store_sql *tables)
     int status = uv_mutex_init(&thread->mutex);
     if (status == 0) status = uv_cond_init(&thread->asked);
     if (status == 0) status = uv_cond_init(&thread->answered);
-    if (status == 0) status = uv_thread_create(&thread->id, thread_main, thread);
     assert(status == 0);
+    thread->id = thread_start("reading rows", thread_main, thread);
     return thread;
 }
 

@@ -14,6 +14,7 @@
 #include "node/disk/select_threads.h"
 
 #include "base/memory.h"
+#include "net/thread.h"
 #include "rows/readers.h"
 #include "store/sql/reader.h"
 
@@ -205,7 +206,6 @@ static void tick(uv_timer_t *timer)
 
 struct select_threads *select_threads_new(uv_loop_t *loop, struct net *net, const char *folder)
 {
-    const uv_thread_options_t options = {.flags = UV_THREAD_HAS_STACK_SIZE, .stack_size = 8u << 20};
     struct select_threads *all = memory_zero(1, sizeof *all);
     all->net = net;
     TAILQ_INIT(&all->fresh);
@@ -219,7 +219,7 @@ struct select_threads *select_threads_new(uv_loop_t *loop, struct net *net, cons
     for (struct thread *thread = all->threads; status == 0 && thread < all->threads + THREADS;
          thread++) {
         *thread = (struct thread){.all = all, .reader = sql_reader_new(folder)};
-        status = uv_thread_create_ex(&thread->id, &options, thread_main, thread);
+        thread->id = thread_start("SELECTs", thread_main, thread);
     }
     assert(status == 0);
     return all;

@@ -10,6 +10,7 @@
 
 #include "base/duty_cycle.h"
 #include "base/memory.h"
+#include "net/thread.h"
 #include "node/disk/retention.h"
 #include "raft/entry.h"
 #include "raft/snapshot_meta.h"
@@ -499,8 +500,8 @@ struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_th
     STAILQ_INIT(&thread->done);
     int status = uv_mutex_init(&thread->mutex);
     if (status == 0) status = uv_cond_init(&thread->has_work);
-    if (status == 0) status = uv_thread_create(&thread->id, thread_main, thread);
     assert(status == 0);
+    thread->id = thread_start("snapshots", thread_main, thread);
     return thread;
 }
 

@@ -7,6 +7,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "net/thread.h"
 #include "node/disk/retention.h"
 #include "node/disk/select_threads.h"
 #include "store/file.h"
@@ -94,7 +95,7 @@ static struct sql_thread *start(struct node *node)
         lane->thread = thread;
         STAILQ_INIT(&lane->queue);
         status = uv_cond_init(&lane->has_work);
-        if (status == 0) status = uv_thread_create(&lane->id, lane_main, lane);
+        if (status == 0) lane->id = thread_start("the SQL tables", lane_main, lane);
     }
     assert(status == 0);
     return thread;
