@@ -148,6 +148,28 @@ function M.few_threads(path)
   )
 end
 
+-- Like wrong_strtod, but shared mappings of named files fail, as on FUSE with direct_io.
+function M.no_shared_mmap(path)
+  return preload(
+    path,
+    [[
+    #include <dlfcn.h>
+    #include <errno.h>
+    #include <sys/mman.h>
+    #include <sys/stat.h>
+    void *mmap(void *at, size_t size, int access, int flags, int file, off_t offset)
+    {
+        __typeof__(mmap) *map = dlsym(RTLD_NEXT, __func__);
+        struct stat info;
+        if (!(flags & MAP_SHARED) || fstat(file, &info) != 0 || info.st_nlink == 0)
+            return map(at, size, access, flags, file, offset);
+        errno = ENODEV;
+        return MAP_FAILED;
+    }
+    __typeof__(mmap) mmap64 __attribute__((alias("mmap")));]]
+  )
+end
+
 -- Takes effect at the node's next call. The file is replaced atomically, so that a node never reads
 -- half of it.
 function M.set(c, name, orders)

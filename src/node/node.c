@@ -450,6 +450,7 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
     struct error error;
     store_sql_set_temporary_folder(options.folder);
     enum error_code code = store_open(&options, &node->store, &error);
+    if (code == ERROR_OK) code = mapped_files_prepare(options.folder, &error);
     if (code == ERROR_OK) code = check_first_level(node, &error);
     if (code == ERROR_OK) code = read_last_entries(node, &error);
     if (code == ERROR_OK && store_identity(node->store)->cluster == 0 &&

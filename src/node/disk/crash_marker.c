@@ -6,9 +6,6 @@
  * however it ends. After a power loss the page may be older or missing. That is harmless: a node
  * that wrongly blames an entry only halts before it, and tries it once more after a graceful stop.
  *
- * The page's blocks are written when the file is created. Otherwise a write to the page would kill
- * the process if the disk is full.
- *
  * The file is FOLDER/applying. It has 4096 bytes, and begins with four little-endian 64-bit fields:
  *
  *    0  "mcD1" and version 1
@@ -19,38 +16,11 @@
 #include "node/internal.h"
 
 #include <errno.h>
-#include <fcntl.h>
-#include <limits.h>
-#include <stdio.h>
 #include <string.h>
-#include <sys/mman.h>
-#include <sys/stat.h>
-#include <unistd.h>
 
-#define PAGE  4096
 #define MAGIC UINT64_C(0x000000013144636d)
 
 enum { AT_MAGIC, AT_APPLYING, AT_SUSPECT, AT_COUNT };
-
-void *page_map(const struct node *node, const char *name)
-{
-    char path[PATH_MAX];
-    snprintf(path, sizeof path, "%s/%s", node->options->data, name);
-    static const uint8_t zeros[PAGE];
-    struct stat info;
-    int file = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0666);
-    if (file < 0) return NULL;
-    bool whole =
-        fstat(file, &info) == 0 && (info.st_size >= PAGE || pwrite(file, zeros, PAGE, 0) == PAGE);
-    void *page = whole ? mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0) : MAP_FAILED;
-    close(file); /* leaves errno alone when it succeeds */
-    return page != MAP_FAILED ? page : NULL;
-}
-
-void page_unmap(void *page)
-{
-    if (page != NULL) munmap(page, PAGE);
-}
 
 struct host_crash_marker crash_marker_open(struct node *node)
 {

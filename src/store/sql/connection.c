@@ -25,6 +25,11 @@ enum error_code sql_error_of(const char *name, sqlite3 *db, int result, struct e
     enum error_code code = result == SQLITE_INTERRUPT ? ERROR_UNAVAILABLE : store_error_of(result);
     if (code == ERROR_OK) return code;
     bool is_last = db != NULL && (sqlite3_errcode(db) & 0xff) == (result & 0xff);
+    if (is_last && sqlite3_extended_errcode(db) == SQLITE_IOERR_SHMMAP)
+        return error_set(error, code,
+                         "%s: its WAL index cannot be mapped into memory (shared mmap): use a "
+                         "folder on a local file system such as ext4 or XFS",
+                         name);
     return error_set(error, code, "%s: %s", name,
                      sql_take_damage(is_last ? sqlite3_errmsg(db) : sqlite3_errstr(result)));
 }
