@@ -5,9 +5,10 @@
 #include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <openssl/core_names.h>
 #include <openssl/crypto.h>
-#include <openssl/evp.h>
 #include <openssl/kdf.h>
+#include <openssl/params.h>
 #include <openssl/rand.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -43,13 +44,20 @@ static bool read_hex(struct slice text, uint8_t *bytes, size_t size)
 /* Stops the program if OpenSSL fails, because an all-zero key would leave the cluster open. */
 static void derive(const uint8_t secret[SECRET_SIZE], struct slice about, uint8_t *key, size_t size)
 {
-    EVP_PKEY_CTX *context = EVP_PKEY_CTX_new_id(EVP_PKEY_HKDF, NULL);
-    bool derived = context != NULL && EVP_PKEY_derive_init(context) == 1 &&
-                   EVP_PKEY_CTX_set_hkdf_md(context, EVP_sha256()) == 1 &&
-                   EVP_PKEY_CTX_set1_hkdf_key(context, secret, SECRET_SIZE) == 1 &&
-                   EVP_PKEY_CTX_add1_hkdf_info(context, about.data, (int)about.size) == 1 &&
-                   EVP_PKEY_derive(context, key, &size) == 1;
-    EVP_PKEY_CTX_free(context);
+    const OSSL_PARAM parameters[] = {
+        OSSL_PARAM_construct_utf8_string(OSSL_KDF_PARAM_DIGEST, (char *)"SHA256", 0),
+        OSSL_PARAM_construct_octet_string(OSSL_KDF_PARAM_KEY, (void *)secret, SECRET_SIZE),
+        OSSL_PARAM_construct_octet_string(OSSL_KDF_PARAM_INFO, (void *)about.data, about.size),
+        OSSL_PARAM_construct_end(),
+    };
+
+    /* EVP_PKEY_derive gives the same key, but creating its context costs more than HKDF itself. */
+    EVP_KDF *hkdf = EVP_KDF_fetch(NULL, OSSL_KDF_NAME_HKDF, NULL);
+    EVP_KDF_CTX *context = hkdf != NULL ? EVP_KDF_CTX_new(hkdf) : NULL;
+    bool derived = context != NULL && EVP_KDF_derive(context, key, size, parameters) == 1;
+    EVP_KDF_CTX_free(context);
+    EVP_KDF_free(hkdf);
+
     if (!derived) {
         fputs("moonclave: OpenSSL cannot derive a key (HKDF with SHA-256)\n", stderr);
         abort();

@@ -80,6 +80,12 @@ describe("a token", function()
     assert.same({ role = "admin", name = "operator", until_s = 0 }, secure.identity "operator")
   end)
 
+  it("has the HKDF-SHA256 of its identity as its key, so it outlasts an upgrade", function()
+    local key = "41d112bbd498fe6f98b28d5387241701dc75288752f4e9ade4e4e509cfd8db91"
+    local fixed = secrets_of("mcs1." .. ("01234567"):rep(8))
+    assert.equal("mct1.write.shop.1805241600." .. key, fixed:token "write.shop.1805241600")
+  end)
+
   it("is rejected if any byte is changed, removed or added", function()
     for at = 1, #token do
       local byte = token:sub(at, at)
