@@ -1,4 +1,4 @@
--- Options that the Python and Lua clients reject before they send anything. No node is needed.
+-- How the Python and Lua clients treat their options before they send anything. No node is needed.
 local moonclave = require "moonclave_client"
 local shell = require "support.shell"
 
@@ -40,5 +40,17 @@ for misuse in (
       shell.quote(program)
     )
     assert.same({ "on_lost", "on_lost", "log" }, shell.lines(text))
+  end)
+
+  it("loads the trusted certificates once for all of its HTTPS addresses", function()
+    local program = [[
+import moonclave, ssl
+ssl.SSLContext.load_default_certs = lambda *_: print("loaded")
+moonclave.connect(["http://127.0.0.1:1", "https://127.0.0.1:2", "https://127.0.0.1:3"])]]
+    local text = shell.must(
+      "PYTHONPATH=src/clients/python /usr/bin/python3 -B -c %s",
+      shell.quote(program)
+    )
+    assert.same({ "loaded" }, shell.lines(text))
   end)
 end)

@@ -38,7 +38,8 @@ def connect(
     check_callback("log", log)
     urls = [addresses] if isinstance(addresses, str) else addresses
     nodes: list[Node] = []
-    nodes.extend(Node(url, ca_file, nodes) for url in urls)
+    for url in urls:
+        nodes.append(Node(url, ca_file, nodes))
     if not nodes:
         raise ValueError("connect needs at least one address")
     token = os.getenv("MOONCLAVE_TOKEN") if token is None else token

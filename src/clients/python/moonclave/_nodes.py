@@ -97,7 +97,10 @@ class Node:
             raise ValueError(f"{url!r} must be a node's URL, like http://127.0.0.1:9091")
         self.url, self.ca_file, self.nodes = url, ca_file, nodes
         self.authority, self.prefix = parts.netloc, parts.path.rstrip("/")
-        self.tls = ssl.create_default_context(cafile=ca_file) if parts.scheme == "https" else None
+        self.tls: ssl.SSLContext | None = None
+        if parts.scheme == "https":  # Parsing certificates is slow, so the nodes share a context.
+            shared = next((node.tls for node in nodes if node.tls), None)
+            self.tls = shared or ssl.create_default_context(cafile=ca_file)
         self.name, self.port = parts.hostname, parts.port or (443 if self.tls else 80)
         self.address: Any = None  # the family and the address of a socket
         self.idle: deque[Any] = deque()
