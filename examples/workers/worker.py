@@ -2,6 +2,7 @@
 import json
 import os
 import signal
+import ssl
 import sys
 import urllib.error
 import urllib.request
@@ -18,7 +19,12 @@ class NoRedirects(urllib.request.HTTPRedirectHandler):
         return None
 
 
-opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), NoRedirects)  # ignores http_proxy
+opener = urllib.request.build_opener(
+    urllib.request.ProxyHandler({}),  # ignores http_proxy
+    # Without a context, urllib may parse all of the system's certificates for each request.
+    urllib.request.HTTPSHandler(context=ssl.create_default_context()),
+    NoRedirects,
+)
 
 
 def post(path, body, call):
