@@ -190,8 +190,9 @@ void crash_marker_set(void *node, raft_index index); /* host_ports.applying */
 void crash_marker_close(struct node *node);
 
 /* ---- disk/mapped_files.c ---- */
-/* Returns USAGE if the data folder's file system cannot map files. Call it when the folder is
- * locked, and before the SQL tables are opened. */
+/* Turns off copy-on-write for the mapped files on btrfs, or logs a warning. Returns USAGE if the
+ * data folder's file system cannot map files. Call it when the folder is locked, and before the SQL
+ * tables are opened. */
 enum error_code mapped_files_prepare(const char *folder, struct error *error);
 /* Maps the one-page file of this name in the data folder, and creates it if necessary. On failure,
  * returns null and sets errno. page_unmap accepts null. */

@@ -19,6 +19,9 @@
 #include <unistd.h>
 
 #ifdef __linux__
+#include <linux/fs.h>
+#include <linux/magic.h>
+#include <sys/ioctl.h>
 #include <sys/vfs.h>
 #endif
 
@@ -161,6 +164,26 @@ const char *store_why_volatile(const char *folder)
     return NULL;
 }
 
+bool store_overwrite_in_place(int descriptor)
+{
+#ifdef __linux__
+    struct statfs found;
+    int flags = 0;
+    if (fstatfs(descriptor, &found) != 0 || (uint32_t)found.f_type != BTRFS_SUPER_MAGIC)
+        return true;
+    if (ioctl(descriptor, FS_IOC_GETFLAGS, &flags) != 0) return false;
+    if (flags & FS_NOCOW_FL) return true;
+
+    /* For a file that has contents, btrfs reports success without setting the flag. */
+    flags |= FS_NOCOW_FL;
+    return ioctl(descriptor, FS_IOC_SETFLAGS, &flags) == 0 &&
+           ioctl(descriptor, FS_IOC_GETFLAGS, &flags) == 0 && (flags & FS_NOCOW_FL);
+#else
+    (void)descriptor;
+    return true;
+#endif
+}
+
 void store_names_deinit(struct store_names *names)
 {
     memory_free(names->folder);
@@ -178,7 +201,14 @@ enum error_code store_folder_make(const char *folder, struct error *error)
     enum error_code code = make_one(dirname(copy), error);
     if (!code) code = make_one(folder, error);
     memory_free(copy);
-    return code;
+    if (code) return code;
+
+    int descriptor = open(folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (descriptor >= 0) {
+        (void)store_overwrite_in_place(descriptor); /* The node warns if this has failed. */
+        close(descriptor);
+    }
+    return ERROR_OK;
 }
 
 /* SQLite only says that it cannot open or lock a file. A missing file is not an error here. */

@@ -52,8 +52,12 @@ void store_names_deinit(struct store_names *names);
  * or USAGE if the folder is a file. This looks at the real file system, not at a VFS. */
 enum error_code store_names_check(const struct store_names *names, struct error *error);
 
-/* Makes the folder and its parent if missing, durably. Only for the system's own file system. */
+/* Makes the folder and its parent if missing, durably, and tries store_overwrite_in_place on the
+ * folder. Only for the system's own file system. */
 enum error_code store_folder_make(const char *folder, struct error *error);
+/* On btrfs, turns off copy-on-write for an empty file, or for the future files of a folder, as
+ * `chattr +C` does. Returns false if it is still on. Returns true on other file systems. */
+bool store_overwrite_in_place(int descriptor);
 
 /* A file type for which SQLite's first sync also makes the name durable. */
 #define STORE_PLAIN_FILE SQLITE_OPEN_SUPER_JOURNAL
