@@ -6,6 +6,7 @@ local ltn12 = require "ltn12"
 local moonclave = require "moonclave_client"
 
 local PAY = os.getenv "PAY_URL" or "http://127.0.0.1:8000"
+assert(PAY:find "^http://", "PAY_URL must begin with http://: LuaSocket would trust any server")
 http.TIMEOUT = 2 -- LuaSocket blocks, so a request must end well within the lease
 
 -- A call may be repeated, so the payment service gets its key. Only a 402 proves that no money has

@@ -1,5 +1,6 @@
 -- The programs of examples/workers, on real nodes. `scripts/deps --all` installs their languages.
 local cluster = require "support.cluster"
+local shell = require "support.shell"
 local shop = require "support.shop"
 
 local function serve_orders(name)
@@ -26,5 +27,12 @@ describe("the workers in Lua, Python and Node #extra", function()
       function() serve_orders "Python" end,
       function() serve_orders "Node" end,
     }
+  end)
+end)
+
+describe("the worker in Lua #extra", function()
+  it("rejects an https URL, whose certificate it would not verify", function()
+    local _, text = shell.run "PAY_URL=https://127.0.0.1:1 lua5.4 examples/workers/worker.lua"
+    assert.matches("PAY_URL must begin with http://", text, 1, true)
   end)
 end)
