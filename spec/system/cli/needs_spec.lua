@@ -92,6 +92,19 @@ describe("the check of the dependencies", function()
     assert.equal("", shell.must("find %s -name '*.o'", folder))
   end)
 
+  for property, macro in pairs {
+    ["64-bit"] = "__SIZEOF_POINTER__=4",
+    ["little-endian"] = "__BYTE_ORDER__=__ORDER_BIG_ENDIAN__",
+  } do
+    it("stops make before it compiles for a system that is not " .. property, function()
+      local command = "make -s CC=cc CFLAGS=-D%s BUILD=%s %s/main.o"
+      local text = expect.exit(2, shell.run(command, macro, folder, folder))
+      local reason = "a 64-bit little-endian system, but the target of cc is not %s."
+      assert.same({ reason:format(property) }, problems(text))
+      assert.equal("", shell.must("find %s -name '*.o'", folder))
+    end)
+  end
+
   it("blames no library if the compiler is missing", function()
     local text = expect.exit(1, shell.run "CC=no-such-cc scripts/needs")
     assert.same({ "a C compiler, but no-such-cc cannot build a program." }, problems(text))
