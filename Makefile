@@ -18,6 +18,7 @@ LIST     ?= $(PREFIX)/share/moonclave/installed.list
 SANITIZE ?=
 RELEASE  ?=
 MUTANTS  ?=
+PROGRESS ?=
 SOURCE   ?= src
 OPTIMIZE ?= $(if $(RELEASE),-O3,-O2)
 VERSION  ?= 1.0.0-rc2
@@ -106,12 +107,20 @@ EXPLORE_OBJ  := $(patsubst spec/support/%.c,$(BUILD)/%.o,$(wildcard spec/support
 EMBEDDED_DIRS := lua/moonclave src/guide src/web src/template src/clients/javascript examples/kv
 EMBEDDED     := $(sort $(shell find $(EMBEDDED_DIRS) ! -name README.md ! -path examples/kv/sim.lua) src/guide/README.md)
 
-.PHONY: needs all program modules natives objects release check test asan mutants fuzz bench compare-lua \
+.PHONY: needs all program rock modules natives objects release check test asan mutants fuzz bench compare-lua \
         explore explore-mutants seeds soak reference behaviour format lint lint-lua lint-c lint-format clean help install uninstall
 all: program
 
 # What is installed: the contents of a rock.
 program: $(BUILD)/moonclave modules
+
+# LuaRocks builds this target. It passes no -j, so the number of jobs is chosen here, unless the user has chosen one.
+rock:
+	@$(MAKE) -s $(if $(filter -j%,$(MFLAGS)),,-j"$$(scripts/package/jobs)") PROGRESS=1 program
+
+# With PROGRESS=1, each file of the program is announced with a short line, such as "[12/480] src/main.c".
+ANNOUNCE = $(if $(PROGRESS),$(eval STARTED += $@)echo '[$(words $(STARTED))/$(words $(PROGRAM_OBJ))] $<')
+STARTED :=
 
 modules: $(MODULES)
 
@@ -198,10 +207,12 @@ $(ARCHIVE): $(CORE_OBJ) $(SHARED_OBJ)
 	ar rcs $@ $^
 
 $(BUILD)/%.o: $(SOURCE)/%.c | needs
+	@$(ANNOUNCE)
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -MMD -MP -c -o $@ $<
 
 $(BUILD)/%.o: $(SOURCE)/%.cpp | needs
+	@$(ANNOUNCE)
 	@mkdir -p $(@D)
 	$(CC) $(CXX_FLAGS) -MMD -MP -c -o $@ $<
 

@@ -25,7 +25,7 @@ dependencies = {
 -- first missing one without naming its package, and cannot express a version or an alternative.
 build = {
   type = "make",
-  build_target = "program",
+  build_target = "rock",
   variables = {
     CFLAGS = "$(CFLAGS)",
     LUA_INCDIR = "$(LUA_INCDIR)",

@@ -37,7 +37,7 @@ describe("the rockspec", function()
       if not shell.has "luarocks" then return pending "luarocks is not installed" end
       local folder <close> = shell.folder()
       shell.must("cp --parents *.rockspec lua/moonclave/init.lua '%s'", folder.path)
-      shell.write(folder.path .. "/Makefile", "program:\n\ttouch built\ninstall:\n")
+      shell.write(folder.path .. "/Makefile", "rock:\n\ttouch built\ninstall:\n")
       shell.must("cd '%s' && luarocks --lua-version 5.4 --tree tree %s", folder.path, command)
       shell.must("test -f '%s/built'", folder.path)
     end)
@@ -51,6 +51,60 @@ describe("the rockspec", function()
       end
     end
     assert.matches("\n" .. rockspec.build.build_target .. ":", makefile, 1, true)
+  end)
+end)
+
+describe("the build of the rock", function()
+  -- Builds two files, as on three cores, with a compiler that only records the -j of its make.
+  -- Returns { jobs, lines }: that option, and the sorted lines of the output.
+  local function build(variables)
+    local output
+    cluster.in_folder(function(folder)
+      shell.write_files(folder, {
+        ["src/a.c"] = "",
+        ["src/b.cpp"] = "",
+        ["Makefile"] = shell.read "Makefile",
+        ["scripts/package/jobs"] = "echo 3",
+        ["cc"] = [[case $* in *-MMD*) echo "$MFLAGS" | grep -o ' -j[0-9]*' >>jobs ;; esac]],
+      })
+      local command = 'cd %s && chmod +x cc scripts/package/jobs && env -i PATH="$PATH" %s '
+        .. "make %s CC=./cc NEEDS=true PROGRAM_SRC='src/a.c src/b.cpp' EMBEDDED= 2>errors"
+      local target = rockspec.build.build_target
+      local lines = shell.lines(shell.must(command, folder, variables, target))
+      table.sort(lines)
+      output = { lines = lines, jobs = shell.read(folder .. "/jobs"):match "%S+" }
+    end)
+    return output
+  end
+
+  it(
+    "compiles several files at once, and prints a short line for each",
+    function()
+      assert.same({ jobs = "-j3", lines = { "[1/2] src/a.c", "[2/2] src/b.cpp" } }, build "")
+    end
+  )
+
+  it("keeps the number of jobs that the user has chosen", function()
+    assert.equal("-j1", build("MAKEFLAGS=-j1").jobs)
+    assert.equal("-j5", build("MAKEFLAGS=--jobs=5").jobs)
+  end)
+
+  it("runs a compiler on each core, as far as the memory allows", function()
+    local function jobs(available_mib, limit_file, limit)
+      local root <close> = shell.folder()
+      shell.write_files(root.path, {
+        ["proc/meminfo"] = ("MemFree: 1 kB\nMemAvailable: %d kB\n"):format(available_mib << 10),
+        ["sys/fs/cgroup/" .. limit_file] = limit .. "\n",
+      })
+      -- nproc takes the number of cores from this variable.
+      return tonumber(shell.must("OMP_NUM_THREADS=8 scripts/package/jobs '%s'", root.path))
+    end
+
+    assert.equal(8, jobs(65536, "memory.max", "max"))
+    assert.equal(3, jobs(1800, "memory.max", "max"))
+    assert.equal(1, jobs(100, "memory.max", "max"))
+    assert.equal(2, jobs(65536, "memory.max", 1 << 30))
+    assert.equal(4, jobs(65536, "memory/memory.limit_in_bytes", 2 << 30))
   end)
 end)
 
@@ -202,7 +256,7 @@ describe("a user without root who follows the README and the guide #deep #plain"
       [".luarocks/config-5.4.lua"] = [[
         rocks_servers = { home .. "/server" }
         rocks_provided = { luasocket = "3.0-1" }
-        variables = { MAKE = "make --old-file=program" }]],
+        variables = { MAKE = "make --old-file=rock --old-file=program" }]],
       ["server/dkjson.lua"] = shell.read(assert(package.searchpath("dkjson", package.path))),
       ["server/dkjson-2.0-1.rockspec"] = [[
         package, version, source = "dkjson", "2.0-1", { url = "file://dkjson.lua" }
