@@ -247,10 +247,10 @@ mutants:
 # Runs scripts/bench/$(WHAT).lua on a program that is built with RELEASE=1 (scripts/bench/README.md).
 WHAT ?= peers
 RUN_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/lua/?.so;$(BUILD)/spec/?.so;;' \
-          MOONCLAVE_BUILD=$(BUILD)$(if $(filter bench,$@),/optimized) lua5.4
-# With --program that build is skipped.
+          MOONCLAVE_BUILD=$(BUILD)$(and $(filter bench,$@),$(filter-out install,$(WHAT)),/optimized) lua5.4
+# With --program that build is skipped, and so it is for `install`, which times builds of its own.
 # `bulk`, `growth`, `realistic` and `services` build an earlier release, and get RELEASE=1 for that.
-NEEDS_OPTIMIZED = $(if $(filter --program=%,$(ARGS)),,yes)
+NEEDS_OPTIMIZED = $(if $(filter --program=%,$(ARGS))$(filter install,$(WHAT)),,yes)
 bench: all natives
 	@[ -f scripts/bench/$(WHAT).lua ] || { echo "there is no benchmark $(WHAT): see scripts/bench/README.md"; exit 2; }
 	@./scripts/deps $(if $(filter peers bulk regions,$(WHAT)),--bench) \
