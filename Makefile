@@ -108,7 +108,7 @@ EMBEDDED_DIRS := lua/moonclave src/guide src/web src/template src/clients/javasc
 EMBEDDED     := $(sort $(shell find $(EMBEDDED_DIRS) ! -name README.md ! -path examples/kv/sim.lua) src/guide/README.md)
 
 .PHONY: needs all program rock modules natives objects release check test asan mutants fuzz bench compare-lua \
-        explore explore-mutants seeds soak reference behaviour format lint lint-lua lint-c lint-format clean help install uninstall
+        explore explore-mutants seeds soak reference behaviour format format-lua lint lint-lua lint-c lint-format clean help install uninstall
 all: program
 
 # What is installed: the contents of a rock.
@@ -300,9 +300,18 @@ C_FILES = $(shell find src spec scripts -name '*.[ch]' -o -name '*.cpp')
 LUA_DIRS = lua spec scripts examples src/template
 # scripts/deps --all installs StyLua.
 STYLUA ?= build/format/node_modules/.bin/stylua
-format:
+format: format-lua
 	@clang-format -i $(C_FILES)
-	@$(STYLUA) $(LUA_DIRS)
+# StyLua 2.5.2 drops the parentheses of `(-x) ^ n` when it wraps that line, which --verify notices. That option fails for
+# any file with a hexadecimal float or a hexadecimal integer from 2^63 on, so it only gets the files that must change.
+format-lua:
+	@summary=$$($(STYLUA) --check --output-format=summary $(LUA_DIRS)) || [ $$? = 1 ] || exit; \
+	for file in $$(echo "$$summary" | grep '\.lua$$'); do \
+	    $(STYLUA) --verify $$file && continue; \
+	    echo "$$file is unchanged, because StyLua could not verify its result." \
+	        "Edit it by hand: 'make lint-format' shows the proposed changes, which may be wrong." >&2; \
+	    status=1; \
+	done; exit $${status-0}
 
 lint: lint-lua lint-c lint-format
 lint-lua:
