@@ -12,7 +12,9 @@
 
 #define HEAD_BYTES_MAX     262144
 #define THREAD_STACK_BYTES 524288
-#define CA_CACHE_S         600L
+/* The greatest age of cached certificates, and of a connection that is reused. The two add up, so
+ * a removed authority is trusted for ten minutes at most. */
+#define TRUST_AGE_S_MAX 300L
 
 /* A multi handle of libcurl, with the connections and the certificates that it caches. */
 struct multi {
@@ -295,7 +297,8 @@ static void set_trust(CURL *easy, const char *ca_file)
         curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
         curl_easy_setopt(easy, CURLOPT_PROXY_CAPATH, NULL);
     }
-    curl_easy_setopt(easy, CURLOPT_CA_CACHE_TIMEOUT, CA_CACHE_S);
+    curl_easy_setopt(easy, CURLOPT_CA_CACHE_TIMEOUT, TRUST_AGE_S_MAX);
+    curl_easy_setopt(easy, CURLOPT_MAXLIFETIME_CONN, TRUST_AGE_S_MAX);
 #endif
 
     /* A resumed TLS session is not verified again, so it would outlast its authority's removal. */

@@ -48,6 +48,9 @@ local function check(options)
     end
   end
   if options.body and options.json ~= nil then misuse "give body or json, not both" end
+  if options.ca_file and (#options.ca_file > 4096 or options.ca_file:find "\0") then
+    misuse "ca_file must be the path of a file with certificates"
+  end
   if options.method and not options.method:find "^%u[%u-]*$" then
     misuse 'method must be in capitals: "PUT"'
   end

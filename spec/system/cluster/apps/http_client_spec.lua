@@ -291,6 +291,33 @@ describe("moonclave.http", function()
     cluster.all(calls)
   end)
 
+  cluster.it(
+    "replaces a busy connection after five minutes, to verify the server again",
+    function()
+      if shell.run "pkg-config --atleast-version=7.87 libcurl" ~= 0 then
+        return pending "libcurl is too old"
+      end
+      local clock = folder .. "/clock"
+      local asan, preload = table.unpack(shim.libcurl_clock(clock))
+      local node <close> = cluster.started {
+        nodes = 1,
+        app = folder,
+        wrap = function(_, _, program, arguments)
+          return "env", { asan, preload, "no_proxy=*", program, table.unpack(arguments) }
+        end,
+      }
+
+      answer = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+      for seconds = 0, 350, 50 do
+        shell.write(clock, ("s"):rep(seconds))
+        local code = "return http.request { url = url }.body"
+        assert.equal("ok", node:http("n1", "POST", path(), code).body)
+        peers[#peers].got = ""
+      end
+      assert.equal(2, #peers)
+    end
+  )
+
   cluster.it("enforces timeout_ms and bytes_max", function()
     assert.matches("^http_timeout: ", run "return http.request { url = url, timeout_ms = 30 }")
     answer = response(200, "12345")
@@ -324,6 +351,8 @@ describe("moonclave.http", function()
       ["url = url, timeout_ms = 0"] = "^code:1: .*timeout_ms must be from 1",
       ["url = url, method = 'GET /x'"] = "^code:1: .*method must be",
       ["url = url, headers = { a = '1\\r\\nb: 2' }"] = '^code:1: .*header "a" is not valid',
+      ["url = url, ca_file = 'a\\0b'"] = "^code:1: .*ca_file must be the path",
+      ["url = url, ca_file = ('a'):rep(5000)"] = "^code:1: .*ca_file must be the path",
       ["url = url, body = '', json = 1"] = "^code:1: .*not both",
       ["url = url, json = { print }"] = "not plain data",
     } do

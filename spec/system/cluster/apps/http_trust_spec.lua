@@ -49,7 +49,8 @@ describe("the trust of moonclave.http", function()
   end
 
   local function wrap(_, _, program, arguments)
-    local script = 'mount --bind %s/certs /etc/ssl/certs && exec env no_proxy=127.0.0.1 %s "$0" "$@"'
+    local script =
+      'mount --bind %s/certs /etc/ssl/certs && exec env no_proxy=127.0.0.1 %s "$0" "$@"'
     script = script:format(folder, table.concat(environment, " "))
     return "unshare", { "-rm", "sh", "-c", script, program, table.unpack(arguments) }
   end
@@ -121,13 +122,13 @@ describe("the trust of moonclave.http", function()
     assert.equal("a", trusted())
   end)
 
-  cluster.it("follows a change of either file after ten minutes", function()
+  cluster.it("follows a change of either file after five minutes", function()
     install("b", "own.pem")
     assert.same({ "a", "b" }, { trusted(), trusted "own.pem" })
 
     install("c", SYSTEM_FILE)
     install("c", "own.pem")
-    set_clock_ahead(600)
+    set_clock_ahead(300)
     assert.same({ "c", "c" }, { trusted "own.pem", trusted() })
   end)
 end)
