@@ -24,7 +24,9 @@ local function check(bits)
 
   local expected = text_of_snprintf(number)
   local found = http.json_from_value(string.pack(">Bd", 0xcb, number)) -- a float in msgpack
-  if found ~= expected then error(("%a is %s instead of %s"):format(number, found, expected)) end
+  if found ~= expected then
+    error(("%a is %s instead of %s"):format(number, found, expected))
+  end
 end
 
 local function check_with_neighbours(number)
@@ -49,12 +51,15 @@ describe("a float in JSON has the text that snprintf gives", function()
     end
   end)
 
-  it("for short decimal numbers, and for ties in the rounding to 15, 16 or 17 digits", function()
-    for _ = 1, depth(5000, 500000) do
-      check(bits_of(math.random(1000000) / 10 ^ math.random(0, 12)))
-      check(bits_of((math.random(1 << 53) >> math.random(0, 8)) / 2 ^ math.random(0, 4)))
+  it(
+    "for short decimal numbers, and for ties in the rounding to 15, 16 or 17 digits",
+    function()
+      for _ = 1, depth(5000, 500000) do
+        check(bits_of(math.random(1000000) / 10 ^ math.random(0, 12)))
+        check(bits_of((math.random(1 << 53) >> math.random(0, 8)) / 2 ^ math.random(0, 4)))
+      end
     end
-  end)
+  )
 
   it("for zero, the largest number and every power of two, with their neighbours", function()
     for exponent = -1075, 1024 do
