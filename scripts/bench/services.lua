@@ -48,7 +48,8 @@ local function start_service()
   shell.must(
     "cd '%s' && openssl req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out certificate.pem "
       .. "-subj /CN=receiver -addext subjectAltName=IP:%s && "
-      .. "cat %s certificate.pem >all.pem && mount --bind all.pem %s",
+      .. "cat %s certificate.pem >all.pem && touch -d yesterday *.pem && "
+      .. "mount --bind all.pem %s",
     folder,
     ADDRESS,
     SYSTEM_FILE,

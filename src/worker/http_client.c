@@ -9,11 +9,13 @@
 
 #include <curl/curl.h>
 #include <pthread.h>
+#include <sys/stat.h>
+#include <time.h>
 
 #define HEAD_BYTES_MAX     262144
 #define THREAD_STACK_BYTES 524288
 /* The greatest age of cached certificates, and of a connection that is reused. The two add up, so
- * a removed authority is trusted for ten minutes at most. */
+ * a removed authority is trusted for ten minutes at most, unless its connection is never idle. */
 #define TRUST_AGE_S_MAX 300L
 
 /* A multi handle of libcurl, with the connections and the certificates that it caches. */
@@ -280,6 +282,20 @@ static void set_response(struct transfer *transfer, struct slice options)
     curl_easy_setopt(easy, CURLOPT_PRIVATE, transfer);
 }
 
+#if LIBCURL_VERSION_NUM >= 0x075700
+/* Returns how old the cached certificates of a file may be. They must be younger than the file, or
+ * jobs would use up their attempts although their authority has been added. */
+static long cache_age_s_max(const char *path)
+{
+    struct stat file;
+    if (path == NULL || stat(path, &file) != 0) return TRUST_AGE_S_MAX;
+
+    long age_s = time(NULL) - file.st_mtime; /* wrong by up to a second in either direction */
+    if (age_s < -1 || age_s > TRUST_AGE_S_MAX) return TRUST_AGE_S_MAX;
+    return age_s > 0 ? age_s - 1 : 0;
+}
+#endif
+
 /* Trusts the certificate authorities in `ca_file`, or the system's if it is NULL. */
 static void set_trust(CURL *easy, const char *ca_file)
 {
@@ -297,7 +313,8 @@ static void set_trust(CURL *easy, const char *ca_file)
         curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
         curl_easy_setopt(easy, CURLOPT_PROXY_CAPATH, NULL);
     }
-    curl_easy_setopt(easy, CURLOPT_CA_CACHE_TIMEOUT, TRUST_AGE_S_MAX);
+    curl_easy_setopt(easy, CURLOPT_CA_CACHE_TIMEOUT,
+                     cache_age_s_max(ca_file != NULL ? ca_file : default_file));
     curl_easy_setopt(easy, CURLOPT_MAXLIFETIME_CONN, TRUST_AGE_S_MAX);
 #endif
 

@@ -23,7 +23,7 @@ local http = {}
 ---  10,000.
 ---@field bytes_max? integer The maximum size of the response body, in bytes. The default is 8 MiB.
 ---@field ca_file? string The path of a file with the certificates to trust, instead of the system's
----  certificates. A change to the file takes effect within ten minutes.
+---  certificates.
 ---@field public_only? boolean If true, the request connects only to an address of the public
 ---  internet, and never through a proxy.
 

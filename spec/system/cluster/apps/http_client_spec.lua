@@ -258,38 +258,41 @@ describe("moonclave.http", function()
     end)
   end)
 
-  cluster.it("does not count a long series of new connections as a stall #deep", function()
-    -- Each connect() takes 100 ms, like a slow handshake. All together exceed api_stall_ms.
-    local node <close> = cluster.started {
-      nodes = 1,
-      app = folder,
-      wrap = function(_, _, program, arguments)
-        local delay = "-einject=connect:delay_enter=100000"
-        return "strace",
-          { "-Df", "-o/dev/null", "-Eno_proxy=*", delay, program, table.unpack(arguments) }
-      end,
-    }
-    local function expect_ok(code)
-      assert.equal("ok", assert(node:http("n1", "POST", path(), code)).body)
-    end
-
-    answer = response(200, "ok")
-    local calls = {}
-    for i = 1, 120 do
-      calls[i] = function()
-        expect_ok "return http.request { url = url, timeout_ms = 60000 }.body"
+  cluster.it(
+    "does not count a long series of new connections as a stall #deep #plain",
+    function()
+      -- Each connect() takes 100 ms, like a slow handshake. All together exceed api_stall_ms.
+      local node <close> = cluster.started {
+        nodes = 1,
+        app = folder,
+        wrap = function(_, _, program, arguments)
+          local delay = "-einject=connect:delay_enter=100000"
+          return "strace",
+            { "-Df", "-o/dev/null", "-Eno_proxy=*", delay, program, table.unpack(arguments) }
+        end,
+      }
+      local function expect_ok(code)
+        assert.equal("ok", assert(node:http("n1", "POST", path(), code)).body)
       end
-    end
 
-    -- A worker counts as stalled only while a further request waits for it.
-    for count = 10, 100, 10 do
-      table.insert(calls, function()
-        cluster.eventually("more calls have connected", function() return #peers >= count end)
-        expect_ok "return 'ok'"
-      end)
+      answer = response(200, "ok")
+      local calls = {}
+      for i = 1, 120 do
+        calls[i] = function()
+          expect_ok "return http.request { url = url, timeout_ms = 60000 }.body"
+        end
+      end
+
+      -- A worker counts as stalled only while a further request waits for it.
+      for count = 10, 100, 10 do
+        table.insert(calls, function()
+          cluster.eventually("more calls have connected", function() return #peers >= count end)
+          expect_ok "return 'ok'"
+        end)
+      end
+      cluster.all(calls)
     end
-    cluster.all(calls)
-  end)
+  )
 
   cluster.it(
     "replaces a busy connection after five minutes, to verify the server again",

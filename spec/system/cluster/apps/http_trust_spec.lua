@@ -55,7 +55,10 @@ describe("the trust of moonclave.http", function()
     return "unshare", { "-rm", "sh", "-c", script, program, table.unpack(arguments) }
   end
 
-  local function install(name, file) shell.must("cd '%s' && cp %s.pem %s", folder, name, file) end
+  -- The copy has an old modification time, which hides the change from the node.
+  local function install(name, file)
+    shell.must("cd '%s' && cp %s.pem %s && touch -d yesterday %s", folder, name, file, file)
+  end
 
   local function set_clock_ahead(seconds) shell.write(folder .. "/clock", ("s"):rep(seconds)) end
 
@@ -122,7 +125,15 @@ describe("the trust of moonclave.http", function()
     assert.equal("a", trusted())
   end)
 
-  cluster.it("follows a change of either file after five minutes", function()
+  cluster.it("follows a change of either file at once if its time shows the change", function()
+    install("b", "own.pem")
+    assert.same({ "a", "b" }, { trusted(), trusted "own.pem" })
+
+    shell.must("cd '%s' && cp c.pem own.pem && cat c.pem >>%s", folder, SYSTEM_FILE)
+    assert.same({ "c", "a c" }, { trusted "own.pem", trusted() })
+  end)
+
+  cluster.it("follows any other change of either file after five minutes", function()
     install("b", "own.pem")
     assert.same({ "a", "b" }, { trusted(), trusted "own.pem" })
 
