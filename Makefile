@@ -86,17 +86,17 @@ CXX_FLAGS += $(shell $(CC) -fno-sanitize=function -E - </dev/null >/dev/null 2>&
 endif
 
 # ---- sources and products ----
-CORE_DIRS    := base raft state rows replica protocol store secure script host sim
-PROGRAM_DIRS := net node server worker bindings cli
+CORE_DIRS    := base raft replicated $(addprefix node/,protocol store tables secure script host) tools/sim
+PROGRAM_DIRS := $(addprefix node/,net process server worker) tools/bindings tools/cli
 CORE_SRC     := $(sort $(shell find $(CORE_DIRS:%=$(SOURCE)/%) -name '*.c' -o -name '*.cpp'))
 PROGRAM_SRC  := $(CORE_SRC) $(sort $(shell find $(PROGRAM_DIRS:%=$(SOURCE)/%) -name '*.c')) $(SOURCE)/main.c
 CORE_OBJ     := $(patsubst $(SOURCE)/%,$(BUILD)/%.o,$(basename $(CORE_SRC)))
 PROGRAM_OBJ  := $(patsubst $(SOURCE)/%,$(BUILD)/%.o,$(basename $(PROGRAM_SRC)))
 ARCHIVE      := $(BUILD)/libmoonclave.a
-# C modules that Lua programs require. Each file at the top of src/bindings is one, and is also linked into the program.
+# C modules that Lua programs require. Each file at the top of src/tools/bindings is one, and is also linked into the program.
 # What the modules share is in the subfolders, and goes into the archive.
-SHARED_OBJ   := $(patsubst src/%.c,$(BUILD)/%.o,$(wildcard src/bindings/*/*.c))
-MODULES      := $(patsubst src/bindings/%.c,$(BUILD)/lua/moonclave/%.so,$(wildcard src/bindings/*.c))
+SHARED_OBJ   := $(patsubst src/%.c,$(BUILD)/%.o,$(wildcard src/tools/bindings/*/*.c))
+MODULES      := $(patsubst src/tools/bindings/%.c,$(BUILD)/lua/moonclave/%.so,$(wildcard src/tools/bindings/*.c))
 # The C modules that only specs require. Their simulator has a workload of its own.
 NATIVES      := $(patsubst spec/support/native/%.c,$(BUILD)/spec/native/%.so,$(wildcard spec/support/native/*.c)) \
                 $(BUILD)/spec/moonclave/simcore.so
@@ -140,15 +140,15 @@ $(BUILD)/VERSION $(BUILD)/COMMIT $(BUILD)/HTTP_PARSER: FORCE
 VERSION_OBJ := $(patsubst src/%.c,$(BUILD)/%.o,$(shell grep -rl --include='*.c' MOONCLAVE_VERSION src))
 $(VERSION_OBJ): $(BUILD)/VERSION
 $(VERSION_OBJ): override CFLAGS += -DMOONCLAVE_VERSION='"$(VERSION)"'
-$(BUILD)/protocol/http/parser.o: $(BUILD)/HTTP_PARSER
-$(BUILD)/protocol/http/parser.o: override CFLAGS += $(HTTP_CFLAGS)
+$(BUILD)/node/protocol/http/parser.o: $(BUILD)/HTTP_PARSER
+$(BUILD)/node/protocol/http/parser.o: override CFLAGS += $(HTTP_CFLAGS)
 FORCE:
 
 # Stops make before the first file is compiled, if a library or a tool is missing.
 needs:
 	@$(NEEDS)
 
-# src/script/library.c reads it, and describes the format.
+# src/replicated/vm/library.c reads it, and describes the format.
 $(BUILD)/embedded.s: $(EMBEDDED) Makefile $(BUILD)/COMMIT
 	@mkdir -p $(@D)
 	@{ echo '.section .rodata'; printf '.globl library_commit\nlibrary_commit: .asciz "%s"\n' '$(COMMIT)'; \
@@ -162,7 +162,7 @@ $(BUILD)/embedded.o: $(BUILD)/embedded.s | needs
 	$(CC) -c -o $@ $<
 
 # The modules find Lua in the interpreter that loads them: they are never linked with liblua.
-$(BUILD)/lua/moonclave/%.so: $(BUILD)/bindings/%.o $(ARCHIVE)
+$(BUILD)/lua/moonclave/%.so: $(BUILD)/tools/bindings/%.o $(ARCHIVE)
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS) -shared -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
@@ -170,7 +170,7 @@ $(BUILD)/spec/native/%.so: $(BUILD)/native/%.o $(ARCHIVE)
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS) -shared -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
-$(BUILD)/spec/moonclave/simcore.so: $(BUILD)/bindings/simcore.o $(SIM_OBJ) $(ARCHIVE)
+$(BUILD)/spec/moonclave/simcore.so: $(BUILD)/tools/bindings/simcore.o $(SIM_OBJ) $(ARCHIVE)
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS) -shared -o $@ $(filter %.o,$^) $(ARCHIVE) $(LIBS)
 
@@ -178,9 +178,9 @@ $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/bindings/simcore.o $(SIM_OBJ) $(ARC
 # program that runs a spec, and the launcher of a rock sets that path only for itself.
 $(BUILD)/lua/moonclave/fsmcore.so $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so: $(BUILD)/embedded.o
 
-# The test kit runs the server of a node (src/bindings/sim/front.c). The module `scripts` looks up its routes.
+# The test kit runs the server of a node (src/tools/bindings/sim/front.c). The module `scripts` looks up its routes.
 $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so $(BUILD)/lua/moonclave/scripts.so: \
-    $(filter $(BUILD)/net/% $(BUILD)/server/% $(BUILD)/worker/protocol.o,$(PROGRAM_OBJ))
+    $(filter $(BUILD)/node/net/% $(BUILD)/node/server/% $(BUILD)/node/worker/protocol.o,$(PROGRAM_OBJ))
 
 # The checks of the simulator's extension, for their spec.
 $(BUILD)/spec/native/sim_checks.so: $(filter-out %/module.o,$(SIM_OBJ))
@@ -190,8 +190,8 @@ $(BUILD)/spec/native/explore.so: $(EXPLORE_OBJ)
 $(BUILD)/spec/native/explore.so: override LDFLAGS += -Wl,--wrap=__assert_fail
 
 # The node's threads, for their spec: all of the node that a module may know.
-$(BUILD)/spec/native/threads.so: $(BUILD)/net/thread.o \
-    $(addprefix $(BUILD)/node/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)
+$(BUILD)/spec/native/threads.so: $(BUILD)/node/net/thread.o \
+    $(addprefix $(BUILD)/node/process/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)
 
 # The fuzz targets, around a whole node (spec/search/fuzz/README.md).
 FUZZ_WRAPS := uv_run uv_tcp_connect uv_getaddrinfo hash_header raft_chunk_checksum
@@ -200,7 +200,7 @@ $(BUILD)/spec/fuzz: spec/search/fuzz/fuzz.c $(filter-out $(BUILD)/main.o,$(PROGR
 	$(CC) $(CFLAGS) $(LDFLAGS) $(FUZZ_WRAPS:%=-Wl,--wrap=%) -o $@ $^ $(FUZZER) $(LUA_LIBS) $(LIBS) $(CURL_LIBS) -ldl
 
 # The load generator has sockets on libuv.
-$(BUILD)/lua/moonclave/load.so: $(patsubst src/%.c,$(BUILD)/%.o,$(wildcard src/net/*.c))
+$(BUILD)/lua/moonclave/load.so: $(patsubst src/%.c,$(BUILD)/%.o,$(wildcard src/node/net/*.c))
 
 $(ARCHIVE): $(CORE_OBJ) $(SHARED_OBJ)
 	@rm -f $@
@@ -320,7 +320,7 @@ lint-lua:
 QUEUE_HEADER = $(firstword $(wildcard /usr/include/sys/queue.h /usr/include/*/sys/queue.h))
 lint-c:
 	cppcheck --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec/support --include=$(QUEUE_HEADER) \
-	    '-D__has_include(header)=1' '--suppress=nullPointer:src/bindings/sim/options.c' \
+	    '-D__has_include(header)=1' '--suppress=nullPointer:src/tools/bindings/sim/options.c' \
 	    '--suppress=nullPointer:spec/support/native/sim/module.c' --error-exitcode=1 src spec/support/native
 lint-format:
 	@clang-format --dry-run --Werror $(C_FILES)

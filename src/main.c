@@ -1,5 +1,5 @@
 /* The entry point of the program. */
-#include "cli/cli.h"
+#include "tools/cli/cli.h"
 
 #include <signal.h>
 

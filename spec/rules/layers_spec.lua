@@ -9,11 +9,11 @@ local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 -- ---- the rules ----
 
 local RAFT_TYPES = {
-  "raft/types.h",
-  "raft/entry.h",
-  "raft/configuration.h",
-  "raft/snapshot_meta.h",
-  "raft/identity.h",
+  "raft/types/types.h",
+  "raft/types/entry.h",
+  "raft/types/configuration.h",
+  "raft/types/snapshot_meta.h",
+  "raft/types/identity.h",
 }
 local BELOW = {
   "base",
@@ -31,12 +31,12 @@ local BELOW = {
 
 -- The public headers of server/. None of them shows struct server or a connection.
 local SERVER_AND_BELOW = {
-  "server/server.h",
-  "server/app_errors.h",
-  "server/auth.h",
-  "server/events.h",
-  "server/pending.h",
-  "server/http/exchange.h",
+  "node/server/server.h",
+  "node/server/app_errors.h",
+  "node/server/auth.h",
+  "node/server/events.h",
+  "node/server/pending.h",
+  "node/server/http/exchange.h",
   table.unpack(BELOW),
 }
 
@@ -45,38 +45,38 @@ local MAY_INCLUDE = {
   base = {},
   raft = { "base" },
   state = { "base" },
-  rows = { "state", "base", "raft/identity.h" },
+  rows = { "state", "base", "raft/types/identity.h" },
   protocol = {
     "base",
-    "secure/base64.h",
-    "secure/digests.h",
-    "secure/access.h",
-    "raft/provenance.h",
+    "replicated/codecs/base64.h",
+    "replicated/codecs/digests.h",
+    "replicated/request/access.h",
+    "raft/types/provenance.h",
     table.unpack(RAFT_TYPES),
   },
-  store = { "base", "rows", "protocol/request.h", table.unpack(RAFT_TYPES) },
-  net = { "secure", "base", "raft/identity.h" },
-  secure = { "base", "raft/provenance.h" },
+  store = { "base", "rows", "replicated/request/request.h", table.unpack(RAFT_TYPES) },
+  net = { "secure", "base", "raft/types/identity.h" },
+  secure = { "base", "raft/types/provenance.h" },
   script = {
     "rows",
     "state",
     "base",
-    "secure/digests.h",
-    "secure/crypto.h",
-    "secure/base64.h",
-    "secure/access.h",
-    "protocol/http/json.h",
-    "protocol/request.h",
-    "protocol/import.h",
-    "replica/machine.h",
+    "replicated/codecs/digests.h",
+    "node/secure/crypto.h",
+    "replicated/codecs/base64.h",
+    "replicated/request/access.h",
+    "replicated/codecs/json.h",
+    "replicated/request/request.h",
+    "replicated/request/import.h",
+    "replicated/replica/machine.h",
   },
   replica = {
     "state",
     "base",
     "rows",
-    "protocol/request.h",
-    "protocol/import.h",
-    "raft/provenance.h",
+    "replicated/request/request.h",
+    "replicated/request/import.h",
+    "raft/types/provenance.h",
     table.unpack(RAFT_TYPES),
   },
   host = {
@@ -85,9 +85,9 @@ local MAY_INCLUDE = {
     "raft",
     "state",
     "base",
-    "protocol/request.h",
-    "protocol/import.h",
-    "secure/access.h",
+    "replicated/request/request.h",
+    "replicated/request/import.h",
+    "replicated/request/access.h",
   },
   sim = {
     "host",
@@ -98,25 +98,29 @@ local MAY_INCLUDE = {
     "raft",
     "state",
     "base",
-    "protocol/request.h",
+    "replicated/request/request.h",
   },
   server = BELOW,
-  worker = { "server/app_errors.h", "server/operations.h", table.unpack(SERVER_AND_BELOW) },
-  node = { "worker/pool.h", table.unpack(SERVER_AND_BELOW) },
-  bindings = {
-    "sim",
-    "server/operations.h",
-    "worker/protocol.h",
+  worker = {
+    "node/server/app_errors.h",
+    "node/server/operations.h",
     table.unpack(SERVER_AND_BELOW),
   },
-  cli = { "node", "worker/pool.h", "bindings", "sim", table.unpack(BELOW) },
+  node = { "node/worker/pool.h", table.unpack(SERVER_AND_BELOW) },
+  bindings = {
+    "sim",
+    "node/server/operations.h",
+    "node/worker/protocol.h",
+    table.unpack(SERVER_AND_BELOW),
+  },
+  cli = { "node", "node/worker/pool.h", "bindings", "sim", table.unpack(BELOW) },
   ["main.c"] = { "cli", "base" },
   native = {
     "bindings",
     "sim",
-    "node/memory_limit.h",
-    "node/disk/log_thread.h",
-    "node/disk/snapshot_thread.h",
+    "node/process/memory_limit.h",
+    "node/process/disk/log_thread.h",
+    "node/process/disk/snapshot_thread.h",
     table.unpack(BELOW),
   },
 }
@@ -131,12 +135,12 @@ local LIBRARIES = {
   ["uv.h"] = { "net/", "node/", "server/", "worker/", "cli/" },
   ["msgpack.h"] = { "base/msgpack/write.c" },
   ["xxhash.h"] = { "base/hash.c" },
-  ["simdjson.h"] = { "protocol/http/json_tokens.cpp" },
-  ["mpfr.h"] = { "script/sandbox/math.c" },
-  ["curl/curl.h"] = { "worker/http_client.c" },
-  ["zlib.h"] = { "protocol/http/parser.c" },
-  ["http_parser.h"] = { "protocol/http/parser.c" },
-  ["llhttp.h"] = { "protocol/http/parser.c" },
+  ["simdjson.h"] = { "replicated/codecs/json_tokens.cpp" },
+  ["mpfr.h"] = { "replicated/vm/sandbox/math.c" },
+  ["curl/curl.h"] = { "node/worker/http_client.c" },
+  ["zlib.h"] = { "node/protocol/http/parser.c" },
+  ["http_parser.h"] = { "node/protocol/http/parser.c" },
+  ["llhttp.h"] = { "node/protocol/http/parser.c" },
 }
 local LIBRARY_FOLDERS = {
   ["openssl/"] = { "secure/" },
@@ -455,23 +459,30 @@ end)
 
 describe("the replicated code", function()
   local replicated
-  setup(function() replicated = linker.reach(BUILD, "src/replica src/script/fsm") end)
+  setup(
+    function() replicated = linker.reach(BUILD, "src/replicated/replica src/replicated/fsm") end
+  )
 
   it("neither includes nor links to any file of the host or of a node", function()
     local list = {}
     for _, path in ipairs(replicated) do
-      if begins_with_any(path, { "src/host/", "src/node/", "src/server/", "src/store/" }) then
+      if
+        begins_with_any(
+          path,
+          { "src/node/host/", "src/node/process/", "src/node/server/", "src/node/store/" }
+        )
+      then
         list[#list + 1] = path
       end
     end
     assert(#list == 0, report(list))
   end)
 
-  it("uses none of the local facilities of base in src/replica", function()
+  it("uses none of the local facilities of base in src/replicated/replica", function()
     local list = {}
     local LOCAL = { "src/base/log.c", "src/base/random.c", "src/base/shares.c" }
-    for _, one in ipairs(linker.references(BUILD, "src/replica src/base")) do
-      if one.from:find "^src/replica/" and contains(LOCAL, one.to) then
+    for _, one in ipairs(linker.references(BUILD, "src/replicated/replica src/base")) do
+      if one.from:find "^src/replicated/replica/" and contains(LOCAL, one.to) then
         list[#list + 1] = one.from .. " uses " .. one.symbol
       end
     end
@@ -524,7 +535,7 @@ describe("the objects of the whole program", function()
     for _, one in ipairs(references) do
       crosses_folders = crosses_folders or one.from == "main.c" and one.to:find "^cli/"
     end
-    assert(crosses_folders, "nm has not found the reference from main.c to src/cli")
+    assert(crosses_folders, "nm has not found the reference from main.c to src/tools/cli")
     local cycle = order.largest_cycle(references)
     local message = "these %d files all use each other, directly or not:%s"
     assert(#cycle <= order.CYCLE_MAX, message:format(#cycle, report(cycle)))
@@ -568,45 +579,93 @@ describe("the checker itself", function()
     for _, row in ipairs {
       {
         "raft/raft.c",
-        '#include "store/store.h"',
-        "src/raft/raft.c:2: store/store.h: raft may not include store",
+        '#include "node/store/store.h"',
+        "src/raft/raft.c:2: node/store/store.h: raft may not include store",
       },
-      { "raft/raft.c", '#include "host/host.h"', "raft may not include host" },
-      { "base/msgpack/write.c", '#include "raft/types.h"', "base may not include raft" },
-      { "protocol/wire/wire.c", '#include "raft/raft.h"', "protocol may not include raft" },
-      { "store/store.c", '  #  include "raft/raft.h"', "store may not include raft" },
-      { "store/store.c", '#include "protocol/wire/wire.h"', "store may not include protocol" },
-      { "host/host.c", '#include "script/fsm/fsm.h"', "host may not include script" },
-      { "script/fsm/fsm.c", '#include "raft/types.h"', "script may not include raft" },
-      { "protocol/http/json.c", '#include "secure/tls.h"', "protocol may not include secure" },
-      { "sim/sim.c", '#include "protocol/wire/wire.h"', "sim may not include protocol" },
-      { "node/node.c", '#include "sim/sim.h"', "node may not include sim" },
-      { "node/node.c", '#include "server/internal.h"', "node may not include server" },
-      { "server/rpc.c", '#include "node/internal.h"', "server may not include node" },
-      { "server/rpc.c", '#include "worker/pool.h"', "server may not include worker" },
-      { "worker/pool.c", '#include "node/node.h"', "worker may not include node" },
-      { "bindings/x.c", '#include "node/disk/log_thread.h"', "bindings may not include node" },
-      { "bindings/x.c", '#include "native/mutants.h"', "bindings may not include native" },
-      { "native/x.c", '#include "node/node.h"', "native may not include node" },
-      { "main.c", '#include "node/node.h"', "main.c may not include node" },
-      { "host/core/core.c", '#include "host/entries/entries.h"', "later in the order" },
+      { "raft/raft.c", '#include "node/host/host.h"', "raft may not include host" },
+      { "base/msgpack/write.c", '#include "raft/types/types.h"', "base may not include raft" },
       {
-        "host/sql/tables.c",
-        '#include "host/members/internal.h"',
+        "node/protocol/wire/wire.c",
+        '#include "raft/raft.h"',
+        "protocol may not include raft",
+      },
+      { "node/store/store.c", '  #  include "raft/raft.h"', "store may not include raft" },
+      {
+        "node/store/store.c",
+        '#include "node/protocol/wire/wire.h"',
+        "store may not include protocol",
+      },
+      { "node/host/host.c", '#include "replicated/fsm/fsm.h"', "host may not include script" },
+      {
+        "replicated/fsm/fsm.c",
+        '#include "raft/types/types.h"',
+        "script may not include raft",
+      },
+      {
+        "replicated/codecs/json.c",
+        '#include "node/secure/tls.h"',
+        "protocol may not include secure",
+      },
+      {
+        "tools/sim/sim.c",
+        '#include "node/protocol/wire/wire.h"',
+        "sim may not include protocol",
+      },
+      { "node/process/node.c", '#include "tools/sim/sim.h"', "node may not include sim" },
+      {
+        "node/process/node.c",
+        '#include "node/server/internal.h"',
+        "node may not include server",
+      },
+      {
+        "node/server/rpc.c",
+        '#include "node/process/internal.h"',
+        "server may not include node",
+      },
+      { "node/server/rpc.c", '#include "node/worker/pool.h"', "server may not include worker" },
+      { "node/worker/pool.c", '#include "node/process/node.h"', "worker may not include node" },
+      {
+        "bindings/x.c",
+        '#include "node/process/disk/log_thread.h"',
+        "bindings may not include node",
+      },
+      { "bindings/x.c", '#include "native/mutants.h"', "bindings may not include native" },
+      { "native/x.c", '#include "node/process/node.h"', "native may not include node" },
+      { "main.c", '#include "node/process/node.h"', "main.c may not include node" },
+      {
+        "node/host/core/core.c",
+        '#include "node/host/entries/entries.h"',
+        "later in the order",
+      },
+      {
+        "node/host/sql/tables.c",
+        '#include "node/host/members/internal.h"',
         "the state of another topic",
       },
-      { "host/sql/tables.c", '#include "host/internal.h"', "the state of another topic" },
       {
-        "replica/sessions/idempotency.c",
-        '#include "host/core/core.h"',
+        "node/host/sql/tables.c",
+        '#include "node/host/internal.h"',
+        "the state of another topic",
+      },
+      {
+        "replicated/replica/sessions/idempotency.c",
+        '#include "node/host/core/core.h"',
         "replica may not include host",
       },
-      { "host/entries/apply.c", '#include "host/snapshot/snapshot.h"', "later in the order" },
-      { "host/host.h", '#include "host/core/core.h"', "later in the order" },
-      { "script/fsm/calls/call.c", '#include "script/fsm/sql/sql.h"', "later in the order" },
       {
-        "script/fsm/sql/reads.c",
-        '#include "script/fsm/handles/internal.h"',
+        "node/host/entries/apply.c",
+        '#include "node/host/snapshot/snapshot.h"',
+        "later in the order",
+      },
+      { "node/host/host.h", '#include "node/host/core/core.h"', "later in the order" },
+      {
+        "replicated/fsm/calls/call.c",
+        '#include "replicated/fsm/sql/sql.h"',
+        "later in the order",
+      },
+      {
+        "replicated/fsm/sql/reads.c",
+        '#include "replicated/fsm/handles/internal.h"',
         "the state of another topic",
       },
       { "base/msgpack/write.c", '#include "mp.h"', "does not name its folder" },
@@ -622,16 +681,16 @@ describe("the checker itself", function()
 
   it("objects to libraries in the wrong file, and to unknown libraries", function()
     for _, row in ipairs {
-      { "host/host.c", "#include <sqlite3.h>" },
-      { "node/node.c", "#include <lua.h>" },
-      { "store/store.c", "#include <uv.h>" },
-      { "protocol/request.c", "#include <msgpack.h>" },
-      { "protocol/request.c", "#include <msgpack/pack.h>" },
-      { "raft/entry.c", "#include <xxhash.h>" },
-      { "protocol/http/parser.c", "#include <simdjson.h>" },
-      { "protocol/http/json.c", "#include <http_parser.h>" },
-      { "node/node.c", "#include <openssl/ssl.h>" },
-      { "sim/world/world.c", "#include <sqlite3.h>" },
+      { "node/host/host.c", "#include <sqlite3.h>" },
+      { "node/process/node.c", "#include <lua.h>" },
+      { "node/store/store.c", "#include <uv.h>" },
+      { "replicated/request/request.c", "#include <msgpack.h>" },
+      { "replicated/request/request.c", "#include <msgpack/pack.h>" },
+      { "raft/types/entry.c", "#include <xxhash.h>" },
+      { "node/protocol/http/parser.c", "#include <simdjson.h>" },
+      { "replicated/codecs/json.c", "#include <http_parser.h>" },
+      { "node/process/node.c", "#include <openssl/ssl.h>" },
+      { "tools/sim/world/world.c", "#include <sqlite3.h>" },
     } do
       assert.matches(
         "may only be included by",
@@ -652,24 +711,29 @@ describe("the checker itself", function()
       1,
       true
     )
-    assert.matches("host does no I/O", objects_to("host/host.c", "#include <time.h>"), 1, true)
+    assert.matches(
+      "host does no I/O",
+      objects_to("node/host/host.c", "#include <time.h>"),
+      1,
+      true
+    )
   end)
 
   it("does not object to what is allowed", function()
     for _, row in ipairs {
       { "raft/raft.c", '#include "base/error.h"' },
-      { "raft/raft.c", '#include "raft/types.h"' },
-      { "protocol/wire/wire.c", '#include "raft/entry.h"' },
-      { "store/store.c", "#include <sqlite3.h>" },
+      { "raft/raft.c", '#include "raft/types/types.h"' },
+      { "node/protocol/wire/wire.c", '#include "raft/types/entry.h"' },
+      { "node/store/store.c", "#include <sqlite3.h>" },
       { "base/hash.c", "#include <xxhash.h>" },
       { "base/log.c", "#include <time.h>" },
-      { "bindings/tty.c", "#include <lua.h>" },
-      { "bindings/x.c", '#include "sim/sim.h"' },
-      { "native/x.c", '#include "node/disk/log_thread.h"' },
+      { "tools/bindings/tty.c", "#include <lua.h>" },
+      { "bindings/x.c", '#include "tools/sim/sim.h"' },
+      { "native/x.c", '#include "node/process/disk/log_thread.h"' },
       { "raft/raft.c", "#include <string.h>" },
-      { "raft/raft.c", '// "store/store.h"' },
-      { "main.c", '#include "cli/cli.h"' },
-      { "host/host.c", '#include "host/core/core.h"' },
+      { "raft/raft.c", '// "node/store/store.h"' },
+      { "main.c", '#include "tools/cli/cli.h"' },
+      { "node/host/host.c", '#include "node/host/core/core.h"' },
     } do
       assert.is_nil(objects_to(row[1], row[2]))
     end
@@ -690,24 +754,24 @@ describe("the checker itself", function()
 
   it("finds the upward references and the largest cycle among the host's files", function()
     local references = {
-      { from = "host/host.c", to = "host/members/a.c", symbol = "a" },
+      { from = "node/host/host.c", to = "host/members/a.c", symbol = "a" },
       { from = "host/members/a.c", to = "host/entries/b.c", symbol = "b" },
       { from = "host/entries/b.c", to = "host/entries/c.c", symbol = "c" },
       { from = "host/entries/c.c", to = "host/members/a.c", symbol = "a" },
-      { from = "host/entries/c.c", to = "host/event.c", symbol = "s" },
-      { from = "host/requests/d.c", to = "host/host.c", symbol = "h" },
-      { from = "host/host.c", to = "host/requests/d.c", symbol = "d" },
+      { from = "host/entries/c.c", to = "node/host/event.c", symbol = "s" },
+      { from = "host/requests/d.c", to = "node/host/host.c", symbol = "h" },
+      { from = "node/host/host.c", to = "host/requests/d.c", symbol = "d" },
     }
     assert.same({
       "host/entries/c.c uses a of host/members/a.c",
-      "host/requests/d.c uses h of host/host.c",
+      "host/requests/d.c uses h of node/host/host.c",
     }, order.upward(references))
     assert.same(
       { "host/entries/b.c", "host/entries/c.c", "host/members/a.c" },
       order.largest_cycle(references)
     )
     assert.error_matches(
-      function() order.objection("host/attic/x.c", "host/core/core.c") end,
+      function() order.objection("host/attic/x.c", "node/host/core/core.c") end,
       "the order of topics does not have"
     )
   end)

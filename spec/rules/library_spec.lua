@@ -1,5 +1,5 @@
 -- Checks the layout that lua/moonclave/README.md describes, and that the guide and the examples
--- teach only the public names of src/script/names.c.
+-- teach only the public names of src/replicated/vm/names.c.
 local fsm = require "moonclave.fsmcore"
 local shell = require "support.shell"
 
@@ -110,7 +110,8 @@ describe("the Lua library", function()
   it("lets no other code require or recognise the files of a shipped module", function()
     local wrong = {}
     for _, path in ipairs(find "lua/moonclave src -name '*.lua' -o -name '*.c' -o -name '*.js'") do
-      local is_exempt = path:find "^lua/moonclave/modules/" or path == "src/script/names.c"
+      local is_exempt = path:find "^lua/moonclave/modules/"
+        or path == "src/replicated/vm/names.c"
       local comment = path:find "%.lua$" and "%-%-[^\n]*" or "/%*.-%*/"
       local code = is_exempt and "" or shell.read(path):gsub(comment, "")
       for name in code:gmatch "[\"'/]moonclave[./]([%w_./]+)" do

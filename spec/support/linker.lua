@@ -1,5 +1,5 @@
 -- What the linker sees: the symbols that the objects of src take from each other. A file is named
--- by the path of its source, such as "src/replica/app.c".
+-- by the path of its source, such as "src/replicated/replica/app.c".
 local shell = require "support.shell"
 
 local linker = {}

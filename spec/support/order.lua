@@ -1,5 +1,6 @@
--- The order of the subfolders of src/host and of src/script/fsm, and the references that the linker
--- sees between C files. A file is named by its path below src, such as "host/entries/apply.c".
+-- The order of the subfolders of src/node/host and of src/replicated/fsm, and the references that
+-- the linker sees between C files. A file is named by its path below src, such as
+-- "node/host/entries/apply.c".
 local linker = require "support.linker"
 
 local order = {}
@@ -11,12 +12,12 @@ order.CYCLE_MAX = 12
 -- come before them. `cycle_max` is a stricter limit than CYCLE_MAX.
 order.FOLDERS = {
   {
-    path = "host/",
+    path = "node/host/",
     contract = { ["host.h"] = true, ["event.h"] = true, ["event.c"] = true },
     topics = { "core", "sql", "entries", "snapshot", "members", "requests" },
   },
   {
-    path = "script/fsm/",
+    path = "replicated/fsm/",
     contract = { ["fsm.h"] = true, ["extension.h"] = true },
     topics = { "core", "handles", "calls", "sql", "features" },
     cycle_max = 10,

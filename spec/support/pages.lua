@@ -1,4 +1,5 @@
--- Changes the pages of a file of SQL tables. src/store/sql/checksums.c describes their format.
+-- Changes the pages of a file of SQL tables. src/node/tables/integrity/checksums.c describes their
+-- format.
 local archive = require "moonclave.archive"
 local cluster = require "support.cluster"
 

@@ -43,9 +43,9 @@ end
 
 function M.mend_api(c, name) assert(os.remove(c.folder .. "/broken-" .. name)) end
 
--- Restarts the leader as if a command had crashed it twice (src/node/disk/crash_marker.c). It is
--- the only running node with that command, so it must win the election. Returns its name and the
--- name of the sound node once it has won. The third node stays down.
+-- Restarts the leader as if a command had crashed it twice (src/node/process/disk/crash_marker.c).
+-- It is the only running node with that command, so it must win the election. Returns its name and
+-- the name of the sound node once it has won. The third node stays down.
 function M.elect_halted(c)
   local halted = c:leader()
   local sound, down = table.unpack(c:others(halted))

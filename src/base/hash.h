@@ -1,5 +1,5 @@
 /* Fast hashes: XXH3 with 64 bits. They detect accidental damage, but not forgery. For input that an
- * attacker may choose, use secure/digests.h. */
+ * attacker may choose, use replicated/codecs/digests.h. */
 #ifndef MOONCLAVE_BASE_HASH_H
 #define MOONCLAVE_BASE_HASH_H
 

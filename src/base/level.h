@@ -1,6 +1,6 @@
 /*
  * Compatibility levels. A cluster's level is replicated, and decides the behaviour and the formats
- * of all its nodes, whatever their releases are (host/entries/level.c).
+ * of all its nodes, whatever their releases are (node/host/entries/level.c).
  *
  * A program runs at most two consecutive levels. Code that differs between them compares
  * `settings.level` (base/settings/settings.h) with the constant of the level that made the change.

@@ -41,7 +41,7 @@ void log_set_role(const char *role, uint64_t term);
 void log_write_event(const char *type, const char *data, size_t size);
 
 /* Overwrites each secret and token in the text with asterisks, after its prefix
- * (secure/secret.h). */
+ * (node/secure/secret.h). */
 void log_redact(char *text);
 
 struct log_dropped {

@@ -12,7 +12,7 @@
  * tasks, and the holders of the cluster's secret, which is everybody if there is none.
  *
  * Any release may tune this rule. Sessions and idempotency keys are replicated, so they have their
- * own copy, which may not change (replica/sessions/shares.h).
+ * own copy, which may not change (replicated/replica/sessions/shares.h).
  */
 #ifndef MOONCLAVE_BASE_SHARES_H
 #define MOONCLAVE_BASE_SHARES_H

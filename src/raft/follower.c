@@ -22,7 +22,7 @@
  *   an entry.
  */
 #include "raft/core.h"
-#include "raft/entry.h"
+#include "raft/types/entry.h"
 
 #include <assert.h>
 

@@ -18,7 +18,7 @@
 #ifndef MOONCLAVE_RAFT_GATE_H
 #define MOONCLAVE_RAFT_GATE_H
 
-#include "raft/types.h"
+#include "raft/types/types.h"
 
 struct raft;
 

@@ -21,7 +21,7 @@
  *   committed, the snapshot contradicts it, and the node stops.
  */
 #include "raft/core.h"
-#include "raft/snapshot_meta.h"
+#include "raft/types/snapshot_meta.h"
 
 #include "base/memory.h"
 

@@ -26,7 +26,7 @@
  * - A leader that has not heard from a quorum for an election timeout steps down (Ongaro §6.2).
  */
 #include "raft/core.h"
-#include "raft/entry.h"
+#include "raft/types/entry.h"
 
 #include "base/memory.h"
 

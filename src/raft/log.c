@@ -5,8 +5,8 @@
 #include "raft/log.h"
 
 #include "base/memory.h"
-#include "raft/configuration.h"
-#include "raft/entry.h"
+#include "raft/types/configuration.h"
+#include "raft/types/entry.h"
 
 #include <assert.h>
 #include <string.h>

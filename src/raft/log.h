@@ -20,7 +20,7 @@
 #define MOONCLAVE_RAFT_LOG_H
 
 #include "base/error.h"
-#include "raft/types.h"
+#include "raft/types/types.h"
 
 struct raft_log_configuration {
     raft_index index;

@@ -24,8 +24,8 @@
 #define MOONCLAVE_RAFT_RAFT_H
 
 #include "base/error.h"
-#include "raft/configuration.h"
-#include "raft/types.h"
+#include "raft/types/configuration.h"
+#include "raft/types/types.h"
 
 struct raft; /* one server's core */
 

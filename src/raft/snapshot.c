@@ -17,7 +17,7 @@
  * A disk that is short of space cannot afford these exceptions (raft_settings.keeps_nothing).
  */
 #include "raft/core.h"
-#include "raft/snapshot_meta.h"
+#include "raft/types/snapshot_meta.h"
 
 #include "base/memory.h"
 

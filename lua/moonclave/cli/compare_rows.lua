@@ -2,8 +2,8 @@
 -- `moonclave repair doctor --rows`.
 --
 -- The members hash one range after the other, as they do in the background
--- (src/host/sql/compare_rows.h), but without pauses. A range that differs is halved until one row
--- is left. src/rows/range.h describes cursors and the result for a range.
+-- (src/node/host/sql/compare_rows.h), but without pauses. A range that differs is halved until one
+-- row is left. src/node/tables/control/range.h describes cursors and the result for a range.
 local fail = require "moonclave.base.errors".fail
 local printer = require "moonclave.base.printer"
 local sql = require "moonclave.cli.sql"

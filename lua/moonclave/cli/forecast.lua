@@ -55,7 +55,8 @@ local function plan_of(self, leader)
   return channel.unpack(answer)[1]
 end
 
--- Applies the member's pin and drain to its planned role, as src/host/members/policy_steps.c does.
+-- Applies the member's pin and drain to its planned role, as src/node/host/members/policy_steps.c
+-- does.
 local function wanted_role(member, plan)
   local votes = member.role == "voter"
   if plan then votes = collections.contains(plan.voters, member.id) end

@@ -1,6 +1,7 @@
--- A node's history: a base snapshot and the entries after it (src/node/disk/retention.h), fetched
--- from the node or read from a backup. It is encoded as HEAD, the snapshot's data, and the entries
--- (src/raft/entry.h). HEAD includes the read records of the entries (rows/records.lua).
+-- A node's history: a base snapshot and the entries after it (src/node/process/disk/retention.h),
+-- fetched from the node or read from a backup. It is encoded as HEAD, the snapshot's data, and the
+-- entries (src/raft/types/entry.h). HEAD includes the read records of the entries
+-- (rows/records.lua).
 --
 -- A history has `bytes`, `index` (of the base; 0: the empty state), `last`, the node's
 -- `state_hash` at `last`, the set `records`, and `later` for rows/replayer.lua.
@@ -111,7 +112,7 @@ function M:each()
 end
 
 -- Returns the base's index, meta and pieces. M:snapshot and M:entries work like those of a data
--- folder (src/bindings/folders.c).
+-- folder (src/tools/bindings/folders.c).
 function M:snapshot()
   if self.index == 0 then return 0 end
   return self.index, self.meta, { self.bytes:sub(self.base_at, self.log_at - 1) }

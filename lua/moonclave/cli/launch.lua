@@ -1,5 +1,5 @@
--- Starts a command in the Lua state that src/script/library.c has made for it. Returns the exit
--- status and a text.
+-- Starts a command in the Lua state that src/replicated/vm/library.c has made for it. Returns the
+-- exit status and a text.
 -- luacheck: globals arg
 local program, module, options, read, commit = ...
 

@@ -14,7 +14,7 @@ local SELECT_S = 65 -- a node ends a SELECT after a minute
 
 M.TABLE_COLUMNS = { "table", "key", "columns", "indexes" }
 
--- Returns a record with M.TABLE_COLUMNS for each table of a schema (src/rows/schema.h).
+-- Returns a record with M.TABLE_COLUMNS for each table of a schema (src/replicated/rows/schema.h).
 function M.describe(schema)
   local list = {}
   for name, declared in pairs(schema) do

@@ -38,8 +38,8 @@ local FINAL = {
 }
 
 -- Returns true if this rejection by the app means "try again". The cluster does not store such a
--- reply (src/protocol/request.h), so an earlier attempt may still be applied. The code "overloaded"
--- has the status 429 unless the error specifies another.
+-- reply (src/replicated/request/request.h), so an earlier attempt may still be applied. The code
+-- "overloaded" has the status 429 unless the error specifies another.
 local function means_retry(err)
   local status = math.type(err.status) == "integer" and err.status or 0
   if status < 400 or status > 599 then return err.code == "overloaded" end

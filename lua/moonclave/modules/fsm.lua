@@ -1,6 +1,6 @@
 -- The beginning of every app: `local fsm = require "moonclave.fsm" { version = 1 }`. This file runs
 -- in the state machine, and is deployed with the app. When fsm.lua has returned, the host calls
--- __assemble (src/script/fsm/load.c), which adds the commands, queries and tables of the app's
+-- __assemble (src/replicated/fsm/load.c), which adds the commands, queries and tables of the app's
 -- modules (guide/reference/modules.md) to its own. If the app has no modules, the host calls its
 -- migrate and rollback functions directly, and the state has only the app's own keys.
 -- luacheck: read globals debug.getinfo
@@ -296,7 +296,7 @@ local function migrate_app(app, mounts, state, from, ctx)
   end
 end
 
--- Returns the table `rollback` for src/script/fsm/upgrade.c, which calls its functions in the
+-- Returns the table `rollback` for src/replicated/fsm/upgrade.c, which calls its functions in the
 -- running app, before the next app takes the state.
 local function rollbacks_of(app, mounts)
   local steps = {}
@@ -573,8 +573,9 @@ local function failures_of(mounts)
   return all
 end
 
--- Returns the list for src/script/fsm/features/health.c: the name of each module that has a health
--- function, followed by that function. The host fills the first two places for the app itself.
+-- Returns the list for src/replicated/fsm/features/health.c: the name of each module that has a
+-- health function, followed by that function. The host fills the first two places for the app
+-- itself.
 local function health_of(mounts)
   local list = { false, false }
   for _, mount in ipairs(mounts) do
@@ -678,7 +679,8 @@ end
 
 local FEED_OPTIONS =
   { table = "string", columns = "string", where = "string", check = "function" }
--- The cursor is checked in LIMIT, which is evaluated even if no row matches (store/sql/expired.h).
+-- The cursor is checked in LIMIT, which is evaluated even if no row matches
+-- (node/tables/expired.h).
 local FEED_SELECT = 'SELECT _epoch() AS _epoch, _index, _number, %s FROM "%s" '
   .. "WHERE (_index, _number) > (:index, :number) AND (%s\n) ORDER BY _index, _number LIMIT "
   .. "coalesce(CASE WHEN :index > 0 AND :epoch NOT IN (-1, _epoch()) THEN _cursor_invalid() END, ("

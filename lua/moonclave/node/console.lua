@@ -1,5 +1,5 @@
 -- Evaluates one input of the REPL on a node, as a query in the app's sandbox
--- (src/script/fsm/features/console.c).
+-- (src/replicated/fsm/features/console.c).
 --
 -- The request is { text, saved?, status?, members? }. The last two are the results of status() and
 -- members(). A query leaves nothing behind on the node, so the REPL carries the globals from one

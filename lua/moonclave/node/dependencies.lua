@@ -1,6 +1,6 @@
 -- Finds the rows on which each SELECT depends, so that a live query can ignore other writes.
--- It runs while an app loads (script/fsm/sql/selects.c), but rejects no app, and nodes may differ
--- in its result. When in doubt, it lets a statement depend on all rows of a table.
+-- It runs while an app loads (replicated/fsm/sql/selects.c), but rejects no app, and nodes may
+-- differ in its result. When in doubt, it lets a statement depend on all rows of a table.
 local declaration = require "moonclave.sandbox.declaration"
 local filters = require "moonclave.node.filters"
 local tokens_of = require "moonclave.sandbox.sql_tokens"
@@ -121,8 +121,8 @@ local function watch_of(statement, tables)
   return has_columns and watch or nil
 end
 
----`sql` is the result of schema.declare. Returns select_query.watch (rows/select.h) by the name of
----each SELECT that has a watched column.
+---`sql` is the result of schema.declare. Returns select_query.watch (replicated/rows/select.h) by
+---the name of each SELECT that has a watched column.
 function M.find(sql)
   local found = setmetatable({}, OBJECT)
   for name, statement in pairs(sql.queries) do

@@ -1,11 +1,11 @@
 -- Lists background work that has failed. This is the query $failures, which runs in the app's
--- sandbox (src/script/fsm/features/failures.c). guide/reference/http.md describes its arguments and
--- its results. No log entry runs this file, so any release may change it.
+-- sandbox (src/replicated/fsm/features/failures.c). guide/reference/http.md describes its arguments
+-- and its results. No log entry runs this file, so any release may change it.
 --
 -- `work` is the table of ../sandbox/failures.lua, which finds the kinds of work and their ids. That
 -- file describes the next five arguments, but here `timers` and `fills` can only read. `share_of`
 -- returns the size of a value as a share of value_bytes_max. `builds` is from fsm_write_builds
--- (src/script/fsm/fsm.h).
+-- (src/replicated/fsm/fsm.h).
 -- luacheck: read globals moonclave
 local work, arguments, state, timers, modules, fills, share_of, builds = ...
 

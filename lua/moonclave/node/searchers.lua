@@ -1,5 +1,5 @@
 -- Lets `require` find this library inside the program, and other modules beside the program.
--- src/script/library.c runs this in the Lua states of commands and of api.lua.
+-- src/replicated/vm/library.c runs this in the Lua states of commands and of api.lua.
 --   folder      the folder of the program's executable, or nil if it is unknown
 --   search      the searcher for the library
 local folder, search = ...

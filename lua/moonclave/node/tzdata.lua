@@ -1,6 +1,7 @@
 -- Compiles the time zone database of this machine into the Lua source of the module
--- moonclave.timezones.data. src/script/bundle.c puts that source into the bundle of each app that
--- uses time zones, so all nodes, backups and replays have the rules of the machine that deployed.
+-- moonclave.timezones.data. src/replicated/vm/bundle.c puts that source into the bundle of each app
+-- that uses time zones, so all nodes, backups and replays have the rules of the machine that
+-- deployed.
 --
 -- The database is in the folder that TZDIR names, or in /usr/share/zoneinfo. Its file tzdata.zi
 -- lists the zones and their other names, and each zone is a TZif file (RFC 9636). The source
@@ -229,7 +230,7 @@ end
 ---Returns the zone (modules/timezones/rules.lua) for a source from M.zone or M.split.
 function M.evaluate(source) return assert(load("return " .. source, "=zone", "t", {}))() end
 
----The entry point for src/script/bundle.c.
+---The entry point for src/replicated/vm/bundle.c.
 function M.main() return 0, M.source() end
 
 return M

@@ -4,7 +4,7 @@ local declaration = require "moonclave.sandbox.declaration"
 
 local M = {}
 
-local NAME_MAX = 64 -- of a token, as in src/secure/access.h
+local NAME_MAX = 64 -- of a token, as in src/replicated/request/access.h
 local FORM = 'write it as { callers = { "billing", "agent-*" } }'
 
 ---The rank of each word. A word with a lower rank admits more callers.

@@ -1,6 +1,6 @@
 -- Computes the *stored* schema of a deploy: the tables that the new version declares, together with
 -- the dormant tables and columns. Like schema.lua, it runs on every node, so nothing here may
--- depend on the order of a table. src/rows/schema.h describes both forms.
+-- depend on the order of a table. src/replicated/rows/schema.h describes both forms.
 --
 -- A column becomes dormant by a rename, so a SELECT of the app cannot confuse it with another
 -- column, and the rules of renames bring it back when a version declares it again.
@@ -207,8 +207,8 @@ end
 
 -- `change` has the stored schema `old` with its unfinished `builds`, the new version's schema
 -- `declared`, and the deploy's `keep_data`, `drop_dormant`, `dropped_names` and
--- `is_rollback` (src/replica/machine.h). Returns the next stored schema, which reuses `declared`,
--- or raises an error.
+-- `is_rollback` (src/replicated/replica/machine.h). Returns the next stored schema, which reuses
+-- `declared`, or raises an error.
 function M.stored_schema(change)
   local fits, result = pcall(stored_schema, change)
   if fits then return result end

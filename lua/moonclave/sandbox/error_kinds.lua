@@ -1,7 +1,7 @@
 -- Sorts the errors of background work into their three kinds (guide/concepts/background-work.md).
--- The host asks what to do with a timer that has failed (src/script/fsm/calls/call.c), and a worker
--- asks whether to repeat a request. The shipped modules follow the same rules with their own code
--- (../modules/failures.lua), because they are deployed with the app.
+-- The host asks what to do with a timer that has failed (src/replicated/fsm/calls/call.c), and a
+-- worker asks whether to repeat a request. The shipped modules follow the same rules with their own
+-- code (../modules/failures.lua), because they are deployed with the app.
 local M = {}
 
 local CONSTRAINTS = { duplicate = true, has_children = true, missing_parent = true }

@@ -1,6 +1,6 @@
 -- Retries and dismisses background work that has failed. This runs in the app's sandbox, as a
--- command (src/script/fsm/features/failures.c). guide/reference/http.md describes the arguments and
--- the results. ../node/failures.lua lists the work, and uses this file to find it.
+-- command (src/replicated/fsm/features/failures.c). guide/reference/http.md describes the arguments
+-- and the results. ../node/failures.lua lists the work, and uses this file to find it.
 --
 -- A *kind* of work is "timer:" and the name of a command, "fill:" and TABLE.COLUMN, or the name of
 -- a module. `arguments` are those of the call. `timers` and `fills` have functions in C. `modules`

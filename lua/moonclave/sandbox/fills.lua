@@ -1,6 +1,6 @@
 -- Checks the options `fill`, `fill_from` and `computed` of columns, for schema.lua. The machine has
 -- replaced each `fill` and `computed` by a boolean, which says whether it was a function
--- (src/script/fsm/sql/fill_functions.c).
+-- (src/replicated/fsm/sql/fill_functions.c).
 local declaration = require "moonclave.sandbox.declaration"
 
 local fail = declaration.fail

@@ -1,5 +1,5 @@
 -- Checks the indexes, references and searched columns of an SQL table, for schema.lua.
--- src/rows/schema.h describes the results, and has the same limits.
+-- src/replicated/rows/schema.h describes the results, and has the same limits.
 local declaration = require "moonclave.sandbox.declaration"
 
 local fail, names_of = declaration.fail, declaration.names_of
@@ -177,7 +177,8 @@ local function alternatives_of(values)
 end
 
 -- Describes the contents of a named index, as in `(a, b) ignoring case where c = 1 or 2`. Two
--- indexes have the same text exactly if rows_match_index in src/rows/schema.h matches them.
+-- indexes have the same text exactly if rows_match_index in src/replicated/rows/schema.h matches
+-- them.
 function M.contents_of(index)
   local conditions = {}
   for i, name in ipairs(names_of(index.where) or {}) do
@@ -329,7 +330,8 @@ local function check_search_names(place, name, tables)
   end
 end
 
--- Raises an error if a schema uses a name that a search index needs (src/store/sql/search.h).
+-- Raises an error if a schema uses a name that a search index needs
+-- (src/node/tables/search/search.h).
 function M.check_searches(tables)
   for _, name in ipairs(names_of(tables)) do
     if tables[name].search then

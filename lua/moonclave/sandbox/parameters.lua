@@ -1,6 +1,6 @@
 -- Checks the parameters of the SELECTs in fsm.sql while an app loads. It runs in a Lua state of its
--- own on every node (script/fsm/sql/selects.c), and looks only at the text, so that no release of
--- SQLite decides whether an app loads.
+-- own on every node (replicated/fsm/sql/selects.c), and looks only at the text, so that no release
+-- of SQLite decides whether an app loads.
 --
 -- Parameters from a URL are always text. In `n + 1 = :n` text matches nothing, and in `n < :n` text
 -- that is not a number matches every row. A parameter therefore needs a declared type, unless it is

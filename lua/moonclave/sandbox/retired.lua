@@ -2,7 +2,7 @@
 -- schema of dormant.lua. Such a *retired* index stays until a later deploy no longer needs it.
 --
 -- A retired index is never unique, so it rejects no write by itself. If it was unique, it has
--- `was_unique`, and src/script/fsm/sql/rules.c finds duplicates of the new rule through it.
+-- `was_unique`, and src/replicated/fsm/sql/rules.c finds duplicates of the new rule through it.
 local declaration = require "moonclave.sandbox.declaration"
 local index_changes = require "moonclave.sandbox.index_changes"
 local indexes = require "moonclave.sandbox.indexes"

@@ -1,7 +1,7 @@
 -- Checks the declaration fsm.sql, and decides whether one schema may follow another. It runs in a
--- Lua state of its own on every node (script/fsm/sql/tables.c), so nothing here may depend on the
--- order of a table. `moonclave deploy` uses it too. src/rows/schema.h describes a schema, and
--- has the same limits.
+-- Lua state of its own on every node (replicated/fsm/sql/tables.c), so nothing here may depend on
+-- the order of a table. `moonclave deploy` uses it too. src/replicated/rows/schema.h describes a
+-- schema, and has the same limits.
 local declaration = require "moonclave.sandbox.declaration"
 local fills = require "moonclave.sandbox.fills"
 local index_changes = require "moonclave.sandbox.index_changes"
@@ -18,7 +18,7 @@ local TABLES_MAX, COLUMNS_MAX, FORMER_NAMES_MAX = 100, 200, 8
 local KEEP_MS_MAX = 1 << 52
 
 local RESERVED = { json_each = true, json_tree = true } -- a table would hide these functions
-local DORMANT_PREFIX = "_dormant_" -- as in src/rows/schema.h
+local DORMANT_PREFIX = "_dormant_" -- as in src/replicated/rows/schema.h
 local OBJECT = { __jsontype = "object" }
 
 M.COLUMNS_MAX, M.DORMANT_PREFIX = COLUMNS_MAX, DORMANT_PREFIX
@@ -227,7 +227,8 @@ function M.owners_of(items)
 end
 
 -- Maps the names of the tables or columns in `old` to those of their counterparts in `new`, by the
--- rule of rows_match_table in src/rows/schema.h. `what` precedes a name in a description.
+-- rule of rows_match_table in src/replicated/rows/schema.h. `what` precedes a name in a
+-- description.
 local function match(old, new, what, note)
   local old_owners, new_owners, targets, sources = M.owners_of(old), M.owners_of(new), {}, {}
   for name in pairs(old) do

@@ -1,6 +1,6 @@
--- Checks fsm.declare, and turns it into the rules that src/script/fsm/calls/arguments.c applies to
--- each call. It runs in a Lua state of its own while an app loads, on every node, so nothing here
--- may depend on the order of a table. A function in the declarations arrives as null.
+-- Checks fsm.declare, and turns it into the rules that src/replicated/fsm/calls/arguments.c applies
+-- to each call. It runs in a Lua state of its own while an app loads, on every node, so nothing
+-- here may depend on the order of a table. A function in the declarations arrives as null.
 local access = require "moonclave.sandbox.access"
 local declaration = require "moonclave.sandbox.declaration"
 local types = require "moonclave.sandbox.types"

@@ -121,7 +121,7 @@ local function choices_of(place, form, given)
 end
 
 -- Returns a copy of a default, in which the type decides whether an empty table is an object.
--- src/script/type_rules.c checks that the default has that type.
+-- src/replicated/vm/type_rules.c checks that the default has that type.
 local function default_of(place, value, form, depth)
   if type(value) == "userdata" or type(value) == "function" then
     fail(place, ".default must be plain data without null")
@@ -295,10 +295,10 @@ function M.arguments_of(entry)
   return fields and { type = "record", fields = fields, patch = entry.patch, text = "a record" }
 end
 
----Returns the rules for src/script/type_rules.c as a flat list, which begins with a rule for each
----of the `roots`. A root is { form, place, name }, and its other fields are copied to its rule. The
----rules for the fields of a record, or for the items of a list or a map, are the `count` rules
----after the index `first`. `takes` names those fields.
+---Returns the rules for src/replicated/vm/type_rules.c as a flat list, which begins with a rule for
+---each of the `roots`. A root is { form, place, name }, and its other fields are copied to its
+---rule. The rules for the fields of a record, or for the items of a list or a map, are the `count`
+---rules after the index `first`. `takes` names those fields.
 function M.rules(roots)
   local rules, forms = {}, {}
   local function add(form, rule)

@@ -8,7 +8,7 @@
 -- Deployed apps have their own copies of the runner, so the functions of this module must stay
 -- compatible (spec/rules/frozen_names_spec.lua).
 --
--- `native` has the functions of src/script/api/tasks.c. This chunk returns the module, and the
+-- `native` has the functions of src/node/script/api/tasks.c. This chunk returns the module, and the
 -- function that handles the messages of api_receive.
 local native = ...
 local sleep, now_ms = native.sleep, native.now_ms

@@ -1,4 +1,4 @@
--- Runs api.authenticate, validates its result, and builds the response that src/server/users.h
+-- Runs api.authenticate, validates its result, and builds the response that src/node/server/users.h
 -- describes.
 --
 -- The node caches the response for requests with equal credentials, but only api.authenticate knows

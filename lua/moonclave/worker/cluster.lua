@@ -1,9 +1,9 @@
--- Makes moonclave.cluster and moonclave.try from the functions of src/script/api/cluster.c.
+-- Makes moonclave.cluster and moonclave.try from the functions of src/node/script/api/cluster.c.
 -- lua/moonclave/kit/meta/cluster.lua documents the module.
 local native, error_type = ...
 local registry = debug.getregistry()
 
--- The C code finds these metatables by their names (src/script/api/internal.h).
+-- The C code finds these metatables by their names (src/node/script/api/internal.h).
 local function define(name, metatable)
   metatable.__name, registry[name] = name, metatable
   return metatable
@@ -71,7 +71,7 @@ local function is_rejection(err)
 end
 
 -- The rejections of a handler's commands that the cluster does not store, such as a limiter's 429.
--- src/script/api/retries.c adds them.
+-- src/node/script/api/retries.c adds them.
 local unstored = setmetatable({}, { __mode = "k" })
 registry["moonclave.unstored"] = unstored
 
@@ -94,7 +94,7 @@ local cluster = {
   http_status = native.http_status,
 }
 
--- `of_app` makes the statement obey an import's locks (src/script/fsm/sql/selects.c).
+-- `of_app` makes the statement obey an import's locks (src/replicated/fsm/sql/selects.c).
 function cluster.sql(statement, arguments, options, extra)
   surplus.check("cluster.sql", extra)
   if type(statement) ~= "string" then

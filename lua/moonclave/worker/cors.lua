@@ -1,5 +1,6 @@
--- Validates api.cors, and converts it for the node (src/server/http/cors.c). The result has the
--- fields `origins` (a set), `credentials`, `headers` and `expose`. The last two are header values.
+-- Validates api.cors, and converts it for the node (src/node/server/http/cors.c). The result has
+-- the fields `origins` (a set), `credentials`, `headers` and `expose`. The last two are header
+-- values.
 local function fail(format, ...) error("api.lua: api.cors" .. format:format(...), 0) end
 
 local FIELDS =

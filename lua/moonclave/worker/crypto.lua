@@ -1,5 +1,5 @@
 -- moonclave.crypto: lua/moonclave/kit/meta/crypto.lua documents it. `native` has the functions of
--- src/script/api/crypto.c.
+-- src/node/script/api/crypto.c.
 local native = ...
 local base64 = require "moonclave.base64"
 local fair_queue = require "moonclave.worker.fair_queue"

@@ -1,5 +1,5 @@
 -- moonclave.http: the HTTP client of handlers and tasks. lua/moonclave/kit/meta/http.lua documents
--- it. fetch(options) waits for src/worker/http_client.c. json(message) is request:json().
+-- it. fetch(options) waits for src/node/worker/http_client.c. json(message) is request:json().
 -- trace() returns the lines traceparent and tracestate of the request that is being handled.
 local fetch, json, error_type, trace = ...
 local forms = require "moonclave.worker.forms"

@@ -1,4 +1,4 @@
--- Runs attempts in isolated workers (src/worker/isolated.c), for attempts.lua. Each name of a
+-- Runs attempts in isolated workers (src/node/worker/isolated.c), for attempts.lua. Each name of a
 -- function has its own group of processes, so different actions never harm each other.
 --
 -- The attempts of one action share one process, which is cheapest, until there is a reason not to:

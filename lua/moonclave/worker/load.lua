@@ -1,5 +1,5 @@
 -- Runs api.lua, validates the table that it returns, and registers its routes with the node
--- (src/script/api/vm.c). The arguments of this chunk are:
+-- (src/node/script/api/vm.c). The arguments of this chunk are:
 --   distance(a, b)                    returns the number of characters that differ
 --   add("routes", pattern, handler)   adds a route
 --   add_tasks                         from tasks.lua
@@ -21,7 +21,7 @@ local operations = require "moonclave.worker.routes.operations"
 local retries = require "moonclave.worker.retries"
 local with_checks = require "moonclave.worker.routes.checks"
 local SEGMENTS_MAX = 16
-local TOKEN_HEADER_BYTES_MAX = 64 -- as in src/script/api/routes.c
+local TOKEN_HEADER_BYTES_MAX = 64 -- as in src/node/script/api/routes.c
 
 local function fail(format, ...) error(format:format(...), 0) end
 
@@ -119,7 +119,7 @@ local function keyed_of(api, commands)
 end
 
 -- Wraps a handler so that it rejects requests without an Idempotency-Key. The node makes the same
--- check for commands that a client calls by name (src/server/http/routes.c).
+-- check for commands that a client calls by name (src/node/server/http/routes.c).
 local function requiring_key(handler)
   return function(request)
     if (request.headers["idempotency-key"] or "") ~= "" then return handler(request) end
@@ -205,7 +205,7 @@ end
 
 -- ---- access control ----
 
--- Returns the access control part of the report for the node (src/script/api/routes.c).
+-- Returns the access control part of the report for the node (src/node/script/api/routes.c).
 local function access_report(app, routes, names, owners)
   local api = {
     access = declarations.access(app.access or {}, routes, owners),

@@ -1,6 +1,6 @@
 -- Sets up the Lua environment for api.lua. The node runs this file in each new Lua state, before
--- the app. `native` has the functions of src/script/api, and WAIT is the value that they yield.
--- Returns a function that loads the app, and a function that runs the callbacks of luv.
+-- the app. `native` has the functions of src/node/script/api, and WAIT is the value that they
+-- yield. Returns a function that loads the app, and a function that runs the callbacks of luv.
 -- luacheck: globals os.exit os.setlocale coroutine.create coroutine.resume coroutine.wrap
 -- luacheck: globals moonclave null sleep print log key unkey
 local native, WAIT = ...
@@ -8,7 +8,7 @@ local resume_handler, limit_time, library =
   native.resume_handler, native.limit_time, native.library
 local registry, loaded = debug.getregistry(), package.loaded
 
--- The C code finds these by their names (src/script/api/internal.h).
+-- The C code finds these by their names (src/node/script/api/internal.h).
 local awaiting_callback = setmetatable({}, { __mode = "k" })
 registry["moonclave.awaiting_callback"] = awaiting_callback
 
@@ -154,7 +154,8 @@ end
 
 local searchers, compile = package.searchers, load
 
--- The last two searchers find C modules. src/script/api/modules.c explains why they are wrapped.
+-- The last two searchers find C modules. src/node/script/api/modules.c explains why they are
+-- wrapped.
 for i = #searchers - 1, #searchers do
   local search = searchers[i]
   searchers[i] = function(name)

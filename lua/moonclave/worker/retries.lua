@@ -1,8 +1,9 @@
--- The parts of retried handlers that are written in Lua. src/script/api/retries.c has the rules.
+-- The parts of retried handlers that are written in Lua. src/node/script/api/retries.c has the
+-- rules.
 local native = ...
 
-local PATHS_MAX = 16 -- as in src/script/api/retries.c
-local KEY_CHECK = "$key" -- as in src/replica/sessions/sessions.h
+local PATHS_MAX = 16 -- as in src/node/script/api/retries.c
+local KEY_CHECK = "$key" -- as in src/replicated/replica/sessions/sessions.h
 local NOT_A_LIST = "may_differ is a list of at most "
   .. PATHS_MAX
   .. ' names or paths of arguments, as in { "hash", "user.token" }'

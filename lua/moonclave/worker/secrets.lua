@@ -1,6 +1,6 @@
--- Implements api.secrets and moonclave.secret. The node reads the values (src/server/operations.c),
--- and this worker caches them. report("secret/NAME") returns the value, or false if the node has
--- none. It raises an error if the code does not run on a node.
+-- Implements api.secrets and moonclave.secret. The node reads the values
+-- (src/node/server/operations.c), and this worker caches them. report("secret/NAME") returns the
+-- value, or false if the node has none. It raises an error if the code does not run on a node.
 local report = ...
 local M = {}
 

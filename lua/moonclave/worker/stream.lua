@@ -1,7 +1,8 @@
--- Responds with a stream when a handler returns a function as its body (src/script/api/request.c).
--- `live_queries` holds the name and the arguments of each iterator from cluster.live. The node runs
--- such a query itself, so its stream uses no resources of the worker. Any other function writes
--- server-sent events, or raw bytes if it comes from moonclave.raw_stream.
+-- Responds with a stream when a handler returns a function as its body
+-- (src/node/script/api/request.c). `live_queries` holds the name and the arguments of each iterator
+-- from cluster.live. The node runs such a query itself, so its stream uses no resources of the
+-- worker. Any other function writes server-sent events, or raw bytes if it comes from
+-- moonclave.raw_stream.
 -- luacheck: globals moonclave
 local native, live_queries = ...
 local json = require "moonclave.json"

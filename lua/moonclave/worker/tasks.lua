@@ -1,6 +1,6 @@
 -- Implements api.tasks: starts each task again after an error. The node decides when tasks
--- run (src/worker/tasks.c). add("tasks", title, run) registers run(term), which is called in its
--- own coroutine. report(rows) sets `tasks` in the node's status.
+-- run (src/node/worker/tasks.c). add("tasks", title, run) registers run(term), which is called in
+-- its own coroutine. report(rows) sets `tasks` in the node's status.
 -- luacheck: read globals sleep
 local add, report = ...
 local log = debug.getregistry()["moonclave.log"]

@@ -8,7 +8,7 @@ local COLUMN = "%s %.1f/%.1f/%d/%.1f"
 local JUDGED_S_MIN = 3600 -- In a shorter run, the logs and the kept keys are still filling up.
 local GROWTH_MAX = 1.1 -- of the last third's median over the middle third's
 
-local SEGMENT_BYTES = 16 << 20 -- JOURNAL_SEGMENT_BYTES in src/store/journal/journal.h
+local SEGMENT_BYTES = 16 << 20 -- JOURNAL_SEGMENT_BYTES in src/node/store/journal/journal.h
 local WARM_UP_WRITES_MAX = 20000
 
 local OTHERS = "other nodes"

@@ -1,6 +1,6 @@
 /* Reads texts from standard input, each after its size as a uint32_t. For each it prints a line
  * with a tab after the result of each function: "=" and the msgpack in hexadecimal, or an error. */
-#include "protocol/http/json.h"
+#include "replicated/codecs/json.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,6 +1,6 @@
 """Does what reader.c does, with Python's JSON parser, but prints nothing in place of an error.
 
-The rules that go beyond JSON are those in src/protocol/http/json.h.
+The rules that go beyond JSON are those in src/replicated/codecs/json.h.
 """
 import base64
 import decimal

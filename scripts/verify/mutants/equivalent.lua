@@ -22,169 +22,169 @@ local ELECTED = "a leader's term and leader change only after it has stepped dow
 
 return {
   -- ---- host ----
-  ["host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] = "where there is no address no port is read",
-  ["host/snapshot/compare_states.c has_tallied_hash remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/snapshot/compare_states.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
-  ["host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] = "the core rejects a proposal in any other role",
-  ["host/snapshot/difference.c descend bound: order <= 0"] = EQUAL,
-  ["host/snapshot/snapshot.c compact_last bound: index > trailing"] = EQUAL,
-  ["host/snapshot/snapshot.c compact_last bound: from > up_to + 1"] = EQUAL,
-  ["host/entries/read_ahead.c keep never: ahead->first > ahead->capacity / 2"] = MEMORY,
-  ["host/entries/read_ahead.c read_ahead_release never: ahead->count == 0"] = MEMORY,
-  ["host/entries/apply.c answer_index never: host->waiters.lists[WAITER_PROPOSED].count == 0"] = SPEED,
-  ["host/entries/read_ahead.c read_ahead_next bound: ahead->bytes < READ_AHEAD_BYTES / 2"] = "the next piece is asked for one entry sooner or later, "
+  ["node/host/core/core.c address_valid remove: raft_address_split(address, name, &port)"] = "where there is no address no port is read",
+  ["node/host/snapshot/compare_states.c has_tallied_hash remove: member != NULL"] = "every server of the configuration is a member",
+  ["node/host/snapshot/compare_states.c has_answered remove: member != NULL"] = "every server of the configuration is a member",
+  ["node/host/members/contacts.c contact_prove_lead remove: host->role != RAFT_LEADER"] = "the core rejects a proposal in any other role",
+  ["node/host/snapshot/difference.c descend bound: order <= 0"] = EQUAL,
+  ["node/host/snapshot/snapshot.c compact_last bound: index > trailing"] = EQUAL,
+  ["node/host/snapshot/snapshot.c compact_last bound: from > up_to + 1"] = EQUAL,
+  ["node/host/entries/read_ahead.c keep never: ahead->first > ahead->capacity / 2"] = MEMORY,
+  ["node/host/entries/read_ahead.c read_ahead_release never: ahead->count == 0"] = MEMORY,
+  ["node/host/entries/apply.c answer_index never: host->waiters.lists[WAITER_PROPOSED].count == 0"] = SPEED,
+  ["node/host/entries/read_ahead.c read_ahead_next bound: ahead->bytes < READ_AHEAD_BYTES / 2"] = "the next piece is asked for one entry sooner or later, "
     .. "at exactly that many bytes",
-  ["replica/replica.c begin_entry remove: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
+  ["replicated/replica/replica.c begin_entry remove: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
     .. "the node before; "
     .. "this protects the table",
-  ["replica/replica.c begin_entry bound: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
+  ["replicated/replica/replica.c begin_entry bound: entry->type >= RAFT_ENTRY_TYPES"] = "entry.c and wire decode no such type: a newer program's entry ends "
     .. "the node before; "
     .. "this protects the table",
-  ["host/core/answer.c admin_request_read remove: mp_read_array(&reader, &count)"] = "what is no list has no two elements",
-  ["host/core/answer.c admin_request_read remove: mp_read_string(&reader, action)"] = "what is no text is the name of no action",
-  ["host/requests/forward.c remaining_ms bound: waiter->deadline_us > host->now_us"] = EQUAL,
-  ["host/requests/forward.c remaining_ms bound: left_ms > 0"] = "who is due has been told earlier in the turn, "
+  ["node/host/core/answer.c admin_request_read remove: mp_read_array(&reader, &count)"] = "what is no list has no two elements",
+  ["node/host/core/answer.c admin_request_read remove: mp_read_string(&reader, action)"] = "what is no text is the name of no action",
+  ["node/host/requests/forward.c remaining_ms bound: waiter->deadline_us > host->now_us"] = EQUAL,
+  ["node/host/requests/forward.c remaining_ms bound: left_ms > 0"] = "who is due has been told earlier in the turn, "
     .. "by the same reading of the clock: "
     .. "some time is left",
-  ["host/members/members.c members_set negate: server->role == RAFT_LEARNER"] = SPEED,
-  ["host/members/members.c members_remember bound: i <= durable->configuration_count"] = "the last one is the effective one, in which it looks for itself when "
+  ["node/host/members/members.c members_set negate: server->role == RAFT_LEARNER"] = SPEED,
+  ["node/host/members/members.c members_remember bound: i <= durable->configuration_count"] = "the last one is the effective one, in which it looks for itself when "
     .. "the core starts",
-  ["host/members/members.c members_remember never: raft_configuration_decode(bytes, &configuration, NULL) != ERROR_OK"] = "what cannot be read names nobody, and the core does "
+  ["node/host/members/members.c members_remember never: raft_configuration_decode(bytes, &configuration, NULL) != ERROR_OK"] = "what cannot be read names nobody, and the core does "
     .. "not start with it",
-  ["host/members/members.c check_own_removal remove: host_runs(host)"] = "an uninitialized node was no member; "
+  ["node/host/members/members.c check_own_removal remove: host_runs(host)"] = "an uninitialized node was no member; "
     .. "a node that stops or has ended "
     .. "need not stop again",
-  ["replica/restore.c restore_payload_decode never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)"] = "what is no list, or begins with no text, "
+  ["replicated/replica/restore.c restore_payload_decode never: !mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)"] = "what is no list, or begins with no text, "
     .. "has no step's name",
-  ["replica/restore.c restore_payload_decode remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
-  ["replica/restore.c restore_payload_decode remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
-  ["replica/restore.c apply_chunk bound: had < bytes.size"] = EQUAL,
-  ["replica/restore.c restore_drop never: replica->staged.id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
+  ["replicated/replica/restore.c restore_payload_decode remove: !mp_read_array(&reader, &count)"] = "what is no list has no two elements",
+  ["replicated/replica/restore.c restore_payload_decode remove: !mp_read_string(&reader, &name)"] = "what is no text is no step's name",
+  ["replicated/replica/restore.c apply_chunk bound: had < bytes.size"] = EQUAL,
+  ["replicated/replica/restore.c restore_drop never: replica->staged.id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
     .. "and there is nothing else to free",
-  ["replica/skips.c skips_add never: !skip_payload_decode(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
-  ["host/entries/skip.c skip_passed remove: crash->index == 0"] = "nothing is being applied: that it is over is said once more",
-  ["host/core/log_usage.c log_usage_note bound: usage->total_bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry "
+  ["replicated/replica/skips.c skips_add never: !skip_payload_decode(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
+  ["node/host/entries/skip.c skip_passed remove: crash->index == 0"] = "nothing is being applied: that it is over is said once more",
+  ["node/host/core/log_usage.c log_usage_note bound: usage->total_bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry "
     .. "sooner or later",
-  ["host/core/log_usage.c log_usage_keep_from bound: usage->total_bytes - sample->bytes >= host->settings.trailing_bytes"] = "about so many bytes: a mark more or less",
-  ["host/core/log_usage.c log_usage_keep_from bound: sample->index > 0"] = "a sample that is not there keeps from 1 on, as 0 does",
-  ["host/snapshot/snapshot.c write_slice bound: snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] = "a piece of exactly that size, or one slice longer",
-  ["replica/system.c add_setting bound: name.size < sizeof text"] = "no setting has a name of that length",
-  ["host/status.c write_member bound: status->last_index > match"] = EQUAL,
-  ["host/core/waiters.c before bound: a->wake_us < b->wake_us"] = "they differ here",
-  ["host/core/waiters.c before bound: a->arrival < b->arrival"] = "no two waiters arrive together; none meets itself",
+  ["node/host/core/log_usage.c log_usage_keep_from bound: usage->total_bytes - sample->bytes >= host->settings.trailing_bytes"] = "about so many bytes: a mark more or less",
+  ["node/host/core/log_usage.c log_usage_keep_from bound: sample->index > 0"] = "a sample that is not there keeps from 1 on, as 0 does",
+  ["node/host/snapshot/snapshot.c write_slice bound: snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES)"] = "a piece of exactly that size, or one slice longer",
+  ["replicated/replica/system.c add_setting bound: name.size < sizeof text"] = "no setting has a name of that length",
+  ["node/host/status.c write_member bound: status->last_index > match"] = EQUAL,
+  ["node/host/core/waiters.c before bound: a->wake_us < b->wake_us"] = "they differ here",
+  ["node/host/core/waiters.c before bound: a->arrival < b->arrival"] = "no two waiters arrive together; none meets itself",
 
-  ["host/requests/forward.c forward_or_suspend remove: !host_runs(host)"] = "an uninitialized node knows no leader, and a draining one has "
+  ["node/host/requests/forward.c forward_or_suspend remove: !host_runs(host)"] = "an uninitialized node knows no leader, and a draining one has "
     .. "answered everyone",
-  ["host/requests/forward.c forward_or_suspend remove: is_self(host, leader->id.text)"] = "who is its own leader leads: what comes to it does not come here",
+  ["node/host/requests/forward.c forward_or_suspend remove: is_self(host, leader->id.text)"] = "who is its own leader leads: what comes to it does not come here",
 
-  ["host/host.c host_iterate remove: !host->dead"] = "one turn more, which a dead host ends at once",
-  ["host/host.c receive remove: is_self(host, message->to.text)"] = "the core asks the same",
-  ["host/core/core.c host_fatal never: host->dead"] = "a dead host ignores all calls, "
+  ["node/host/host.c host_iterate remove: !host->dead"] = "one turn more, which a dead host ends at once",
+  ["node/host/host.c receive remove: is_self(host, message->to.text)"] = "the core asks the same",
+  ["node/host/core/core.c host_fatal never: host->dead"] = "a dead host ignores all calls, "
     .. "and its loops end",
-  ["host/host.c update_ready remove: host_runs(host)"] = "host_ready asks whether it stops or is dead; "
+  ["node/host/host.c update_ready remove: host_runs(host)"] = "host_ready asks whether it stops or is dead; "
     .. "an uninitialized one has no leader",
-  ["host/host.c update_ready remove: host->stop.stage == STOP_NONE"] = "host_ready asks the same",
-  ["host/host.c update_ready remove: able"] = "until it is able, what was noted is "
+  ["node/host/host.c update_ready remove: host->stop.stage == STOP_NONE"] = "host_ready asks the same",
+  ["node/host/host.c update_ready remove: able"] = "until it is able, what was noted is "
     .. "noted anew each time",
-  ["host/members/policy_view.c peer_status bound: i < status->peer_count"] = "the slot after the last peer never has the wanted id: "
+  ["node/host/members/policy_view.c peer_status bound: i < status->peer_count"] = "the slot after the last peer never has the wanted id: "
     .. "all servers but the leader are peers",
-  ["host/members/policy_view.c write_server bound: last > match"] = EQUAL,
-  ["host/entries/propose.c propose_poll remove: host_runs(host)"] = "a proposal cannot end the node",
-  ["host/entries/propose.c propose_commands never: host->dead"] = "a proposal cannot end the node",
-  ["host/requests/reads.c round_find remove: round != NULL"] = "every context that the core answers is in a round",
-  ["host/status.c write_member remove: now_us >= peer->contact_us"] = "the clock does not go back (host.h)",
-  ["host/core/answer.c answer_error remove: message == NULL"] = "nobody gives a text of its own with a script's error",
-  ["replica/system.c app_string never: app == NULL"] = "nobody asks before there is one",
-  ['replica/system.c init_payload_decode remove: !mp_map_get(bytes, "settings", &settings)'] = "what is not there is empty, and no map",
-  ["host/effects.c on_role negate: host->role == RAFT_LEADER"] = LOG_ONLY,
-  ["host/core/waiters.c heap_up remove: before(waiter, waiters->heap[(index - 1) / 2])"] = "a waiter that is added or moved sinks to its position right after",
-  ["host/effects.c on_role negate: !raft_id_equal(&host->leader, &effect->role.leader) || host->term != effect->role.term"] = LOG_ONLY,
-  ["host/effects.c effects_carry_out remove: !host->dead"] = "no effect ends the node while it is carried out",
-  ["host/effects.c on_role remove: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
-  ["host/effects.c on_role remove: host->term != effect->role.term"] = LOG_ONLY,
-  ["host/core/waiters.c waiter_index_add never: index->count == index->slot_count"] = "chains grow instead of the table",
-  ["host/core/waiters.c waiter_index_find remove: fits"] = "a log index and a forward id, which begins at "
+  ["node/host/members/policy_view.c write_server bound: last > match"] = EQUAL,
+  ["node/host/entries/propose.c propose_poll remove: host_runs(host)"] = "a proposal cannot end the node",
+  ["node/host/entries/propose.c propose_commands never: host->dead"] = "a proposal cannot end the node",
+  ["node/host/requests/reads.c round_find remove: round != NULL"] = "every context that the core answers is in a round",
+  ["node/host/status.c write_member remove: now_us >= peer->contact_us"] = "the clock does not go back (host.h)",
+  ["node/host/core/answer.c answer_error remove: message == NULL"] = "nobody gives a text of its own with a script's error",
+  ["replicated/replica/system.c app_string never: app == NULL"] = "nobody asks before there is one",
+  ['replicated/replica/system.c init_payload_decode remove: !mp_map_get(bytes, "settings", &settings)'] = "what is not there is empty, and no map",
+  ["node/host/effects.c on_role negate: host->role == RAFT_LEADER"] = LOG_ONLY,
+  ["node/host/core/waiters.c heap_up remove: before(waiter, waiters->heap[(index - 1) / 2])"] = "a waiter that is added or moved sinks to its position right after",
+  ["node/host/effects.c on_role negate: !raft_id_equal(&host->leader, &effect->role.leader) || host->term != effect->role.term"] = LOG_ONLY,
+  ["node/host/effects.c effects_carry_out remove: !host->dead"] = "no effect ends the node while it is carried out",
+  ["node/host/effects.c on_role remove: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
+  ["node/host/effects.c on_role remove: host->term != effect->role.term"] = LOG_ONLY,
+  ["node/host/core/waiters.c waiter_index_add never: index->count == index->slot_count"] = "chains grow instead of the table",
+  ["node/host/core/waiters.c waiter_index_find remove: fits"] = "a log index and a forward id, which begins at "
     .. "random in 64 bits, "
     .. "would have to be one number",
 
-  ["host/entries/propose.c propose_poll never: !host_runs(host)"] = "who does not run leads nobody, or has rejected all commands",
-  ["host/entries/propose.c gather remove: before > 0"] = "the core rejects it then, "
+  ["node/host/entries/propose.c propose_poll never: !host_runs(host)"] = "who does not run leads nobody, or has rejected all commands",
+  ["node/host/entries/propose.c gather remove: before > 0"] = "the core rejects it then, "
     .. "and the answer is the same",
-  ["host/effects.c on_role invert: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
-  ["host/effects.c on_role invert: host->term != effect->role.term"] = LOG_ONLY,
-  ["host/core/waiters.c heap_remove never: last == waiter"] = "the last one is not before its parent, "
+  ["node/host/effects.c on_role invert: !raft_id_equal(&host->leader, &effect->role.leader)"] = LOG_ONLY,
+  ["node/host/effects.c on_role invert: host->term != effect->role.term"] = LOG_ONLY,
+  ["node/host/core/waiters.c heap_remove never: last == waiter"] = "the last one is not before its parent, "
     .. "and has no children",
 
-  ["host/members/contacts.c contact_heard never: host->roster->contact_count == 0"] = SPEED,
-  ["host/members/bootstrap.c bootstrap_wakes_us remove: !raft_id_none(&bootstrap->target)"] = "until a member is known that can be asked, there is no time to ask at",
-  ["host/entries/propose.c batch_rejected remove: code == ERROR_NOT_LEADER"] = CHECKED,
-  ["host/entries/propose.c batch_rejected invert: code == ERROR_NOT_LEADER"] = CHECKED,
-  ["host/entries/propose.c batch_rejected remove: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
-  ["host/entries/propose.c batch_rejected invert: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
-  ["host/entries/propose.c batch_rejected remove: temporary"] = "a leader with a full disk leads no more: "
+  ["node/host/members/contacts.c contact_heard never: host->roster->contact_count == 0"] = SPEED,
+  ["node/host/members/bootstrap.c bootstrap_wakes_us remove: !raft_id_none(&bootstrap->target)"] = "until a member is known that can be asked, there is no time to ask at",
+  ["node/host/entries/propose.c batch_rejected remove: code == ERROR_NOT_LEADER"] = CHECKED,
+  ["node/host/entries/propose.c batch_rejected invert: code == ERROR_NOT_LEADER"] = CHECKED,
+  ["node/host/entries/propose.c batch_rejected remove: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
+  ["node/host/entries/propose.c batch_rejected invert: code == ERROR_DISK_FULL"] = "a leader with a full disk leads no more",
+  ["node/host/entries/propose.c batch_rejected remove: temporary"] = "a leader with a full disk leads no more: "
     .. "the code is OVERLOADED",
-  ["host/entries/propose.c batch_rejected remove: may_ask_again(host, waiter)"] = "who may not be asked again was suspended earlier in this turn",
-  ["host/requests/reads.c ask remove: !host_runs(host)"] = "queries gather with one who runs; "
+  ["node/host/entries/propose.c batch_rejected remove: may_ask_again(host, waiter)"] = "who may not be asked again was suspended earlier in this turn",
+  ["node/host/requests/reads.c ask remove: !host_runs(host)"] = "queries gather with one who runs; "
     .. "one that stops has told them",
-  ["replica/sessions/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
-  ["replica/sessions/sessions.c admit_in_session bound: highest > window"] = "nothing is kept up to 0",
-  ["replica/sessions/sessions.c keep_in_session bound: session->highest > settings->session_window"] = "nothing is kept up to 0",
-  ["replica/sessions/sessions.c renew_session bound: acknowledged > session->floor"] = EQUAL,
-  ["replica/sessions/sessions.c touch never: session->active_ms == sessions->clock_ms"] = MOMENT,
-  ["replica/sessions/sessions.c raise_floor bound: floor <= session->floor"] = "nothing is kept up to the floor",
-  ["replica/sessions/saved.c read_session remove: reply.type != STATE_STRING"] = "what is no string has no bytes here",
-  ["host/requests/submit.c route remove: waiter->kind == REQUEST_ADMIN"] = "who has forwarded it looks at the code, "
+  ["replicated/replica/sessions/sessions.c sessions_advance bound: clock_ms > sessions->clock_ms"] = EQUAL,
+  ["replicated/replica/sessions/sessions.c admit_in_session bound: highest > window"] = "nothing is kept up to 0",
+  ["replicated/replica/sessions/sessions.c keep_in_session bound: session->highest > settings->session_window"] = "nothing is kept up to 0",
+  ["replicated/replica/sessions/sessions.c renew_session bound: acknowledged > session->floor"] = EQUAL,
+  ["replicated/replica/sessions/sessions.c touch never: session->active_ms == sessions->clock_ms"] = MOMENT,
+  ["replicated/replica/sessions/sessions.c raise_floor bound: floor <= session->floor"] = "nothing is kept up to the floor",
+  ["replicated/replica/sessions/saved.c read_session remove: reply.type != STATE_STRING"] = "what is no string has no bytes here",
+  ["node/host/requests/submit.c route remove: waiter->kind == REQUEST_ADMIN"] = "who has forwarded it looks at the code, "
     .. "and knows the leader's address",
-  ["host/requests/submit.c route remove: host_runs(host)"] = "an uninitialized node knows no leader, "
+  ["node/host/requests/submit.c route remove: host_runs(host)"] = "an uninitialized node knows no leader, "
     .. "and a stopping one has "
     .. "rejected it above",
 
-  ["host/entries/config.c read_change remove: map"] = "behind a name that cannot be read "
+  ["node/host/entries/config.c read_change remove: map"] = "behind a name that cannot be read "
     .. "nothing is added, "
     .. "and the answer is the same",
-  ["host/entries/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
-  ["host/core/monitor.c monitor_write_ended bound: took_us > monitor->disk.longest_us"] = EQUAL,
-  ["host/status.c elapsed_us bound: now_us > since_us"] = EQUAL,
+  ["node/host/entries/config.c add_pair bound: name.size < sizeof key"] = "either way it is cut to what fits",
+  ["node/host/core/monitor.c monitor_write_ended bound: took_us > monitor->disk.longest_us"] = EQUAL,
+  ["node/host/status.c elapsed_us bound: now_us > since_us"] = EQUAL,
 
-  ["host/entries/wall_clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
-  ["host/entries/wall_clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
-  ["host/entries/wall_clocks.c wall_clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
-  ['host/entries/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] = "a name that was not read is empty, which is not valid",
-  ["host/members/loss.c loss_check remove: index == 0"] = SPEED,
-  ["host/members/addresses.c addresses_poll remove: !roster->addresses_differ"] = SPEED,
-  ["host/members/members.c candidate_info remove: raft_id_equal(&candidate->id, &member->id)"] = "two servers would have to draw the same incarnation",
-  ["host/entries/clock.c passed_us bound: clock->correction_us < 0"] = EQUAL,
-  ["host/entries/clock.c clock_correct bound: behind_us > 0"] = EQUAL,
-  ["host/entries/clock.c clock_correct bound: behind_us > 0 (2)"] = EQUAL,
-  ["host/entries/clock.c clock_correct bound: ahead_us > 0"] = EQUAL,
-  ["host/entries/deploy.c entry_at remove: index < previous->index"] = "the difference wraps around, beyond any count",
-  ["host/effects.c on_role remove: !was_leader"] = ELECTED,
-  ["host/requests/reads.c leave_unreachable remove: !round->answered"] = "an unanswered round has index 0",
-  ["host/requests/submit.c route bound: full_until_us(host) < waiter->wake_us"] = EQUAL,
-  ["host/members/labels.c labels_apply remove: mp_read(&reader, &item)"] = WHOLE,
-  ["host/members/members.c cluster_recovered_from remove: first_configuration.size == 0"] = SPEED,
-  ["host/members/members.c cluster_recovered_from remove: " .. "raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
-  ["host/members/policy.c admission_of remove: free == NULL"] = "any free slot will do",
-  ["host/entries/read_ahead.c keep bound: ahead->first > ahead->capacity / 2"] = MEMORY,
-  ["replica/replica.c begin_entry remove: entry_rows[entry->type] == NULL"] = "every type has a row",
-  ["host/entries/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_run calls it only on a leader",
-  ["host/entries/apply.c apply_or_defer bound: apply->reported >= host->committed"] = SPEED,
-  ["replica/snapshot.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
-  ["host/core/log_usage.c log_usage_keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
-  ["replica/system.c system_feed remove: code != ERROR_OK"] = "after an error the tree is not whole, "
+  ["node/host/entries/wall_clocks.c right_us bound: time_us < clock->min_us"] = EQUAL,
+  ["node/host/entries/wall_clocks.c read_clock bound: ahead_us > clock->ahead_us"] = EQUAL,
+  ["node/host/entries/wall_clocks.c wall_clocks_on_result remove: host->role != RAFT_LEADER"] = AFRESH,
+  ['node/host/entries/config.c revoke_propose remove: !mp_get_string(arguments, "name", &change.revoked)'] = "a name that was not read is empty, which is not valid",
+  ["node/host/members/loss.c loss_check remove: index == 0"] = SPEED,
+  ["node/host/members/addresses.c addresses_poll remove: !roster->addresses_differ"] = SPEED,
+  ["node/host/members/members.c candidate_info remove: raft_id_equal(&candidate->id, &member->id)"] = "two servers would have to draw the same incarnation",
+  ["node/host/entries/clock.c passed_us bound: clock->correction_us < 0"] = EQUAL,
+  ["node/host/entries/clock.c clock_correct bound: behind_us > 0"] = EQUAL,
+  ["node/host/entries/clock.c clock_correct bound: behind_us > 0 (2)"] = EQUAL,
+  ["node/host/entries/clock.c clock_correct bound: ahead_us > 0"] = EQUAL,
+  ["node/host/entries/deploy.c entry_at remove: index < previous->index"] = "the difference wraps around, beyond any count",
+  ["node/host/effects.c on_role remove: !was_leader"] = ELECTED,
+  ["node/host/requests/reads.c leave_unreachable remove: !round->answered"] = "an unanswered round has index 0",
+  ["node/host/requests/submit.c route bound: full_until_us(host) < waiter->wake_us"] = EQUAL,
+  ["node/host/members/labels.c labels_apply remove: mp_read(&reader, &item)"] = WHOLE,
+  ["node/host/members/members.c cluster_recovered_from remove: first_configuration.size == 0"] = SPEED,
+  ["node/host/members/members.c cluster_recovered_from remove: " .. "raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
+  ["node/host/members/policy.c admission_of remove: free == NULL"] = "any free slot will do",
+  ["node/host/entries/read_ahead.c keep bound: ahead->first > ahead->capacity / 2"] = MEMORY,
+  ["replicated/replica/replica.c begin_entry remove: entry_rows[entry->type] == NULL"] = "every type has a row",
+  ["node/host/entries/propose.c propose_for remove: code == ERROR_NOT_LEADER"] = "admin_run calls it only on a leader",
+  ["node/host/entries/apply.c apply_or_defer bound: apply->reported >= host->committed"] = SPEED,
+  ["replicated/replica/snapshot.c feed_tree remove: code != ERROR_OK"] = "after an error the tree is still there",
+  ["node/host/core/log_usage.c log_usage_keep_from remove: sample->index > 0"] = "an unused sample keeps from 1 on, as 0 does",
+  ["replicated/replica/system.c system_feed remove: code != ERROR_OK"] = "after an error the tree is not whole, "
     .. "or state_restore_finish "
     .. "returns the same error",
-  ["host/members/members.c cluster_recovered_from never: " .. "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
-  ["host/entries/propose.c propose_for never: host->dead"] = "a proposal cannot end the node",
-  ["host/snapshot/snapshot.c snapshot_abandon never: snapshots->stage == SNAPSHOT_NONE"] = SPEED,
-  ["replica/replica.c begin_entry never: entry->type >= RAFT_ENTRY_TYPES || entry_rows[entry->type] == NULL"] = "every type that is decoded has a row",
+  ["node/host/members/members.c cluster_recovered_from never: " .. "first_configuration.size == 0 || raft_configuration_decode(first_configuration, &first, NULL) != ERROR_OK"] = "a configuration that was not read has no servers",
+  ["node/host/entries/propose.c propose_for never: host->dead"] = "a proposal cannot end the node",
+  ["node/host/snapshot/snapshot.c snapshot_abandon never: snapshots->stage == SNAPSHOT_NONE"] = SPEED,
+  ["replicated/replica/replica.c begin_entry never: entry->type >= RAFT_ENTRY_TYPES || entry_rows[entry->type] == NULL"] = "every type that is decoded has a row",
 
   -- ---- raft ----
-  ["raft/configuration.c raft_quorum_index bound: capacity > VOTERS_ON_STACK"] = MEMORY,
-  ["raft/configuration.c insert bound: values[count - 1] < value"] = EQUAL,
-  ["raft/configuration.c raft_quorum_index bound: old_voters > 0"] = "without old voters it is the largest value",
-  ["raft/configuration.c raft_quorum_index remove: old_voters > 0"] = "without old voters it is the largest value",
-  ["raft/configuration.c parse_address remove: raft_address_split(text, host, port)"] = "a port that was not read is 0",
+  ["raft/types/configuration.c raft_quorum_index bound: capacity > VOTERS_ON_STACK"] = MEMORY,
+  ["raft/types/configuration.c insert bound: values[count - 1] < value"] = EQUAL,
+  ["raft/types/configuration.c raft_quorum_index bound: old_voters > 0"] = "without old voters it is the largest value",
+  ["raft/types/configuration.c raft_quorum_index remove: old_voters > 0"] = "without old voters it is the largest value",
+  ["raft/types/configuration.c parse_address remove: raft_address_split(text, host, port)"] = "a port that was not read is 0",
   ["raft/log.c raft_log_slice bound: last - first + 1 < until_wrap"] = EQUAL,
   ["raft/reads.c raft_advance_reads bound: reads->asked.count > 0"] = "where nothing is asked nothing is answered",
   ["raft/raft.c on_receive bound: (size_t)message->type >= sizeof rows / sizeof *rows"] = "wire decodes no such type; this protects the table",
@@ -213,12 +213,12 @@ return {
     .. "its prev_index is below next",
   ["raft/leader.c raft_receive_append_result never: raft->role != RAFT_LEADER"] = AFRESH,
   ["raft/leader.c raft_unreachable remove: raft->role != RAFT_LEADER"] = AFRESH,
-  ["raft/configuration.c raft_configuration_copy never: to == from"] = CALLERS,
-  ["raft/configuration.c read_configuration never: !mp_read_map(reader, &count)"] = "its version was found in it: it is a map",
-  ["raft/configuration.c read_configuration never: !mp_skip(reader, NULL)"] = "its version was read before",
-  ["raft/configuration.c read_addresses remove: mp_read_array(reader, &fields)"] = "what is no list has no three fields",
-  ["raft/configuration.c read_id remove: !mp_read_string(reader, &text)"] = "no string is no id, as an empty one",
-  ["raft/configuration.c read_text remove: text.size"] = "of no bytes none is zero",
+  ["raft/types/configuration.c raft_configuration_copy never: to == from"] = CALLERS,
+  ["raft/types/configuration.c read_configuration never: !mp_read_map(reader, &count)"] = "its version was found in it: it is a map",
+  ["raft/types/configuration.c read_configuration never: !mp_skip(reader, NULL)"] = "its version was read before",
+  ["raft/types/configuration.c read_addresses remove: mp_read_array(reader, &fields)"] = "what is no list has no three fields",
+  ["raft/types/configuration.c read_id remove: !mp_read_string(reader, &text)"] = "no string is no id, as an empty one",
+  ["raft/types/configuration.c read_text remove: text.size"] = "of no bytes none is zero",
   ["raft/leader.c reader_of remove: token == 0"] = "a read has a token: they count from 1",
   ["raft/election.c ask_for_votes bound: i < raft->peers.count"] = SPARE,
   ["raft/leader.c forget_progress bound: i < raft->peers.count"] = SPARE,
@@ -227,7 +227,7 @@ return {
   ["raft/install.c reader_of bound: i < raft->peers.count"] = SPARE,
   ["raft/follower.c raft_ack_durable bound: following->verified > raft->gate.durable.index"] = "what becomes durable next has been appended since, and an answer is due for that",
   ["raft/follower.c skip_known never: entry->index > raft->log.last_index"] = "no term is known there: it differs, and is not committed",
-  ["raft/configuration.c raft_address_split never: !colon"] = "a host that ends at nothing is empty",
+  ["raft/types/configuration.c raft_address_split never: !colon"] = "a host that ends at nothing is empty",
   ["raft/log.c raft_log_trim bound: log->tail_count > 0"] = "an empty tail weighs nothing",
   ["raft/raft.c check_invariants never: i < raft->peers.count"] = "it is there for assertions",
   ["raft/leader.c sendable never: peer->progress == RAFT_PROBE"] = "a probe has nothing in flight: its window is open",
@@ -240,7 +240,7 @@ return {
     .. "it is known there too",
   ["raft/membership.c raft_catch_up_moved remove: catch_up->target == 0"] = "what a peer lacks begins a round in the same step: "
     .. "none moves up without one",
-  ["raft/configuration.c raft_configuration_insert bound: strcmp(configuration->servers[position].id.text, server->id.text) < 0"] = "nobody is inserted who is there",
+  ["raft/types/configuration.c raft_configuration_insert bound: strcmp(configuration->servers[position].id.text, server->id.text) < 0"] = "nobody is inserted who is there",
   ["raft/transfer.c raft_advance_transfer remove: !peer"] = HANDED,
   ["raft/transfer.c raft_advance_transfer remove: !raft_configuration_stays_voter(raft_effective(raft), &peer->id)"] = HANDED,
   ["raft/transfer.c best_of bound: i < raft->peers.count"] = SPARE,

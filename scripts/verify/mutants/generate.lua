@@ -39,7 +39,9 @@ end
 local function mutate_all(texts)
   local c, mutants = require "c", {}
   for _, path in
-    ipairs(lines_of "find src/raft src/replica src/host src/rows/file -name '*.[ch]' | sort")
+    ipairs(
+      lines_of "find src/raft src/replicated/replica src/node/host src/node/tables/control/file -name '*.[ch]' | sort"
+    )
   do
     local text, found = c.mutate(texts[path], path:sub(5), #mutants + 1)
     texts[path] = text

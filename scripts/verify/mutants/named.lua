@@ -1368,7 +1368,7 @@ return {
     killed_by = "keeps the leader's log for a follower that is briefly behind",
   },
 
-  -- Of src/store: only runs on the real one can tell.
+  -- Of src/node/store: only runs on the real one can tell.
   {
     "store_unsynced",
     "a commit is said to be durable before it is synced",

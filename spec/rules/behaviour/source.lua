@@ -7,7 +7,7 @@ local M = {}
 
 local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 -- The code in these folders is replicated, and so is everything that it links to or includes.
-local ROOTS = "src/replica src/script/fsm"
+local ROOTS = "src/replicated/replica src/replicated/fsm"
 local SANDBOX = "lua/moonclave/sandbox/"
 -- A script can catch errors that name the lines of these files.
 local HAS_LINES = { [SANDBOX .. "log.lua"] = true }

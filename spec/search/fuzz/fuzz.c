@@ -8,11 +8,11 @@
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "protocol/http/json.h"
-#include "node/internal.h"
-#include "raft/configuration.h"
-#include "protocol/wire/rpc.h"
-#include "protocol/wire/wire.h"
+#include "replicated/codecs/json.h"
+#include "node/process/internal.h"
+#include "raft/types/configuration.h"
+#include "node/protocol/wire/rpc.h"
+#include "node/protocol/wire/wire.h"
 
 #include <assert.h>
 #include <errno.h>

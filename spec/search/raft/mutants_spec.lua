@@ -13,7 +13,7 @@ local build = os.getenv "MOONCLAVE_MUTANTS_BUILD"
 local once = {
   {
     "stalled_disk_leads",
-    "host/core/monitor",
+    "node/host/core/monitor",
     "transfers leadership after an election timeout,",
   },
   {
@@ -21,43 +21,63 @@ local once = {
     "raft/transfer",
     "ignores that during a disk stall",
   },
-  { "retry_run_again", "replica/sessions", "runs a sequence once" },
-  { "floor_not_kept", "replica/sessions", "releases the replies" },
-  { "renewal_forgets", "replica/sessions", "releases the replies" },
+  { "retry_run_again", "replicated/replica/sessions", "runs a sequence once" },
+  { "floor_not_kept", "replicated/replica/sessions", "releases the replies" },
+  { "renewal_forgets", "replicated/replica/sessions", "releases the replies" },
   {
     "body_not_compared",
-    "replica/sessions",
+    "replicated/replica/sessions",
     "rejects a sequence that was used for another",
   },
-  { "session_outlives", "replica/sessions", "expires at the first entry" },
-  { "keys_by_clock", "replica/sessions", "survives a jump of the clock, which counts" },
-  { "rejection_for_all", "host/requests/retry", "has an unknown outcome if its session is" },
-  { "fence_ignored", "host/requests/retry", "is rejected after a stale leader has appended" },
-  { "fence_any_term", "host/requests/retry", "is rejected by a node that is the leader" },
+  { "session_outlives", "replicated/replica/sessions", "expires at the first entry" },
+  {
+    "keys_by_clock",
+    "replicated/replica/sessions",
+    "survives a jump of the clock, which counts",
+  },
+  {
+    "rejection_for_all",
+    "node/host/requests/retry",
+    "has an unknown outcome if its session is",
+  },
+  {
+    "fence_ignored",
+    "node/host/requests/retry",
+    "is rejected after a stale leader has appended",
+  },
+  { "fence_any_term", "node/host/requests/retry", "is rejected by a node that is the leader" },
   {
     "settings_not_passed_on",
-    "host/entries/settings",
+    "node/host/entries/settings",
     "change at the same index on every node,",
   },
   {
     "settings_not_kept",
-    "host/entries/settings",
+    "node/host/entries/settings",
     "survive a restart, both from the log and",
   },
   {
     "settings_checked_once",
-    "host/entries/settings",
+    "node/host/entries/settings",
     "reject the later of two changes that conflict,",
   },
-  { "clock_of_leader", "host/entries/clock", "ignores a new leader's clock if the clocks" },
-  { "clock_stands", "host/entries/clock", "advances at full speed when it is years" },
-  { "clock_jumps", "host/entries/clock", "follows a jump of the clocks only after" },
-  { "stamped_unheard", "host/entries/clock", "proposes no command until it has learned" },
-  { "store_unsealed", "store/journal", "is rejected, with file and offset, only" },
-  { "store_vote_unproven", "store/journal", "does not hide the loss of a vote" },
-  { "store_batch_unadopted", "store/journal", "syncs a batch that a killed process left" },
-  { "store_journal_uncut", "store/journal", "is shortened by a truncation, unless a full" },
-  { "store_map_kept", "store/journal", "is shortened by a truncation, unless a full" },
+  {
+    "clock_of_leader",
+    "node/host/entries/clock",
+    "ignores a new leader's clock if the clocks",
+  },
+  { "clock_stands", "node/host/entries/clock", "advances at full speed when it is years" },
+  { "clock_jumps", "node/host/entries/clock", "follows a jump of the clocks only after" },
+  { "stamped_unheard", "node/host/entries/clock", "proposes no command until it has learned" },
+  { "store_unsealed", "node/store/journal", "is rejected, with file and offset, only" },
+  { "store_vote_unproven", "node/store/journal", "does not hide the loss of a vote" },
+  { "store_batch_unadopted", "node/store/journal", "syncs a batch that a killed process left" },
+  {
+    "store_journal_uncut",
+    "node/store/journal",
+    "is shortened by a truncation, unless a full",
+  },
+  { "store_map_kept", "node/store/journal", "is shortened by a truncation, unless a full" },
 }
 
 local function unit_spec(name) return ("spec/unit/%s_spec.lua"):format(name) end
@@ -142,7 +162,7 @@ describe("a disabled check #deep #plain", function()
     "unsynced_snapshot is noticed at every call of the store's file system",
     function()
       assert_noticed(
-        unit_spec "store/snapshot",
+        unit_spec "node/store/snapshot",
         "compactions 29: survives a power cut",
         "unsynced_snapshot"
       )

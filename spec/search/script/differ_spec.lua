@@ -26,7 +26,11 @@ describe("random programs", function()
   -- A script cannot list a library, so it tries every name that the sandbox's source has in quotes.
   it("use every function of the sandbox", function()
     local names = {}
-    for name in output("find src/script -name '*.c' -exec cat {} +"):gmatch '"([%w_]+)"' do
+    for name in
+      output(
+        "find src/replicated/vm src/replicated/fsm src/node/script -name '*.c' -exec cat {} +"
+      ):gmatch '"([%w_]+)"'
+    do
       names[name] = true
     end
     names.expire, names.expires = nil, nil -- timers use nothing that depends on Lua's release

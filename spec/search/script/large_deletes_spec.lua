@@ -1,5 +1,6 @@
 -- Random reads after large range deletes and expiries, against the model of rows_model_spec.lua.
--- The tables of that spec are too small for the pages that src/rows/overlay/find.c skips.
+-- The tables of that spec are too small for the pages that src/replicated/rows/overlay/find.c
+-- skips.
 local depth = require "support.depth"
 local fsm = require "native.machine"
 local new_model = require "search.script.rows_model.model"

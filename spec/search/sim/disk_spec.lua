@@ -1,6 +1,6 @@
--- Seeds with the real store (src/store) under every node, on a disk that loses unsynced writes.
--- After each crash the store must hold every write that it has reported. The last cases check that
--- the seeds reach the faults of disks, clocks and memory.
+-- Seeds with the real store (src/node/store) under every node, on a disk that loses unsynced
+-- writes. After each crash the store must hold every write that it has reported. The last cases
+-- check that the seeds reach the faults of disks, clocks and memory.
 local depth = require "support.depth"
 local search = require "search.sim.search"
 local sim = require "support.sim"
@@ -72,7 +72,7 @@ describe("clusters on the real store", function()
   end)
 end)
 
--- Each is src/store with one check off; the seeds that the store survives must show it.
+-- Each is src/node/store with one check off; the seeds that the store survives must show it.
 describe("a broken store #deep #plain", function()
   local cpath = search.mutants_cpath()
   if not cpath then

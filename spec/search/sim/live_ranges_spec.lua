@@ -1,4 +1,5 @@
--- Live queries that read more keys than a read set holds (src/state/readers.h), against a model.
+-- Live queries that read more keys than a read set holds (src/replicated/state/readers.h), against
+-- a model.
 local depth = require "support.depth"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"

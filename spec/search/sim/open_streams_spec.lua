@@ -22,7 +22,7 @@ local QUERIES = names.of(model.QUERIES)
 local IS_PERSONAL = { mine = true, my_board = true }
 local VALUES = 3 -- the number of boards, lanes and tags, and of the cards in a lane
 -- These times are in virtual seconds.
-local KEEP_ALIVE_S = 15 -- COMMENT_MS in src/server/live.c
+local KEEP_ALIVE_S = 15 -- COMMENT_MS in src/node/server/live.c
 local PLAY_S = 9 -- No step of a seed begins later.
 local LATE_S = 2 -- A result that takes longer counts as lost.
 

@@ -1,4 +1,4 @@
--- Links with little bandwidth (src/sim/world/links.c), alone and under all other faults.
+-- Links with little bandwidth (src/tools/sim/world/links.c), alone and under all other faults.
 local core = require "moonclave.simcore"
 local depth = require "support.depth"
 local search = require "search.sim.search"

@@ -1,5 +1,5 @@
 -- A leader holds the replicated time instead of moving it by more than 30 days, until a simulated
--- operator confirms or corrects the clocks (src/sim/faults/time_hold.c).
+-- operator confirms or corrects the clocks (src/tools/sim/faults/time_hold.c).
 local search = require "search.sim.search"
 local sim = require "support.sim"
 

@@ -1,4 +1,4 @@
--- Live SELECTs that ignore the writes to other rows (src/rows/watch.h).
+-- Live SELECTs that ignore the writes to other rows (src/node/tables/control/watch.h).
 local depth = require "support.depth"
 local sim = require "moonclave.sim"
 

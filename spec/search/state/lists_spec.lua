@@ -1,5 +1,6 @@
--- Tests lists that lose and gain elements at both ends and in the middle (src/state/array.c). A
--- caller must not be able to observe the ring buffer, its holes, or which keys are stored in it.
+-- Tests lists that lose and gain elements at both ends and in the middle
+-- (src/replicated/state/array.c). A caller must not be able to observe the ring buffer, its holes,
+-- or which keys are stored in it.
 local depth = require "support.depth"
 local state = require "native.state"
 local model = require "support.state_model"

@@ -63,7 +63,8 @@ local function deploy_variant(c, scenario, name)
   return ask(c, "deploy", app.path, "--yes", "--force")
 end
 
--- Sends what `moonclave import` sends if it is interrupted after one batch (src/protocol/import.h).
+-- Sends what `moonclave import` sends if it is interrupted after one batch
+-- (src/replicated/request/import.h).
 local function begin_import(client, record, writes)
   local function submit(...) return client:rpc("state/import", { channel.pack { ... } }) end
   local header = { fence = 0, since = assert(client:status()).applied_index }

@@ -57,8 +57,8 @@ local function add_replay(lines, name, path, from)
   end
 end
 
--- Returns the first part of a backup (src/store/snapshot/backup.h). The SQL tables that follow it
--- are pages of SQLite, which differ between its releases.
+-- Returns the first part of a backup (src/node/store/snapshot/backup.h). The SQL tables that follow
+-- it are pages of SQLite, which differ between its releases.
 local function snapshot_in(backup)
   local block_size, meta_size = string.unpack("<I4I4", backup, 9)
   local size = assert(formats.meta_decode(backup:sub(49, 48 + meta_size))).size

@@ -3,9 +3,9 @@
  * functions, and the replies. Values are msgpack bytes. An error in a port is raised once the API
  * VM has returned.
  */
-#include "script/api/api.h"
+#include "node/script/api/api.h"
 
-#include "bindings/common/fields.h"
+#include "tools/bindings/common/fields.h"
 
 #define FIXTURE "native.apivm"
 

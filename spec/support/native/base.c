@@ -2,15 +2,15 @@
  * native.base: the base layer, for the specs: values, limits, tables of errors and settings,
  * bytes, hashes, numbers. Functions that can fail answer nil, the error's code and its text.
  */
-#include "host/event.h"
+#include "node/host/event.h"
 #include "base/duty_cycle.h"
 #include "base/hash.h"
 #include "base/histogram.h"
-#include "raft/identity.h"
+#include "raft/types/identity.h"
 #include "base/log.h"
 #include "base/memory.h"
 #include "base/random.h"
-#include "protocol/request.h"
+#include "replicated/request/request.h"
 #include "base/settings/settings.h"
 #include "native/values.h"
 

@@ -12,9 +12,9 @@
  *   processor_seconds(pid)     user and system time of a process, with all its threads
  */
 #include "base/random.h"
-#include "bindings/common/fields.h"
-#include "net/load.h"
-#include "secure/tls.h"
+#include "tools/bindings/common/fields.h"
+#include "node/net/load.h"
+#include "node/secure/tls.h"
 
 #include <arpa/inet.h>
 #include <stdio.h>

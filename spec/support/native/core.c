@@ -20,7 +20,7 @@
  * meta); chunk_read: token, bytes; chunk_written: token, offset; snapshot_installed,
  * snapshot_failed: token. A durable without `base` has a log that begins after its snapshot.
  */
-#include "bindings/common/fields.h"
+#include "tools/bindings/common/fields.h"
 #include "native/tables/core_status.h"
 #include "native/tables/entry.h"
 #include "native/tables/message.h"

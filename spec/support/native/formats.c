@@ -5,12 +5,12 @@
  * Encoders take a table and return bytes; decoders take bytes and return a table, or nil, the
  * error's code and its text.
  */
-#include "replica/system.h"
-#include "bindings/common/fields.h"
+#include "replicated/replica/system.h"
+#include "tools/bindings/common/fields.h"
 #include "native/tables/entry.h"
 #include "native/tables/snapshot.h"
-#include "raft/configuration.h"
-#include "raft/entry.h"
+#include "raft/types/configuration.h"
+#include "raft/types/entry.h"
 
 #include "base/memory.h"
 

@@ -6,19 +6,19 @@
  *            apply_slice_us=, settings={name=value}, ports={name=function},
  *            machine={name=function}}
  *
- * Ports get plain Lua values: messages and hellos travel as frames (protocol/wire/wire.h), entries
- * as their bytes (raft/entry.h). What a port or the machine raises is raised again by the call it
- * was in.
+ * Ports get plain Lua values: messages and hellos travel as frames (node/protocol/wire/wire.h),
+ * entries as their bytes (raft/types/entry.h). What a port or the machine raises is raised again by
+ * the call it was in.
  */
 #include "base/memory.h"
-#include "host/host.h"
-#include "host/snapshot/internal.h"
-#include "bindings/common/fields.h"
+#include "node/host/host.h"
+#include "node/host/snapshot/internal.h"
+#include "tools/bindings/common/fields.h"
 #include "native/values.h"
 #include "native/tables/host_measures.h"
 #include "native/host_world.h"
-#include "raft/entry.h"
-#include "protocol/wire/wire.h"
+#include "raft/types/entry.h"
+#include "node/protocol/wire/wire.h"
 
 #include <string.h>
 

@@ -4,9 +4,9 @@
  * unpacks them.
  */
 #include "base/uri.h"
-#include "protocol/http/http.h"
-#include "protocol/http/json.h"
-#include "bindings/common/fields.h"
+#include "node/protocol/http/http.h"
+#include "replicated/codecs/json.h"
+#include "tools/bindings/common/fields.h"
 
 #include <lualib.h>
 

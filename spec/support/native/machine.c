@@ -2,10 +2,10 @@
  * native.machine: moonclave.fsmcore and what only specs ask of a state machine. Its objects get
  * more methods.
  */
-#include "bindings/common/machine.h"
+#include "tools/bindings/common/machine.h"
 
-#include "script/bundle.h"
-#include "store/sql/tables.h"
+#include "replicated/vm/bundle.h"
+#include "node/tables/tables.h"
 
 /* check(bundle, config, settings): code, text */
 static int check(lua_State *L)

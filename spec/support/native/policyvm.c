@@ -1,13 +1,13 @@
 /*
- * native.policyvm: the policy VM (script/policy.h), for specs.
+ * native.policyvm: the policy VM (node/script/policy.h), for specs.
  *
  *   new([log]) -> vm; log(text) gets what the policy logs
  *   vm:load(bundle) -> true; or nil, code, text
  *   vm:decide(view) -> answer, both as bytes; or nil, code, text
  *   check(bundle) -> true; or nil, code, text
  */
-#include "bindings/common/fields.h"
-#include "script/policy.h"
+#include "tools/bindings/common/fields.h"
+#include "node/script/policy.h"
 
 #define VM_TYPE "native.policyvm"
 

@@ -5,7 +5,7 @@
  *                               path of the terminal.
  *   resize(fd, columns, rows)   Sets the size of the window, which sends SIGWINCH.
  */
-#include "bindings/common/fields.h"
+#include "tools/bindings/common/fields.h"
 
 #include <fcntl.h>
 #include <stdlib.h>

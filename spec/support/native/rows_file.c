@@ -1,16 +1,16 @@
 /*
- * native.rows_file: the state machine of rows/file.h, with the spec as its owner.
+ * native.rows_file: the state machine of node/tables/control/file.h, with the spec as its owner.
  *
  *   new() -> file
  *   file:step(owner, type, event) -> effects   `effects.jobs` is a list. A "report" event has a
  *                                              `job` from such a list, and the fields of its
- * report. file:status(owner) -> table                the answers to the questions of rows/file.h
- *   file:want(index);  file:sync(index) -> boolean
+ * report. file:status(owner) -> table                the answers to the questions of
+ * node/tables/control/file.h file:want(index);  file:sync(index) -> boolean
  *
  * Fields have the names that they have in C. A position is given as `index` and `hash`.
  */
-#include "bindings/common/fields.h"
-#include "rows/file.h"
+#include "tools/bindings/common/fields.h"
+#include "node/tables/control/file.h"
 
 #define FILE_TYPE "native.rows_file"
 

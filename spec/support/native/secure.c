@@ -1,5 +1,5 @@
 /*
- * native.secure: secrets, tokens and TLS over memory (src/secure), for the specs.
+ * native.secure: secrets, tokens and TLS over memory (src/node/secure), for the specs.
  *
  *   make() -> text;  read(path) -> secrets | nil, code, text
  *   secrets:token(identity) -> text;  secrets:accept(token) -> boolean, identity | false, where it
@@ -9,10 +9,10 @@
  *   tls:open(bytes) -> plain | nil, code, text;  tls:seal(plain) -> bytes;  tls:finish() -> bytes
  *   tls:ready(), tls:ended() -> boolean;  tls:identity() -> text
  */
-#include "secure/secret.h"
-#include "secure/tls.h"
+#include "node/secure/secret.h"
+#include "node/secure/tls.h"
 
-#include "bindings/common/fields.h"
+#include "tools/bindings/common/fields.h"
 
 #include <string.h>
 

@@ -17,9 +17,9 @@
  *   numbered keys sessions.body(action[, acknowledged]) -> the body of a SESSION request
  *   sessions.key(text[, nth]) -> session, sequence; or nil, code, text
  */
-#include "protocol/request.h"
-#include "replica/sessions/sessions.h"
-#include "bindings/common/fields.h"
+#include "replicated/request/request.h"
+#include "replicated/replica/sessions/sessions.h"
+#include "tools/bindings/common/fields.h"
 #include "native/sessions_bytes.h"
 
 #include <string.h>

@@ -6,7 +6,7 @@
 #define MOONCLAVE_NATIVE_SESSIONS_BYTES_H
 
 #include "base/msgpack/mp.h"
-#include "replica/sessions/sessions.h"
+#include "replicated/replica/sessions/sessions.h"
 #include "native/state_decode.h"
 
 static inline void sessions_encode(const struct sessions *sessions, struct buffer *out)

@@ -8,8 +8,8 @@
 #include "native/sim/extension.h"
 
 #include "base/memory.h"
-#include "bindings/common/fields.h"
-#include "raft/entry.h"
+#include "tools/bindings/common/fields.h"
+#include "raft/types/entry.h"
 
 #include <assert.h>
 

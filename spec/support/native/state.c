@@ -16,10 +16,10 @@
  *   table:slots()                   the capacity of its array
  *   process_us()                    processor time of this process
  */
-#include "bindings/common/fields.h"
-#include "script/tree.h"
-#include "script/values.h"
-#include "state/internal.h"
+#include "tools/bindings/common/fields.h"
+#include "replicated/vm/tree.h"
+#include "replicated/vm/values.h"
+#include "replicated/state/internal.h"
 #include "native/state_decode.h"
 
 #include <time.h>

@@ -3,7 +3,7 @@
 #ifndef MOONCLAVE_NATIVE_STATE_DECODE_H
 #define MOONCLAVE_NATIVE_STATE_DECODE_H
 
-#include "state/internal.h"
+#include "replicated/state/internal.h"
 
 static inline enum error_code decode_container(struct mp_reader *reader, const struct mp_item *head,
                                                unsigned depth, struct state_table **built,

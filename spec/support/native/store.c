@@ -9,14 +9,14 @@
  *                                                 index=, offset=, text=}
  * What fails returns nil, the error's code and its text.
  */
-#include "bindings/common/fields.h"
+#include "tools/bindings/common/fields.h"
 #include "native/tables/entry.h"
 #include "native/tables/snapshot.h"
-#include "sim/disk/vfs_lossy.h"
-#include "store/inspect/inspect.h"
-#include "store/meta.h"
-#include "store/snapshot/snapshot.h"
-#include "store/store.h"
+#include "tools/sim/disk/vfs_lossy.h"
+#include "node/store/inspect/inspect.h"
+#include "node/store/meta.h"
+#include "node/store/snapshot/snapshot.h"
+#include "node/store/store.h"
 
 #include <stdio.h>
 #include <string.h>

@@ -1,6 +1,6 @@
 /*
- * native.threads: the node's two threads around a store (node/disk/log_thread.h,
- * node/disk/snapshot_thread.h), for the specs.
+ * native.threads: the node's two threads around a store (node/process/disk/log_thread.h,
+ * node/process/disk/snapshot_thread.h), for the specs.
  *
  *   threads.open{folder=, id=, incarnation=, lossy=seed, segment_bytes=}  -> threads; without lossy
  *   the real disk
@@ -23,17 +23,16 @@
  *                                 under way, and no
  *     COMPACT
  *   t:stop()  both threads, in order; t:restart()  stops, opens again; t:close()
- *   threads.memory_allowed(root)  how much this process may use (node/memory_limit.h), with /proc
- *                                 and /sys below root
- * What fails returns nil, the error's code and its text.
+ *   threads.memory_allowed(root)  how much this process may use (node/process/memory_limit.h), with
+ * /proc and /sys below root What fails returns nil, the error's code and its text.
  */
 #include "base/memory.h"
-#include "bindings/common/fields.h"
+#include "tools/bindings/common/fields.h"
 #include "native/tables/snapshot.h"
-#include "node/memory_limit.h"
-#include "node/disk/snapshot_thread.h"
-#include "raft/entry.h"
-#include "sim/disk/vfs_lossy.h"
+#include "node/process/memory_limit.h"
+#include "node/process/disk/snapshot_thread.h"
+#include "raft/types/entry.h"
+#include "tools/sim/disk/vfs_lossy.h"
 
 #include <pthread.h>
 #include <stdio.h>

@@ -9,7 +9,7 @@
 #define MOONCLAVE_NATIVE_VALUES_H
 
 #include "base/msgpack/mp.h"
-#include "bindings/common/fields.h"
+#include "tools/bindings/common/fields.h"
 
 #include <stdlib.h>
 

@@ -3,11 +3,11 @@
  * and its fields by their names in wire.h. Functions that can fail answer nil, the error's code and
  * its text.
  */
-#include "protocol/wire/wire.h"
+#include "node/protocol/wire/wire.h"
 
 #include "base/msgpack/mp.h"
 #include "native/tables/message.h"
-#include "protocol/wire/rpc.h"
+#include "node/protocol/wire/rpc.h"
 
 #include <string.h>
 

@@ -14,12 +14,12 @@ return {
       "%1 { return " .. LEVEL + 1 .. "; }",
     },
     {
-      "src/script/pure.c",
-      '#include "script/pure.h"',
-      '%0\n#include "script/fsm/core/core.h"',
+      "src/replicated/vm/pure.c",
+      '#include "replicated/vm/pure.h"',
+      '%0\n#include "replicated/fsm/core/core.h"',
     },
     {
-      "src/script/pure.c",
+      "src/replicated/vm/pure.c",
       '"the text is not JSON"',
       "(fsm_of(L)->settings.level > " .. LEVEL .. ' ? "invalid JSON" : %0)',
     },
@@ -37,27 +37,27 @@ return {
   -- These changes alter replicated behaviour without a new level.
   json_steps = {
     {
-      "src/script/pure.c",
+      "src/replicated/vm/pure.c",
       "static int encode_json%b()%s*{",
       "%0 if (host_of(L)->is_replicated) budget_charge(L, 20);",
     },
   },
   error_text = {
     {
-      "src/script/fsm/calls/savepoints.c",
+      "src/replicated/fsm/calls/savepoints.c",
       "moonclave%._stop works only",
       "moonclave._stop is valid only",
     },
   },
   removed_function = {
-    { "src/script/fsm/calls/savepoints.c", '{"_stoppable",', '{"_abortable",' },
+    { "src/replicated/fsm/calls/savepoints.c", '{"_stoppable",', '{"_abortable",' },
   },
 
   -- Nodes with and without these changes can work together.
   forward_field = {
-    { "src/protocol/wire/wire.h", "} forward;", "uint64_t priority; %0" },
+    { "src/node/protocol/wire/wire.h", "} forward;", "uint64_t priority; %0" },
     {
-      "src/protocol/wire/wire.c",
+      "src/node/protocol/wire/wire.c",
       '{%.name = "body", AT%(forward%.request%.body%)',
       '{.name = "priority", PLAIN(forward.priority)}, %0',
     },

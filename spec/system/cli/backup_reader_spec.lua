@@ -1,5 +1,5 @@
--- Under a stock lua5.4, each C module has its own copy of src/state. A backup's reader decodes the
--- tree in one module, and a state machine uses it in another.
+-- Under a stock lua5.4, each C module has its own copy of src/replicated/state. A backup's reader
+-- decodes the tree in one module, and a state machine uses it in another.
 local cluster = require "support.cluster"
 local readers = require "moonclave.cli.backups.reader"
 local shell = require "support.shell"

@@ -88,7 +88,7 @@ local function verify(bytes, ...)
   return code, text
 end
 
--- Splits a backup into its parts, using only the description in src/store/snapshot/backup.h.
+-- Splits a backup into its parts, using only the description in src/node/store/snapshot/backup.h.
 local function by_the_page(file)
   local magic, version, block, meta_size, cluster_id, time_ms, app, checksum =
     string.unpack("<c4I1xxxI4I4i8i8i8i8", file)

@@ -232,7 +232,7 @@ describe("the guide to the protocols", function()
     assert_lists(
       text,
       "\n| `[^|]*| %l+ |",
-      "src/server/operations.c",
+      "src/node/server/operations.c",
       "{ROLE_(%u+), (%S+), (.-),%s+%.",
       function(role, rpc, http)
         local verbs, path = http:gsub(", HEAD", ""):match '"(.-)", "(.-)"'
@@ -274,7 +274,7 @@ describe("the guide to the protocols", function()
   end)
 
   it("lists each admin action", function()
-    local actions = sorted(shell.read "src/host/members/admin.c", '\n    {"(%l+)",')
+    local actions = sorted(shell.read "src/node/host/members/admin.c", '\n    {"(%l+)",')
     assert.is_true(#actions > 10)
     for _, name in ipairs(actions) do
       assert.matches(

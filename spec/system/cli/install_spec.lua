@@ -77,7 +77,7 @@ describe("make install", function()
       local installed = "share/lua/5.4/" .. path:match "^lua/(.*)$"
       assert.is_true(contains(tree, installed), installed)
       for name in shell.read(path):gmatch "[\"']moonclave%.([%a_]+)[\"']" do
-        if io.open("src/bindings/" .. name .. ".c") then
+        if io.open("src/tools/bindings/" .. name .. ".c") then
           wanted["lib/lua/5.4/moonclave/" .. name .. ".so"] = true
         end
       end

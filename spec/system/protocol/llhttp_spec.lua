@@ -23,7 +23,7 @@ describe("a build against llhttp #extra", function()
     -- the archive.
     shell.must(
       [[env -u LD_PRELOAD cc -shared -fPIC -D_GNU_SOURCE -DMOONCLAVE_LLHTTP -DLLHTTP_STRICT_MODE=1 -Isrc \
-      -I'%s' -o '%s/http.so' src/protocol/http/parser.c '%s'/*.c '%s/native/http.o' '%s/libmoonclave.a' \
+      -I'%s' -o '%s/http.so' src/node/protocol/http/parser.c '%s'/*.c '%s/native/http.o' '%s/libmoonclave.a' \
       $(pkg-config --libs simdjson openssl zlib) -lstdc++ -lm]],
       include,
       modules,

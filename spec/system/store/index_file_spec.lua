@@ -1,4 +1,4 @@
--- Named indexes in the file of the SQL tables (store/sql/indexes.h), without a state machine.
+-- Named indexes in the file of the SQL tables (node/tables/indexes.h), without a state machine.
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local depth = require "support.depth"

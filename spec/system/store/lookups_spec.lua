@@ -1,4 +1,5 @@
--- The connection that reads rows for commands, and its read transaction (store/sql/lookups.c).
+-- The connection that reads rows for commands, and its read transaction
+-- (node/tables/reading/lookups.c).
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local shell = require "support.shell"

@@ -1,5 +1,5 @@
 -- One node compares states, and the spec writes the notes of the others
--- (src/host/snapshot/compare_states.c).
+-- (src/node/host/snapshot/compare_states.c).
 local base = require "native.base"
 local merged = require "support.merged"
 local world = require "unit.host.world"

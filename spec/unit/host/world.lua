@@ -98,8 +98,8 @@ function Node:plant(entry)
   return entry.index
 end
 
--- Reads the crash marker that the previous process left (node/disk/crash_marker.c). Returns the
--- index of the suspect entry and the number of crashes in it.
+-- Reads the crash marker that the previous process left (node/process/disk/crash_marker.c). Returns
+-- the index of the suspect entry and the number of crashes in it.
 local function count_crashes(page)
   if page.applying ~= 0 then
     page.count = page.suspect == page.applying and page.count + 1 or 1

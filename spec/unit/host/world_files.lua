@@ -114,7 +114,8 @@ end
 -- Returns the bytes of a file that has these rows, and has reached this index of the log.
 function M.tables_file(index, rows, hash) return string.pack("<i8i8", index, hash or 0) .. rows end
 
--- Each byte of the rows is a range (src/rows/range.h), and its position is the cursor.
+-- Each byte of the rows is a range (src/node/tables/control/range.h), and its position is the
+-- cursor.
 local function hash_range(rows, cursor)
   local at = tonumber(cursor) or 1
   local following = at < #rows and tostring(at + 1) or ""
@@ -127,7 +128,7 @@ local function hash_range(rows, cursor)
   }
 end
 
--- Carries out a job of src/rows/jobs.h, and returns its report.
+-- Carries out a job of src/replicated/rows/jobs.h, and returns its report.
 function M.carry_out_tables(disk, job)
   assert(job.kind ~= "restore", "this job is not modelled")
   if job.kind == "write" and disk.tables:sub(17) == "damaged" then

@@ -295,7 +295,9 @@ describe("text search with ignore_accents", function()
     function()
       local sum = 0
       for rows in
-        shell.read "src/store/sql/characters.c":gmatch "\nstatic const struct [^=(]*= (%b{})"
+        shell
+          .read "src/node/tables/search/characters.c"
+          :gmatch "\nstatic const struct [^=(]*= (%b{})"
       do
         for character in rows:gmatch "%S" do
           sum = (sum * 31 + character:byte()) % 1000000007

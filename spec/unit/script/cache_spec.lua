@@ -1,4 +1,5 @@
--- Machines in tools share a cache of compiled files and checked declarations (src/script/cache.h).
+-- Machines in tools share a cache of compiled files and checked declarations
+-- (src/replicated/vm/cache.h).
 local fsm = require "native.machine"
 local support = require "support.fsm"
 

@@ -10,7 +10,7 @@
  * from the log, a snapshot or a backup are accepted without that.
  *
  * Scope NODE is this node's; REPLICATED is the cluster's, stored by INIT and changed through the
- * log (replica/cluster.c). rules.c says why some settings cannot change while
+ * log (replicated/replica/cluster.c). rules.c says why some settings cannot change while
  * running.
  *
  * Every node checks values and combinations of REPLICATED settings itself when it applies an entry.

@@ -30,7 +30,7 @@ const MESSAGE_FIELDS = {
 };
 const string = (position) => position < 0 ? "" : STRINGS[position];
 
-// The fields of a row by name. src/bindings/sim/moments.c defines the letters.
+// The fields of a row by name. src/tools/bindings/sim/moments.c defines the letters.
 function read(i) {
   const row = rows[i], fields = { node: -1, peer: -1 };
   let j = 3;

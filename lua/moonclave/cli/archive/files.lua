@@ -2,8 +2,8 @@
 --
 --   cluster-ID          names the cluster to which the archive belongs
 --   INDEX-TIME.backup   a snapshot, as an ordinary backup; TIME is the replicated time at INDEX
---   INDEX.log           HEAD, its checksum, and the entries (src/raft/entry.h) from INDEX on; log
---                       files may overlap
+--   INDEX.log           HEAD, its checksum, and the entries (src/raft/types/entry.h) from INDEX on;
+--                       log files may overlap
 --   INDEX.skip          a copy of a SKIP entry, which a replay must know before it reaches the
 --                       skipped entry
 --   INDEX-TIME.rewind   an empty file: the entry at INDEX has set the replicated time to TIME
@@ -362,7 +362,7 @@ function M:read_snapshot(terminal, file, reader, take_data, take_rows)
   return origin
 end
 
--- ---- the interface of a data folder (src/bindings/folders.c), for `inspect` ----
+-- ---- the interface of a data folder (src/tools/bindings/folders.c), for `inspect` ----
 
 function M:about()
   local first, last = self.logs[1], self.logs[#self.logs]

@@ -15,7 +15,7 @@ local tree = require "moonclave.cli.stored.tree"
 
 local M = {}
 
-local JUMP_MS_MAX = 30 * 86400000 -- as in src/replica/clock.c
+local JUMP_MS_MAX = 30 * 86400000 -- as in src/replicated/replica/clock.c
 local GROUPS_SHOWN = 10
 
 -- Returns the result of system_root.overdue as JSON objects, with paths as the keys of `expiries`.

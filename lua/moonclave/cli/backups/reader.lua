@@ -1,5 +1,5 @@
 -- Parses and verifies backups. The snapshots of an archive are backups too, so every command reads
--- them with this module. src/store/snapshot/backup.h describes the format.
+-- them with this module. src/node/store/snapshot/backup.h describes the format.
 --
 -- A backup has up to three sections: the snapshot, the file of the SQL tables, and a history. The
 -- reader takes the bytes in pieces of any size. Its parser runs in a coroutine, which yields when
@@ -35,7 +35,7 @@ M.FORMAT = {
 --   part            of that section: "head", "data" or "trailer"
 --   heads           by section: { cluster, time_ms, app, checksum, meta (see archive.meta) }
 --   output          by section: the pieces of data that were parsed and not returned yet
---   contents        the decoded snapshot (src/bindings/archive.c), unless `checksums_only`
+--   contents        the decoded snapshot (src/tools/bindings/archive.c), unless `checksums_only`
 --   unpacker        restores the file of the SQL tables (tables.lua), once their head is parsed
 local Reader = {}
 Reader.__index = Reader
@@ -252,7 +252,7 @@ function Reader:origin(without_rows)
   return { cluster = head.cluster, index = meta.index, chain = meta.chain, meta = meta.bytes }
 end
 
--- These four give access to the app and its state. src/bindings/archive.c describes them.
+-- These four give access to the app and its state. src/tools/bindings/archive.c describes them.
 function Reader:system() return self.contents:system() end
 function Reader:state(take_piece) return self.contents:state(take_piece) end
 function Reader:give_state(machine, entry) self.contents:give_state(machine, entry) end

@@ -1,5 +1,5 @@
 -- Restores the file of the SQL tables from the packed form that a backup contains.
--- src/store/sql/packed.h describes that form.
+-- src/node/tables/writing/packed.h describes that form.
 local archive = require "moonclave.archive"
 
 local COUNT, RUN = "<I4", "<I4I4"

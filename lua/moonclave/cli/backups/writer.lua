@@ -1,5 +1,5 @@
--- Writes the state of a replica (src/bindings/replica.c) as a backup. reader.lua reads it, and
--- src/store/snapshot/backup.h describes the format.
+-- Writes the state of a replica (src/tools/bindings/replica.c) as a backup. reader.lua reads it,
+-- and src/node/store/snapshot/backup.h describes the format.
 local archive = require "moonclave.archive"
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.cli.backups.reader".FORMAT

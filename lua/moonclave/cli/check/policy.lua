@@ -98,7 +98,7 @@ function M.find_mistake(bundle)
 end
 
 -- Returns why the leader would not take a member's vote or remove it, as far as that does not
--- depend on the order of the steps (src/host/members/policy_steps.c).
+-- depend on the order of the steps (src/node/host/members/policy_steps.c).
 local function find_obstacle(member, is_removed, plan, settings)
   if is_removed and member.drained then return "a drained member is not removed" end
   if is_removed and not member.wiped and member.silent_ms < settings.dead_ms then

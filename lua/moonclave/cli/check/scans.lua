@@ -181,7 +181,7 @@ end
 ---Explains a statement whose plan scans the table with this name or alias.
 ---@param statement string
 ---@param alias string
----@param tables table  the schema, as in src/rows/schema.h
+---@param tables table  the schema, as in src/replicated/rows/schema.h
 ---@return string name  of the table, or the alias if it stands for no declared table
 ---@return string advice
 function M.advise(statement, alias, tables)

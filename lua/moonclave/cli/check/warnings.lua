@@ -1,4 +1,5 @@
--- Turns the warnings of a running state machine (src/script/sandbox/warnings.h) into findings.
+-- Turns the warnings of a running state machine (src/replicated/vm/sandbox/warnings.h) into
+-- findings.
 local finding_of = require "moonclave.cli.check.source".finding_of
 local reader = require "moonclave.cli.check.reader"
 

@@ -8,9 +8,10 @@
 --
 -- `moonclave rollback` and `moonclave dormant --drop` call `run` with a `bundle` from the cluster,
 -- the hash that it `replaces`, `replaces_index`, and the option `rollback` or `drop_dormant`.
--- With the latter, `drops` describes the data, `dropped_names` is as in src/replica/machine.h, and
--- `previous` is the bundle of the previous app, if there is one. `moonclave dev` passes
--- `skips_source`, because it shows the findings of `moonclave check` itself.
+-- With the latter, `drops` describes the data, `dropped_names` is as in
+-- src/replicated/replica/machine.h, and `previous` is the bundle of the previous app, if there is
+-- one. `moonclave dev` passes `skips_source`, because it shows the findings of `moonclave check`
+-- itself.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"

@@ -25,7 +25,8 @@ local DIVISIBLE = { too_large = true, command_failed = true, state_full = true }
 -- With the mode "missing", a row that is rejected with one of these codes is skipped.
 local CONFLICTS = { duplicate = true, missing_parent = true }
 
--- A node collects somewhat more changes than this before it writes them (src/rows/file/writes.c).
+-- A node collects somewhat more changes than this before it writes them
+-- (src/node/tables/control/file/writes.c).
 local UNWRITTEN_BYTES, WRITE_WAIT_S = 3 << 19, 2
 
 -- ---- checking ----
@@ -101,7 +102,7 @@ local function submit(job, writes)
 end
 
 -- Removes records of unfinished imports, and so their locks. Returns an error if that fails.
--- With a `header` (src/protocol/import.h), it fails if an event has ended that import.
+-- With a `header` (src/replicated/request/import.h), it fails if an event has ended that import.
 local function remove_records(job, records, header)
   local writes = { header }
   for _, record in ipairs(records) do
@@ -143,7 +144,7 @@ local function stop(job, code, why, first, unsure)
   fail(code, "%s. %s. To continue, add --from %d%s", why, done, first, warning_of(job))
 end
 
--- Raises the error of an import that another operation has ended (src/replica/import.c).
+-- Raises the error of an import that another operation has ended (src/replicated/replica/import.c).
 -- `progress` says which lines were sent.
 local function fail_ended(job, err, progress)
   local text = "%s. %s may have been changed or discarded since. "
@@ -284,9 +285,9 @@ local function check_gap(job, plan)
   )
 end
 
--- Begins the import (src/protocol/import.h), and returns the number above which ids continue. The
--- ids move before any line is written, so no command gets an id that a later line overwrites.
--- `record` is from unfinished.lua.
+-- Begins the import (src/replicated/request/import.h), and returns the number above which ids
+-- continue. The ids move before any line is written, so no command gets an id that a later line
+-- overwrites. `record` is from unfinished.lua.
 local function begin(job, plan, record)
   local header = {
     fence = plan.fence,

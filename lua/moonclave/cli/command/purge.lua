@@ -1,4 +1,4 @@
--- The nodes do the work by themselves (src/host/entries/purge.c). This command starts it, and
+-- The nodes do the work by themselves (src/node/host/entries/purge.c). This command starts it, and
 -- follows their status.
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"

@@ -1,6 +1,6 @@
 -- `moonclave restore`: verifies the whole file before it sends anything or asks for confirmation,
 -- and then sends the file piece by piece. Lost pieces are resent to any member that answers, even
--- after a change of leader. A duplicate piece is harmless (src/replica/restore.c).
+-- after a change of leader. A duplicate piece is harmless (src/replicated/replica/restore.c).
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.base.errors".fail

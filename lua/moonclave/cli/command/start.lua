@@ -305,8 +305,8 @@ function start.read_app_config(path)
   return path and config.read(path).app_config
 end
 
--- Returns the options for running the node in C: struct node_options of src/node/node.h, read in
--- src/cli/cli.c.
+-- Returns the options for running the node in C: struct node_options of src/node/process/node.h,
+-- read in src/tools/cli/cli.c.
 function start.run(options)
   local file = start.read_config(options)
   local given = options.settings

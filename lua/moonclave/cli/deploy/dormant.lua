@@ -1,4 +1,4 @@
--- Describes dormant data (src/script/fsm/features/dormant.c), for the commands that mention it.
+-- Describes dormant data (src/replicated/fsm/features/dormant.c), for the commands that mention it.
 local by_name = require "moonclave.sandbox.declaration".by_name
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail

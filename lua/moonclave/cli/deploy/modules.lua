@@ -1,6 +1,6 @@
 -- A bundle gets its shipped modules from the program that makes it, so a deploy can change them
 -- although the app's author has not asked for that. This file finds such changes. An app that
--- *pins* the modules gets them from its own folder instead (src/script/bundle.c).
+-- *pins* the modules gets them from its own folder instead (src/replicated/vm/bundle.c).
 local sorted_keys = require "moonclave.base.printer".sorted_keys
 
 local M = {}

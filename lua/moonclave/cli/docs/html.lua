@@ -1,5 +1,5 @@
--- The guide as web pages, for src/server/http/static.c. They have no script, and all their links
--- are relative.
+-- The guide as web pages, for src/node/server/http/static.c. They have no script, and all their
+-- links are relative.
 local escape = require "moonclave.base.format".html
 local guide = require "moonclave.cli.docs.guide"
 local markdown = require "moonclave.cli.docs.markdown"

@@ -1,5 +1,6 @@
 -- Turns the data of a backup into JSON lines. The data is three trees in msgpack
--- (src/host/snapshot/restore.c), of which the last is the state. Only a window of it is in memory.
+-- (src/node/host/snapshot/restore.c), of which the last is the state. Only a window of it is in
+-- memory.
 local system_root = require "moonclave.cli.stored.system_root"
 local to_json = require "moonclave.archive".to_json
 local fail = require "moonclave.base.errors".fail
@@ -50,7 +51,8 @@ for first, row in pairs {
 end
 
 -- Returns the kind of the value at `at`, its number (the size of a string or a table), and the
--- position after its head. An undecided table is an empty map with a long head (src/state/state.h).
+-- position after its head. An undecided table is an empty map with a long head
+-- (src/replicated/state/state.h).
 local function head(bytes, at)
   local first = byte(bytes, at)
   local number = NUMBERS[first]
@@ -61,10 +63,10 @@ end
 
 -- ---- JSON ----
 
--- Returns true if a node's JSON (src/protocol/http/json.h) might be inexact. That encoder writes
--- integer keys as strings, an undecided table as {}, and a map with the key $bytes as if it were
--- bytes. Parsers also reject NUL in a key. Integer keys come first in a map. Only plain searches
--- are used, because a pattern search would take longer than the exact conversion.
+-- Returns true if a node's JSON (src/replicated/codecs/json.h) might be inexact. That encoder
+-- writes integer keys as strings, an undecided table as {}, and a map with the key $bytes as if it
+-- were bytes. Parsers also reject NUL in a key. Integer keys come first in a map. Only plain
+-- searches are used, because a pattern search would take longer than the exact conversion.
 local function may_be_inexact(text)
   local at = find(text, "{", 1, true)
   if not at then return false end
@@ -242,7 +244,7 @@ function writer:system_root()
   end
 end
 
--- Reads the first tree (src/replica/system.h), and keeps only its fence offset.
+-- Reads the first tree (src/replicated/replica/system.h), and keeps only its fence offset.
 function writer:system_tree()
   for _ = 1, self:next() do
     if self:next() == "fence_offset" then

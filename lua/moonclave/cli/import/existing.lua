@@ -1,6 +1,6 @@
 -- Looks up which keys and rows a running cluster has, for the plan of an import. Commands continue
 -- meanwhile, so a response may be out of date when the import writes. The writes of `--mode
--- missing` therefore check again when they are applied (src/script/fsm/features/import.c).
+-- missing` therefore check again when they are applied (src/replicated/fsm/features/import.c).
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local plural = require "moonclave.base.format".plural
@@ -20,7 +20,8 @@ function M.new(cluster)
   return setmetatable({ cluster = cluster, empty_paths = {}, empty_tables = {} }, M)
 end
 
--- Returns a page of the table at `path` (src/server/browse.c), or nil if there is no such table.
+-- Returns a page of the table at `path` (src/node/server/browse.c), or nil if there is no such
+-- table.
 function M:page(path, options)
   options.path = channel.array(path)
   local where = collections.merge({ again = true }, self.cluster:where())

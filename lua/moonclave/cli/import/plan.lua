@@ -33,7 +33,7 @@ local BATCH_BYTES, BATCH_LINES = 131072, 2000 -- a batch takes some milliseconds
 local COMMAND_BYTES = 50 -- the overhead of a command, in addition to the writes of its lines
 local TABLES_SHOWN, KEYS_SHOWN = 10, 3
 local LOOKUP_VALUES = 400 -- one SELECT looks up about this many values of primary keys
-local FENCE_MARGIN = 1 << 32 -- as in src/replica/offsets.c
+local FENCE_MARGIN = 1 << 32 -- as in src/replicated/replica/offsets.c
 local MODULES = "_modules" -- lua/moonclave/modules/fsm.lua lists the app's modules in this table
 
 local M = { TABLES_SHOWN = TABLES_SHOWN }

@@ -1,5 +1,5 @@
 -- Checks the lines of an export, and turns them into the writes of
--- src/script/fsm/features/import.c.
+-- src/replicated/fsm/features/import.c.
 local channel = require "moonclave.channel"
 local printer = require "moonclave.base.printer"
 

@@ -4,7 +4,7 @@ local printer = require "moonclave.base.printer"
 
 local M = {}
 
-local ID_LEAD_MAX = 1 << 31 -- as in src/replica/import.c
+local ID_LEAD_MAX = 1 << 31 -- as in src/replicated/replica/import.c
 
 local name_of = printer.state_path
 

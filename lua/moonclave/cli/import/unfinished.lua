@@ -1,5 +1,5 @@
 -- Makes and compares the records that a cluster keeps of its unfinished imports.
--- src/script/fsm/features/unfinished.c describes their fields, and enforces their locks.
+-- src/replicated/fsm/features/unfinished.c describes their fields, and enforces their locks.
 local printer = require "moonclave.base.printer"
 
 local PATHS_MAX = 1000 -- an import that replaces more tables of the state locks the whole state

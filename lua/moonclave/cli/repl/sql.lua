@@ -1,5 +1,5 @@
 -- SQL that is typed at the prompt: tells it from Lua, finds its end, completes its names, and
--- describes tables. A `schema` is a map of tables by name (src/rows/schema.h).
+-- describes tables. A `schema` is a map of tables by name (src/replicated/rows/schema.h).
 local collections = require "moonclave.base.collections"
 local contents_of = require "moonclave.sandbox.indexes".contents_of
 local describe_search = require "moonclave.sandbox.indexes".describe_search

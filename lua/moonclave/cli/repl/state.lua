@@ -1,6 +1,6 @@
 -- The REPL's global `state`: read-only handles to the tables of a node's state. A handle knows only
 -- its path. Each use asks the leader, or the node chosen with \use, for one page of that table
--- (src/server/browse.c).
+-- (src/node/server/browse.c).
 local channel = require "moonclave.channel"
 local cluster = require "moonclave.cli.cluster"
 local collections = require "moonclave.base.collections"

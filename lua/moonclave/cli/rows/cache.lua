@@ -142,7 +142,7 @@ local function page_at(self, lookup, bound)
   return page
 end
 
--- Answers a lookup (src/bindings/common/lookups.h) from the first page that has rows for it.
+-- Answers a lookup (src/tools/bindings/common/lookups.h) from the first page that has rows for it.
 function M:look_up(lookup)
   if self.deadline and channel.clock() > self.deadline then return end
   local low, high, reverse = lookup.low, lookup.high, lookup.reverse

@@ -1,6 +1,6 @@
--- Reads the rows on the intact pages of a file of SQL tables (src/store/sql/tables.h), and changes
--- nothing. SQLite cannot do that: it stops at the first damaged page, and cannot reach the pages
--- below it. The format is described at https://www.sqlite.org/fileformat2.html.
+-- Reads the rows on the intact pages of a file of SQL tables (src/node/tables/tables.h), and
+-- changes nothing. SQLite cannot do that: it stops at the first damaged page, and cannot reach the
+-- pages below it. The format is described at https://www.sqlite.org/fileformat2.html.
 --
 -- Only pages whose checksum matches are used, unless another program has written the file. An open
 -- file has these fields:
@@ -10,7 +10,7 @@
 --   is_suspect   set by `verify`: true if the file is rewritten or stale
 --   unverified   how often a page with a wrong checksum has been used
 --   index, hash  its position, or nil if that is unreadable
---   schema       as in src/rows/schema.h, or nil if that is unreadable
+--   schema       as in src/replicated/rows/schema.h, or nil if that is unreadable
 --   unfinished   true if it has a part of the write after that position
 --   has_pointer_map  true if it records the parent of each page, as auto-vacuum requires
 --   roots        the root pages of its b-trees; `has_all_roots` is false if some are unreadable
@@ -45,7 +45,8 @@ end
 
 -- ---- pages ----
 
--- src/store/sql/checksums.c describes the stamp and the hash that follow the usable bytes.
+-- src/node/tables/integrity/checksums.c describes the stamp and the hash that follow the usable
+-- bytes.
 local function is_intact(page, number)
   return archive.checksum(page:sub(1, USABLE_BYTES + 16), number)
     == ("<i8"):unpack(page, USABLE_BYTES + 17)
@@ -103,7 +104,8 @@ local function is_misplaced(self, page, count)
   return false
 end
 
--- src/store/sql/file_sum.c describes the file's checksum. It cannot be computed if a page is lost.
+-- src/node/tables/integrity/file_sum.c describes the file's checksum. It cannot be computed if a
+-- page is lost.
 local function has_lost_write(self)
   local first, sum, lost = self:page(1), 0, 0
   if not first then return false end
@@ -229,7 +231,7 @@ function M:orphans()
   return self.found_orphans
 end
 
--- Adds the intact read records (src/rows/record.h) to a table by log index.
+-- Adds the intact read records (src/replicated/rows/record.h) to a table by log index.
 function M:records(records)
   local entries, pieces = self.tables[row_formats.RECORDS], self.tables[row_formats.PIECES]
   if not (entries and pieces) then return end
@@ -265,7 +267,8 @@ local function take_defaults(statement)
   end
 end
 
--- The columns of the key come first, in the statement and in each record (src/store/sql/migrate.c).
+-- The columns of the key come first, in the statement and in each record
+-- (src/node/tables/writing/migrate.c).
 local function layout_of(root, statement)
   local plain, defaults = take_defaults(statement)
   local columns, key = plain:match "%(.*", plain:match "PRIMARY KEY (%b())"

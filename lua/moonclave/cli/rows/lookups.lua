@@ -1,4 +1,4 @@
--- Answers the lookups of a state machine (src/rows/lookup.h).
+-- Answers the lookups of a state machine (src/replicated/rows/lookup.h).
 --
 -- A `select` is a function(statement, arguments) that returns a list of rows, each as a list of its
 -- values. It raises { code, message }.

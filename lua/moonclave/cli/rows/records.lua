@@ -1,4 +1,5 @@
--- A set of read records, in the form in which a node stores them (src/store/sql/records.c):
+-- A set of read records, in the form in which a node stores them
+-- (src/node/tables/writing/records.c):
 --   whole    the small records, by log index
 --   lists    for the other records, by log index: the ids of their pieces, as a JSON array
 --   pieces   the bytes of the pieces, by id

@@ -1,13 +1,13 @@
--- A replica (src/bindings/replica.c) that finds the rows which its entries and queries read.
+-- A replica (src/tools/bindings/replica.c) that finds the rows which its entries and queries read.
 --
 -- If the replay begins with the empty state, or with a base that has SQL tables, it keeps its own
 -- copy of the tables in a temporary folder. Any code can then read any row. That file is made only
 -- when a row of it is needed, or when the changes reach PENDING_BYTES.
 --
--- Otherwise each entry gets its rows from its read record (src/rows/record.h), which suits
--- only the code that made it. Other reads raise an error. The records of a stopped node end at the
--- position of its tables.db, which may be before the end of its log. From that position on, the
--- replay uses a copy of that file.
+-- Otherwise each entry gets its rows from its read record (src/replicated/rows/record.h), which
+-- suits only the code that made it. Other reads raise an error. The records of a stopped node end
+-- at the position of its tables.db, which may be before the end of its log. From that position on,
+-- the replay uses a copy of that file.
 local channel = require "moonclave.channel"
 local databases = require "moonclave.cli.rows.database"
 local fail = require "moonclave.base.errors".fail

@@ -1,8 +1,9 @@
 -- Ranges of the primary keys of one table. A key is a list of values, so renames do not affect it.
 --
 -- A range has the keys between `after` and `before`, without these two. Either is nil if the range
--- has no such bound. In encoded form (src/rows/keys.h, with an empty name for the table), these are
--- the keys from `low` on and below `high`. The ranges of a list are sorted, and do not overlap.
+-- has no such bound. In encoded form (src/replicated/rows/keys.h, with an empty name for the
+-- table), these are the keys from `low` on and below `high`. The ranges of a list are sorted, and
+-- do not overlap.
 local row_formats = require "moonclave.rows"
 
 local M = {}

@@ -367,7 +367,7 @@ end
 
 -- ---- the result ----
 
--- A feed needs the position of the last expired row (src/store/sql/expired.h), which may be lost.
+-- A feed needs the position of the last expired row (src/node/tables/expired.h), which may be lost.
 -- Rows expire in order, so the position just before the oldest remaining row is never too low.
 local function mark_expired(job, name)
   local new <close>, oldest = assert(databases.open(job.path)), nil

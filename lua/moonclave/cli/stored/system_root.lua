@@ -1,5 +1,5 @@
 -- Reads the system root, which holds the data that a state machine keeps beside the app's state.
--- This is the only file of the tools that knows its layout (src/script/fsm/core/system_root.c).
+-- This is the only file of the tools that knows its layout (src/replicated/fsm/core/system_root.c).
 --
 -- A *timer* is { command, id, key, time }: `key` is for machine:try_timer, and `time` is the
 -- replicated time in milliseconds at which the timer is due.

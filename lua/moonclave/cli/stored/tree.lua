@@ -1,6 +1,6 @@
 -- Looks up paths in a stored tree without decoding it. `parent` is a pointer to a table, as from
--- machine:scan (src/bindings/fsmcore.c) or a backup's reader:roots(). A `parent` of nil is the
--- root of the machine's state, and false is a table that does not exist.
+-- machine:scan (src/tools/bindings/fsmcore.c) or a backup's reader:roots(). A `parent` of nil is
+-- the root of the machine's state, and false is a table that does not exist.
 local M = {}
 
 -- Returns the value at a path of keys below `parent`, or nil. For a table, returns a pointer and

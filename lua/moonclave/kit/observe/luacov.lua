@@ -1,5 +1,5 @@
 -- Tells luacov which lines of an app run in the test kit. luacov's own hook does not see them,
--- because fsm.lua, api.lua and policy.lua run in other Lua states (src/script/lines.h).
+-- because fsm.lua, api.lua and policy.lua run in other Lua states (src/replicated/vm/lines.h).
 local core = require "moonclave.simcore"
 local fsm = require "moonclave.fsmcore"
 

@@ -136,7 +136,7 @@ local function ended(self, reported)
   if reported.error ~= nil then op.error = new_error(reported.error) end
 end
 
--- Returns the name that the next new node gets, as in node_init of src/sim/world/setup.c.
+-- Returns the name that the next new node gets, as in node_init of src/tools/sim/world/setup.c.
 function cluster:_next_name()
   return self.pods and "pod-" .. #self.names or "n" .. #self.names + 1
 end

@@ -1,7 +1,7 @@
 -- HTTP in the test kit. Each simulated node has the server of a real node, and runs api.lua
--- (src/bindings/sim/front.c). This file is the client of those servers. It also provides the time,
--- the secrets and the responses to moonclave.http that api.lua requests from its node. cluster.lua
--- documents the interface for specs.
+-- (src/tools/bindings/sim/front.c). This file is the client of those servers. It also provides the
+-- time, the secrets and the responses to moonclave.http that api.lua requests from its node.
+-- cluster.lua documents the interface for specs.
 local core = require "moonclave.simcore"
 local errors = require "moonclave.base.errors"
 local json = require "moonclave.json"
@@ -387,7 +387,8 @@ function told:report(node, now_ms, what)
   return value and core.pack(value)
 end
 
--- Returns the result of an HTTP call (see src/worker/http_client.h), and its delay in milliseconds.
+-- Returns the result of an HTTP call (see src/node/worker/http_client.h), and its delay in
+-- milliseconds.
 local function fetched(answer, options)
   if answer.is_private and options.public_only then return { code = "http_not_public" }, 0 end
   local ms = math.ceil((answer.seconds or 0.001) * 1000)

@@ -4,10 +4,10 @@
 --    "kinds":[[name, format], ...], "types":[...], "strings":[...],
 --    "rows":[[dt, ds, kind, ...], ...]}
 --
--- A row is a moment of the run (src/sim/moment.h). It holds the time and the steps since the
+-- A row is a moment of the run (src/tools/sim/moment.h). It holds the time and the steps since the
 -- previous row, the index of its kind in `kinds`, and the values that the kind's format lists
--- (src/bindings/sim/moments.c). `time` and `step` give the start of the first row. A string is
--- stored as its index in `strings`. The value -1 means no node, or no string.
+-- (src/tools/bindings/sim/moments.c). `time` and `step` give the start of the first row. A string
+-- is stored as its index in `strings`. The value -1 means no node, or no string.
 --
 -- Only the last moments of a long run are kept: between half of ROWS_MAX and all of it. They are
 -- preceded by rows that give the state at that time.
@@ -19,7 +19,7 @@ local printer = require "moonclave.base.printer"
 local M = {}
 
 local ROWS_MAX = 200000
-local NODES, STATE_FIELDS = 7, 12 -- of src/sim/moment.h
+local NODES, STATE_FIELDS = 7, 12 -- of src/tools/sim/moment.h
 
 local kinds, types = core.moments()
 local kind_of = {} -- the kinds' numbers by name

@@ -48,7 +48,7 @@ local function next_request(self, client, random, seed, stale)
 end
 
 -- Returns a function that checks the app's invariants, and that its health functions work. `health`
--- is the result of fsm_health (src/script/fsm/fsm.h).
+-- is the result of fsm_health (src/replicated/fsm/fsm.h).
 local function state_check(invariants)
   local list = names.of(invariants)
   return function(self, state, health)

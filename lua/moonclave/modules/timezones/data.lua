@@ -1,3 +1,3 @@
 -- The time zones of this machine, for specs, sim.lua and other Lua programs. In an app's bundle,
--- src/script/bundle.c replaces this file by the source that is loaded here.
+-- src/replicated/vm/bundle.c replaces this file by the source that is loaded here.
 return assert(load(require "moonclave.node.tzdata".source(), "=tzdata"))()

@@ -1,8 +1,8 @@
 -- The problems of the app, as opposed to those of the cluster: what its health functions report,
 -- and calls, timers and tasks that fail. guide/reference/monitoring.md describes them.
 --
--- `status.app_health` is the result of fsm_health (src/script/fsm/fsm.h). It contains whatever the
--- app has returned, so everything in it is checked here. An error in this file would make
+-- `status.app_health` is the result of fsm_health (src/replicated/fsm/fsm.h). It contains whatever
+-- the app has returned, so everything in it is checked here. An error in this file would make
 -- /v1/health answer 503, and the app must not be able to cause that.
 --
 -- A problem has the fields of health.lua's problems, and also `severity`, `count` and perhaps

@@ -1,5 +1,5 @@
 -- The recent errors of the app, for GET /v1/errors. Each node groups the errors of the requests
--- that it has served (src/server/app_errors.h), and the node that is asked merges the groups.
+-- that it has served (src/node/server/app_errors.h), and the node that is asked merges the groups.
 --
 -- A group is a line of one version of the app, or a call if the error has no line. Messages are
 -- not part of the key, so a client that varies its requests cannot displace other groups.

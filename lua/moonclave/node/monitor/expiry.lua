@@ -1,5 +1,5 @@
 -- Describes the credentials that are about to expire, for health and the metrics: the node's TLS
--- certificate, and the tokens that src/server/expiry.h has listed in the node's status.
+-- certificate, and the tokens that src/node/server/expiry.h has listed in the node's status.
 local M = {}
 
 local MINUTE_MS, HOUR_MS, DAY_MS = 60000, 3600000, 86400000

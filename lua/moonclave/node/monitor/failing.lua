@@ -1,5 +1,6 @@
 -- Finds the commands, queries and routes that keep failing through a bug of the app, on any node.
--- src/node/monitor/failing.c supplies the counters, and carries the findings between the nodes.
+-- src/node/process/monitor/failing.c supplies the counters, and carries the findings between the
+-- nodes.
 --
 -- An incident of a call begins with its first failure on a node, and lasts until the call has
 -- recovered there, or the node loads an app. Incidents count failures instead of measuring a rate,

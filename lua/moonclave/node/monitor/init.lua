@@ -1,6 +1,6 @@
--- The reports that a node derives from its status. src/script/monitor.c calls these functions, in a
--- Lua state that runs nothing else. A report takes the status and the value `null`, and returns its
--- result and whether HTTP should answer 200 instead of 503.
+-- The reports that a node derives from its status. src/node/script/monitor.c calls these functions,
+-- in a Lua state that runs nothing else. A report takes the status and the value `null`, and
+-- returns its result and whether HTTP should answer 200 instead of 503.
 local errors = require "moonclave.node.monitor.errors"
 local failing = require "moonclave.node.monitor.failing".new()
 local health = require "moonclave.node.monitor.health"
@@ -27,7 +27,7 @@ function M.sample_failing(sample) return failing:sample(sample) end
 ---Takes { from, calls }, the failing calls of another member.
 function M.receive_failing(message) failing:receive(message.from, message.calls) end
 
--- The two halves of a report that is gathered from all nodes (src/node/monitor/gather.c).
+-- The two halves of a report that is gathered from all nodes (src/node/process/monitor/gather.c).
 function M.errors() return errors.part(), true end
 function M.merge_errors(gathered) return errors.merge(gathered), true end
 

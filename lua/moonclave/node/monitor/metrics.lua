@@ -8,7 +8,7 @@
 --           one that describes the implementation must begin with debug_.
 --   source  a path in the node's status, or a function of the status. A boolean becomes 0 or 1, a
 --           path that ends in _us or _ms is converted to seconds, and nil yields no sample. Besides
---           the keys of GET /v1/status there is `measurements` (src/node/monitor/status.c).
+--           the keys of GET /v1/status there is `measurements` (src/node/process/monitor/status.c).
 --
 -- A metric with labels also has `each` and `labels`. `each` is a path or a function that leads to a
 -- collection. Each element is one series, and `source` applies to the element. In a map, the key is

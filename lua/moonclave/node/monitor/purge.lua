@@ -1,8 +1,8 @@
--- Reads the progress of a purge (src/host/entries/purge.c) from a node's status, for `moonclave
--- purge` and the health rules.
+-- Reads the progress of a purge (src/node/host/entries/purge.c) from a node's status, for
+-- `moonclave purge` and the health rules.
 local M = {}
 
--- From this size on, src/store/sql/checksums.c no longer scrubs all pages.
+-- From this size on, src/node/tables/integrity/checksums.c no longer scrubs all pages.
 local SCRUBBED_BYTES = 64 << 30
 
 --- Returns what the node is waiting for, as far as its status shows that, or nil if it has finished

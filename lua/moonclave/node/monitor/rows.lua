@@ -1,4 +1,4 @@
--- Describes the comparison of SQL rows between the members (src/host/sql/compare_rows.h), for
+-- Describes the comparison of SQL rows between the members (src/node/host/sql/compare_rows.h), for
 -- health and the metrics.
 local M = {}
 

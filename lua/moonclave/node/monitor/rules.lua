@@ -28,7 +28,7 @@ local zones = require "moonclave.node.monitor.zones"
 
 local SILENT_TIMEOUTS = 2 -- a peer counts as silent after this many election timeouts
 -- A plan may wait for policy_stable_ms and this many election timeouts without being stuck. This
--- exceeds TRANSFER_TIMEOUTS in src/host/members/policy_steps.c.
+-- exceeds TRANSFER_TIMEOUTS in src/node/host/members/policy_steps.c.
 local STUCK_TIMEOUTS = 20
 local OSCILLATIONS_MIN = 2 -- a policy may undo one of its changes without being at fault
 local HANDOVER_LAG_MAX = 1000 -- the entries that a peer may lack just after a change of leader
@@ -37,7 +37,7 @@ local TIME_AHEAD_MS = 60000 -- a replicated time that is further ahead degrades 
 local ARCHIVE_AGE_MS = 60000 -- an archive that is further behind degrades the cluster
 local REJECTION_MS = 60000 -- for how long a rejected client is reported
 local MIB = 1 << 20
-local LONG_WAL_BYTES = 64 * MIB -- the same as in src/rows/file/freeze.c
+local LONG_WAL_BYTES = 64 * MIB -- the same as in src/node/tables/control/file/freeze.c
 
 local HALTED = "has stopped applying: it crashed twice on one entry. Give it what it lacks, "
   .. "such as memory, and restart it"

@@ -1,6 +1,6 @@
 -- Runs an app's policy: checks what policy.lua returns, and turns a view into its answer.
--- The policy VM (src/script/policy.c) loads this before any file of the app. defined_at(f) says
--- where a function is defined, and complete_view is view.lua. note_misuse() makes
+-- The policy VM (src/node/script/policy.c) loads this before any file of the app. defined_at(f)
+-- says where a function is defined, and complete_view is view.lua. note_misuse() makes
 -- policy_vm_is_misused true.
 -- luacheck: globals rawset _G
 local defined_at, complete_view, note_misuse = ...

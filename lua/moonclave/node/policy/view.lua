@@ -1,5 +1,5 @@
--- Completes the host's view of the cluster (src/host/members/policy_view.c) for the functions of a
--- policy. The simulator gives the same view to the conditions in an app's sim.lua.
+-- Completes the host's view of the cluster (src/node/host/members/policy_view.c) for the functions
+-- of a policy. The simulator gives the same view to the conditions in an app's sim.lua.
 --
 -- Reading an unknown field raises an error. A misspelled `member.helthy` would otherwise be nil,
 -- and make every member look unhealthy.

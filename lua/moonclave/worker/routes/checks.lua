@@ -1,5 +1,5 @@
 -- Applies the `params`, `query`, `body`, `multipart`, `status` and `result` that a route declares.
--- The values are checked by the same code as those of commands (src/script/type_rules.h).
+-- The values are checked by the same code as those of commands (src/replicated/vm/type_rules.h).
 local native = ...
 local forms = require "moonclave.worker.forms"
 local retries = require "moonclave.worker.retries"
@@ -7,7 +7,7 @@ local types = require "moonclave.worker.types"
 
 local null, object = native.null, native.object
 local NESTED = { list = true, map = true, record = true }
-local FIELDS_MAX = 20 -- as MISTAKES_MAX in src/script/type_rules.c
+local FIELDS_MAX = 20 -- as MISTAKES_MAX in src/replicated/vm/type_rules.c
 local WARNING = "the request succeeded, but its response is not the one that the route declares"
 
 local function fail(place, format, ...) error(("api.lua: %s" .. format):format(place, ...), 0) end

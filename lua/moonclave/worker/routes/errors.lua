@@ -1,11 +1,11 @@
 -- Gives errors on the app's routes their form, with api.format_error, and replaces messages that
 -- are meant for operators. The node's own errors are formatted once, while the app loads, so that
--- the node can reject a flood by itself (src/server/http/errors.c).
+-- the node can reject a flood by itself (src/node/server/http/errors.c).
 --
 -- pack(value) returns msgpack, and raises an error unless the value is plain data.
--- plain_message(status) is api_plain_message (src/script/api/plain_message.h).
+-- plain_message(status) is api_plain_message (src/node/script/api/plain_message.h).
 local pack, log, plain_message = ...
-local HEADERS_MAX = 16 -- as in src/server/http/connection.h
+local HEADERS_MAX = 16 -- as in src/node/server/http/connection.h
 
 -- The statuses and codes of the node's errors.
 local ERRORS = {
@@ -79,7 +79,8 @@ end
 
 local M = {}
 
----Returns the node's errors by their status, as outline_error describes them (script/api/api.h).
+---Returns the node's errors by their status, as outline_error describes them
+---(node/script/api/api.h).
 ---@param format? function api.format_error
 function M.report(format)
   if not format then return nil end

@@ -1,5 +1,5 @@
 -- Decides whether a client can have chosen the names of the arguments in a handler's calls. If it
--- cannot, an unknown name is certainly a bug of the app (push_reply in src/script/api/api.c).
+-- cannot, an unknown name is certainly a bug of the app (push_reply in src/node/script/api/api.c).
 local mark_input_declared = ...
 local M = {}
 

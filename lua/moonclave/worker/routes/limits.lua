@@ -1,4 +1,4 @@
--- Checks the `limits` of routes, which the node enforces (src/server/http/body.c, rate.c and
+-- Checks the `limits` of routes, which the node enforces (src/node/server/http/body.c, rate.c and
 -- connection.c).
 local BODY_BYTES_MAX, RATE_MIN, RATE_MAX = 1 << 30, 0.001, 1000000
 local STREAM_MS_MIN, STREAM_MS_MAX = 100, 86400000 -- as for the setting user_stream_ms

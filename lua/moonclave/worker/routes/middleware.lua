@@ -13,13 +13,13 @@ local M = {}
 local is_logged = setmetatable({}, { __mode = "k" }) -- the errors that outer layers only pass on
 local SEES_BUGS = { operate = true, admin = true }
 
--- The same test as value_is_rejection in src/script/values.c.
+-- The same test as value_is_rejection in src/replicated/vm/values.c.
 local function is_rejection(err)
   return type(err) == "table"
     and (type(rawget(err, "code")) == "string" or type(rawget(err, "status")) == "number")
 end
 
--- Writes a line like that of log_failure in src/script/api/api.c, and returns its id.
+-- Writes a line like that of log_failure in src/node/script/api/api.c, and returns its id.
 local function log_failure(pattern, text)
   local id = registry["moonclave.request_id"]()
   log("error", ("id %s: %s failed: %s"):format(id, pattern, (text:gsub("\n\t?", " | "))))

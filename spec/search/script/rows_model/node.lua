@@ -1,5 +1,5 @@
--- A state machine and a real SQL file, connected as host/sql/tables.c connects them. The writer
--- lags at random and may commit during a command, and lookups time out on the event loop.
+-- A state machine and a real SQL file, connected as node/host/sql/tables.c connects them. The
+-- writer lags at random and may commit during a command, and lookups time out on the event loop.
 local fsm = require "native.machine"
 local sql_file = require "native.sql_file"
 

@@ -1,5 +1,5 @@
 -- No timer runs twice, runs early or is lost. A lease is held exactly until its end. The simulator
--- itself checks that no query goes back in time or is behind it (src/sim/checks/replies.c).
+-- itself checks that no query goes back in time or is behind it (src/tools/sim/checks/replies.c).
 local function name(random) return "lease" .. random(3) end
 
 return {

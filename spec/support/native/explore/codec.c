@@ -19,7 +19,7 @@
 #include "native/explore/explore.h"
 
 #include "base/msgpack/mp.h"
-#include "raft/snapshot_meta.h"
+#include "raft/types/snapshot_meta.h"
 
 _Static_assert(sizeof(void *) != 8 ||
                    (sizeof(struct raft) == 2168 && sizeof(struct raft_peer) == 368),

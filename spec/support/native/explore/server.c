@@ -153,7 +153,8 @@ static bool step(struct server *server, struct raft_event event)
 
 /* ---- the disk ---- */
 
-/* Only such a write goes to the journal, where a power loss can drop it (store/journal/append.c).
+/* Only such a write goes to the journal, where a power loss can drop it
+ * (node/store/journal/append.c).
  */
 static bool is_plain_append(const struct log_write *write)
 {

@@ -1,5 +1,5 @@
-/* Fills in the table of src/sim/extension.h, with the steps that concern the whole run and its
- * clients. */
+/* Fills in the table of src/tools/sim/extension.h, with the steps that concern the whole run and
+ * its clients. */
 #include "native/sim/extension.h"
 
 #include "base/memory.h"

@@ -1,6 +1,6 @@
 /*
  * The header of the simulator's extension: its data, and the functions that its files share. They
- * may use all of sim/internal.h.
+ * may use all of tools/sim/internal.h.
  */
 #ifndef MOONCLAVE_NATIVE_SIM_EXTENSION_H
 #define MOONCLAVE_NATIVE_SIM_EXTENSION_H
@@ -209,7 +209,7 @@ void retrying_end(struct sim *sim);
 
 /* ---- crash_loop.c: a command that kills each node that applies it, until it is skipped ---- */
 
-struct sim_crash_marker { /* as kept by node/disk/crash_marker.c: survives the process */
+struct sim_crash_marker { /* as kept by node/process/disk/crash_marker.c: survives the process */
     raft_index applying, suspect;
     unsigned count;
 };
@@ -258,7 +258,7 @@ struct sim_restores {
     struct raft_snapshot_meta meta; /* of the backup; its configuration is owned */
     struct buffer bytes;
     uint64_t nonce, id;
-    uint64_t step; /* of replica/restore.c */
+    uint64_t step; /* of replicated/replica/restore.c */
     size_t offset, piece;
     size_t leaves_at; /* the operator abandons the restore there */
     bool aborts;      /* it is aborted there instead */
@@ -391,7 +391,7 @@ enum extension_event {
 
 enum sim_disk_kind {
     SIM_DISK_MODEL,  /* a model of the store, fast */
-    SIM_DISK_SQLITE, /* src/store itself on the lossy VFS */
+    SIM_DISK_SQLITE, /* src/node/store itself on the lossy VFS */
 };
 
 /* The membership policy; only in seeds with operators. */

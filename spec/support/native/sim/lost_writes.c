@@ -8,10 +8,10 @@
  */
 #include "native/sim/extension.h"
 
-#include "host/sql/internal.h"
-#include "sim/disk/vfs_lossy.h"
-#include "store/sql/checksums.h"
-#include "store/sql/tables.h"
+#include "node/host/sql/internal.h"
+#include "tools/sim/disk/vfs_lossy.h"
+#include "node/tables/integrity/checksums.h"
+#include "node/tables/tables.h"
 
 #include <inttypes.h>
 
@@ -97,7 +97,7 @@ static void check_rows(struct sim_node *node, const char *what, struct slice fil
     vfs_lossy_free(vfs);
 }
 
-/* store/sql/packed.h has the format. */
+/* node/tables/writing/packed.h has the format. */
 static void unpack(const uint8_t *packed, struct buffer *file)
 {
     static const uint8_t empty[PAGE_BYTES];

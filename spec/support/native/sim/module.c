@@ -1,13 +1,13 @@
 /*
  * Connects the extension to the Lua module moonclave.simcore. This file is linked in front of the
- * simulator's archive, and so replaces src/bindings/sim/extension.c.
+ * simulator's archive, and so replaces src/tools/bindings/sim/extension.c.
  *
  * A result gets the extension's counters in `coverage`, how often each cell of checks/coverage.c
  * was met in `states`, and whether the code can reach each cell in `reachable`.
  */
 #include "native/sim/extension.h"
 
-#include "bindings/sim/simulation.h"
+#include "tools/bindings/sim/simulation.h"
 
 const struct sim_extension *const simulation_extension = &extension_steps;
 

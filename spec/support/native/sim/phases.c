@@ -1,6 +1,6 @@
 /*
  * The phases of a run in which membership changes and disks are lost. This replaces the handler of
- * EVENT_PHASE in src/sim/phases.c.
+ * EVENT_PHASE in src/tools/sim/phases.c.
  *
  * The healed majority is a majority of every configuration that may still decide something. After
  * it has made progress, its leader must stay leader. Once all nodes agree, a stable phase follows
@@ -9,8 +9,8 @@
  */
 #include "native/sim/extension.h"
 
-#include "host/members/internal.h"
-#include "host/snapshot/divergence.h"
+#include "node/host/members/internal.h"
+#include "node/host/snapshot/divergence.h"
 
 #include <inttypes.h>
 
@@ -217,7 +217,7 @@ static void begin_stable(struct sim *sim)
     phases_poll_again(sim);
 }
 
-/* An abandoned restore prevents snapshots until it expires (replica/restore.c), and a
+/* An abandoned restore prevents snapshots until it expires (replicated/replica/restore.c), and a
  * repair needs one. Returns the time that this adds to the convergence phase, if a node has had to
  * wait for that reason. */
 static uint64_t repair_waits_us(struct sim *sim)

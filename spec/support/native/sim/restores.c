@@ -7,7 +7,7 @@
  * What must hold: all machines switch at the same index to a backup that was asked for, whole and
  * undamaged; the state continues from there (workload.c judges answers accordingly); sessions end
  * (sessions.c). Until then, and after an aborted restore, nothing has changed.
- * src/sim/checks/history.c checks that all nodes agree after every entry.
+ * src/tools/sim/checks/history.c checks that all nodes agree after every entry.
  */
 #include "native/sim/extension.h"
 

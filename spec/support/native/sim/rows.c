@@ -15,11 +15,11 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "rows/changes.h"
-#include "host/sql/internal.h"
-#include "sim/disk/vfs_lossy.h"
-#include "store/sql/checksums.h"
-#include "store/sql/tables.h"
+#include "replicated/rows/changes.h"
+#include "node/host/sql/internal.h"
+#include "tools/sim/disk/vfs_lossy.h"
+#include "node/tables/integrity/checksums.h"
+#include "node/tables/tables.h"
 
 #include <inttypes.h>
 

@@ -1,10 +1,10 @@
 /*
- * Exactly once: a second, simpler implementation of the rules in replica/sessions/sessions.h,
- * followed along the one history of applied entries. For every entry in a session or under an
- * idempotency key, it decides whether the command must run, and if not, why. The replicated machine
- * must have done exactly that, and clients must be told the same. The rules are followed only once,
- * on the first node that applies an entry. The other nodes are compared with that node by the
- * host's chain of hashes, which covers the sessions.
+ * Exactly once: a second, simpler implementation of the rules in
+ * replicated/replica/sessions/sessions.h, followed along the one history of applied entries. For
+ * every entry in a session or under an idempotency key, it decides whether the command must run,
+ * and if not, why. The replicated machine must have done exactly that, and clients must be told the
+ * same. The rules are followed only once, on the first node that applies an entry. The other nodes
+ * are compared with that node by the host's chain of hashes, which covers the sessions.
  *
  * Two checks do not need these rules: an operation is applied once (clients.c), and nothing is
  * applied in a session that is closed or has expired.
@@ -14,7 +14,7 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "replica/offsets.h"
+#include "replicated/replica/offsets.h"
 #include "native/sessions_bytes.h"
 
 #include <assert.h>

@@ -11,7 +11,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "script/bundle.h"
+#include "replicated/vm/bundle.h"
 
 #include <assert.h>
 #include <string.h>

@@ -2,7 +2,7 @@
 #ifndef MOONCLAVE_NATIVE_TABLES_CORE_STATUS_H
 #define MOONCLAVE_NATIVE_TABLES_CORE_STATUS_H
 
-#include "bindings/common/fields.h"
+#include "tools/bindings/common/fields.h"
 #include "raft/raft.h"
 
 static inline void push_members(lua_State *L, const struct raft_configuration *configuration,

@@ -5,8 +5,8 @@
 #ifndef MOONCLAVE_NATIVE_TABLES_HOST_MEASURES_H
 #define MOONCLAVE_NATIVE_TABLES_HOST_MEASURES_H
 
-#include "host/host.h"
-#include "bindings/common/fields.h"
+#include "node/host/host.h"
+#include "tools/bindings/common/fields.h"
 
 static inline void set_histogram(lua_State *L, const char *name, const struct histogram *histogram)
 {

@@ -1,11 +1,11 @@
-/* Messages between cores as Lua tables, both ways, by the rows of raft/types.c. */
+/* Messages between cores as Lua tables, both ways, by the rows of raft/types/types.c. */
 #ifndef MOONCLAVE_NATIVE_TABLES_MESSAGE_H
 #define MOONCLAVE_NATIVE_TABLES_MESSAGE_H
 
-#include "bindings/common/fields.h"
+#include "tools/bindings/common/fields.h"
 #include "native/tables/entry.h"
 #include "native/tables/snapshot.h"
-#include "raft/types.h"
+#include "raft/types/types.h"
 
 #include <string.h>
 

@@ -1,10 +1,10 @@
 /* Snapshots' metas as Lua tables, for the modules that show them. Fields have their names in
- * raft/types.h. */
+ * raft/types/types.h. */
 #ifndef MOONCLAVE_NATIVE_TABLES_SNAPSHOT_H
 #define MOONCLAVE_NATIVE_TABLES_SNAPSHOT_H
 
-#include "bindings/common/fields.h"
-#include "raft/snapshot_meta.h"
+#include "tools/bindings/common/fields.h"
+#include "raft/types/snapshot_meta.h"
 
 #define META_FIELD(field) \
     { \

@@ -54,7 +54,7 @@ describe("POST /v1/state", function()
       local function items(body)
         return ask(body).body:gsub(',"size":%d+', ""):match '"items":(.*)}$'
       end
-      local size = 224 + 48 + 120 * (56 + 16 + 4 + 8 + 10 + 1) -- src/state/internal.h
+      local size = 224 + 48 + 120 * (56 + 16 + 4 + 8 + 10 + 1) -- src/replicated/state/internal.h
       assert.matches(
         ('{"count":120,"key":"items","size":%d}'):format(size),
         ask().body,

@@ -330,7 +330,9 @@ describe("the public port", function()
       " /v1/command/ /v1/query/ /v1/live /v1/sessions /v1/sessions/ /readyz /healthz "
     local requests =
       { "GET /", "GET /ui", "GET /ui/", "GET /ui/main.js", "GET /ui/docs/", "GET /docs/" }
-    for verb, path in shell.read("src/server/operations.c"):gmatch '"(%u+)[%u, ]*",%s+"(/.-)"' do
+    for verb, path in
+      shell.read("src/node/server/operations.c"):gmatch '"(%u+)[%u, ]*",%s+"(/.-)"'
+    do
       if not served:find(" " .. path .. " ", 1, true) then
         requests[#requests + 1] = verb .. " " .. path:gsub("/$", "/snapshot")
       end

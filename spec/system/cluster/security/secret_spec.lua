@@ -14,9 +14,9 @@ local FOREVER = 4102444800
 local ROLES = { "read", "write", "operate", "admin" }
 local RANK = { anybody = 0, read = 1, write = 2, operate = 3, admin = 4 }
 
--- Each row of src/server/operations.c: the role, the RPC method, the HTTP methods and the path.
--- `name` is appended to a method or path that ends in "/". These requests are harmless even when
--- the role is sufficient.
+-- Each row of src/node/server/operations.c: the role, the RPC method, the HTTP methods and the
+-- path. `name` is appended to a method or path that ends in "/". These requests are harmless even
+-- when the role is sufficient.
 local OPERATIONS = {
   { "admin", "command/$exec", "POST", "/v1/exec" },
   { "operate", "command/$failures.retry", "POST", "/v1/failures/retry" },
@@ -208,7 +208,7 @@ describe("a cluster with a secret", function()
   it("requires the expected role for each operation", function()
     local rows = {}
     for role, rest in
-      cluster.read_file "src/server/operations.c":gmatch "\n    {ROLE_(%u+), ([^}]*)"
+      cluster.read_file "src/node/server/operations.c":gmatch "\n    {ROLE_(%u+), ([^}]*)"
     do
       local fields = { role:lower() }
       for field in rest:match "^(.-)%s%.":gsub("NULL", '"NULL"'):gmatch '"(.-)"' do

@@ -1,4 +1,4 @@
--- What the hosts do for a purge (src/host/entries/purge.c).
+-- What the hosts do for a purge (src/node/host/entries/purge.c).
 -- spec/system/cluster/storage/purge_spec.lua tests the files.
 local support = require "unit.host.snapshot_support"
 local world = require "unit.host.world"

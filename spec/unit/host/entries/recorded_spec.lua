@@ -1,4 +1,4 @@
--- The hashes that a replay must reproduce (src/host/entries/recorded.c).
+-- The hashes that a replay must reproduce (src/node/host/entries/recorded.c).
 local base = require "native.base"
 local world = require "unit.host.world"
 

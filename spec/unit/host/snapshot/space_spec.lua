@@ -1,4 +1,4 @@
--- The free-space threshold (src/host/core/space.h).
+-- The free-space threshold (src/node/host/core/space.h).
 local divergence = require "unit.host.divergence_support"
 local support = require "unit.host.snapshot_support"
 local world = require "unit.host.world"

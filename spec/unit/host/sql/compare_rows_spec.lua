@@ -1,5 +1,5 @@
--- Members compare their rows in the background (src/host/sql/compare_rows.h). The rows of a file
--- are a text here, and each letter is a range.
+-- Members compare their rows in the background (src/node/host/sql/compare_rows.h). The rows of a
+-- file are a text here, and each letter is a range.
 local base = require "native.base"
 local files = require "unit.host.world_files"
 local world = require "unit.host.world"

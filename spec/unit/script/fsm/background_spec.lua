@@ -110,7 +110,7 @@ describe("a call whose steps are slow", function()
 end)
 
 describe("a command that reads rows from the file", function()
-  local FOREGROUND_STEPS = 250000 -- as in src/host/core/background.c
+  local FOREGROUND_STEPS = 250000 -- as in src/node/host/core/background.c
   local ROWS = fsm.bundle {
     ["fsm.lua"] = [[
 local fsm = { commands = {} }

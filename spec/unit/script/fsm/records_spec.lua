@@ -1,4 +1,4 @@
--- Records are packed between commands (src/state/proxies.c). Scripts see no difference.
+-- Records are packed between commands (src/replicated/state/proxies.c). Scripts see no difference.
 local fsm = require "native.machine"
 local sim = require "moonclave.sim"
 local shell = require "support.shell"

@@ -26,7 +26,7 @@ local function open_app(payload)
 end
 
 -- Gives the entry of an import the form of other commands, with its writes as the arguments
--- (src/protocol/import.h).
+-- (src/replicated/request/import.h).
 local function open_import(entry)
   local bytes = entry.type == "command"
     and type(entry.payload) == "table"

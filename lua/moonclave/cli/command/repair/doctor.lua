@@ -412,8 +412,8 @@ local function line_of_peer(peer)
   )
 end
 
--- Returns a warning if the disk is below the free-space threshold (src/host/core/space.h). A data
--- folder does not have the node's settings, so this assumes the default reserve.
+-- Returns a warning if the disk is below the free-space threshold (src/node/host/core/space.h). A
+-- data folder does not have the node's settings, so this assumes the default reserve.
 local function disk_warning(about)
   local snapshot = about.snapshot and about.snapshot.size or 0
   local lacking = snapshot + snapshot // 8 - (about.free_bytes or math.huge)

@@ -6,7 +6,7 @@
  */
 #include "native/sim/extension.h"
 
-#include "host/entries/internal.h"
+#include "node/host/entries/internal.h"
 
 #include <inttypes.h>
 

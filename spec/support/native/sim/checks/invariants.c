@@ -9,7 +9,7 @@
 #include "native/sim/extension.h"
 
 #include "base/hash.h"
-#include "raft/entry.h"
+#include "raft/types/entry.h"
 
 #include <inttypes.h>
 #include <stdarg.h>

@@ -4,8 +4,8 @@
 #define MOONCLAVE_NATIVE_SIM_CHECKS_LEDGER_H
 
 #include "raft/raft.h"
-#include "raft/snapshot_meta.h"
-#include "sim/disk/disk.h"
+#include "raft/types/snapshot_meta.h"
+#include "tools/sim/disk/disk.h"
 
 #define SIM_ROUNDS 512 /* echoes of older heartbeat rounds cannot be dated */
 

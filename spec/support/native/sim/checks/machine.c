@@ -1,11 +1,11 @@
 /*
  * Checks how the host uses its state machine, makes some calls slow (faults/long_calls.c), and
  * shows the host the wrong hashes of a state that has diverged (divergence.c). These functions wrap
- * those of src/sim/checks/machine.c.
+ * those of src/tools/sim/checks/machine.c.
  */
 #include "native/sim/extension.h"
 
-#include "script/fsm/fsm.h"
+#include "replicated/fsm/fsm.h"
 
 /* the fsm VM gets up to so many, so that its first attempts end at any place */
 #define FOREGROUND_STEPS 1000

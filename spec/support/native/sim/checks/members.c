@@ -5,7 +5,7 @@
 #include "native/sim/extension.h"
 
 #include "base/msgpack/mp.h"
-#include "host/members/internal.h"
+#include "node/host/members/internal.h"
 
 #include <string.h>
 

@@ -8,7 +8,7 @@
 #include "native/sim/extension.h"
 
 #include "base/memory.h"
-#include "host/core/core.h"
+#include "node/host/core/core.h"
 
 #include <inttypes.h>
 

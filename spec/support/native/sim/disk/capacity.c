@@ -1,6 +1,6 @@
 /*
  * Small disks. The model counts the bytes of the log and of the snapshot files, and rejects a write
- * that does not fit. Only the nodes of such a run measure their disks (host/core/space.h).
+ * that does not fit. Only the nodes of such a run measure their disks (node/host/core/space.h).
  *
  * The disks are so small that nodes fall below their free-space threshold, and often fill the disk
  * completely. An operator enlarges a disk only while its node reports a shortage, and does so late
@@ -9,8 +9,8 @@
  */
 #include "native/sim/extension.h"
 
-#include "host/snapshot/snapshot.h"
-#include "raft/entry.h"
+#include "node/host/snapshot/snapshot.h"
+#include "raft/types/entry.h"
 
 #include <inttypes.h>
 

@@ -1,6 +1,6 @@
 /*
- * The real store (src/store) as a node's disk, on its own lossy VFS: only its data folder survives
- * a crash.
+ * The real store (src/node/store) as a node's disk, on its own lossy VFS: only its data folder
+ * survives a crash.
  *
  * The model (disk.c) says what must be there. A write that the store reports as done is done in the
  * model at once. A write that failed, or during which the process died, is in doubt: that

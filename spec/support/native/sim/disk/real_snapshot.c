@@ -1,6 +1,6 @@
 /*
- * Work on snapshot files, done by the real store (store/snapshot/snapshot.h). The store's results
- * count; snapshot.c follows them and reports contradictions.
+ * Work on snapshot files, done by the real store (node/store/snapshot/snapshot.h). The store's
+ * results count; snapshot.c follows them and reports contradictions.
  */
 #include "native/sim/extension.h"
 

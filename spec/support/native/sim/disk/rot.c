@@ -4,10 +4,10 @@
  * In the model an entry or the hard state is damaged; a read or the next start notices. With the
  * real store bytes of one of its files change. The store may notice at once, at a read or at the
  * next open, or the bytes may not matter; but it must not go on without data that it has reported
- * as durable. The exceptions that cannot be detected are listed in src/store/README.md, and only
- * those are accepted here. A node with such an undetected loss must not go on either, because only
- * the leader of its term could know of it, and counts as lost. A node whose store reports that it
- * has dropped its last batch does go on.
+ * as durable. The exceptions that cannot be detected are listed in src/node/store/README.md, and
+ * only those are accepted here. A node with such an undetected loss must not go on either, because
+ * only the leader of its term could know of it, and counts as lost. A node whose store reports that
+ * it has dropped its last batch does go on.
  *
  * Such a node counts as lost until its log has caught up. It stays down only if a leader that may
  * have counted the batch still leads. Nodes that have dropped a batch may need all voters for an
@@ -209,7 +209,7 @@ bool disk_rot(struct sim_node *node)
 }
 
 /* Finds the offset of the batch that ends with this entry, and shortens *content to the end of that
- * batch. The bytes are those of store/journal/format.c. */
+ * batch. The bytes are those of node/store/journal/format.c. */
 static bool find_batch(struct slice *content, raft_index last, uint64_t *at)
 {
     for (*at = 0; *at + SIM_SECTOR <= content->size; *at += SIM_SECTOR) {

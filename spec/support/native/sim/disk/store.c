@@ -10,7 +10,7 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
-#include "raft/entry.h"
+#include "raft/types/entry.h"
 
 #include <inttypes.h>
 

@@ -8,7 +8,7 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "host/members/internal.h"
+#include "node/host/members/internal.h"
 
 #include <inttypes.h>
 

@@ -3,9 +3,9 @@
 #ifndef MOONCLAVE_NATIVE_SIM_FAULTS_DEPLOYS_H
 #define MOONCLAVE_NATIVE_SIM_FAULTS_DEPLOYS_H
 
-#include "replica/machine.h"
-#include "raft/types.h"
-#include "sim/moment.h"
+#include "replicated/replica/machine.h"
+#include "raft/types/types.h"
+#include "tools/sim/moment.h"
 
 struct sim_admin_request;
 

@@ -1,6 +1,6 @@
 /*
  * The faults that test Moonclave rather than an app: lost and damaged disks, and nodes that move to
- * other addresses. The faults of operators are in operators.c, and all others in src/sim.
+ * other addresses. The faults of operators are in operators.c, and all others in src/tools/sim.
  *
  * A disk may be lost only while the other nodes suffice (checks/electorate.c). A node that has lost
  * its disk, or whose store no longer opens, counts as lost until an operator lets it join again.

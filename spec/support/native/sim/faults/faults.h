@@ -3,13 +3,13 @@
 #define MOONCLAVE_NATIVE_SIM_FAULTS_FAULTS_H
 
 #include "native/sim/faults/deploys.h"
-#include "sim/internal.h"
+#include "tools/sim/internal.h"
 
 /* ---- faults.c ---- */
 
-/* All faults, those of src/sim included, with the fields of struct sim_fault_kind. A new row goes
- * at the end, with a stream of its own, so that the seeds without it keep their runs. The rows from
- * `join` to `order` occur only in seeds with operators. */
+/* All faults, those of src/tools/sim included, with the fields of struct sim_fault_kind. A new row
+ * goes at the end, with a stream of its own, so that the seeds without it keep their runs. The rows
+ * from `join` to `order` occur only in seeds with operators. */
 /* clang-format off */
 #define EXTENSION_FAULT_TABLE(X) \
     X(crash, 500, 8, PLAN) X(crash_midway, 600, 10, PLAN) X(crash_all, 300, 3, PLAN) \

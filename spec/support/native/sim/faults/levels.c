@@ -12,8 +12,8 @@
 
 #include "base/level.h"
 #include "base/msgpack/mp.h"
-#include "host/core/core.h"
-#include "replica/system.h"
+#include "node/host/core/core.h"
+#include "replicated/replica/system.h"
 
 #include <inttypes.h>
 

@@ -16,8 +16,8 @@
 
 #include "base/hash.h"
 #include "base/msgpack/mp.h"
-#include "host/members/internal.h"
-#include "script/bundle.h"
+#include "node/host/members/internal.h"
+#include "replicated/vm/bundle.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -11,7 +11,7 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "replica/system.h"
+#include "replicated/replica/system.h"
 
 #include <assert.h>
 #include <inttypes.h>

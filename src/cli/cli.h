@@ -1,8 +1,0 @@
-/* Runs the program's commands, which are in Lua (lua/moonclave/cli/command), and nodes. */
-#ifndef MOONCLAVE_CLI_CLI_H
-#define MOONCLAVE_CLI_CLI_H
-
-/* Runs the command that the command line names. Returns the exit code. */
-int cli_main(int argc, char **argv);
-
-#endif

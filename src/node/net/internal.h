@@ -1,0 +1,140 @@
+/* Private declarations shared by the files of net/. */
+#ifndef MOONCLAVE_NODE_NET_INTERNAL_H
+#define MOONCLAVE_NODE_NET_INTERNAL_H
+
+#include "node/net/net.h"
+
+#define NET_NAME_MAX     64
+#define NET_SCRATCH_SIZE (256 * 1024)
+
+/* The duration of event loop iterations, in microseconds of the loop's clock. */
+struct net_iteration_times {
+    uint64_t end_us, slept_us;      /* the end of the last iteration; total sleep until then */
+    uint64_t window_us;             /* when the current window began */
+    uint64_t longest_us, before_us; /* in this window and the previous one */
+};
+
+struct net {
+    uv_loop_t *loop;
+    struct net_hooks hooks;
+    uv_prepare_t prepare;
+    uv_idle_t idle;
+    uv_async_t async;
+    /* The streams that have output to flush, in the order in which they got it. */
+    TAILQ_HEAD(, net_stream) dirty;
+    TAILQ_HEAD(, net_stream) finishing; /* oldest first */
+    TAILQ_HEAD(, deferred) deferred;
+    struct net_counters counters;
+    struct net_iteration_times iteration_times;
+    size_t held_bytes;               /* see net_held_bytes */
+    LIST_HEAD(, net_stream) holders; /* the clients' streams that hold more than a few bytes */
+    /* The stream whose owner may have appended output since its memory was counted, or null. */
+    struct net_stream *appending;
+    bool again;          /* net_request_iteration */
+    struct buffer plain; /* a stream's decrypted input, while its owner reads it */
+    uint8_t *scratch;    /* input memory for all streams that have no unconsumed input */
+};
+
+/* Shared output in a stream's backlog (shared.c). */
+struct piece {
+    struct piece *next;
+    struct net_shared *shared;
+    size_t sent;         /* bytes that the stream has taken */
+    struct buffer after; /* the stream's own output that follows */
+};
+
+/* What usage.c knows about a stream. */
+struct stream_usage {
+    enum net_tracking tracking;
+    size_t counted; /* its part of net->held_bytes */
+    size_t charged; /* the sum of net_stream_charge */
+    uint64_t account;
+    bool awaits_input;
+    bool is_holder; /* it is in net->holders */
+    LIST_ENTRY(net_stream) link;
+    uint64_t progress_ms; /* the net_loop_ms of its last progress */
+    size_t moved;         /* bytes sent or received since then */
+    size_t flight_left;   /* unsent bytes of `flight` when they were last looked at */
+};
+
+struct net_stream {
+    uv_tcp_t tcp;
+    uv_write_t write;
+    uv_connect_t connect;
+    uv_shutdown_t shutdown;
+    uv_timer_t *linger; /* only while lingering */
+    struct net *net;
+    TAILQ_ENTRY(net_stream) in_dirty, in_finishing;
+    bool dirty; /* it is in net->dirty */
+    const struct net_stream_events *events;
+    void *context;
+
+    struct buffer rest; /* received and not consumed, from rest_start on */
+    size_t rest_start;
+    struct slice fresh; /* within `received`: the unconsumed part of the scratch */
+
+    struct tls *tls; /* null: not encrypted */
+    bool tls_failed;
+    struct buffer plain;  /* collected in this iteration, to be encrypted into `output` */
+    struct buffer output; /* collected in this iteration */
+    struct buffer flight; /* output that the system could not take at once */
+    size_t flight_start;  /* bytes at the start of `flight` that the system has taken already */
+    bool writing;         /* `flight` is being written */
+    struct piece *first_piece, *last_piece; /* the backlog, which follows `plain` and `output` */
+    size_t backlog_shared;                  /* shared bytes of the backlog that are not taken yet */
+    size_t backlog_own;                     /* the bytes after each piece but the last */
+    struct stream_usage usage;
+    bool keeps_buffers;
+    bool reading;
+    bool want_drained;
+    bool ended;     /* the other side sends no more */
+    bool finishing; /* close when everything is sent */
+    bool lingering; /* finishing, and everything is sent: input is read and dropped for a moment */
+    bool closing;
+
+    uint64_t active_ms;
+    uint64_t written_iteration; /* for writes_per_iteration_max */
+    uint64_t writes_in_iteration;
+    char name[NET_NAME_MAX];
+};
+
+struct net_stream *stream_new(struct net *net);
+/* Names a stream that has connected or was accepted, sets its options, and starts reading. Returns
+ * 0 or a libuv error. */
+int stream_begin(struct net_stream *stream);
+void streams_flush(struct net *net);                    /* writes the output of all streams */
+int stream_descriptor(const struct net_stream *stream); /* returns -1 once the stream is closed */
+/* Closes the stream, and calls its owner's `closed` event. */
+void stream_fail(struct net_stream *stream, const char *why);
+
+/* Moves the next part of the backlog, which must not be empty, to `out`. */
+void backlog_take(struct net_stream *stream, struct buffer *out);
+void backlog_clear(struct net_stream *stream);
+/* Returns the stream's share of the backlog's shared memory, which is divided equally among its
+ * users. */
+size_t backlog_share(const struct net_stream *stream);
+
+void usage_count(struct net_stream *stream); /* call it when the stream's buffers have changed */
+void usage_moved(struct net_stream *stream, size_t bytes); /* records bytes sent or received */
+void usage_restart_stall(struct net_stream *stream);       /* the stream has made progress */
+
+/* Writes the "host:port" of a socket address. */
+void net_address_name(const struct sockaddr *address, char *name, size_t size);
+/* Parses a numeric host without the resolver's thread. Returns false if the host is a name. */
+bool net_address_numeric(const char *host, uint16_t port, struct sockaddr_storage *address);
+
+/* Resolves a name. Blocks if `resolved` is null. Returns 0 or a libuv error. */
+int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb resolved,
+                const char *host, uint16_t port);
+
+/* The addresses of a name, in the resolver's order. Any beyond the limit are dropped. */
+#define NET_ADDRESSES_MAX 8
+struct net_addresses {
+    struct sockaddr_storage items[NET_ADDRESSES_MAX];
+    size_t count;
+};
+/* Copies the resolver's result without duplicates, because a hosts file may list an address
+ * twice. */
+void net_addresses_copy(struct net_addresses *addresses, const struct addrinfo *found);
+
+#endif

@@ -1,0 +1,159 @@
+/*
+ * Counts the memory that streams hold, and closes the streams of clients that hold too much of it.
+ * See net.h.
+ *
+ * A stream is counted again whenever its buffers change. Owners append to the output without a
+ * call, so the stream that was last asked for its output is counted when the next one is asked, or
+ * when the total is read.
+ *
+ * A stream has stalled if it waits for the other side to read or to send, and has not moved a
+ * PROGRESS_SHARE-th of its bytes for some time. So a client cannot keep a large buffer alive by
+ * sending a byte now and then.
+ */
+#include "node/net/internal.h"
+
+#include <netinet/tcp.h>
+
+#define PROGRESS_SHARE 32
+/* Limits the unsent output in the kernel, which also counts as the memory of a container. */
+#define SYSTEM_BYTES_MAX (256 * 1024)
+
+/* ---- counting ---- */
+
+void usage_restart_stall(struct net_stream *stream)
+{
+    stream->usage.progress_ms = net_loop_ms(stream->net);
+    stream->usage.moved = 0;
+}
+
+static size_t unused_bytes(const struct buffer *buffer)
+{
+    return buffer->size == 0 ? buffer->capacity : 0;
+}
+
+/* Returns the bytes that the stream needs, including the whole of its shared output. */
+static size_t needed_bytes(const struct net_stream *stream)
+{
+    return stream->rest.size + stream->usage.charged + net_stream_queued(stream);
+}
+
+void usage_count(struct net_stream *stream)
+{
+    struct stream_usage *usage = &stream->usage;
+    struct net *net = stream->net;
+    if (usage->tracking == NET_UNTRACKED) return;
+    size_t needed = needed_bytes(stream);
+    size_t counted = needed - stream->backlog_shared + unused_bytes(&stream->rest) +
+                     unused_bytes(&stream->plain) + unused_bytes(&stream->output) +
+                     unused_bytes(&stream->flight);
+    if (stream->closing) needed = counted = 0;
+    net->held_bytes += counted - usage->counted;
+    usage->counted = counted;
+    bool is_holder = usage->tracking == NET_CLIENT && needed >= NET_HOLDER_BYTES;
+    if (is_holder == usage->is_holder) return;
+    usage->is_holder = is_holder;
+    if (is_holder) {
+        usage_restart_stall(stream);
+        LIST_INSERT_HEAD(&net->holders, stream, usage.link);
+    } else {
+        LIST_REMOVE(stream, usage.link);
+    }
+}
+
+void usage_moved(struct net_stream *stream, size_t bytes)
+{
+    if (!stream->usage.is_holder) return;
+    stream->usage.moved += bytes;
+    if (stream->usage.moved >= needed_bytes(stream) / PROGRESS_SHARE) usage_restart_stall(stream);
+}
+
+void net_stream_track(struct net_stream *stream, enum net_tracking tracking)
+{
+    stream->usage.tracking = tracking;
+    usage_count(stream);
+#ifdef TCP_NOTSENT_LOWAT
+    if (tracking == NET_CLIENT)
+        setsockopt(stream_descriptor(stream), IPPROTO_TCP, TCP_NOTSENT_LOWAT,
+                   &(int){SYSTEM_BYTES_MAX}, sizeof(int));
+#endif
+}
+
+void net_stream_charge(struct net_stream *stream, int64_t bytes)
+{
+    if (stream == NULL || bytes == 0) return;
+    stream->usage.charged += (size_t)bytes;
+    usage_count(stream);
+}
+
+void net_stream_await_input(struct net_stream *stream, bool awaits)
+{
+    if (awaits && !stream->usage.awaits_input && stream->usage.is_holder)
+        usage_restart_stall(stream);
+    stream->usage.awaits_input = awaits;
+}
+
+void net_stream_set_account(struct net_stream *stream, uint64_t account)
+{
+    stream->usage.account = account;
+}
+
+size_t net_held_bytes(struct net *net)
+{
+    if (net->appending != NULL) usage_count(net->appending);
+    return net->held_bytes;
+}
+
+size_t net_account_bytes(const struct net *net, uint64_t account)
+{
+    size_t bytes = 0;
+    const struct net_stream *stream;
+    LIST_FOREACH (stream, &net->holders, usage.link) {
+        if (stream->usage.account == account) bytes += needed_bytes(stream);
+    }
+    return bytes;
+}
+
+/* ---- freeing memory ---- */
+
+void net_stream_keep_buffers(struct net_stream *stream)
+{
+    stream->keeps_buffers = true;
+}
+
+void net_stream_trim(struct net_stream *stream)
+{
+    struct buffer *buffers[] = {&stream->rest, &stream->plain, &stream->output, &stream->flight};
+    for (size_t i = 0; i < sizeof buffers / sizeof *buffers; i++) {
+        if (buffers[i]->size == 0) buffer_deinit(buffers[i]);
+    }
+    usage_count(stream);
+}
+
+/* libuv reports only the end of a write, so the progress of a long one is looked up here. */
+static bool has_stalled(struct net_stream *stream, uint64_t stalled_ms)
+{
+    struct stream_usage *usage = &stream->usage;
+    size_t left = uv_stream_get_write_queue_size((const uv_stream_t *)&stream->tcp);
+    if (left < usage->flight_left) usage_moved(stream, usage->flight_left - left);
+    usage->flight_left = left;
+    return (stream->writing || usage->awaits_input) &&
+           net_loop_ms(stream->net) - usage->progress_ms >= stalled_ms;
+}
+
+/* The streams are collected first, because a `closed` event may change the list of holders. */
+size_t net_reclaim(struct net *net, uint64_t stalled_ms, size_t bytes_max)
+{
+    LIST_HEAD(, net_stream) chosen = {NULL};
+    size_t closed = 0;
+    for (struct net_stream *stream = LIST_FIRST(&net->holders), *next; stream != NULL;
+         stream = next) {
+        next = LIST_NEXT(stream, usage.link);
+        size_t bytes = needed_bytes(stream) - stream->backlog_shared + backlog_share(stream);
+        if (bytes <= bytes_max && !has_stalled(stream, stalled_ms)) continue;
+        LIST_REMOVE(stream, usage.link);
+        LIST_INSERT_HEAD(&chosen, stream, usage.link);
+    }
+    for (; !LIST_EMPTY(&chosen); closed++)
+        stream_fail(LIST_FIRST(&chosen), "it held memory that other clients need");
+    return closed;
+}

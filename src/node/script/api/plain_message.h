@@ -1,0 +1,8 @@
+/* Error messages for an app's visitors, which name no setting, tool or node. */
+#ifndef MOONCLAVE_NODE_SCRIPT_API_PLAIN_MESSAGE_H
+#define MOONCLAVE_NODE_SCRIPT_API_PLAIN_MESSAGE_H
+
+/* Returns a constant message that fits the node's errors with this status, or null. */
+const char *api_plain_message(int status);
+
+#endif

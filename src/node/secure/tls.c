@@ -1,0 +1,385 @@
+/* TLS with pre-shared keys or a certificate, using OpenSSL through a BIO over the caller's buffers.
+ * See tls.h. */
+#include "node/secure/tls.h"
+
+#include "base/memory.h"
+
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <string.h>
+
+#define RECORD_SIZE     SSL3_RT_MAX_PLAIN_LENGTH
+#define RECORDS_PER_KEY (UINT64_C(1) << 20) /* RFC 8446, section 5.5, allows 2^24.5 */
+
+struct tls {
+    SSL *ssl;
+    bool failed;
+    bool pre_shared;
+    uint64_t records;      /* sent with the current key */
+    struct buffer pending; /* handshake messages and alerts that OpenSSL has written */
+    /* where OpenSSL writes: the caller's buffer within tls_encrypt, otherwise `pending` */
+    struct buffer *encrypted;
+    struct slice received;           /* within tls_decrypt: what OpenSSL has not read yet */
+    struct credential credential;    /* the client's own, or the one that a server looked up */
+    char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
+    tls_find find;
+    void *context;
+    bool rejected; /* the other side's key was not accepted here */
+};
+
+/* ---- OpenSSL reads the caller's memory, so that it keeps no bytes that it does not use ---- */
+
+static int bio_read(BIO *bio, char *bytes, size_t capacity, size_t *size)
+{
+    struct slice *received = &((struct tls *)BIO_get_data(bio))->received;
+    *size = capacity < received->size ? capacity : received->size;
+    if (*size == 0) return 0;
+    memcpy(bytes, received->data, *size);
+    *received = slice_from(*received, *size);
+    return 1;
+}
+
+static int bio_write(BIO *bio, const char *bytes, size_t size, size_t *written)
+{
+    buffer_append(((struct tls *)BIO_get_data(bio))->encrypted, bytes, size);
+    *written = size;
+    return 1;
+}
+
+static long bio_control(BIO *bio, int command, long number, void *pointer)
+{
+    (void)bio, (void)number, (void)pointer;
+    return command == BIO_CTRL_FLUSH;
+}
+
+static BIO *bio_new(struct tls *tls)
+{
+    static BIO_METHOD *method;
+    if (method == NULL && (method = BIO_meth_new(BIO_TYPE_SOURCE_SINK, "moonclave")) != NULL) {
+        BIO_meth_set_read_ex(method, bio_read);
+        BIO_meth_set_write_ex(method, bio_write);
+        BIO_meth_set_ctrl(method, bio_control);
+    }
+    BIO *bio = method != NULL ? BIO_new(method) : NULL;
+    if (bio == NULL) memory_fail(sizeof *tls);
+    BIO_set_data(bio, tls);
+    BIO_set_retry_read(bio); /* a read without bytes never means the end */
+    return bio;
+}
+
+/* ---- pre-shared keys ---- */
+
+/* TLS_AES_128_GCM_SHA256: external keys are bound to a hash, and every implementation supports this
+ * one. */
+static SSL_SESSION *session_of(SSL *ssl, const struct credential *credential)
+{
+    static const unsigned char suite[] = {0x13, 0x01};
+    SSL_SESSION *session = SSL_SESSION_new();
+    bool made =
+        session != NULL &&
+        SSL_SESSION_set1_master_key(session, credential->key, sizeof credential->key) == 1 &&
+        SSL_SESSION_set_cipher(session, SSL_CIPHER_find(ssl, suite)) == 1 &&
+        SSL_SESSION_set_protocol_version(session, TLS1_3_VERSION) == 1;
+    if (made) return session;
+    SSL_SESSION_free(session);
+    return NULL;
+}
+
+static int offer_key(SSL *ssl, const EVP_MD *hash, const unsigned char **name, size_t *size,
+                     SSL_SESSION **session)
+{
+    struct tls *tls = SSL_get_app_data(ssl);
+    *session = NULL;
+    if (hash != NULL && EVP_MD_get_type(hash) != NID_sha256) return 1;
+    *name = (const unsigned char *)tls->key_name;
+    *size = strlen(tls->key_name);
+    *session = session_of(ssl, &tls->credential);
+    return *session != NULL;
+}
+
+static int find_key(SSL *ssl, const unsigned char *name, size_t size, SSL_SESSION **session)
+{
+    struct tls *tls = SSL_get_app_data(ssl);
+    *session = NULL;
+    tls->rejected = !tls->find(tls->context, slice_of(name, size), &tls->credential);
+    if (tls->rejected) return 1; /* without a key and a certificate the handshake fails */
+    *session = session_of(ssl, &tls->credential);
+    return *session != NULL;
+}
+
+/* Shared by the whole process; holds no connection state. */
+static SSL_CTX *psk_context(void)
+{
+    static SSL_CTX *context;
+    if (context != NULL) return context;
+    context = SSL_CTX_new(TLS_method());
+    if (context == NULL || SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) != 1 ||
+        SSL_CTX_set_ciphersuites(context, "TLS_AES_128_GCM_SHA256") != 1 ||
+        SSL_CTX_set1_groups_list(context, "X25519") != 1) {
+        fputs("moonclave: OpenSSL cannot do TLS 1.3 with TLS_AES_128_GCM_SHA256 and X25519\n",
+              stderr);
+        abort();
+    }
+    SSL_CTX_set_num_tickets(context, 0);
+    /* Keeping the buffers would save 8% of OpenSSL's instructions for a small record, and take
+     * 33 KiB for each connection. */
+    SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
+    SSL_CTX_set_psk_use_session_callback(context, offer_key);
+    SSL_CTX_set_psk_find_session_callback(context, find_key);
+    return context;
+}
+
+/* ---- certificates ---- */
+
+struct tls_certificate {
+    SSL_CTX *context;
+};
+
+/* OpenSSL declines a renegotiation of TLS 1.2 with a warning, and continues to read, so a client
+ * could request one endlessly. This callback ends the connection instead. */
+static void end_at_renegotiation(const SSL *ssl, int event, int alert)
+{
+    struct tls *tls = SSL_get_app_data(ssl);
+    if (event != SSL_CB_WRITE_ALERT || (alert & 0xff) != SSL_AD_NO_RENEGOTIATION) return;
+    ERR_raise(ERR_LIB_SSL, SSL_R_NO_RENEGOTIATION); /* for SSL_get_error */
+    tls->received.size = 0;
+}
+
+struct tls_certificate *tls_certificate_read(const char *path, const char *key_path,
+                                             struct error *error)
+{
+    SSL_CTX *context = SSL_CTX_new(TLS_server_method());
+    const char *wrong = NULL;
+    ERR_clear_error();
+    if (context == NULL || SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION) != 1)
+        wrong = "OpenSSL";
+    else if (SSL_CTX_use_certificate_chain_file(context, path) != 1)
+        wrong = path;
+    else if (SSL_CTX_use_PrivateKey_file(context, key_path, SSL_FILETYPE_PEM) != 1 ||
+             SSL_CTX_check_private_key(context) != 1)
+        wrong = key_path;
+    if (wrong != NULL) {
+        const char *why = ERR_reason_error_string(ERR_peek_error());
+        if (strstr(wrong, "-----BEGIN") != NULL) { /* it may be a private key */
+            wrong = "the text of a certificate or key";
+            why = "give the name of its file";
+        }
+        error_set(error, ERROR_USAGE, "%s cannot be used for TLS: %s", wrong,
+                  why != NULL ? why : "it cannot be read");
+        ERR_clear_error();
+        SSL_CTX_free(context);
+        return NULL;
+    }
+    SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
+    SSL_CTX_set_info_callback(context, end_at_renegotiation);
+    struct tls_certificate *certificate = memory_alloc(sizeof *certificate);
+    certificate->context = context;
+    return certificate;
+}
+
+void tls_certificate_free(struct tls_certificate *certificate)
+{
+    if (certificate == NULL) return;
+    SSL_CTX_free(certificate->context);
+    memory_free(certificate);
+}
+
+static uint64_t not_after_s(const X509 *certificate)
+{
+    struct tm date;
+    time_t seconds = ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &date) ? timegm(&date) : 0;
+    return seconds > 0 ? (uint64_t)seconds : 0;
+}
+
+uint64_t tls_certificate_until_s(const struct tls_certificate *certificate)
+{
+    STACK_OF(X509) *chain = NULL;
+    uint64_t until_s = not_after_s(SSL_CTX_get0_certificate(certificate->context));
+    SSL_CTX_get0_chain_certs(certificate->context, &chain);
+    for (int i = 0; i < sk_X509_num(chain); i++) {
+        uint64_t issuer_s = not_after_s(sk_X509_value(chain, i));
+        if (issuer_s < until_s) until_s = issuer_s;
+    }
+    return until_s;
+}
+
+/* ---- opening and closing ---- */
+
+static struct tls *tls_new(SSL_CTX *context)
+{
+    struct tls *tls = memory_zero(1, sizeof *tls);
+    tls->ssl = SSL_new(context);
+    if (tls->ssl == NULL) memory_fail(sizeof *tls);
+    BIO *bio = bio_new(tls);
+    SSL_set_bio(tls->ssl, bio, bio);
+    SSL_set_app_data(tls->ssl, tls);
+    tls->encrypted = &tls->pending;
+    return tls;
+}
+
+struct tls *tls_connect(const struct credential *credential)
+{
+    struct tls *tls = tls_new(psk_context());
+    tls->pre_shared = true;
+    tls->credential = *credential;
+    credential_key_name(credential, tls->key_name);
+    /* A server may ignore the key and show a certificate instead. No authority is trusted here, so
+     * that fails. */
+    SSL_set_verify(tls->ssl, SSL_VERIFY_PEER, NULL);
+    SSL_set_connect_state(tls->ssl);
+    SSL_do_handshake(tls->ssl);
+    return tls;
+}
+
+struct tls *tls_connect_unverified(void)
+{
+    static SSL_CTX *context;
+    if (context == NULL && (context = SSL_CTX_new(TLS_client_method())) != NULL) {
+        SSL_CTX_set_ciphersuites(context, "TLS_AES_128_GCM_SHA256");
+        SSL_CTX_set_cipher_list(context, "ECDHE-ECDSA-AES128-GCM-SHA256");
+        SSL_CTX_set_alpn_protos(context, (const uint8_t *)"\2h2", 3);
+    }
+    struct tls *tls = tls_new(context);
+    SSL_set_connect_state(tls->ssl);
+    SSL_do_handshake(tls->ssl);
+    return tls;
+}
+
+struct tls *tls_accept(tls_find find, void *context)
+{
+    struct tls *tls = tls_new(psk_context());
+    tls->pre_shared = true;
+    tls->find = find;
+    tls->context = context;
+    SSL_set_accept_state(tls->ssl);
+    return tls;
+}
+
+struct tls *tls_serve(const struct tls_certificate *certificate)
+{
+    struct tls *tls = tls_new(certificate->context);
+    SSL_set_accept_state(tls->ssl);
+    return tls;
+}
+
+void tls_free(struct tls *tls)
+{
+    if (tls == NULL) return;
+    SSL_free(tls->ssl);
+    buffer_deinit(&tls->pending);
+    OPENSSL_cleanse(tls, sizeof *tls);
+    memory_free(tls);
+}
+
+bool tls_ready(const struct tls *tls)
+{
+    return !tls->failed && SSL_is_init_finished(tls->ssl);
+}
+
+bool tls_ended(const struct tls *tls)
+{
+    return (SSL_get_shutdown(tls->ssl) & SSL_RECEIVED_SHUTDOWN) != 0;
+}
+
+const struct credential *tls_credential(const struct tls *tls)
+{
+    return &tls->credential;
+}
+
+/* ---- input ---- */
+
+static enum error_code fail(struct tls *tls, struct error *error)
+{
+    int reason = ERR_GET_REASON(ERR_peek_last_error());
+    bool keys =
+        tls->rejected || (!tls_ready(tls) && (reason == SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE ||
+                                              reason == SSL_R_TLSV1_ALERT_DECRYPT_ERROR));
+    const char *why = ERR_reason_error_string(ERR_peek_last_error());
+    ERR_clear_error();
+    tls->failed = true;
+    if (reason == SSL_R_CERTIFICATE_VERIFY_FAILED)
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "the server shows a certificate instead of the cluster's secret: "
+                         "check that this is the --addr of a node");
+    if (!keys)
+        return error_set(error, ERROR_BAD_REQUEST, "TLS: %s",
+                         why != NULL ? why : "the connection broke");
+    if (tls->find != NULL)
+        return error_set(error, ERROR_UNAUTHORIZED, "its secret differs from this cluster's");
+    return error_set(error, ERROR_UNAUTHORIZED,
+                     "the node does not accept this secret or token: it is expired, revoked or "
+                     "from another cluster");
+}
+
+/* Lets OpenSSL read all received bytes, or those up to the end of the connection. Returns false if
+ * TLS has failed. */
+static bool read_received(struct tls *tls, struct buffer *plain)
+{
+    int outcome = SSL_ERROR_NONE;
+    /* SSL_get_error reads this queue, and another connection may have left an error in it. */
+    if (ERR_peek_error() != 0) ERR_clear_error();
+    while (tls->received.size > 0 &&
+           (outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ)) {
+        size_t size = 0;
+        buffer_reserve(plain, RECORD_SIZE);
+        int result = SSL_read_ex(tls->ssl, plain->data + plain->size, RECORD_SIZE, &size);
+        outcome = SSL_get_error(tls->ssl, result);
+        /* A handshake that did not use the pre-shared key has not authenticated the other side. */
+        if (tls->pre_shared && SSL_is_init_finished(tls->ssl) && SSL_session_reused(tls->ssl) != 1)
+            return false;
+        if (result == 1) plain->size += size;
+    }
+    return outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ ||
+           outcome == SSL_ERROR_ZERO_RETURN;
+}
+
+enum error_code tls_decrypt(struct tls *tls, struct slice received, struct buffer *plain,
+                            struct error *error)
+{
+    if (tls->failed) return error_set(error, ERROR_BAD_REQUEST, "TLS: the connection broke");
+    tls->received = received;
+    bool ok = read_received(tls, plain);
+    tls->received = slice_of(NULL, 0); /* bytes after the end are dropped */
+    return ok ? ERROR_OK : fail(tls, error);
+}
+
+/* ---- output ---- */
+
+static void flush_pending(struct tls *tls, struct buffer *encrypted)
+{
+    if (tls->pending.size == 0) return;
+    buffer_append_slice(encrypted, buffer_slice(&tls->pending));
+    buffer_deinit(&tls->pending);
+}
+
+bool tls_has_output(const struct tls *tls)
+{
+    return tls->pending.size > 0;
+}
+
+/* Connections between nodes last for months, and OpenSSL leaves it to its caller to change the key
+ * in time. */
+static bool renew_key(struct tls *tls)
+{
+    if (!tls->pre_shared || tls->records < RECORDS_PER_KEY) return true;
+    tls->records = 0;
+    return SSL_key_update(tls->ssl, SSL_KEY_UPDATE_NOT_REQUESTED) == 1;
+}
+
+void tls_encrypt(struct tls *tls, struct buffer *plain, struct buffer *encrypted)
+{
+    flush_pending(tls, encrypted);
+    if (plain->size == 0 || !tls_ready(tls)) return;
+    tls->encrypted = encrypted;
+    if (!renew_key(tls) || SSL_write_ex(tls->ssl, plain->data, plain->size, &(size_t){0}) != 1)
+        fail(tls, NULL);
+    tls->encrypted = &tls->pending;
+    tls->records += (plain->size + RECORD_SIZE - 1) / RECORD_SIZE;
+    buffer_clear(plain);
+}
+
+void tls_end(struct tls *tls, struct buffer *encrypted)
+{
+    if (tls_ready(tls)) SSL_shutdown(tls->ssl);
+    flush_pending(tls, encrypted);
+}

@@ -1,0 +1,631 @@
+/*
+ * See connections.h.
+ *
+ * When the node has clients_max connections, a new one evicts the connection that has been idle for
+ * longest, if that is at least IDLE_MS. With a secret, an idle connection without a token of the
+ * cluster is evicted at once, because anybody may be able to sign up as a user. Otherwise the new
+ * connection becomes one of RESERVED more, which serve only the short requests of operators. For
+ * any other request it must take the place of a client with a lower role.
+ *
+ * A connection also becomes a reserved one if its client has filled its share (base/shares.h). A
+ * token's connection counts until it is closed, and any other only while it is busy.
+ *
+ * The role of a new connection is unknown until its first request. So it is always accepted: if all
+ * reserved connections are taken, the least important one is evicted. No client can thus keep out
+ * `health`, /healthz or `token --revoke`. A connection of the unix socket takes a place, but is
+ * never rejected or evicted.
+ *
+ * The public port has RESERVED connections of its own. Its clients evict those of other ports only
+ * after IDLE_MS, so a flood there cannot close an operator's connection before its first request.
+ *
+ * Connections between nodes are not counted here, and are never evicted.
+ */
+#include "node/server/connections.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "node/server/operations.h"
+#include "node/server/users.h"
+
+#include <assert.h>
+
+#define AUDIT_SERIES_MS 60000
+#define IDLE_MS         10000
+#define RESERVED        16
+#define NOT_FOR_USERS \
+    "this does not exist, or is not open to users: access rules say what users may call"
+
+/* ---- the limit ---- */
+
+size_t server_clients_max(const struct server *server)
+{
+    size_t setting = server->settings->clients_max;
+    return setting < server->connections.files_max ? setting : server->connections.files_max;
+}
+
+size_t server_sockets_max(const struct server *server)
+{
+    return server_clients_max(server) + server->connections.spare_max;
+}
+
+static bool is_full(const struct server *server)
+{
+    return server->metrics.clients - server->connections.reserved >= server_clients_max(server);
+}
+
+enum among { AMONG_ALL, AMONG_TOKENLESS, AMONG_PUBLIC_TOKENLESS, AMONG_COUNTED };
+
+static bool is_among(const struct connection *connection, enum among among)
+{
+    if (among == AMONG_ALL) return true;
+    if (among == AMONG_COUNTED) return connection->client != 0;
+    return connection->principal.access.role <= ROLE_USER &&
+           (among == AMONG_TOKENLESS || connection->principal.is_public);
+}
+
+static struct connection *longest_idle(const struct server *server, enum among among)
+{
+    struct connection *longest = NULL, *at;
+    LIST_FOREACH (at, &server->connections.all, link) {
+        if (at->reserved || at->principal.local || !is_among(at, among) || at->type->is_busy(at))
+            continue;
+        if (longest == NULL ||
+            net_stream_active_ms(at->stream) <= net_stream_active_ms(longest->stream))
+            longest = at;
+    }
+    return longest;
+}
+
+/* Closes a connection that has been idle for IDLE_MS. Returns false if there is none. *next_ms
+ * keeps the time at which there may be one, which saves a search for each client of a burst. */
+static bool evict_long_idle(struct server *server, enum among among, uint64_t *next_ms)
+{
+    uint64_t now_ms = net_loop_ms(server->net);
+    if (now_ms < *next_ms) return false;
+    struct connection *victim = longest_idle(server, among);
+    *next_ms = (victim != NULL ? net_stream_active_ms(victim->stream) : now_ms) + IDLE_MS;
+    if (victim == NULL || now_ms < *next_ms) return false;
+    victim->type->close(victim);
+    return true;
+}
+
+/* Closes an idle connection that is not reserved. Returns false if none may be closed. */
+static bool evict_idle(struct server *server, bool for_public)
+{
+    const enum among among = for_public ? AMONG_PUBLIC_TOKENLESS : AMONG_TOKENLESS;
+    struct connection *victim = auth_required(server) ? longest_idle(server, among) : NULL;
+    if (victim == NULL)
+        return evict_long_idle(server, AMONG_ALL, &server->connections.next_evict_ms);
+    victim->type->close(victim);
+    return true;
+}
+
+/* A higher role is more important, and within a role a connection that is busy. A reserved
+ * connection that has not shown its role yet may be an operator's, so it ranks just below those.
+ * Without a secret, all have the same role. */
+static unsigned importance(const struct connection *connection)
+{
+    unsigned busy = connection->type->is_busy(connection);
+    if (!auth_required(connection->server)) return busy;
+    if (connection->reserved && !connection->was_checked && connection_is_anonymous(connection))
+        return 3 * ROLE_OPERATE - 1;
+    return 3 * connection->principal.access.role + busy;
+}
+
+static bool may_replace(const struct connection *newcomer, const struct connection *other)
+{
+    if (other->principal.local) return false;
+    if (other->principal.is_public == newcomer->principal.is_public) return true;
+    return other->principal.is_public && !other->reserved;
+}
+
+/* Returns the least important of the reserved connections, or of the others, or null if there is
+ * none. Among equally important connections it chooses the one that has been silent longest.
+ * Only connections that the newcomer may replace are considered. */
+static struct connection *least_important(const struct connection *newcomer, bool reserved)
+{
+    struct connection *least = NULL, *at;
+    LIST_FOREACH (at, &newcomer->server->connections.all, link) {
+        if (at->reserved != reserved || !may_replace(newcomer, at)) continue;
+        if (least == NULL || importance(at) < importance(least) ||
+            (importance(at) == importance(least) &&
+             net_stream_active_ms(at->stream) <= net_stream_active_ms(least->stream)))
+            least = at;
+    }
+    return least;
+}
+
+/* Makes a reserved connection an ordinary one if a place is free. With `displaces`, it may also
+ * take the place of a client with a lower role. */
+static void promote(struct connection *connection, bool displaces)
+{
+    struct server *server = connection->server;
+    assert(connection->reserved);
+    assert(server->connections.reserved > 0);
+    if (is_full(server)) {
+        struct connection *victim =
+            displaces && auth_required(server) ? least_important(connection, false) : NULL;
+        if (victim == NULL || victim->principal.access.role >= connection->principal.access.role)
+            return;
+        victim->type->close(victim);
+        server->metrics.clients_closed++;
+    }
+    connection->reserved = false;
+    server->connections.reserved--;
+    server->connections.reserved_public -= connection->principal.is_public;
+}
+
+/* Counts the reserved connections of the public port, or those of all other ports. */
+static size_t count_reserved(const struct server *server, bool is_public)
+{
+    const size_t of_public = server->connections.reserved_public;
+    return is_public ? of_public : server->connections.reserved - of_public;
+}
+
+static void reserve(struct connection *connection)
+{
+    struct server *server = connection->server;
+    assert(!connection->reserved);
+    assert(!connection->principal.local); /* The unix socket serves every request. */
+    assert(connection->client == 0);
+    if (count_reserved(server, connection->principal.is_public) == RESERVED) {
+        struct connection *victim = least_important(connection, true);
+        assert(victim != NULL);
+        victim->type->close(victim);
+    }
+    assert(count_reserved(server, connection->principal.is_public) < RESERVED);
+    connection->reserved = true;
+    server->connections.reserved++;
+    server->connections.reserved_public += connection->principal.is_public;
+}
+
+/* ---- shares ---- */
+
+/* Makes the connection count against this client, or with 0 against none. */
+static void count_against(struct connection *connection, uint64_t client)
+{
+    struct server *server = connection->server;
+    if (connection->client != 0) {
+        assert(server->connections.of_role[connection->client_role] > 0);
+        shares_remove(&server->connections.shares, connection->client, 1);
+        server->connections.of_role[connection->client_role]--;
+    }
+    connection->client = client;
+    if (client == 0) return;
+    assert(!connection->reserved); /* A reserved connection counts against no share. */
+    assert(connection->principal.access.role < ROLE_INTERNAL);
+    net_stream_set_account(connection->stream, client);
+    connection->client_role = connection->principal.access.role;
+    shares_add(&server->connections.shares, client, 1);
+    server->connections.of_role[connection->client_role]++;
+}
+
+/* The places of lower roles count as free until the client has a quarter of all places. So users
+ * cannot keep a token out, and a token cannot drive most users out. */
+static bool exceeds_share(const struct connection *connection, uint64_t client)
+{
+    const struct server *server = connection->server;
+    const uint64_t held = shares_of(&server->connections.shares, client);
+    struct limit_use use = {server->connections.shares.total, server_clients_max(server)};
+    if (held <= use.max / 4) {
+        for (enum role role = ROLE_ANYBODY; role < connection->principal.access.role; role++)
+            use.used -= server->connections.of_role[role];
+    }
+    return share_is_full(client, held, use);
+}
+
+/* Decides whether the connection is an ordinary or a reserved one, now that its client is known. A
+ * token with a full share may replace an idle connection, so that abandoned connections do not lock
+ * it out. `displaces` is as for promote. */
+static void assign_place(struct connection *connection, bool displaces)
+{
+    struct server *server = connection->server;
+    const uint64_t client = connection_client(connection);
+    if (connection->principal.local || (!connection->reserved && client == connection->client))
+        return;
+    count_against(connection, 0);
+    bool fits = !exceeds_share(connection, client) ||
+                (client & CLIENT_TOKEN &&
+                 evict_long_idle(server, AMONG_COUNTED, &server->connections.next_replace_ms));
+    if (fits && connection->reserved) promote(connection, displaces);
+    if (!fits && !connection->reserved) reserve(connection);
+    if (!connection->reserved) count_against(connection, client);
+}
+
+void connection_identified(struct connection *connection)
+{
+    if (connection->principal.access.role > ROLE_USER) assign_place(connection, false);
+}
+
+void connection_idle(struct connection *connection)
+{
+    if (!(connection->client & CLIENT_TOKEN)) count_against(connection, 0);
+}
+
+/* ---- one connection ---- */
+
+void *connection_new(struct server *server, const struct connection_type *type,
+                     struct net_stream *stream, enum server_protocol protocol)
+{
+    const bool local = protocol == SERVER_LOCAL, is_public = protocol == SERVER_PUBLIC;
+    assert(type->size >= sizeof(struct connection));
+    if (server->stopping) {
+        net_stream_close(stream);
+        return NULL;
+    }
+    bool full = !local && is_full(server) && !evict_idle(server, is_public);
+    if (full && net_may_log(server->net, &server->connections.full, NULL))
+        log_write(LOG_LEVEL_WARN, "net",
+                  "there are already %zu clients (clients_max, or fewer where the limit of open "
+                  "files is low): new clients can make only operators' requests",
+                  server->metrics.clients);
+    net_stream_track(stream, NET_CLIENT);
+    struct connection *connection = memory_zero(1, type->size);
+    *connection = (struct connection){type, server, stream,
+                                      .principal = {.local = local, .is_public = is_public}};
+    if (full) reserve(connection);
+    connection->deferred = (struct deferred){.run = type->events.received, .context = connection};
+    LIST_INSERT_HEAD(&server->connections.all, connection, link);
+    server->metrics.clients++;
+    auth_identify_stream(server, &connection->principal, stream);
+    connection_identified(connection);
+    net_stream_bind(stream, &type->events, connection);
+    if (type->uses_certificate && server->auth.certificate != NULL)
+        net_stream_secure(stream, tls_serve(server->auth.certificate));
+    return connection;
+}
+
+void connection_deinit(struct connection *connection)
+{
+    struct server *server = connection->server;
+    assert(server->metrics.clients > 0);
+    assert(server->connections.reserved >= connection->reserved);
+    server->connections.reserved -= connection->reserved;
+    server->connections.reserved_public -= connection->reserved && connection->principal.is_public;
+    count_against(connection, 0);
+    net_stream_close(connection->stream);
+    connection->stream = NULL;
+    pending_cancel_all(server, &connection->pending);
+    net_cancel_deferred(server->net, &connection->deferred);
+    users_end_streams(&connection->principal);
+    blob_unref(connection->principal.user);
+    connection->principal.user = NULL;
+    LIST_REMOVE(connection, link);
+    server->metrics.clients--;
+}
+
+void connection_finish(struct connection *connection)
+{
+    assert(connection->stream != NULL);
+    net_stream_finish(connection->stream);
+    connection->stream = NULL;
+    connection->type->close(connection);
+}
+
+void connection_wake(void *context)
+{
+    struct connection *connection = context;
+    net_defer(connection->server->net, &connection->deferred);
+}
+
+void connection_ended(void *context)
+{
+    struct connection *connection = context;
+    connection->ended = true;
+    pending_client_ended(connection->server, &connection->pending);
+    events_wake(connection->server); /* the client's polls for events wait no longer */
+    connection->type->events.received(connection);
+}
+
+void connection_broken(void *context, const char *why)
+{
+    struct connection *connection = context;
+    log_write(LOG_LEVEL_DEBUG, "net", "a client left: %s", why);
+    connection->type->close(connection);
+}
+
+/* ---- access control ---- */
+
+/* Dry runs, exports and imports repeat one request many times. Its audit event has no arguments, so
+ * the repetitions would add nothing. Returns true if this client's previous request of that kind
+ * was recorded a short time ago. */
+static bool continues_series(struct connection *connection, const struct operation *operation)
+{
+    if (operation == NULL ||
+        (operation->does != OPERATION_STATE && operation->does != OPERATION_IMPORT &&
+         !(operation->does == OPERATION_SUBMIT && operation->kind == REQUEST_QUERY &&
+           operation->role == ROLE_OPERATE)))
+        return false;
+    const struct audited now = {operation, access_owner(&connection->principal.access),
+                                net_loop_ms(connection->server->net)};
+    const struct audited *last = &connection->audited;
+    if (last->operation == operation && last->client == now.client &&
+        now.time_ms < last->time_ms + AUDIT_SERIES_MS)
+        return true;
+    connection->audited = now;
+    return false;
+}
+
+static void audit(const struct connection *connection, enum event_type type, const char *name,
+                  struct slice asked)
+{
+    events_audit(connection->server, type, name, asked, net_stream_name(connection->stream));
+}
+
+void connection_deny(const struct connection *connection, struct slice asked)
+{
+    audit(connection, EVENT_DENIED, "", asked);
+}
+
+void connection_note_error(const struct connection *connection, struct slice body)
+{
+    struct server *server = connection->server;
+    const struct access *access = &connection->principal.access;
+    struct slice code, message, name = slice_text(access->name);
+    if (!mp_get_string(body, "code", &code) || !slice_is(code, error_name(ERROR_OVERLOADED)) ||
+        !mp_get_string(body, "message", &message) || connection_client(connection) == 0)
+        return;
+    struct rejection *last =
+        access->role > ROLE_USER ? &server->rejected_token : &server->rejected_user;
+    if (access->role == ROLE_USER) (void)mp_get_string(access->user, "id", &name);
+    name = utf8_for_message(name, sizeof last->name - 1);
+    message = utf8_for_message(message, sizeof last->message - 1);
+    last->at_ms = net_loop_ms(server->net);
+    snprintf(last->name, sizeof last->name, "%.*s", SLICE_PRINTF(name));
+    snprintf(last->message, sizeof last->message, "%.*s", SLICE_PRINTF(message));
+}
+
+void connections_recheck(struct server *server, bool secrets_changed)
+{
+    for (struct connection *at = LIST_FIRST(&server->connections.all), *next; at != NULL;
+         at = next) {
+        next = LIST_NEXT(at, link);
+        if (auth_grace_has_ended(server, &at->principal, secrets_changed) && at->type->is_busy(at))
+            at->type->close(at);
+    }
+}
+
+static enum error_code check_role(const struct connection *connection, enum role needed,
+                                  struct slice asked, struct error *error)
+{
+    const struct access *access = &connection->principal.access;
+    if (access->role >= needed) return ERROR_OK;
+    audit(connection, EVENT_DENIED, access->name, asked);
+    if (access->role == ROLE_USER) return error_set(error, ERROR_FORBIDDEN, NOT_FOR_USERS);
+    if (needed == ROLE_INTERNAL)
+        return error_set(error, ERROR_FORBIDDEN,
+                         "the access of this is internal: only the app's timers, tasks and "
+                         "handlers may call it");
+    if (access->role == ROLE_ANYBODY && !auth_required(connection->server))
+        return error_set(
+            error, ERROR_UNAUTHORIZED,
+            "this needs a signed-in user or a token of the cluster. This node has no secret, so "
+            "`Authorization: Bearer mct1.admin.dev` counts as one");
+    if (needed == ROLE_USER)
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "this needs a signed-in user, or a token of the cluster");
+    if (access->role == ROLE_ANYBODY)
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "this needs a token with the role %s: `moonclave token` makes one",
+                         role_name(needed));
+    if (connection->principal.is_public && needed > ROLE_WRITE)
+        return error_set(error, ERROR_FORBIDDEN,
+                         "this needs the role %s, and on the public port a token has at most the "
+                         "role write: use the node's --http-port",
+                         role_name(needed));
+    return error_set(error, ERROR_FORBIDDEN, "this needs the role %s, and the token of %s has %s",
+                     role_name(needed), access->name, role_name(access->role));
+}
+
+enum error_code connection_admit(struct connection *connection, const struct operation *operation,
+                                 enum role needed, struct slice asked, struct error *error)
+{
+    struct server *server = connection->server;
+    const struct access *access = &connection->principal.access;
+    enum operation_access audience = operation_access(operation);
+    assert(needed != ROLE_UNSET);
+    connection->was_checked = true;
+    auth_recheck(server, &connection->principal);
+    if (check_role(connection, needed, asked, error) != ERROR_OK) return error->code;
+    bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0;
+    if (server->awaits_app && audience == ACCESS_CLIENTS && !has_secret)
+        return error_set(error, ERROR_UNAVAILABLE, HOST_AWAITS_APP);
+    if (!server->caught_up && !server->awaits_app && !has_secret &&
+        (audience == ACCESS_CLIENTS || needed > ROLE_READ))
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "this node has not caught up since its start, and cannot tell yet "
+                         "what a token allows: try again, or use the cluster's secret");
+    bool acts =
+        needed >= ROLE_OPERATE && (operation == NULL || operation->does != OPERATION_BACKUP_READ);
+    if (acts && operation != NULL &&
+        (operation->does == OPERATION_LOG || operation->does == OPERATION_ARCHIVED)) {
+        /* An archiver repeats these requests constantly, so only its first is recorded. */
+        acts = !connection->archives;
+        connection->archives = true;
+    }
+    if (acts && auth_required(server) && !continues_series(connection, operation))
+        audit(connection, EVENT_AUDIT, access->name, asked);
+    if (connection->principal.local) return ERROR_OK;
+    if (audience == ACCESS_LOCAL)
+        return error_set(error, ERROR_UNAUTHORIZED,
+                         "Lua runs on a node only over the unix socket in its data folder");
+    bool needs_place = audience != ACCESS_OPERATORS || operation->does == OPERATION_EVENTS;
+    assign_place(connection, needs_place);
+    if (!connection->reserved || !needs_place) return ERROR_OK;
+    bool lacks_files = server_clients_max(server) < server->settings->clients_max;
+    return error_set(
+        error, ERROR_OVERLOADED, "%s. %s",
+        is_full(server)
+            ? "this node has reached its limit of connections, and serves only operators' requests"
+            : "this client has filled its share of the node's limit of connections",
+        lacks_files
+            ? "Close unused connections, or start the node with a higher limit of open files "
+              "(`ulimit -Hn`), which is too low for clients_max"
+            : limit_way_out(LIMIT_CONNECTIONS));
+}
+
+enum error_code connections_know_roles(const struct server *server, struct error *error)
+{
+    const struct server_app *app = &server->app;
+    if (app->api_loading || app->load_due)
+        return error_set(
+            error, ERROR_UNAVAILABLE,
+            "api.lua is loading, so the roles that it requires are not known yet: try again");
+    if (app->api_failed && server->settings->api_workers == 0)
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "this node was started with --api-workers 0, so it cannot read the app's "
+                         "access rules, and admits only admins: use another node, or remove that "
+                         "flag");
+    if (app->api_failed)
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "api.lua does not load on this node, so the roles that it requires are "
+                         "not known: use another node, and see this node's log");
+    return ERROR_OK;
+}
+
+enum role connection_needs(const struct connection *connection, enum role rule, enum role usual)
+{
+    const enum role role = connection->principal.access.role;
+    /* An anonymous client gets the same rejection for every name, so it learns nothing about them.
+     */
+    if (role == ROLE_ANYBODY && rule != ROLE_ANYBODY)
+        return outline_authenticates(connection->server->app.outline) ? ROLE_USER : usual;
+    return rule == ROLE_UNSET || (rule == ROLE_USER && role > ROLE_USER) ? usual : rule;
+}
+
+enum error_code connection_check_listed(const struct connection *connection,
+                                        const struct outline_rule *rule, struct slice asked,
+                                        struct error *error)
+{
+    const struct access *access = &connection->principal.access;
+    if (outline_rule_lists(*rule, access)) return ERROR_OK;
+    audit(connection, EVENT_DENIED, access->name, asked);
+    return error_set(error, ERROR_FORBIDDEN,
+                     "the access rule does not list %s among its callers: use a token with a "
+                     "listed name, or add the name to the rule",
+                     access->name);
+}
+
+/* Returns true for the commands and queries that Moonclave adds to every app, for its operators. */
+static bool is_built_in(struct slice name)
+{
+    return slice_is(name, SELECT_NAME) || fsm_names_repair(name);
+}
+
+/* Returns true if fsm.declare closes the name to all clients. This is known without api.lua. */
+static bool is_declared_internal(const struct fsm *fsm, struct slice name)
+{
+    struct mp_reader pairs = mp_get_pairs(fsm_names(fsm), "access");
+    for (struct slice listed, rule; mp_read_string(&pairs, &listed) && mp_skip(&pairs, &rule);) {
+        struct mp_reader reader = mp_reader_of(rule);
+        if (slice_equal(listed, name))
+            return mp_read_string(&reader, &rule) && slice_is(rule, "internal");
+    }
+    return false;
+}
+
+/* Checks that the access rules let the client call this name. `usual` is READ for a query and WRITE
+ * for a command. An admin can replace the app, and so need not wait for its roles: the last ones
+ * that are known apply, unless the name is declared internal. */
+static enum error_code check_name(const struct connection *connection, struct slice name,
+                                  enum role usual, struct error *error)
+{
+    const struct outline *outline = connection->server->app.outline;
+    enum role role = connection->principal.access.role;
+    const struct outline_rule declared = outline_access(outline, name);
+    enum role rule = declared.role;
+    assert(usual == ROLE_READ || usual == ROLE_WRITE);
+    if (rule == ROLE_READ) rule = usual; /* a wildcard does not let the role read send commands */
+    /* Built-in names can read any data, as a backup does. */
+    if (is_built_in(name)) rule = slice_is(name, FSM_EXEC_NAME) ? ROLE_ADMIN : ROLE_OPERATE;
+    if (connections_know_roles(connection->server, error) != ERROR_OK) {
+        if (role < ROLE_ADMIN) return error->code;
+        if (is_declared_internal(connection->server->fsm, name)) rule = ROLE_INTERNAL;
+    }
+    if (check_role(connection, connection_needs(connection, rule, usual), name, error) != ERROR_OK)
+        return error->code;
+    return connection_check_listed(connection, &declared, name, error);
+}
+
+/* Returns false unless the request is a command or query with a name. */
+static bool read_name(const struct request *request, struct slice *name)
+{
+    bool called = api_is_command(request) || request->kind == REQUEST_QUERY;
+    return called && call_name(request->body, name);
+}
+
+/* Works like connection_may_call, for a command or query whose name has been read. */
+static enum error_code check_call(const struct connection *connection,
+                                  const struct request *request, struct slice name,
+                                  struct error *error)
+{
+    const struct access *access = &connection->principal.access;
+    const struct fsm *fsm = connection->server->fsm;
+    const bool is_query = request->kind == REQUEST_QUERY;
+    if (check_name(connection, name, is_query ? ROLE_READ : ROLE_WRITE, error) != ERROR_OK)
+        return error->code;
+    /* A deploy that this node has not applied yet may have added the name, with any rule. */
+    if (access->role < ROLE_ADMIN && !(is_query ? fsm_has_query : fsm_has_command)(fsm, name) &&
+        !is_built_in(name)) {
+        name = utf8_for_message(name, NAME_MAX_BYTES);
+        return error_set(error, ERROR_NO_SUCH_COMMAND, "the app has no %s '%.*s'",
+                         is_query ? "query" : "command", SLICE_PRINTF(name));
+    }
+    return ERROR_OK;
+}
+
+enum error_code connection_may_call(const struct connection *connection,
+                                    const struct request *request, struct error *error)
+{
+    struct slice name;
+    return read_name(request, &name) ? check_call(connection, request, name, error) : ERROR_OK;
+}
+
+/* Only an admin may call as a user, because an admin could also deploy code that does so. The
+ * call must be one that the user could make. */
+static enum error_code check_as_user(const struct connection *connection, struct slice name,
+                                     struct slice user, struct error *error)
+{
+    const struct server *server = connection->server;
+    const enum role rule = outline_access(server->app.outline, name).role;
+    struct slice id = {0};
+    char asked[ERROR_TEXT_MAX];
+    if (check_role(connection, ROLE_ADMIN, name, NULL) != ERROR_OK)
+        return error_set(error, ERROR_FORBIDDEN,
+                         "calling as a user needs a token with the role admin");
+    if (user.size > ACCESS_USER_MAX || !mp_get_string(user, "id", &id) || id.size == 0)
+        return error_set(
+            error, ERROR_BAD_REQUEST,
+            "a user is a map of at most 4 KiB with a string `id`, as in {\"id\":\"ann\"}");
+    if (connections_know_roles(server, error) != ERROR_OK) return error->code;
+    if (rule == ROLE_UNSET || rule > ROLE_USER)
+        return error_set(error, ERROR_FORBIDDEN, NOT_FOR_USERS);
+    snprintf(asked, sizeof asked, "%.*s as the user %.*s", SLICE_PRINTF(name), SLICE_PRINTF(id));
+    if (auth_required(server))
+        audit(connection, EVENT_AUDIT, connection->principal.access.name, slice_text(asked));
+    return ERROR_OK;
+}
+
+enum error_code connection_prepare_call(const struct connection *connection,
+                                        struct request *request, struct buffer *body,
+                                        struct error *error)
+{
+    struct access caller = connection->principal.access;
+    struct slice name;
+    assert(connection->was_checked);
+    request->body = buffer_slice(body);
+    if (!read_name(request, &name)) return ERROR_OK;
+    if (check_call(connection, request, name, error) != ERROR_OK) return error->code;
+    if (request->as_user.size > 0) {
+        if (check_as_user(connection, name, request->as_user, error) != ERROR_OK)
+            return error->code;
+        caller.user = request->as_user;
+        request->as_user = (struct slice){0};
+    }
+    if (slice_is(name, FSM_EXEC_NAME) && api_is_command(request))
+        events_exec(connection->server, caller.name, request->body,
+                    net_stream_name(connection->stream));
+    call_add_caller(body, 0, &caller);
+    request->body = buffer_slice(body);
+    return ERROR_OK;
+}

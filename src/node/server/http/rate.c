@@ -1,0 +1,136 @@
+/*
+ * Rate limits. A route's rate applies to each of its callers, and a rate from api.authenticate to
+ * all requests of that user. If there is neither, user_rate_max applies to clients without a token.
+ *
+ * A token bucket is kept as one number: the time at which it is full again. A key's hash chooses
+ * WAYS slots, among which a new key replaces the fullest bucket. So memory is fixed, and the
+ * clients that send most are forgotten last.
+ */
+#include "base/hash.h"
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "node/server/http/connection.h"
+
+#define SETS          8192
+#define WAYS          8
+#define BURST_US      10000000 /* a full bucket holds the requests of this time */
+#define REQUEST_BYTES 1024     /* a request counts once more for each multiple of this size */
+#define EXTRA_MAX     64 /* up to this often, so that an upload does not lock its sender out */
+
+struct rates {
+    uint64_t seed; /* keeps clients from choosing keys that evict each other */
+    struct log_gate gate;
+    struct bucket {
+        uint64_t key, full_us;
+    } sets[SETS][WAYS];
+};
+
+static struct bucket *bucket_of(struct server *server, uint64_t key)
+{
+    if (server->rates == NULL) {
+        server->rates = memory_zero(1, sizeof *server->rates);
+        server->rates->seed = uv_hrtime();
+    }
+    struct bucket *set = server->rates->sets[hash_pair(key, server->rates->seed) % SETS],
+                  *best = set;
+    for (struct bucket *at = set; at < set + WAYS; at++) {
+        if (at->key == key) return at;
+        if (at->full_us < best->full_us) best = at;
+    }
+    *best = (struct bucket){.key = key};
+    return best;
+}
+
+/* Returns what a request costs under user_rate_max, or 0 if there is no limit. */
+static uint64_t default_cost_us(const struct server *server, uint64_t requests)
+{
+    uint64_t rate = server->options.app_only ? 0 : server->settings->user_rate_max;
+    return rate == 0 ? 0 : requests * 1000000 / rate;
+}
+
+/* Returns how many requests this one counts as. */
+static uint64_t weight_of(const struct http_request *http)
+{
+    uint64_t extra = (http->path.size + http->query.size + http->body.size) / REQUEST_BYTES;
+    return 1 + (extra < EXTRA_MAX ? extra : EXTRA_MAX);
+}
+
+static void reject(struct web_connection *connection, const struct http_request *http,
+                   uint64_t wait_ms, const char *limit)
+{
+    char message[128];
+    snprintf(message, sizeof message, "too many requests from this client (%s): try again later",
+             limit);
+    struct server *server = connection->base.server;
+    server->metrics.rate_limited++;
+    if (connection_is_anonymous(&connection->base) && !server->options.app_only &&
+        net_may_log(server->net, &server->rates->gate, NULL))
+        log_write(LOG_LEVEL_WARN, "http",
+                  "requests from %.*s exceed %s. If that is a proxy, all its clients "
+                  "share one limit: list it in --trusted-proxies, and let it send X-Forwarded-For",
+                  SLICE_PRINTF(http->address), limit);
+    if (live_is_stream(http)) {
+        web_reject(connection, http, ERROR_OVERLOADED, message);
+        return;
+    }
+    buffer_clear(&server->error_body);
+    struct mp_map map = mp_map_begin(&server->error_body);
+    mp_put_text(&map, "code", error_name(ERROR_OVERLOADED));
+    mp_put_text(&map, "message", message);
+    mp_put_u64(&map, "retry_after_ms", wait_ms);
+    web_reply(connection,
+              &(struct reply){ERROR_OVERLOADED, .body = buffer_slice(&server->error_body)});
+}
+
+/* A request may cost more than the bucket holds, so that none is too large ever to pass. */
+static bool take(struct web_connection *connection, const struct http_request *http, uint64_t key,
+                 uint64_t cost_us, const char *limit)
+{
+    struct server *server = connection->base.server;
+    if (key == 0 || cost_us == 0) return true;
+    const uint64_t now_us = 1000 * server_now_ms(server);
+    struct bucket *bucket = bucket_of(server, key);
+    if (bucket->full_us >= now_us + BURST_US) {
+        reject(connection, http, (bucket->full_us - now_us - BURST_US) / 1000 + 1, limit);
+        return false;
+    }
+    bucket->full_us = (bucket->full_us > now_us ? bucket->full_us : now_us) + cost_us;
+    return true;
+}
+
+bool rate_take(struct web_connection *connection, const struct http_request *http,
+               const struct outline_route *route)
+{
+    const struct connection *base = &connection->base;
+    const bool has_rate = route != NULL && route->interval_us != 0;
+    uint64_t rate;
+    if (has_rate && !take(connection, http, hash_pair(connection_client(base), route->key),
+                          route->interval_us, "the route's rate_per_node"))
+        return false;
+    if (http->client == 0) return true;
+    if (mp_get_u64(http->access->user, "rate_per_node", &rate) && rate > 0)
+        return take(connection, http, http->client, 1000000 / rate, "the user's rate_per_node");
+    /* Otherwise a closed route would let strangers guess credentials at its own rate. */
+    if (has_rate && http->access->role >= route->rule.role) return true;
+    return take(connection, http, http->client, default_cost_us(base->server, weight_of(http)),
+                "user_rate_max");
+}
+
+/* Calls of api.authenticate have a rate limit of their own, under the complement of a client's key,
+ * and a request that is then served gets the cost back. Credentials that were valid before count
+ * for their user, so invented ones from the same address do not lock that user out. Their size is
+ * not counted, because the user may be allowed many uploads at once. */
+bool rate_deposit(struct web_connection *connection, const struct http_request *http,
+                  uint64_t owner)
+{
+    connection->deposit_key = ~(owner != 0 ? owner : connection->base.address_key);
+    connection->deposit_us =
+        default_cost_us(connection->base.server, owner != 0 ? 1 : weight_of(http));
+    return take(connection, http, connection->deposit_key, connection->deposit_us, "user_rate_max");
+}
+
+void rate_refund(struct web_connection *connection)
+{
+    struct bucket *bucket = bucket_of(connection->base.server, connection->deposit_key);
+    if (bucket->full_us > connection->deposit_us) bucket->full_us -= connection->deposit_us;
+}

@@ -1,0 +1,278 @@
+/* See operations.h. */
+#include "node/server/operations.h"
+
+#include "base/msgpack/mp.h"
+#include "node/script/api/api.h"
+#include "replicated/vm/library.h"
+#include "node/server/internal.h"
+
+#include <limits.h>
+#include <stdlib.h>
+
+#define SECRET_BYTES_MAX 65536
+
+/* Rows with the same path are next to each other; "admin/" and "/v1/admin/" accept every action
+ * (guide/reference/http.md). An app may already serve the path of a new row, so that row must not
+ * answer before api.lua has loaded (guide/reference/stability.md). */
+static const struct operation operations[] = {
+    {ROLE_ADMIN, "command/$exec", "POST", "/v1/exec", .kind = REQUEST_COMMAND},
+    {ROLE_OPERATE, "command/$failures.retry", "POST", "/v1/failures/retry",
+     .kind = REQUEST_COMMAND},
+    {ROLE_OPERATE, "command/$failures.dismiss", "POST", "/v1/failures/dismiss",
+     .kind = REQUEST_COMMAND},
+    {ROLE_OPERATE, "query/$failures", "GET, HEAD", "/v1/failures", .kind = REQUEST_QUERY},
+    {ROLE_WRITE, "command/", "POST", "/v1/command/", .kind = REQUEST_COMMAND},
+    {ROLE_OPERATE, "query/$sql", "POST", "/v1/sql", .kind = REQUEST_QUERY},
+    {ROLE_READ, "query/", "GET, HEAD, POST", "/v1/query/", .kind = REQUEST_QUERY},
+    {ROLE_READ, "live/", "POST", "/v1/live", .kind = REQUEST_LIVE},
+    {ROLE_WRITE, "session/open", "POST", "/v1/sessions", .kind = REQUEST_SESSION,
+     .session = SESSION_OPEN},
+    {ROLE_WRITE, "session/renew", "POST", "/v1/sessions/", .kind = REQUEST_SESSION,
+     .session = SESSION_RENEW},
+    {ROLE_WRITE, "session/close", "DELETE", "/v1/sessions/", .kind = REQUEST_SESSION,
+     .session = SESSION_CLOSE},
+    {ROLE_READ, "members", "GET, HEAD", "/v1/members", .does = OPERATION_REPORT,
+     .report = REPORT_MEMBERS},
+    {ROLE_READ, "config", "GET, HEAD", "/v1/config", .does = OPERATION_REPORT,
+     .report = REPORT_CONFIG},
+    {ROLE_ADMIN, "admin/choose", "POST", "/v1/admin/choose", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/deploy", "POST", "/v1/admin/deploy", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/finalize", "POST", "/v1/admin/finalize", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/restore", "POST", "/v1/admin/restore", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/revoke", "POST", "/v1/admin/revoke", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/rewind", "POST", "/v1/admin/rewind", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/skip", "POST", "/v1/admin/skip", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/tables", "POST", "/v1/admin/tables", .kind = REQUEST_ADMIN},
+    {ROLE_OPERATE, "admin/", "POST", "/v1/admin/", .kind = REQUEST_ADMIN},
+    {ROLE_READ, "status", "GET, HEAD", "/v1/status", .does = OPERATION_REPORT,
+     .report = REPORT_STATUS},
+    {ROLE_READ, "health", "GET, HEAD", "/v1/health", .does = OPERATION_REPORT,
+     .report = REPORT_HEALTH},
+    {ROLE_READ, "app", "GET, HEAD", "/v1/app", .does = OPERATION_REPORT, .report = REPORT_APP},
+    {ROLE_READ, "app/stats", "GET, HEAD", "/v1/app/stats", .does = OPERATION_REPORT,
+     .report = REPORT_STATS},
+    {ROLE_OPERATE, "app/bundles", NULL, NULL, .does = OPERATION_REPORT, .report = REPORT_BUNDLES},
+    {ROLE_OPERATE, "log/commands", NULL, NULL, .does = OPERATION_REPORT,
+     .report = REPORT_LAST_COMMANDS},
+    {ROLE_OPERATE, "policy/view", NULL, NULL, .does = OPERATION_REPORT, .report = REPORT_POLICY},
+    {ROLE_READ, "events", "GET", "/v1/events", .does = OPERATION_EVENTS},
+    {ROLE_READ, "cluster/overview", "GET, HEAD", "/v1/overview", .does = OPERATION_OVERVIEW},
+    {ROLE_OPERATE, "cluster/errors", "GET, HEAD", "/v1/errors", .does = OPERATION_GATHER},
+    {ROLE_READ, "cluster/traffic", "GET, HEAD", "/v1/traffic", .does = OPERATION_GATHER},
+    {ROLE_OPERATE, "state/page", "POST", "/v1/state", .does = OPERATION_STATE},
+    {ROLE_ADMIN, "state/import", NULL, NULL, .does = OPERATION_IMPORT, .kind = REQUEST_COMMAND},
+    {ROLE_OPERATE, "backup/open", "GET", "/v1/backup", .does = OPERATION_BACKUP},
+    {ROLE_OPERATE, "backup/read", NULL, NULL, .does = OPERATION_BACKUP_READ},
+    {ROLE_OPERATE, "backup/history", NULL, NULL, .does = OPERATION_HISTORY},
+    {ROLE_OPERATE, "backup/log", NULL, NULL, .does = OPERATION_LOG},
+    {ROLE_OPERATE, "backup/archived", NULL, NULL, .does = OPERATION_ARCHIVED},
+    {ROLE_ADMIN, "secret/", NULL, NULL, .does = OPERATION_SECRET},
+    {ROLE_ADMIN, "console/eval", NULL, NULL, .does = OPERATION_EVAL, .kind = REQUEST_QUERY},
+    {ROLE_READ, NULL, "GET, HEAD", "/v1/openapi.json", .does = OPERATION_OPENAPI},
+    {ROLE_ANYBODY, "auth", NULL, NULL, .does = OPERATION_AUTH},
+    {ROLE_ANYBODY, "cluster/expect", NULL, NULL, .does = OPERATION_EXPECT},
+    {ROLE_ANYBODY, NULL, "GET, HEAD", "/healthz", .does = OPERATION_REPORT, .report = REPORT_ALIVE},
+    {ROLE_ANYBODY, NULL, "GET, HEAD", "/readyz", .does = OPERATION_REPORT, .report = REPORT_READY},
+    {ROLE_ANYBODY, NULL, "GET, HEAD", "/readyz/voter", .does = OPERATION_REPORT,
+     .report = REPORT_READY_VOTER},
+    {ROLE_READ, NULL, "GET, HEAD", "/metrics", .does = OPERATION_REPORT, .report = REPORT_METRICS},
+};
+#define OPERATIONS (sizeof operations / sizeof *operations)
+
+/* Returns true if `asked` equals `text`, or extends it if `text` ends in '/'. */
+static bool matches(struct slice asked, const char *text, struct slice *rest)
+{
+    /* Comparing the second byte first rejects most rows quickly. */
+    if (text == NULL || asked.size < 2 || asked.data[1] != (uint8_t)text[1]) return false;
+    size_t size = strlen(text);
+    if (asked.size < size || memcmp(asked.data, text, size) != 0) return false;
+    if ((text[size - 1] == '/') != (asked.size > size)) return false;
+    *rest = slice_from(asked, size);
+    return true;
+}
+
+INLINE_CALLS const struct operation *operation_of_method(struct slice method, struct slice *rest)
+{
+    const struct operation *found = NULL;
+    /* Each call of the app by name is compared with all rows. Unrolling makes each of those a
+     * comparison with a constant. */
+#pragma GCC unroll 64
+    for (size_t i = 0; i < OPERATIONS; i++) {
+        if (found == NULL && matches(method, operations[i].method, rest)) found = &operations[i];
+    }
+    const uint8_t *slash = found != NULL ? memchr(method.data, '/', method.size) : NULL;
+    if (slash != NULL) *rest = slice_of(slash + 1, (size_t)(method.data + method.size - slash - 1));
+    return found;
+}
+
+const struct operation *operation_of_path(struct slice path, struct slice *rest)
+{
+    for (size_t i = 0; i < OPERATIONS; i++) {
+        if (matches(path, operations[i].path, rest)) return &operations[i];
+    }
+    return NULL;
+}
+
+const struct operation *operation_of_request(const struct server *server,
+                                             const struct http_request *http, struct slice *rest)
+{
+    const struct operation *operation = operation_of_path(http->path, rest);
+    bool path_known = false;
+    if (operation == NULL || !matches(http->path, "/v1/", &(struct slice){0})) return operation;
+    if (outline_serves(server->app.outline, http, operation_segments(operation), &path_known))
+        return NULL;
+    /* No row has this method, which browsers use for the preflight of the app's route. */
+    return path_known && slice_is(http->method, "OPTIONS") ? NULL : operation;
+}
+
+size_t operation_segments(const struct operation *operation)
+{
+    size_t count = 0;
+    for (const char *at = operation != NULL ? operation->path : ""; *at != 0; at++)
+        count += *at == '/' && at[1] != 0;
+    return count;
+}
+
+const struct operation *operation_with_verb(const struct operation *operation, struct slice verb)
+{
+    while (operation != NULL && !slice_is_listed(verb, operation->verbs))
+        operation = operation_next(operation);
+    return operation;
+}
+
+const struct operation *operation_next(const struct operation *operation)
+{
+    const struct operation *next = operation + 1;
+    bool same_path = next < operations + OPERATIONS && next->path != NULL &&
+                     strcmp(next->path, operation->path) == 0;
+    return same_path ? next : NULL;
+}
+
+enum operation_access operation_access(const struct operation *operation)
+{
+    if (operation == NULL) return ACCESS_CLIENTS;
+    if (operation->does == OPERATION_EVAL) return ACCESS_LOCAL;
+    return operation->does == OPERATION_SUBMIT && operation->kind != REQUEST_ADMIN
+               ? ACCESS_CLIENTS
+               : ACCESS_OPERATORS;
+}
+
+bool operation_is_of_app(const struct operation *operation)
+{
+    return operation_access(operation) == ACCESS_CLIENTS || operation->does == OPERATION_OPENAPI ||
+           (operation->does == OPERATION_REPORT && operation->report == REPORT_APP);
+}
+
+bool operation_calls_app(const struct operation *operation)
+{
+    return operation->does == OPERATION_SUBMIT && operation->kind != REQUEST_SESSION &&
+           operation->role <= ROLE_WRITE;
+}
+
+bool operation_is_public(const struct operation *operation)
+{
+    return operation == NULL || operation_calls_app(operation) ||
+           operation->kind == REQUEST_SESSION || operation->report == REPORT_READY;
+}
+
+enum metrics_route metrics_route_of(enum request_kind kind)
+{
+    static const enum metrics_route routes[] = {
+        [REQUEST_COMMAND] = METRICS_COMMAND, [REQUEST_QUERY] = METRICS_QUERY,
+        [REQUEST_SESSION] = METRICS_SESSION, [REQUEST_KEYED] = METRICS_COMMAND,
+        [REQUEST_ADMIN] = METRICS_ADMIN,     [REQUEST_LIVE] = METRICS_QUERY,
+    };
+    return routes[kind];
+}
+
+enum metrics_route operation_route(const struct operation *operation)
+{
+    if (operation == NULL) return METRICS_APP;
+    return operation->does == OPERATION_SUBMIT ? metrics_route_of(operation->kind) : METRICS_NODE;
+}
+
+/* ---- reports ---- */
+
+static bool write_flag(const char *name, bool value, struct buffer *out)
+{
+    struct mp_map map = mp_map_begin(out);
+    mp_put_boolean(&map, name, value);
+    return value;
+}
+
+bool server_ready(const struct server *server)
+{
+    bool takes_tokens = server->caught_up || !auth_required(server);
+    bool has_api =
+        server->app.api_tried && (!server_lacks_api(server) || server->settings->api_workers == 0);
+    return has_api && takes_tokens && !server->leaving && host_ready(server->host);
+}
+
+bool operation_write_report(struct server *server, enum operation_report report, enum role role,
+                            struct buffer *out)
+{
+    const struct server_ports *ports = &server->ports;
+    switch (report) {
+    case REPORT_STATUS: return ports->status(ports->context, out);
+    case REPORT_HEALTH: return ports->health(ports->context, role, out);
+    case REPORT_STATS: return ports->stats(ports->context, out);
+    case REPORT_METRICS: return ports->metrics(ports->context, out);
+    case REPORT_LAST_COMMANDS: return ports->last_commands(ports->context, out);
+    case REPORT_ALIVE: return write_flag("healthy", true, out);
+    case REPORT_READY: return write_flag("ready", server_ready(server), out);
+    case REPORT_READY_VOTER:
+        return write_flag("ready", server_ready(server) && host_votes(server->host), out);
+    case REPORT_MEMBERS: host_members(server->host, out); break;
+    case REPORT_CONFIG: host_config(server->host, out); break;
+    case REPORT_BUNDLES: host_bundles(server->host, out); break;
+    case REPORT_POLICY: {
+        struct mp_map map = mp_map_begin(out);
+        if (server->options.policy != NULL) mp_put_text(&map, "default", server->options.policy);
+        if (host_is_leader(server->host)) host_policy_view(server->host, mp_put(&map, "view"));
+        break;
+    }
+    case REPORT_APP:
+        if (server->about.size == 0)
+            fsm_about(server->fsm, buffer_slice(&server->app.bundle),
+                      outline_report(server->app.outline), &server->about);
+        buffer_append_slice(out, buffer_slice(&server->about));
+        break;
+    }
+    return true;
+}
+
+/* A worker chooses the name. So it must not lead out of the folder, or to a variable that workers
+ * do not get. */
+bool operation_read_secret(const struct server *server, struct slice name, struct buffer *out)
+{
+    const char *folder = server->options.app_secrets;
+    buffer_clear(out);
+    char text[65], path[PATH_MAX];
+    if (!slice_to_text(name, text, sizeof text) ||
+        text[strspn(text, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_")] != 0 ||
+        strstr(text, "MOONCLAVE_") == text || strcmp(text, "CREDENTIALS_DIRECTORY") == 0)
+        return false;
+    if (getenv(text) != NULL) buffer_append_text(out, getenv(text));
+    if (out->size > 0 || folder == NULL) return out->size > 0;
+    snprintf(path, sizeof path, "%s/%s", folder, text);
+    if (!library_read_path(path, SECRET_BYTES_MAX, out) || out->size > SECRET_BYTES_MAX)
+        return false;
+    /* Editors and `echo` add a final newline, which is not part of the secret. */
+    if (out->size > 0 && out->data[out->size - 1] == '\n') out->size--;
+    return out->size > 0;
+}
+
+bool operation_write_for_script(struct server *server, struct slice method, struct buffer *out)
+{
+    struct slice name;
+    const struct operation *operation = operation_of_method(method, &name);
+    if (operation != NULL && operation->does == OPERATION_SECRET) {
+        bool found = operation_read_secret(server, name, &server->scratch);
+        found ? mp_write_string(out, buffer_slice(&server->scratch)) : mp_write_boolean(out, false);
+        return true;
+    }
+    if (operation == NULL || operation->does != OPERATION_REPORT || operation->role > ROLE_READ)
+        return false;
+    operation_write_report(server, operation->report, ROLE_READ, out);
+    return true;
+}

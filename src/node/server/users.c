@@ -1,0 +1,214 @@
+/* See users.h. The hash of a response's credentials chooses WAYS slots, among which it replaces the
+ * oldest answer. */
+#include "node/server/users.h"
+
+#include "base/hash.h"
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "node/server/connections.h"
+
+#include <assert.h>
+#include <inttypes.h>
+
+#define SLOTS              32768
+#define WAYS               8
+#define REMEMBER_BYTES_MAX memory_fraction(64, 32u << 20)
+
+struct remembered_answer {
+    uint64_t hash, until_ms;
+    struct blob *credentials; /* null: there is no response */
+    struct blob *user;        /* null: the client is anonymous */
+    uint64_t owner; /* of that user, or 0; it stays with the hash when the response is forgotten */
+};
+
+struct user_streams {
+    uint64_t owner;
+    size_t count;
+    LIST_ENTRY(user_streams) link;
+};
+
+struct users {
+    /* the header names of the last response that was remembered; it ends with two zeros, for
+     * slice_is_listed */
+    char headers[256];
+    size_t bytes; /* of all answers */
+    struct remembered_answer answers[SLOTS];
+    LIST_HEAD(, user_streams) streams[SLOTS]; /* by owner */
+};
+
+void users_open(struct server *server)
+{
+    if (server->users == NULL) server->users = memory_zero(1, sizeof *server->users);
+}
+
+void users_close(struct server *server)
+{
+    users_forget(server, UINT64_MAX);
+    assert(server->users == NULL || server->users->bytes == 0);
+    memory_free(server->users);
+}
+
+/* ---- answers ---- */
+
+static void forget(struct users *users, struct remembered_answer *answer)
+{
+    if (answer->credentials == NULL) return;
+    users->bytes -= answer->credentials->size + (answer->user != NULL ? answer->user->size : 0);
+    blob_unref(answer->credentials);
+    blob_unref(answer->user);
+    answer->credentials = answer->user = NULL;
+}
+
+void users_forget(struct server *server, uint64_t until_ms)
+{
+    struct users *users = server->users;
+    for (size_t i = 0; users != NULL && users->bytes > 0 && i < SLOTS; i++) {
+        if (users->answers[i].until_ms <= until_ms) forget(users, &users->answers[i]);
+    }
+}
+
+/* Returns the list of header names, and a line for each such header of the request. Uses the
+ * scratch buffer. */
+static struct slice credentials_of(struct server *server, const struct http_request *http)
+{
+    struct buffer *out = &server->scratch;
+    buffer_clear(out);
+    buffer_append(out, server->users->headers, strlen(server->users->headers) + 1);
+    for (const struct http_header *at = http->headers; at < http->headers + http->header_count;
+         at++) {
+        if (!slice_is_listed(at->name, server->users->headers)) continue;
+        buffer_append_slice(out, at->name);
+        buffer_append_byte(out, ':');
+        buffer_append_slice(out, at->value);
+        buffer_append_byte(out, '\n');
+    }
+    return buffer_slice(out);
+}
+
+/* Returns the slot that has this hash, or else the one to replace. */
+static struct remembered_answer *slot_of(struct users *users, uint64_t hash)
+{
+    struct remembered_answer *first = &users->answers[hash % (SLOTS / WAYS) * WAYS], *best = first;
+    for (struct remembered_answer *at = first; at < first + WAYS && best->hash != hash; at++) {
+        if (at->hash == hash || at->until_ms < best->until_ms) best = at;
+    }
+    return best;
+}
+
+/* The hashes are compared first, so the time of the comparison tells nothing about another client's
+ * credentials. */
+bool users_recall(struct server *server, struct principal *principal,
+                  const struct http_request *http)
+{
+    struct slice credentials = credentials_of(server, http);
+    uint64_t hash = hash_bytes(credentials.data, credentials.size);
+    const struct remembered_answer *answer = slot_of(server->users, hash);
+    if (answer->hash != hash || answer->credentials == NULL ||
+        answer->until_ms <= net_loop_ms(server->net) ||
+        !slice_equal(credentials, blob_slice(answer->credentials)))
+        return false;
+    return answer->user == NULL ||
+           auth_identify_user(server, principal, answer->user, NULL) == ERROR_OK;
+}
+
+uint64_t users_last_owner(struct server *server, const struct http_request *http, bool rejected)
+{
+    struct slice credentials = credentials_of(server, http);
+    uint64_t hash = hash_bytes(credentials.data, credentials.size);
+    struct remembered_answer *answer = slot_of(server->users, hash);
+    if (answer->hash != hash) return 0;
+    if (rejected) answer->owner = 0;
+    return answer->owner;
+}
+
+/* Credentials that were not accepted are not remembered, because they may become valid at any
+ * moment. With a `cache_ms` of 0, the answer has expired at once, and only its owner is used. */
+static void remember(struct server *server, const struct http_request *http, struct blob *user,
+                     uint64_t cache_ms)
+{
+    struct users *users = server->users;
+    struct slice credentials = credentials_of(server, http);
+    if (users->bytes > REMEMBER_BYTES_MAX ||
+        (user == NULL && credentials.size > strlen(users->headers) + 1))
+        return;
+    uint64_t hash = hash_bytes(credentials.data, credentials.size);
+    struct remembered_answer *answer = slot_of(users, hash);
+    forget(users, answer);
+    uint64_t until_ms = net_loop_ms(server->net) + cache_ms;
+    *answer = (struct remembered_answer){
+        hash, until_ms, blob_new(credentials.data, credentials.size), blob_ref(user),
+        user != NULL ? access_user_owner(blob_slice(user)) : 0};
+    users->bytes += credentials.size + (user != NULL ? user->size : 0);
+}
+
+enum error_code users_take(struct server *server, struct principal *principal,
+                           const struct http_request *http, struct slice answer, bool current,
+                           struct error *error)
+{
+    const struct mp_limits limits = {
+        .depth = VALUE_DEPTH_MAX, .elements = ACCESS_USER_MAX, .bytes = ACCESS_USER_MAX};
+    struct slice bytes, message;
+    enum error_code code = ERROR_OK;
+    if (mp_get_string(answer, "code", &bytes) && mp_get_string(answer, "message", &message)) {
+        if (!error_from_name((const char *)bytes.data, bytes.size, &code) || code == ERROR_OK)
+            code = ERROR_INTERNAL;
+        message = utf8_for_message(message, ERROR_TEXT_MAX - 1);
+        return error_set(error, code, "%.*s", SLICE_PRINTF(message));
+    }
+    struct blob *user = NULL;
+    if (mp_get_string(answer, "user", &bytes)) {
+        if (mp_check(bytes, &limits, NULL) != ERROR_OK || access_user_owner(bytes) == 0)
+            return error_set(error, ERROR_INTERNAL,
+                             "api.authenticate returned a user that is not valid");
+        user = blob_new(bytes.data, bytes.size);
+        code = auth_identify_user(server, principal, user, error);
+    }
+    uint64_t cache_ms;
+    if (code == ERROR_OK && current && mp_get_u64(answer, "cache_ms", &cache_ms) &&
+        mp_get_text(answer, "headers", server->users->headers, sizeof server->users->headers - 2))
+        remember(server, http, user, cache_ms);
+    blob_unref(user);
+    return code;
+}
+
+/* ---- streams ---- */
+
+enum error_code users_add_streams(struct connection *connection, size_t count, struct error *error)
+{
+    struct server *server = connection->server;
+    struct principal *principal = &connection->principal;
+    uint64_t owner = connection_user(connection), max = server->settings->user_streams_max;
+    if (owner == 0) return ERROR_OK;
+    users_open(server);
+    struct user_streams *streams = LIST_FIRST(&server->users->streams[owner % SLOTS]);
+    while (streams != NULL && streams->owner != owner)
+        streams = LIST_NEXT(streams, link);
+    if (count + (streams != NULL ? streams->count : 0) > max)
+        return error_set(
+            error, ERROR_OVERLOADED,
+            "a user or an anonymous address may have %" PRIu64
+            " live queries and streams on a node, and a query with large arguments counts as "
+            "several: close some, or raise user_streams_max",
+            max);
+    if (streams == NULL) {
+        streams = memory_zero(1, sizeof *streams);
+        streams->owner = owner;
+        LIST_INSERT_HEAD(&server->users->streams[owner % SLOTS], streams, link);
+    }
+    streams->count += count;
+    principal->streams = streams;
+    principal->stream_count += count;
+    return ERROR_OK;
+}
+
+void users_end_streams(struct principal *principal)
+{
+    struct user_streams *streams = principal->streams;
+    assert(principal->stream_count <= (streams != NULL ? streams->count : 0));
+    if (streams != NULL && (streams->count -= principal->stream_count) == 0) {
+        LIST_REMOVE(streams, link);
+        memory_free(streams);
+    }
+    principal->streams = NULL;
+    principal->stream_count = 0;
+}

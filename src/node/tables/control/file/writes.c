@@ -1,0 +1,263 @@
+/*
+ * Writes the changes of rows to the SQL file in batches. Each batch also records the file's
+ * position: the applied index, and the state's hash at that index.
+ *
+ * Durability. A batch is not synced, because the log has its rows. A snapshot allows the log to be
+ * deleted, so it is finished only when the file is synced up to its index. For the same reason, a
+ * follower fetches a copy of the file before it installs a snapshot (node/host/sql/copies.c). So a
+ * majority always has each row, in its file or in its log.
+ *
+ * Slow writes. With behind_bytes of unwritten changes a leader proposes nothing, and with four
+ * times as many a node applies nothing, so memory is bounded. Once a write has taken half an
+ * election timeout, as for a new index, later changes go to a queue on the disk and do not count as
+ * unwritten. While that queue is written, commands may add half as many bytes as leave it, so it
+ * becomes empty under any load.
+ */
+#include "node/tables/control/file/internal.h"
+
+#include <assert.h>
+
+/* the time between two writes that no request waits for, so that batches are large */
+#define WRITE_INTERVAL_US 100000
+#define STALL_FACTOR      4  /* a node applies nothing at this multiple of behind_bytes */
+#define LONG_DOUBLINGS    16 /* the most times that the limit for a long write is doubled */
+/* Each commit writes every page that it has changed, and scattered rows change a page of an index
+ * each. So an entry with this many bytes of changes, as in an import, lengthens the interval. */
+#define BULK_BYTES       (32u << 10)
+#define BULK_INTERVAL_US 2000000
+
+/* ---- unwritten changes ---- */
+
+void writes_append_entry(const struct rows_step *step, struct buffer *out)
+{
+    struct rows_writes *writes = &step->file->writes;
+    const struct slice record = step->event->record;
+    buffer_append_slice(out, step->event->changes);
+    if (step->event->changes.size >= BULK_BYTES &&
+        writes->next_us < writes->begun_us + BULK_INTERVAL_US)
+        writes->next_us = writes->begun_us + BULK_INTERVAL_US;
+    if (record.size == 0) return;
+    change_write_record(out, step->owner->applied, record);
+    writes->recorded = step->owner->applied;
+    step->effects->record_bytes = record.size;
+}
+
+void writes_forget(struct rows_file *file, uint64_t base)
+{
+    struct rows_writes *writes = &file->writes;
+    buffer_deinit(&writes->batch);
+    buffer_deinit(&writes->queue);
+    buffer_deinit(&writes->pending);
+    buffer_deinit(&file->restore.changes);
+    writes->counted = writes->first = writes->expired = writes->recorded = 0;
+    writes->queuing_bytes = 0;
+    writes->cut.index = 0;
+    writes->batch_ends[0] = writes->batch_ends[1] = 0;
+    file->base = base;
+}
+
+bool writes_have_backlog(const struct rows_writes *writes)
+{
+    return writes->batch.size > 0 || writes->queue.size > 0;
+}
+
+static uint64_t unwritten_bytes(const struct rows_file *file)
+{
+    return file->writes.counted + file->writes.pending.size;
+}
+
+bool rows_file_lets_apply(const struct rows_file *file, const struct rows_owner *owner)
+{
+    if (file->state == ROWS_FILE_UNUSED) return true;
+    return rows_file_is_usable(file, owner->applied) &&
+           unwritten_bytes(file) < STALL_FACTOR * owner->behind_bytes;
+}
+
+bool rows_file_lets_propose(const struct rows_file *file, const struct rows_owner *owner)
+{
+    return file->state == ROWS_FILE_UNUSED || unwritten_bytes(file) < owner->behind_bytes;
+}
+
+uint64_t rows_file_reached(const struct rows_file *file, const struct rows_owner *owner)
+{
+    if (!rows_file_is_readable(file, owner)) return 0;
+    return file->writes.first != 0 ? file->writes.first - 1 : owner->applied;
+}
+
+/* ---- writing ---- */
+
+void rows_file_want(struct rows_file *file, uint64_t index)
+{
+    if (file->writes.wanted < index) file->writes.wanted = index;
+}
+
+bool rows_file_sync(struct rows_file *file, uint64_t index)
+{
+    if (file->synced >= index) return true;
+    file->writes.to_sync = index;
+    return false;
+}
+
+bool writes_may_start(const struct rows_file *file, uint64_t now_us)
+{
+    return rows_are_whole(file) && !file->busy && !file->writes.queuing && now_us >= file->again_us;
+}
+
+void writes_postpone(const struct rows_step *step)
+{
+    step->file->writes.next_us = step->owner->now_us + WRITE_INTERVAL_US;
+}
+
+bool writes_are_due(const struct rows_file *file, const struct rows_owner *owner)
+{
+    const struct rows_writes *writes = &file->writes;
+    if (!writes_may_start(file, owner->now_us)) return false;
+    const bool syncs = writes->to_sync > file->synced && writes->to_sync <= owner->applied;
+    const bool purges = owner->purging != 0 && writes->expired < owner->unneeded;
+    if (syncs || purges || writes_have_backlog(writes)) return true;
+    if (writes->first == 0) return false;
+    return owner->now_us >= writes->next_us || writes->wanted >= writes->first ||
+           writes->pending.size >= owner->behind_bytes / 2;
+}
+
+/* Ends a batch. Returns the position of the file once `pending` is written. A file that is ahead of
+ * the state keeps its position. */
+static struct sql_position next_position(const struct rows_step *step)
+{
+    if (step->file->state != ROWS_FILE_VERIFIED) return step->file->position;
+    assert(step->owner->applied >= step->file->position.index);
+    uint64_t *ends = step->file->writes.batch_ends;
+    if (ends[0] != step->owner->applied) ends[1] = ends[0];
+    ends[0] = step->owner->applied;
+    return (struct sql_position){step->owner->applied, step->event->state_hash};
+}
+
+void writes_cut(const struct rows_step *step)
+{
+    struct rows_writes *writes = &step->file->writes;
+    assert(step->file->state == ROWS_FILE_VERIFIED);
+    writes->cut = next_position(step);
+    writes->cut_bytes = writes->pending.size;
+    rows_file_want(step->file, writes->cut.index);
+}
+
+/* Makes the pending changes the batch, which also deletes old read records. */
+static void begin_batch(const struct rows_step *step)
+{
+    struct rows_writes *writes = &step->file->writes;
+    const uint64_t unneeded = step->owner->unneeded;
+    const struct buffer empty = writes->batch;
+    writes->batch = writes->pending;
+    writes->pending = empty;
+    writes->batch_position = next_position(step);
+    if (writes->first != 0 && writes->first <= writes->cut.index) {
+        assert(writes->cut_bytes <= writes->batch.size);
+        buffer_append_slice(&writes->pending,
+                            slice_from(buffer_slice(&writes->batch), writes->cut_bytes));
+        writes->batch.size = writes->cut_bytes;
+        writes->batch_position = writes->cut;
+    }
+    writes->cut.index = 0;
+    writes->counted = writes->batch.size;
+    if (writes->expired < unneeded)
+        change_write_expire(&writes->batch, slice_text(ROWS_RECORDS), unneeded);
+    writes->expired = unneeded;
+}
+
+/* The time after which a write counts as long doubles with each long write, so a writer that is
+ * consistently slow does eventually delay commands. */
+void writes_start(const struct rows_step *step, uint64_t copy)
+{
+    struct rows_writes *writes = &step->file->writes;
+    const struct rows_owner *owner = step->owner;
+    assert(writes_may_start(step->file, owner->now_us));
+    if (copy != 0) writes->cut.index = 0; /* A copy has all applied entries. */
+    if (!writes_have_backlog(writes)) begin_batch(step);
+    struct sql_job job = {.kind = SQL_WRITE,
+                          .position = writes->batch_position,
+                          .bytes = buffer_slice(&writes->batch)};
+    if (writes->batch.size == 0 && writes->queue.size > 0)
+        memcpy(&job, writes->queue.data, sizeof job);
+    job.sync = writes->to_sync > step->file->synced;
+    job.copy = copy;
+    writes->begun_us = owner->now_us;
+    writes->next_us = owner->now_us + WRITE_INTERVAL_US;
+    writes->long_us = owner->now_us + (owner->timeout_us / 2 << writes->long_count);
+    rows_emit(step, job);
+}
+
+static bool is_long(const struct rows_writes *writes, uint64_t now_us)
+{
+    return writes->long_us != 0 && now_us >= writes->long_us;
+}
+
+void writes_on_written(const struct rows_step *step)
+{
+    struct rows_file *file = step->file;
+    struct rows_writes *writes = &file->writes;
+    const struct sql_job *job = step->event->job;
+    const uint64_t index = job->position.index;
+    const bool was_queued = job->size > 0;
+    buffer_clear(&writes->batch);
+    if (was_queued && writes->queue.size > 0) buffer_consume(&writes->queue, sizeof *job);
+    const uint64_t allowance = job->size / 2;
+    writes->counted =
+        writes->queue.size > 0 && allowance < writes->counted ? writes->counted - allowance : 0;
+    if (is_long(writes, step->owner->now_us))
+        writes->long_count += writes->long_count < LONG_DOUBLINGS;
+    else if (!was_queued)
+        writes->long_count = 0;
+    if (writes->queue.size == 0 && writes->pending.size == 0)
+        writes->first = 0;
+    else if (writes->first <= index)
+        writes->first = index + 1;
+    file->position = job->position;
+    if (file->base < index) file->base = index;
+    if ((job->sync || job->copy != 0) && !rows_file_is_wrong(file)) file->synced = index;
+}
+
+/* ---- the queue ---- */
+
+bool rows_file_is_delayed(const struct rows_file *file, uint64_t now_us)
+{
+    return is_long(&file->writes, now_us) || file->writes.queue.size > 0;
+}
+
+/* SQLite has one writer, and builds an index or deletes a range in one statement. During such a
+ * long write, new changes go to the queue on the disk. */
+void writes_queue_if_due(const struct rows_step *step)
+{
+    struct rows_file *file = step->file;
+    struct rows_writes *writes = &file->writes;
+    const uint64_t now_us = step->owner->now_us;
+    if (is_long(writes, now_us)) writes->counted = 0;
+    if (file->state != ROWS_FILE_VERIFIED || !rows_file_is_delayed(file, now_us)) return;
+    if (writes->queuing || writes->pending.size < step->owner->behind_bytes / 2 ||
+        now_us < file->again_us)
+        return;
+    writes->queuing = file->exists[SQL_QUEUE] = true;
+    writes->queuing_bytes = writes->pending.size;
+    rows_emit(step, (struct sql_job){.kind = SQL_RECEIVE,
+                                     .file = SQL_QUEUE,
+                                     .position = next_position(step),
+                                     .bytes = buffer_slice(&writes->pending),
+                                     .offset = writes->queue_end});
+}
+
+void writes_on_queued(const struct rows_step *step)
+{
+    struct rows_writes *writes = &step->file->writes;
+    const struct sql_job *job = step->event->job;
+    const size_t size = writes->queuing_bytes;
+    if (size == 0) return;
+    const struct sql_job write = {.kind = SQL_WRITE,
+                                  .position = job->position,
+                                  .offset = job->offset,
+                                  .size = size,
+                                  .checksum = hash_bytes(writes->pending.data, size)};
+    buffer_append(&writes->queue, &write, sizeof write);
+    buffer_consume(&writes->pending, size);
+    writes->cut.index = 0;
+    writes->queue_end += size;
+    writes->counted += size;
+}

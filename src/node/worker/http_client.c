@@ -1,0 +1,405 @@
+/* libcurl's multi interface on libuv: see http_client.h. */
+#include "node/worker/http_client.h"
+
+#include "base/memory.h"
+#include "base/msgpack/mp.h"
+#include "node/net/net.h"
+#include "replicated/codecs/json.h"
+#include "node/worker/public_address.h"
+
+#include <curl/curl.h>
+#include <pthread.h>
+#include <sys/stat.h>
+#include <time.h>
+
+#define HEAD_BYTES_MAX     262144
+#define THREAD_STACK_BYTES 524288
+/* The greatest age of cached certificates, and of a connection that is reused. The two add up, so
+ * a removed authority is trusted for ten minutes at most, unless its connection is never idle. */
+#define TRUST_AGE_S_MAX 300L
+
+/* A multi handle of libcurl, with the connections and the certificates that it caches. */
+struct multi {
+    CURLM *handle;
+    uv_timer_t timer;
+};
+
+struct polled_socket {
+    uv_poll_t poll;
+    struct multi *multi;
+};
+
+struct received {
+    struct buffer bytes;
+    uint64_t bytes_max;
+};
+
+struct transfer {
+    LIST_ENTRY(transfer) link;
+    uint64_t request_id;
+    struct multi *multi;
+    CURL *easy;
+    struct curl_slist *headers;
+    struct buffer sent;
+    struct received head, body;
+    bool saw_public, saw_private; /* with public_only: the addresses that libcurl has tried */
+    bool was_sent;                /* only for a request that is sent at most once */
+    char problem[CURL_ERROR_SIZE];
+};
+
+/* libcurl is started by the first request, and lasts until the process ends. */
+static struct {
+    /* A multi handle caches the certificates of only one file. Requests with a ca_file have their
+     * own handle, so that they do not displace the system's, which are slow to parse. */
+    struct multi system_trust, custom_trust;
+    LIST_HEAD(, transfer) transfers;
+    struct buffer text;
+    struct fetch_callbacks callbacks;
+} client;
+
+/* ---- the end of a transfer ---- */
+
+static void transfer_free(struct transfer *transfer)
+{
+    LIST_REMOVE(transfer, link);
+    curl_multi_remove_handle(transfer->multi->handle, transfer->easy);
+    curl_easy_cleanup(transfer->easy);
+    curl_slist_free_all(transfer->headers);
+    buffer_deinit(&transfer->sent);
+    buffer_deinit(&transfer->head.bytes);
+    buffer_deinit(&transfer->body.bytes);
+    memory_free(transfer);
+}
+
+void fetch_cancel(uint64_t request_id)
+{
+    struct transfer *transfer = LIST_FIRST(&client.transfers);
+    while (transfer != NULL && transfer->request_id != request_id)
+        transfer = LIST_NEXT(transfer, link);
+    if (transfer != NULL) transfer_free(transfer);
+}
+
+static void finish(struct transfer *transfer, CURLcode result)
+{
+    struct buffer out = {0};
+    struct mp_map map = mp_map_begin(&out);
+    uint64_t request_id = transfer->request_id;
+    if (result == CURLE_OK) {
+        long status = 0;
+        curl_easy_getinfo(transfer->easy, CURLINFO_RESPONSE_CODE, &status);
+        mp_write_string(mp_put(&map, "body"), buffer_slice(&transfer->body.bytes));
+        mp_write_string(mp_put(&map, "head"), buffer_slice(&transfer->head.bytes));
+        mp_put_u64(&map, "status", (uint64_t)status);
+    } else if (transfer->saw_private && !transfer->saw_public) {
+        mp_put_text(&map, "code", "http_not_public");
+    } else if (result == CURLE_ABORTED_BY_CALLBACK) { /* by allow_first_send */
+        mp_put_text(&map, "code", "http_failed");
+        mp_put_text(&map, "message", "the connection was closed before a response arrived");
+    } else {
+        mp_put_text(&map, "code",
+                    result == CURLE_OPERATION_TIMEDOUT ? "http_timeout"
+                    : result == CURLE_WRITE_ERROR      ? "http_too_large"
+                    : result == CURLE_URL_MALFORMAT    ? "bad_url"
+                                                       : "http_failed");
+        mp_put_text(&map, "message",
+                    transfer->problem[0] != 0 ? transfer->problem : curl_easy_strerror(result));
+    }
+    transfer_free(transfer);
+    client.callbacks.done(request_id,
+                          &(struct reply){.code = ERROR_OK, .body = buffer_slice(&out)});
+    buffer_deinit(&out);
+}
+
+/* ---- the loop ---- */
+
+static void act(struct multi *multi, curl_socket_t fd, int events)
+{
+    int count;
+    const CURLMsg *message;
+    client.callbacks.progress();
+    curl_multi_socket_action(multi->handle, fd, events, &count);
+    while ((message = curl_multi_info_read(multi->handle, &count)) != NULL) {
+        char *transfer;
+        curl_easy_getinfo(message->easy_handle, CURLINFO_PRIVATE, &transfer);
+        finish((void *)transfer, message->data.result);
+    }
+}
+
+/* After an error on the socket, libcurl reads what has arrived and finds the reason itself. */
+static void on_socket(uv_poll_t *poll, int status, int events)
+{
+    const struct polled_socket *polled = poll->data;
+    uv_os_fd_t fd = -1;
+    uv_fileno((uv_handle_t *)poll, &fd);
+    /* libuv stops polling after an error, so polling is restarted. */
+    if (status < 0) uv_poll_start(poll, events = UV_READABLE | UV_WRITABLE, on_socket);
+    act(polled->multi, fd,
+        (events & UV_READABLE ? CURL_CSELECT_IN : 0) |
+            (events & UV_WRITABLE ? CURL_CSELECT_OUT : 0));
+}
+
+static void on_timer(uv_timer_t *timer)
+{
+    act(timer->data, CURL_SOCKET_TIMEOUT, 0);
+}
+
+static int poll_socket(CURL *easy, curl_socket_t fd, int what, void *context, void *assigned)
+{
+    (void)easy;
+    client.callbacks.progress();
+
+    struct multi *multi = context;
+    struct polled_socket *polled = assigned;
+    if (what == CURL_POLL_REMOVE) {
+        if (polled != NULL) uv_close((uv_handle_t *)&polled->poll, net_free_data);
+        return 0;
+    }
+
+    if (polled == NULL) {
+        polled = memory_zero(1, sizeof *polled);
+        if (uv_poll_init_socket(multi->timer.loop, &polled->poll, fd) != 0) {
+            memory_free(polled);
+            return 0; /* this transfer times out; an error would end all of them */
+        }
+        polled->poll.data = polled;
+        polled->multi = multi;
+        curl_multi_assign(multi->handle, fd, polled);
+    }
+
+    uv_poll_start(&polled->poll,
+                  (what & CURL_POLL_IN ? UV_READABLE : 0) |
+                      (what & CURL_POLL_OUT ? UV_WRITABLE : 0),
+                  on_socket);
+    return 0;
+}
+
+/* The timer repeats, because libcurl does not set a timer again that has fired early by its own
+ * clock. */
+static int set_timer(CURLM *multi, long timeout_ms, void *timer)
+{
+    (void)multi;
+    if (timeout_ms < 0) return uv_timer_stop(timer);
+    uv_update_time(((uv_timer_t *)timer)->loop);
+    return uv_timer_start(timer, on_timer, (uint64_t)timeout_ms + 1, 10);
+}
+
+/* ---- the start of a transfer ---- */
+
+static size_t receive(char *data, size_t one, size_t size, void *context)
+{
+    (void)one;
+    struct received *received = context;
+    if (received->bytes.size + size > received->bytes_max) return 0;
+    buffer_append(&received->bytes, data, size);
+    return size;
+}
+
+/* Returns the text with a final zero. It is valid until the next call. */
+static const char *terminated(struct slice text)
+{
+    buffer_clear(&client.text);
+    buffer_append_slice(&client.text, text);
+    buffer_append_byte(&client.text, 0);
+    return (const char *)client.text.data;
+}
+
+#if LIBCURL_VERSION_NUM >= 0x075000
+static int allow_first_send(void *context, char *peer, char *local, int peer_port, int local_port)
+{
+    (void)peer, (void)local, (void)peer_port, (void)local_port;
+    struct transfer *transfer = context;
+    if (transfer->was_sent) return CURL_PREREQFUNC_ABORT;
+    transfer->was_sent = true;
+    return CURL_PREREQFUNC_OK;
+}
+#endif
+
+/* If a reused connection closes without a response, libcurl sends the request again, whatever its
+ * method. The server may already have executed it, and may reject the copy. An action's rejection
+ * of its first attempt counts as proof that nothing has happened, so even a request that is
+ * idempotent must fail instead. */
+static void send_at_most_once(struct transfer *transfer)
+{
+#if LIBCURL_VERSION_NUM >= 0x075000
+    curl_easy_setopt(transfer->easy, CURLOPT_PREREQFUNCTION, allow_first_send);
+    curl_easy_setopt(transfer->easy, CURLOPT_PREREQDATA, transfer);
+    /* A request also fails if the server closes an idle connection just then, which servers do
+     * after a few seconds. libcurl may round the idle time down, so 1 means less than 2 s. */
+    curl_easy_setopt(transfer->easy, CURLOPT_MAXAGE_CONN, 1L);
+#else
+    curl_easy_setopt(transfer->easy, CURLOPT_FRESH_CONNECT, 1L);
+    curl_easy_setopt(transfer->easy, CURLOPT_FORBID_REUSE, 1L);
+#endif
+}
+
+static bool is_read_only(struct slice method)
+{
+    return slice_is(method, "GET") || slice_is(method, "HEAD") || slice_is(method, "OPTIONS");
+}
+
+static void set_request(struct transfer *transfer, struct slice options)
+{
+    CURL *easy = transfer->easy;
+    struct slice value = {0};
+    struct mp_reader lines;
+    for (uint32_t count = mp_get_array(options, "headers", &lines);
+         count > 0 && mp_read_string(&lines, &value); count--)
+        transfer->headers = curl_slist_append(transfer->headers, terminated(value));
+    curl_easy_setopt(easy, CURLOPT_HTTPHEADER, transfer->headers);
+    if (mp_get_string(options, "url", &value))
+        curl_easy_setopt(easy, CURLOPT_URL, terminated(value));
+    bool has_body = mp_get_string(options, "body", &value);
+    if (has_body) buffer_append_slice(&transfer->sent, value);
+    if (has_body || transfer->sent.size > 0) {
+        curl_easy_setopt(easy, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)transfer->sent.size);
+        curl_easy_setopt(easy, CURLOPT_POSTFIELDS,
+                         transfer->sent.size > 0 ? (const char *)transfer->sent.data : "");
+    }
+    mp_get_string(options, "method", &value);
+    curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(value));
+    if (slice_is(value, "HEAD")) curl_easy_setopt(easy, CURLOPT_NOBODY, 1L);
+    if (!is_read_only(value)) send_at_most_once(transfer);
+}
+
+static void set_response(struct transfer *transfer, struct slice options)
+{
+    CURL *easy = transfer->easy;
+    uint64_t timeout_ms = 0;
+    mp_get_u64(options, "timeout_ms", &timeout_ms);
+    mp_get_u64(options, "bytes_max", &transfer->body.bytes_max);
+    transfer->head.bytes_max = HEAD_BYTES_MAX;
+    curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)timeout_ms);
+    curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
+#if LIBCURL_VERSION_NUM >= 0x075700
+    /* With this option, a timeout does not wait for the thread that resolves a name. */
+    curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L);
+#endif
+    curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, receive);
+    curl_easy_setopt(easy, CURLOPT_WRITEDATA, &transfer->body);
+    curl_easy_setopt(easy, CURLOPT_HEADERFUNCTION, receive);
+    curl_easy_setopt(easy, CURLOPT_HEADERDATA, &transfer->head);
+    curl_easy_setopt(easy, CURLOPT_ERRORBUFFER, transfer->problem);
+    curl_easy_setopt(easy, CURLOPT_PRIVATE, transfer);
+}
+
+#if LIBCURL_VERSION_NUM >= 0x075700
+/* Returns how old the cached certificates of a file may be. They must be younger than the file, or
+ * jobs would use up their attempts although their authority has been added. */
+static long cache_age_s_max(const char *path)
+{
+    struct stat file;
+    if (path == NULL || stat(path, &file) != 0) return TRUST_AGE_S_MAX;
+
+    long age_s = time(NULL) - file.st_mtime; /* wrong by up to a second in either direction */
+    if (age_s < -1 || age_s > TRUST_AGE_S_MAX) return TRUST_AGE_S_MAX;
+    return age_s > 0 ? age_s - 1 : 0;
+}
+#endif
+
+/* Trusts the certificate authorities in `ca_file`, or the system's if it is NULL. */
+static void set_trust(CURL *easy, const char *ca_file)
+{
+    if (ca_file != NULL) {
+        curl_easy_setopt(easy, CURLOPT_CAINFO, ca_file);
+        curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
+    }
+
+#if LIBCURL_VERSION_NUM >= 0x075700
+    /* libcurl caches parsed certificates only if it trusts no folder. Debian's build trusts a file
+     * and a folder, and would parse the whole file for each connection. */
+    char *default_file = NULL;
+    curl_easy_getinfo(easy, CURLINFO_CAINFO, &default_file);
+    if (default_file != NULL) {
+        curl_easy_setopt(easy, CURLOPT_CAPATH, NULL);
+        curl_easy_setopt(easy, CURLOPT_PROXY_CAPATH, NULL);
+    }
+    curl_easy_setopt(easy, CURLOPT_CA_CACHE_TIMEOUT,
+                     cache_age_s_max(ca_file != NULL ? ca_file : default_file));
+    curl_easy_setopt(easy, CURLOPT_MAXLIFETIME_CONN, TRUST_AGE_S_MAX);
+#endif
+
+    /* A resumed TLS session is not verified again, so it would outlast its authority's removal. */
+    curl_easy_setopt(easy, CURLOPT_SSL_SESSIONID_CACHE, 0L);
+}
+
+/* libcurl calls this for each address that it is about to connect to, after resolving the name. */
+static curl_socket_t open_if_public(void *context, curlsocktype purpose, struct curl_sockaddr *to)
+{
+    (void)purpose;
+    struct transfer *transfer = context;
+    if (!address_is_public(&to->addr)) {
+        transfer->saw_private = true;
+        return CURL_SOCKET_BAD;
+    }
+    transfer->saw_public = true;
+    return socket(to->family, to->socktype | SOCK_CLOEXEC, to->protocol);
+}
+
+/* The transfer gets a direct connection of its own. A proxy would choose the address itself, and a
+ * connection that an earlier request has left open may lead anywhere. */
+static void limit_to_public(struct transfer *transfer)
+{
+    CURL *easy = transfer->easy;
+    curl_easy_setopt(easy, CURLOPT_OPENSOCKETFUNCTION, open_if_public);
+    curl_easy_setopt(easy, CURLOPT_OPENSOCKETDATA, transfer);
+    curl_easy_setopt(easy, CURLOPT_PROXY, "");
+    curl_easy_setopt(easy, CURLOPT_FRESH_CONNECT, 1L);
+    curl_easy_setopt(easy, CURLOPT_FORBID_REUSE, 1L);
+}
+
+/* libcurl looks up each host name in a thread, whose whole stack counts towards api_memory_max.
+ * With the usual 8 MiB, 256 lookups that hang would leave no memory for any other request. */
+static void shrink_thread_stacks(void)
+{
+    pthread_attr_t attributes;
+    if (pthread_attr_init(&attributes) != 0) return;
+    if (pthread_attr_setstacksize(&attributes, THREAD_STACK_BYTES) == 0)
+        pthread_setattr_default_np(&attributes);
+    pthread_attr_destroy(&attributes);
+}
+
+static bool start_multi(struct multi *multi, uv_loop_t *loop)
+{
+    shrink_thread_stacks();
+    if (curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK ||
+        (multi->handle = curl_multi_init()) == NULL)
+        return false;
+
+    uv_timer_init(loop, &multi->timer);
+    multi->timer.data = multi;
+    curl_multi_setopt(multi->handle, CURLMOPT_SOCKETFUNCTION, poll_socket);
+    curl_multi_setopt(multi->handle, CURLMOPT_SOCKETDATA, multi);
+    curl_multi_setopt(multi->handle, CURLMOPT_TIMERFUNCTION, set_timer);
+    curl_multi_setopt(multi->handle, CURLMOPT_TIMERDATA, &multi->timer);
+    return true;
+}
+
+enum error_code fetch_start(uv_loop_t *loop, struct fetch_callbacks callbacks, uint64_t request_id,
+                            struct slice options, struct error *error)
+{
+    struct slice ca_file;
+    bool has_ca_file = mp_get_string(options, "ca_file", &ca_file);
+    struct multi *multi = has_ca_file ? &client.custom_trust : &client.system_trust;
+    if (multi->handle == NULL && !start_multi(multi, loop))
+        return error_set(error, ERROR_INTERNAL, "libcurl failed to start");
+    client.callbacks = callbacks;
+
+    struct transfer *transfer = memory_alloc(sizeof *transfer);
+    *transfer =
+        (struct transfer){.request_id = request_id, .multi = multi, .easy = curl_easy_init()};
+    LIST_INSERT_HEAD(&client.transfers, transfer, link);
+
+    struct slice json;
+    if (!mp_map_get(options, "json", &json) ||
+        json_from_value(json, &transfer->sent, error) == ERROR_OK) {
+        set_request(transfer, options);
+        set_response(transfer, options);
+        set_trust(transfer->easy, has_ca_file ? terminated(ca_file) : NULL);
+        if (mp_is_true(options, "public_only")) limit_to_public(transfer);
+        if (curl_multi_add_handle(multi->handle, transfer->easy) == CURLM_OK) return ERROR_OK;
+        error_set(error, ERROR_OVERLOADED, "libcurl cannot start another request: try again later");
+    }
+
+    transfer_free(transfer);
+    return error->code;
+}

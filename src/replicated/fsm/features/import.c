@@ -1,0 +1,261 @@
+/*
+ * Writes to the state that come from `moonclave import` instead of the app. They run as one
+ * command, so they have its transaction, its limits and its retries. The writes
+ * (replicated/request/import.h) are a string with a msgpack list of maps:
+ *
+ *   {path, value}     assigns the value to the key at that path, which is a list of keys
+ *   {path}            assigns an undecided table (handles/assign.c), which msgpack cannot express
+ *   {path, expires}   calls expire for that key, if it exists; the map may also have a value
+ *   {absent, path}    fails if that key has a value, so that the next writes replace nothing
+ *   {row, table}      puts a row into an SQL table; with `absent`, only if no row has its key
+ *   {range, table}    deletes the rows whose first key column is in a range, as ctx.sql.delete does
+ *   {cancel}          cancels the timers of the commands whose names begin with this string
+ *   {since, ...}      the header; with `last_id`, it moves the counter of ctx.new_id
+ *
+ * These writes keep the record of an import (unfinished.c):
+ *
+ *   {unfinished}      adds this record
+ *   {since, line}     a header that also notes the line at which the import can be resumed
+ *   {finished}        removes the record with this id
+ *
+ * Most values are records, which go from these bytes into the tree. Any other value is unpacked,
+ * and assigned as a script would assign it.
+ */
+#include "replicated/fsm/features/import.h"
+
+#include "base/msgpack/inline.h"
+#include "replicated/request/import.h"
+#include "replicated/fsm/calls/calls.h"
+#include "replicated/fsm/core/system_root.h"
+#include "replicated/fsm/features/timers.h"
+#include "replicated/fsm/handles/expiry.h"
+#include "replicated/fsm/handles/handles.h"
+#include "replicated/fsm/sql/rows.h"
+#include "replicated/vm/tree.h"
+
+#define WRITE_STEPS 24 /* The price of a write, in addition to the bytes that it stores. */
+
+/* A write is an array of these fields, each as msgpack. A field that it lacks has no bytes. */
+enum { PATH, VALUE, EXPIRES, ABSENT, ROW, TABLE, RANGE, CANCEL, SINCE, FENCE, LAST_ID };
+enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, ABANDONS, FIELDS };
+static const char *const field_names[FIELDS] = {
+    "path",  "value", "expires", "absent",     "row",  "table",    "range",   "cancel",
+    "since", "fence", "last_id", "unfinished", "line", "finished", "abandons"};
+
+/* The table that holds the key of a write. Consecutive records usually go to the same table. */
+struct parent {
+    struct state_table *table; /* null: unknown */
+    struct slice path;         /* the bytes of the write's path before its last key */
+};
+
+static void check_form(lua_State *L, bool is_valid)
+{
+    if (!is_valid) luaL_error(L, "the lines are malformed");
+}
+
+static void read_write(lua_State *L, struct mp_reader *reader, struct slice *write)
+{
+    uint32_t count = 0;
+    bool is_map;
+    check_form(L, mp_try_container(reader, &is_map, &count) && is_map && count <= FIELDS);
+    while (count-- > 0) {
+        struct slice name = {0};
+        uint32_t field = 0;
+        check_form(L, mp_try_string(reader, &name));
+        while (field < FIELDS && !slice_equal(name, slice_text(field_names[field])))
+            field++;
+        check_form(L, field < FIELDS && mp_skip(reader, &write[field]));
+    }
+}
+
+/* Pushes a field of a write, or an empty table if the write lacks it. A nil becomes null. */
+static void push_field(lua_State *L, struct slice field)
+{
+    fsm_charge_unpacked(L, field);
+    if (slice_equal(field, slice_text("\xc0")))
+        value_push_null(L);
+    else
+        check_form(L, fsm_push_arguments(L, field, true));
+}
+
+static void import_rows(lua_State *L, const struct slice *write)
+{
+    bool deletes = write[RANGE].size > 0;
+    lua_pushcfunction(L, deletes ? rows_delete : write[ABSENT].size ? rows_add : rows_put);
+    push_field(L, write[TABLE]);
+    if (deletes)
+        lua_pushliteral(L, "all");
+    else
+        push_field(L, write[ROW]);
+    if (deletes) push_field(L, write[RANGE]);
+    lua_call(L, deletes ? 3 : 2, 0);
+}
+
+static struct state_key read_key(lua_State *L, struct mp_reader *path)
+{
+    struct mp_item item;
+    if (mp_try_string(path, &item.string)) return state_key_string(item.string);
+    check_form(L, mp_read(path, &item) && (item.type == MP_STRING || item.type == MP_INTEGER));
+    return item.type == MP_STRING ? state_key_string(item.string) : state_key_integer(item.integer);
+}
+
+/* Sets *parent for a path, unless it fits already. If the state lacks that table, raises an error,
+ * or returns false if the table `is_optional`. */
+static bool find_parent(lua_State *L, struct slice path, bool is_optional, struct parent *parent)
+{
+    if (parent->table && path.size > parent->path.size &&
+        memcmp(path.data, parent->path.data, parent->path.size) == 0)
+        return true;
+    struct mp_reader keys = mp_reader_of(path);
+    uint32_t depth = 0;
+    check_form(L, mp_read_array(&keys, &depth));
+    parent->table = state_root(fsm_of(L)->state);
+    for (uint32_t i = 1; i < depth; i++) {
+        const struct state_key key = read_key(L, &keys);
+        parent->table = state_get_table(parent->table, key);
+        if (parent->table) continue;
+        if (is_optional) return false;
+        tree_push_key(L, key);
+        luaL_error(L, "the state has no table at the key '%s' of the path", lua_tostring(L, -1));
+    }
+    parent->path = slice_of(path.data, (size_t)(keys.at - path.data));
+    return true;
+}
+
+/* The `reason` lets `moonclave import --mode missing` skip the key. */
+static void reject_written_key(lua_State *L)
+{
+    lua_createtable(L, 0, 3);
+    lua_pushstring(L, error_name(ERROR_CONFLICT));
+    lua_setfield(L, -2, "code");
+    lua_pushliteral(L, "a command has written this key since the import looked for it");
+    lua_setfield(L, -2, "message");
+    lua_pushliteral(L, "key_written");
+    lua_setfield(L, -2, "reason");
+    lua_error(L);
+}
+
+static void import_key(lua_State *L, const struct slice *write, struct parent *parent)
+{
+    const bool has_value = write[VALUE].size > 0, expires = write[EXPIRES].size > 0;
+    if (!find_parent(L, write[PATH], expires && !has_value, parent)) return;
+    struct state_table *table = parent->table;
+    struct mp_reader path = mp_reader_of(write[PATH]);
+    path.at += parent->path.size;
+    const struct state_key key = read_key(L, &path);
+    if (write[ABSENT].size) {
+        if (state_get(table, key).type == STATE_NIL) return;
+        reject_written_key(L);
+    }
+    if ((has_value || !expires) && !fsm_assign_record(L, table, key, mp_reader_of(write[VALUE]))) {
+        parent->table = NULL; /* New handles may end old ones, and so pack their records. */
+        push_field(L, write[VALUE]);
+        fsm_assign(L, table, key, lua_gettop(L));
+        lua_pop(L, 1);
+    }
+    if (!expires) return;
+    parent->table = NULL;
+    lua_pushcfunction(L, fsm_expire);
+    fsm_push_table(fsm_of(L), table);
+    tree_push_key(L, key);
+    push_field(L, write[EXPIRES]);
+    lua_call(L, 3, 0);
+}
+
+static void cancel_timers(lua_State *L, struct mp_reader field)
+{
+    struct slice prefix = {0};
+    check_form(L, mp_read_string(&field, &prefix));
+    timers_cancel_prefixed(L, prefix);
+}
+
+/* Moves the counter of ids up to the number in `field`. Returns the number above which the ids
+ * continue. */
+static uint64_t pass_id(lua_State *L, struct mp_reader field)
+{
+    struct fsm *fsm = fsm_of(L);
+    int64_t id = 0;
+    check_form(L, mp_read_integer(&field, &id) && (uint64_t)id < IMPORT_FENCE_LIMIT);
+    uint64_t last = (uint64_t)system_root_integer(fsm, PART_LAST_ID);
+    if (last < fsm->entry.fence_offset) last = fsm->entry.fence_offset;
+    if ((uint64_t)id <= last) return last;
+    system_root_prepare(fsm);
+    system_root_put(fsm, PART_LAST_ID, state_integer(id));
+    return (uint64_t)id;
+}
+
+static int64_t read_number(lua_State *L, struct slice field)
+{
+    struct mp_reader reader = mp_reader_of(field);
+    int64_t number = 0;
+    check_form(L, field.size > 0 && mp_read_integer(&reader, &number));
+    return number;
+}
+
+static void add_record(lua_State *L, struct slice record)
+{
+    check_form(L, mp_get_string(record, "name", &(struct slice){0}) &&
+                      mp_get_u64(record, "line", &(uint64_t){0}));
+    push_field(L, record);
+    unfinished_add(L, lua_gettop(L));
+    lua_pop(L, 1);
+}
+
+static void note_progress(lua_State *L, const struct slice *header)
+{
+    const uint64_t id = (uint64_t)read_number(L, header[SINCE]) + fsm_of(L)->entry.fence_offset;
+    unfinished_advance(fsm_of(L), (int64_t)id, read_number(L, header[LINE]));
+}
+
+static int import_lines(lua_State *L)
+{
+    const struct fsm_call *call = lua_touserdata(L, 1);
+    struct slice lines;
+    if (!mp_get_string(call->arguments, IMPORT_NAME, &lines))
+        return luaL_error(L, "the writes are not a string");
+    struct mp_reader reader = mp_reader_of(lines);
+    struct parent parent = {0};
+    uint64_t last_id = 0;
+    bool lists_records = false;
+    uint32_t count = 0;
+    check_form(L, mp_read_array(&reader, &count));
+    while (count-- > 0) {
+        struct slice write[FIELDS] = {0};
+        read_write(L, &reader, write);
+        budget_charge(L, WRITE_STEPS);
+        lists_records |= write[FENCE].size > 0;
+        if (write[LAST_ID].size)
+            last_id = pass_id(L, mp_reader_of(write[LAST_ID]));
+        else if (write[UNFINISHED].size)
+            add_record(L, write[UNFINISHED]);
+        else if (write[LINE].size)
+            note_progress(L, write);
+        else if (write[FINISHED].size)
+            unfinished_remove(fsm_of(L), read_number(L, write[FINISHED]));
+        else if (write[CANCEL].size)
+            cancel_timers(L, mp_reader_of(write[CANCEL]));
+        else if (write[PATH].size)
+            import_key(L, write, &parent);
+        else if (!write[SINCE].size)
+            import_rows(L, write);
+    }
+    check_form(L, mp_at_end(&reader));
+    rows_check_imported(L);
+    struct mp_map reply = mp_map_begin(call->reply);
+    mp_put_u64(&reply, "index", fsm_of(L)->entry.index);
+    mp_put_u64(&reply, "last_id", last_id);
+    if (lists_records && system_root_table(fsm_of(L), PART_IMPORTS))
+        unfinished_write(fsm_of(L), mp_put(&reply, "unfinished"));
+    return 0;
+}
+
+enum error_code fsm_import(struct fsm *fsm, struct slice body, uint64_t before,
+                           struct buffer *reply)
+{
+    struct fsm_call call = {fsm, slice_text(IMPORT_NAME), body, .run = import_lines,
+                            .reply = reply};
+    fsm->purpose = FSM_IMPORT;
+    const enum error_code code = fsm_call_command(&call, before);
+    fsm->purpose = FSM_ORDINARY;
+    return code;
+}

@@ -1,0 +1,45 @@
+/*
+ * Lua patterns (section 6.4.1 of the manual), matched within a budget: every character examined is
+ * a step, so that a pattern that backtracks for seconds ends like any other endless loop.
+ */
+#ifndef MOONCLAVE_REPLICATED_VM_SANDBOX_PATTERN_H
+#define MOONCLAVE_REPLICATED_VM_SANDBOX_PATTERN_H
+
+#include "base/buffer.h"
+
+#include <lua.h>
+#include <stdbool.h>
+
+#define PATTERN_CAPTURES_MAX 32
+
+/* The matcher for one subject and one pattern. The captures are those of the last match. */
+struct pattern {
+    lua_State *L;
+    const uint8_t *subject, *subject_end;
+    const uint8_t *pattern_end;
+    uint64_t steps; /* These steps have not been charged yet. */
+    int depth;      /* the levels of recursion that are left */
+    int count;      /* The number of captures that have begun. */
+    struct {
+        const uint8_t *start;
+        ptrdiff_t size; /* A length, CAPTURE_OPEN or CAPTURE_POSITION. */
+    } captures[PATTERN_CAPTURES_MAX];
+};
+#define CAPTURE_OPEN     (-1)
+#define CAPTURE_POSITION (-2)
+
+void pattern_init(struct pattern *pattern, lua_State *L, struct slice subject, struct slice text);
+/* Matches the pattern from `text` on (a pointer into the pattern given to pattern_init, after its
+ * '^') at `at`. Returns the end of the match, or null. Raises for a malformed pattern and for a
+ * spent budget. */
+const uint8_t *pattern_match(struct pattern *pattern, const uint8_t *at, const uint8_t *text);
+/* Charges the steps that have been counted so far. Call it after the last match. */
+void pattern_finish(struct pattern *pattern);
+/* Pushes capture i (from 0) of the match [start, end); a pattern without captures has the whole
+ * match as its first. */
+void pattern_push_capture(struct pattern *pattern, int i, const uint8_t *start, const uint8_t *end);
+/* Pushes all captures; with `whole`, the whole match if there are none. Returns how many. */
+int pattern_push_captures(struct pattern *pattern, const uint8_t *start, const uint8_t *end,
+                          bool whole);
+
+#endif

@@ -1,0 +1,67 @@
+/*
+ * SELECTs on a node's SQL tables (host_ports.select). A SELECT is made at once, which is the
+ * earliest that the host allows, and is reported later. Its tag (checks/machine.c) has the number
+ * of its operation in the high half, and the index that the host had applied in the low half.
+ */
+#include "tools/sim/internal.h"
+
+#include "tools/sim/disk/vfs_lossy.h"
+#include "node/tables/reading/reader.h"
+#include "node/tables/tables.h"
+
+/* A client gets only the declared part of the rows. */
+static uint64_t hash_for_client(const struct sim_node *node, const struct host_select *select,
+                                const struct select_outcome *outcome)
+{
+    const struct machine *machine = &node->machine.inner;
+    struct select_outcome shaped = {0};
+    struct slice name;
+    if (outcome->code == ERROR_OK && mp_get_string(select->bytes, "name", &name) &&
+        machine->shape_select(machine->context, name, buffer_slice(&outcome->body),
+                              select->bytes_max, &shaped))
+        outcome = &shaped;
+    const uint64_t hash = machine_reply_hash(outcome->code, buffer_slice(&outcome->body));
+    buffer_deinit(&shaped.body);
+    return hash;
+}
+
+void selects_note(void *context, const struct host_select *select)
+{
+    struct sim_node *node = node_port(context);
+    if (!node) return;
+    struct sim *sim = node->sim;
+    struct sim_sql *tables = &node->disk.tables;
+    struct select_outcome outcome;
+    vfs_lossy_seed_sqlite(tables->vfs);
+    sql_select_on(store_sql_connection(tables->store), select->bytes, select->bytes_max, &outcome);
+    vfs_lossy_seed_sqlite(NULL);
+    TRACE(sim, node, "runs a SELECT at index %llu: %s", (unsigned long long)tables->index,
+          error_name(outcome.code));
+    clients_selected(node, select->tag, hash_for_client(node, select, &outcome));
+    outcome.took_us = 1 + draw(sim, STREAM_SELECTS, sim->plan.write_max_us + 1);
+    struct blob *report = blob_new_empty(sizeof outcome + outcome.body.size);
+    memcpy(report->data, &outcome, sizeof outcome);
+    memcpy(report->data + sizeof outcome, outcome.body.data, outcome.body.size);
+    world_push_to(node, outcome.took_us, EVENT_SELECTED, select->token)->data = report;
+    buffer_deinit(&outcome.body);
+}
+
+/* The host ignores the report of a SELECT that it has cancelled. */
+void selects_note_cancel(void *context, uint64_t token)
+{
+    (void)token;
+    node_port(context);
+}
+
+void selects_on_event(struct sim *sim, struct sim_event *event)
+{
+    struct sim_node *node = &sim->nodes[event->node];
+    struct blob *report = event->data;
+    struct select_outcome outcome;
+    memcpy(&outcome, report->data, sizeof outcome);
+    outcome.body.data = report->data + sizeof outcome;
+    node_enter(node);
+    host_selected(node->host, event->number, &outcome);
+    blob_unref(report);
+    node_leave(node);
+}
