@@ -47,7 +47,7 @@ files["spec/system/clients/fsm.lua"] = { std = "fsm" }
 files["spec/support/kept/scenario/app/fsm.lua"] = { std = "fsm" }
 files["spec/support/ledger"] = { std = "fsm" }
 files["spec/support/upgrades/app/fsm.lua"] = { std = "fsm" }
-files["spec/unit/kit/idle/fsm.lua"] = { std = "fsm" }
+files["spec/unit/tools/kit/idle/fsm.lua"] = { std = "fsm" }
 files["spec/search/sim/operator/fsm.lua"] = { std = "fsm" }
 files["spec/search/sim/timed/fsm.lua"] = { std = "fsm" }
 files["spec/search/sim/timed/alarms.lua"] = { std = "fsm" }

@@ -37,5 +37,5 @@ jobs:
         with:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: ./scripts/test spec/rules/behaviour spec/unit/protocol/json_floats_spec.lua
+      - run: ./scripts/test spec/rules/behaviour spec/unit/replicated/codecs/json_floats_spec.lua
       - run: ./scripts/test

@@ -25,15 +25,16 @@ local LONG = 40000000 -- any other spec that meets more conditions is left to --
 local SLOWER = 5 -- times as many conditions met as without a mutant: an endless loop
 local WANTED = 0.95
 local NAMED_SEEDS, HARM_SEEDS, STORE_SEEDS = 2000, 800, 100
-local STORIES = "spec/unit/raft/bugs_spec.lua spec/unit/replica/sessions_spec.lua "
-  .. "spec/unit/host/requests/retry_spec.lua "
-  .. "spec/unit/store/snapshot_spec.lua spec/unit/store/journal_spec.lua"
+local STORIES = "spec/unit/raft/bugs_spec.lua spec/unit/replicated/replica/sessions_spec.lua "
+  .. "spec/unit/node/host/requests/retry_spec.lua "
+  .. "spec/unit/node/store/snapshot_spec.lua spec/unit/node/store/journal_spec.lua"
 local SPECS = {
   "spec/unit/raft",
   "spec/search/raft",
-  "spec/unit/replica",
-  "spec/unit/host",
-  "spec/unit/rows",
+  "spec/unit/replicated/replica",
+  "spec/unit/node/host",
+  "spec/unit/replicated/rows",
+  "spec/unit/node/tables",
   "spec/rules/formats",
 }
 

@@ -123,7 +123,7 @@ local RULE_ONLY = {
 }
 
 -- Those that the simulated hosts cannot show, and why. Each has its story in spec/unit/raft or
--- spec/unit/host, and raft/mutants_spec.lua has it fail.
+-- spec/unit/node/host, and raft/mutants_spec.lua has it fail.
 local unreached = {
   fence_ignored = "only tasks send a term, and the simulator does not run api.lua",
   fence_any_term = "the same",

@@ -1,6 +1,7 @@
 /*
  * native.sim_checks: sets up situations in the simulator's own state, and asks one of its checks
- * about each (spec/unit/kit/checks_spec.lua). A seed would meet these situations only by chance.
+ * about each (spec/unit/tools/kit/checks_spec.lua). A seed would meet these situations only by
+ * chance.
  *
  * Every function makes its own cluster, which has no faults and no clients. Unless its comment says
  * otherwise, a function returns the name of the invariant that was reported, or nil.

@@ -1,5 +1,5 @@
 -- `moonclave exec --each` on real nodes: interruptions, and the ways to go on after them.
--- unit/kit/exec_each_spec.lua covers what the code is given, and what it may write.
+-- unit/tools/kit/exec_each_spec.lua covers what the code is given, and what it may write.
 local cluster = require "support.cluster"
 local depth = require "support.depth"
 local expect = require "support.expect"

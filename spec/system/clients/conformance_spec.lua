@@ -18,7 +18,7 @@ local function error_response(status, code, message)
   return { status = status, body = body }
 end
 
--- What a node answers under api.require_key. spec/unit/kit/api_spec.lua checks these words.
+-- What a node answers under api.require_key. spec/unit/tools/kit/api_spec.lua checks these words.
 local function key_required()
   return error_response(400, "bad_request", "this command needs the header Idempotency-Key")
 end

@@ -34,7 +34,7 @@ describe("a build against llhttp #extra", function()
     local text = shell.must(
       "MOONCLAVE_BUILD='%s' LUA_CPATH=';;' busted --lua=lua5.4 %s",
       folder.path,
-      "spec/unit/protocol/http/request_spec.lua spec/unit/protocol/http/response_spec.lua"
+      "spec/unit/node/protocol/http/request_spec.lua spec/unit/node/protocol/http/response_spec.lua"
     )
     assert.is_true(tonumber(text:match "(%d+) successes / 0 failures / 0 errors") > 70, text)
   end)

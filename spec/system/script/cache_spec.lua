@@ -1,4 +1,5 @@
--- Which processes compile an app how often. spec/unit/script/cache_spec.lua tests the results.
+-- Which processes compile an app how often. spec/unit/replicated/vm/cache_spec.lua tests the
+-- results.
 local shell = require "support.shell"
 
 -- Preloaded into the program, this reports each text ("t") and each dump ("b") that Lua loads.

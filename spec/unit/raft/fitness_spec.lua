@@ -1,5 +1,5 @@
 -- Which server leads if some are unfit (src/raft/fitness.c), and elections on slow disks.
--- unit/host/core/monitor_spec.lua tests the comparison of disks.
+-- unit/node/host/core/monitor_spec.lua tests the comparison of disks.
 local Cluster = require "support.raft.cluster"
 local scenes = require "support.raft.scenes"
 

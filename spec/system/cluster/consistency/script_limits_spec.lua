@@ -1,5 +1,5 @@
 -- A command that reaches a limit has the same result on every node.
--- spec/unit/script/sandbox/determinism_spec.lua sweeps all limits in one process.
+-- spec/unit/replicated/vm/sandbox/determinism_spec.lua sweeps all limits in one process.
 local cluster = require "support.cluster"
 
 local APP = [[

@@ -1,6 +1,6 @@
 -- Real processes that move to other addresses, or that run under the same id.
--- spec/unit/host/members/addresses_spec.lua covers the rules in detail, and the simulator moves
--- nodes at random.
+-- spec/unit/node/host/members/addresses_spec.lua covers the rules in detail, and the simulator
+-- moves nodes at random.
 local cluster = require "support.cluster"
 local reader = require "support.reader"
 

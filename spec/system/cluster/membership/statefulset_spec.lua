@@ -1,5 +1,5 @@
 -- Real processes with the flags of the Kubernetes manifest, for the cases that
--- spec/unit/host/members/statefulset_spec.lua cannot cover.
+-- spec/unit/node/host/members/statefulset_spec.lua cannot cover.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 local shim = require "support.shim"

@@ -1,4 +1,4 @@
--- Writes between the check of a SELECT and its result. spec/unit/kit has the other cases.
+-- Writes between the check of a SELECT and its result. spec/unit/tools/kit has the other cases.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 local shim = require "support.shim"

@@ -1,7 +1,7 @@
 -- Bugs that the host prevents, because the core knows neither the disk behind an id nor which
 -- request waits for an index (see all.lua).
 local assert = require "luassert"
-local world = require "unit.host.world"
+local world = require "unit.node.host.world"
 
 return function(bug)
   bug(

@@ -15,7 +15,8 @@
  * simply limits it to `memory_max`.
  *
  * Every node must stop a command at the same instruction. All code that charges follows these
- * rules, which spec/unit/script/sandbox/determinism_spec.lua tests on VMs with different histories:
+ * rules, which spec/unit/replicated/vm/sandbox/determinism_spec.lua tests on VMs with different
+ * histories:
  *
  * - Each command restarts the hook's count, so ticks fall on the same instructions.
  * - Short strings are free, because Lua may have interned them already. For a similar reason no

@@ -24,7 +24,7 @@
  * plain C functions.
  *
  * self_test.h checks only that the guards catch writes. For a new release of Lua, read its changes
- * against this list, and run spec/unit/script/sandbox and scripts/verify/lua-diff with it.
+ * against this list, and run spec/unit/replicated/vm/sandbox and scripts/verify/lua-diff with it.
  */
 #ifndef MOONCLAVE_REPLICATED_VM_SANDBOX_WRITE_GUARDS_WRITE_GUARDS_H
 #define MOONCLAVE_REPLICATED_VM_SANDBOX_WRITE_GUARDS_WRITE_GUARDS_H
