@@ -44,9 +44,9 @@ files["spec"] = { std = "+busted" }
 files["scripts/verify/sqlite"] = { std = "+busted" }
 files["spec/search/workflows/mixed"] = { std = "fsm" }
 files["spec/system/clients/fsm.lua"] = { std = "fsm" }
-files["spec/support/kept/scenario/app/fsm.lua"] = { std = "fsm" }
-files["spec/support/ledger"] = { std = "fsm" }
-files["spec/support/upgrades/app/fsm.lua"] = { std = "fsm" }
+files["spec/support/compatibility/kept/scenario/app/fsm.lua"] = { std = "fsm" }
+files["spec/support/apps/ledger"] = { std = "fsm" }
+files["spec/support/compatibility/upgrades/app/fsm.lua"] = { std = "fsm" }
 files["spec/unit/tools/kit/idle/fsm.lua"] = { std = "fsm" }
 files["spec/search/sim/operator/fsm.lua"] = { std = "fsm" }
 files["spec/search/sim/timed/fsm.lua"] = { std = "fsm" }

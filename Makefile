@@ -291,7 +291,7 @@ soak: all
 reference: all natives
 	lua5.4 -e 'dofile("lua/moonclave/cli/docs/reference.lua").write("lua/moonclave", "src/guide")'
 	lua5.4 scripts/list-metrics.lua
-	@$(RUN_LUA) -e 'require("support.public_names").update()'
+	@$(RUN_LUA) -e 'require("support.source.public_names").update()'
 
 behaviour: all natives
 	@$(RUN_LUA) -e 'require("rules.behaviour.records").update()'

@@ -2,7 +2,7 @@
 -- its source into an empty tree. Changes that are not committed are not measured.
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
-local releases = require "support.releases"
+local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 
 local RELEASE = releases.list()[1]

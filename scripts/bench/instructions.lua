@@ -1,8 +1,8 @@
 -- `make bench WHAT=instructions ARGS=--against=PROGRAM`: compares the instructions that two builds
 -- of Moonclave need for a request (README.md).
-local callgrind = require "support.callgrind"
+local callgrind = require "support.measure.callgrind"
 local cluster = require "support.cluster"
-local cost = require "support.cost"
+local cost = require "support.measure.cost"
 local json = require "moonclave.json"
 local kit = require "scripts.bench.support.kit"
 local shell = require "support.shell"

@@ -1,7 +1,7 @@
 -- `make bench`: what a request costs the leader and a follower, and what clients get, beside Redis,
 -- Tarantool, etcd and Postgres. README.md describes the conditions.
 local accounts = require "scripts.bench.support.accounts"
-local callgrind = require "support.callgrind"
+local callgrind = require "support.measure.callgrind"
 local cluster = require "support.cluster"
 local connect = require "scripts.bench.support.batches"
 local datasets = require "scripts.bench.support.datasets"

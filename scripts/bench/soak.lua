@@ -1,9 +1,9 @@
--- The soak test at its full size (spec/support/soak.lua): make soak MINUTES=60
+-- The soak test at its full size (spec/support/workloads/soak.lua): make soak MINUTES=60
 -- It prints a line for each sample, then a summary, and writes the plot to build/soak.svg. It exits
 -- with 1 after a failure, if the cluster did not keep up, or if memory or disk still grew in the
 -- last third of the run.
 local cluster = require "support.cluster"
-local soak = require "support.soak"
+local soak = require "support.workloads.soak"
 local timeline = require "scripts.bench.support.timeline"
 
 local MIB = 1 << 20

@@ -4,7 +4,7 @@ local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
 local restate_cluster = require "scripts.bench.workflows.restate"
 local shell = require "support.shell"
-local shop = require "support.shop"
+local shop = require "support.workloads.shop"
 local systems = require "scripts.bench.support.systems"
 local uv = require "luv"
 

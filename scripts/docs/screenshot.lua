@@ -2,9 +2,9 @@
 -- deploy and its rollback. It needs Chromium and pngquant, and runs for three minutes.
 --   lua5.4 scripts/docs/screenshot.lua
 package.path = "spec/?.lua;" .. package.path
-local browser = require "support.browser"
+local browser = require "support.clients.browser"
 local cluster = require "support.cluster"
-local incident = require "support.incident"
+local incident = require "support.apps.incident"
 local shell = require "support.shell"
 local uv = require "luv"
 

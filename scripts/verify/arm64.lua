@@ -4,9 +4,9 @@
 --
 -- scripts/verify/arm64 runs this file, with the program for arm64 as its argument.
 local cluster = require "support.cluster"
-local loads = require "support.upgrades.load"
-local services = require "support.upgrades.service"
-local stages = require "support.upgrades.stages"
+local loads = require "support.compatibility.upgrades.load"
+local services = require "support.compatibility.upgrades.service"
+local stages = require "support.compatibility.upgrades.stages"
 
 local X86_64, ARM64 = cluster.program, assert(arg[1], "run scripts/verify/arm64 instead")
 

@@ -7,7 +7,7 @@
 -- exit code is 1 if there was a violation.
 local build = os.getenv "BUILD" or "build"
 local search = require "search.sim.search"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 local minutes = tonumber(arg[1] or 10)
 local seed = math.tointeger(tonumber(arg[2] or os.time()))

@@ -3,7 +3,7 @@
 -- program, including private ones. A name stays here even when the current modules no longer use
 -- it.
 local bundles = require "moonclave.fsmcore"
-local fsm = require "support.fsm"
+local fsm = require "support.units.fsm"
 local shell = require "support.shell"
 
 local NAMES = [[

@@ -1,7 +1,7 @@
 -- The generated files in the repository are up to date, and their generators work. Each generator
 -- runs in a copy of the tree. The manual pages and the shells' completions are not in the
 -- repository: `make install` generates them.
-local releases = require "support.releases"
+local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 
 local TREE = { "Makefile", "README.md", "examples", "lua", "scripts", "spec", "src" }

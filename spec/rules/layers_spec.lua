@@ -1,7 +1,7 @@
 -- Checks the layers that src/README.md describes: which folder may include which folder or library,
 -- that raft and rows link with no library, the order of subfolders, and the rules for text.
-local linker = require "support.linker"
-local order = require "support.order"
+local linker = require "support.source.linker"
+local order = require "support.source.order"
 local read = require "support.shell".read
 
 local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"

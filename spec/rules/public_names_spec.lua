@@ -1,9 +1,9 @@
 -- public_names.txt lists every public name, so that a review sees each one that is added, removed
 -- or made unstable. reference_spec.lua compares the globals of fsm.lua and api.lua with their
 -- annotations, and this file does so for the other Lua names.
-local api_node = require "support.api"
-local fsm = require "support.fsm"
-local public_names = require "support.public_names"
+local api_node = require "support.units.api"
+local fsm = require "support.units.fsm"
+local public_names = require "support.source.public_names"
 local random = require "moonclave.kit.sim.random"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"

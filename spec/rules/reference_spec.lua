@@ -1,8 +1,8 @@
 -- The guide's reference lists exactly the names that scripts can use.
 require "moonclave.sim" -- lets `require` find the deployed modules
 
-local api_node = require "support.api"
-local fsm = require "support.fsm"
+local api_node = require "support.units.api"
+local fsm = require "support.units.fsm"
 local reference = require "moonclave.cli.docs.reference"
 local shell = require "support.shell"
 

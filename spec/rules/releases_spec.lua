@@ -1,8 +1,8 @@
 -- What a release has frozen stays unchanged (releases/README.md). The specs that start nodes from
 -- its data are in spec/system/cluster/operations/releases_spec.lua.
 local channel = require "moonclave.channel"
-local checks = require "support.kept.checks"
-local releases = require "support.releases"
+local checks = require "support.compatibility.kept.checks"
+local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 
 local HOW = ': see "Making a release" in scripts/package/RELEASING.md'

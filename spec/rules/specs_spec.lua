@@ -29,7 +29,7 @@ describe("scripts/test", function()
       ["Makefile"] = ".DEFAULT:\n\t@:\n",
       ["scripts/deps"] = "#!/bin/sh\n",
       ["scripts/test"] = shell.read "scripts/test",
-      ["spec/support/run"] = '#!/bin/sh\necho "$*"; echo 1 0 0 >>"$MOONCLAVE_COUNTS"\n',
+      ["spec/support/runner/run"] = '#!/bin/sh\necho "$*"; echo 1 0 0 >>"$MOONCLAVE_COUNTS"\n',
       ["spec/selection.txt"] = selection,
       ["spec/a_spec.lua"] = "",
       ["spec/b_spec.lua"] = "",

@@ -1,7 +1,7 @@
 -- The lists in the guide's page on stability equal the program's own tables, so that nothing
 -- becomes stable, or stops being stable, without a change to that page. public_names_spec.lua
 -- covers the other names.
-local public_names = require "support.public_names"
+local public_names = require "support.source.public_names"
 local shell = require "support.shell"
 
 local PATH = "src/guide/reference/stability.md"

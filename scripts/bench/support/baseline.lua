@@ -1,8 +1,8 @@
 -- The program that some benchmarks compare with: a release, unless --against names another.
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
-local programs = require "support.upgrades.programs"
-local releases = require "support.releases"
+local programs = require "support.compatibility.upgrades.programs"
+local releases = require "support.compatibility.releases"
 local uv = require "luv"
 
 local M = {}

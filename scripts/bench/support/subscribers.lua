@@ -3,7 +3,7 @@
 -- opened, then to boards that nobody follows, and then to the followed boards.
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
-local streams = require "support.streams"
+local streams = require "support.clients.streams"
 local systems = require "scripts.bench.support.systems"
 
 local BOARDS = 8000

@@ -5,7 +5,7 @@ local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local kit = require "scripts.bench.support.kit"
 local shell = require "support.shell"
-local streams = require "support.streams"
+local streams = require "support.clients.streams"
 
 local WRITES, BATCH = 200, 50
 local PAUSE_MS = 10 -- between two writes

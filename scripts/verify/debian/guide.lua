@@ -9,7 +9,7 @@ package.path = ("/spec/?.lua;~/?.lua;~/?/init.lua;"):gsub(
 package.cpath = HOME .. "/.luarocks/lib/lua/5.4/?.so;" .. package.cpath
 
 local cluster = require "support.cluster"
-local reader = require "support.reader"
+local reader = require "support.clients.reader"
 local shell = require "support.shell"
 
 local CONFIG = " --config /etc/moonclave/n1.lua"

@@ -1,7 +1,7 @@
 -- With clients_max = 300, one user and one token keep opening streams on every node. Besides the
 -- other token, another user sends commands.
 local cluster = require "support.cluster"
-local sockets = require "support.sockets"
+local sockets = require "support.clients.sockets"
 
 local STREAM = "GET /v1/query/nothing?live HTTP/1.1\r\nauthorization: %s\r\n\r\n"
 

@@ -1,7 +1,7 @@
 -- Nodes in containers of 256 MiB have a full state. One token keeps repeating Lua queries and
 -- SELECTs that need more memory than that, several of each kind at once.
 local cluster = require "support.cluster"
-local container = require "support.container"
+local container = require "support.faults.container"
 
 local LIMIT_MIB, CLIENTS_PER_QUERY = 256, 3
 

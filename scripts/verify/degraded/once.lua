@@ -2,7 +2,7 @@
 -- cluster, and all run at the same time.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local EACH = 5 -- workflows, and also jobs
 

@@ -1,6 +1,6 @@
 -- The leader cannot load api.lua, or has halted. Both cases are repeated until the time is over.
 local cluster = require "support.cluster"
-local sick = require "support.sick"
+local sick = require "support.faults.sick"
 local uv = require "luv"
 
 local LIMIT_MS = 5000

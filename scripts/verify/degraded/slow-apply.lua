@@ -1,7 +1,7 @@
 -- Both followers need 4 ms for each read of tables.db, while every command reads a random row.
 -- After a period of load the leader is killed, and the next command must succeed within 5 s.
 local cluster = require "support.cluster"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 local uv = require "luv"
 
 local SECONDS, ROWS, CLIENTS, FAILOVER_SECONDS_MAX = tonumber(arg[1]), 60000, 32, 5

@@ -1,7 +1,7 @@
 -- Every sync takes 700 ms longer on all nodes, or as many as the variable SYNC_MS says.
 local cluster = require "support.cluster"
-local shim = require "support.shim"
-local sick = require "support.sick"
+local shim = require "support.faults.shim"
+local sick = require "support.faults.sick"
 local uv = require "luv"
 
 local seconds, sync_ms = tonumber(arg[1]), tonumber(os.getenv "SYNC_MS" or 700)

@@ -5,8 +5,8 @@
 -- follower, according to its status. A late status counts too, because it could hide a gap.
 local cluster = require "support.cluster"
 local json = require "moonclave_client.json"
-local shim = require "support.shim"
-local tables = require "support.stalled_tables"
+local shim = require "support.faults.shim"
+local tables = require "support.faults.stalled_tables"
 local uv = require "luv"
 
 local SECONDS, HEARTBEAT_MS, TIMEOUT_MS, SAMPLE_MS = tonumber(arg[1]), 100, 1000, 25

@@ -1,6 +1,6 @@
 -- Starts workflows through a route, and follows each one to its end. Their actions call the payment
--- service of spec/support/shop.lua, which counts the idempotency keys of each order, and gives some
--- first attempts an error after it has charged. Each order also sets one timer.
+-- service of spec/support/workloads/shop.lua, which counts the idempotency keys of each order, and
+-- gives some first attempts an error after it has charged. Each order also sets one timer.
 local cluster = require "support.cluster"
 local testbed = require "scripts.verify.endurance.testbed"
 

@@ -5,7 +5,7 @@ local faults = require "scripts.verify.endurance.faults"
 local history = require "scripts.verify.endurance.history"
 local orders = require "scripts.verify.endurance.orders"
 local resources = require "scripts.verify.endurance.resources"
-local shop = require "support.shop"
+local shop = require "support.workloads.shop"
 local testbed = require "scripts.verify.endurance.testbed"
 local uv = require "luv"
 

@@ -7,7 +7,7 @@
 --   data    the constructor of the table that `body` knows as `data`
 --   body    code that may change `data`, and that returns plain values
 local shell = require "support.shell"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local ROCKS = "lua_modules/share/lua/5.4/"
 

@@ -19,7 +19,7 @@ return { commands = { run = function(state, command)
   return table.concat(seen, " ")
 end } }]]
 local bare = load(app, "@fsm.lua")().commands.run
-local machine = where == "sandbox" and require("support.fsm").machine(app)
+local machine = where == "sandbox" and require("support.units.fsm").machine(app)
 local function escape(byte) return "\\" .. byte:byte() end
 
 local index = 1

@@ -2,7 +2,7 @@
 --   lua5.4 scripts/verify/mutants/seeds.lua [name=value ...] SEED ...
 -- Names are options of sim.run. Prints "seed N" before each, "violation N invariant" for a bad one,
 -- "done CPU" at the end.
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 local options = {}
 for _, word in ipairs(arg) do

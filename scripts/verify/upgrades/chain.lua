@@ -9,12 +9,12 @@
 local assert = require "luassert"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local loads = require "support.upgrades.load"
-local programs = require "support.upgrades.programs"
-local releases = require "support.releases"
-local services = require "support.upgrades.service"
+local loads = require "support.compatibility.upgrades.load"
+local programs = require "support.compatibility.upgrades.programs"
+local releases = require "support.compatibility.releases"
+local services = require "support.compatibility.upgrades.service"
 local shell = require "support.shell"
-local stages = require "support.upgrades.stages"
+local stages = require "support.compatibility.upgrades.stages"
 
 local FIRST_LEVEL = 5 -- that of release 1.0.0
 local LEVEL = require("moonclave.channel").level_max
@@ -50,9 +50,9 @@ local ROWS = (2 * #CHAIN + 3) * STAGE_ROWS -- One share remains after the last s
 -- Writes the version of the app for a step of the chain, and returns its folder.
 local function write_app(service, step)
   local folder = service.cluster.folder .. "/app" .. step
-  local base = shell.read "spec/support/upgrades/app/fsm.lua"
+  local base = shell.read "spec/support/compatibility/upgrades/app/fsm.lua"
   shell.write_files(folder, {
-    ["api.lua"] = shell.read "spec/support/upgrades/app/api.lua",
+    ["api.lua"] = shell.read "spec/support/compatibility/upgrades/app/api.lua",
     ["base.lua"] = base:gsub("version = 1", "version = " .. step + 1),
     ["fsm.lua"] = shell.read "scripts/verify/upgrades/fsm.lua",
     ["step.lua"] = "return " .. step,

@@ -1,7 +1,7 @@
 -- The records that are measured on a state machine: its names, and the outcomes of probes.txt.
 local channel = require "moonclave.channel"
 local fsm = require "native.machine"
-local releases = require "support.releases"
+local releases = require "support.compatibility.releases"
 local source = require "rules.behaviour.source"
 
 local M = {}

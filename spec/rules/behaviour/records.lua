@@ -1,7 +1,7 @@
 -- Compares the program with the records of a level, and updates them (README.md).
 local channel = require "moonclave.channel"
 local measure = require "rules.behaviour.measure"
-local releases = require "support.releases"
+local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 local source = require "rules.behaviour.source"
 

@@ -1,6 +1,6 @@
 -- The records that are read from the source: texts, constants, and the sandbox's Lua.
-local linker = require "support.linker"
-local releases = require "support.releases"
+local linker = require "support.source.linker"
+local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 
 local M = {}

@@ -4,9 +4,9 @@
 -- most one leader, a leader has every committed entry, committed entries never change, at most one
 -- configuration is uncommitted, and every kind of read sees every write acknowledged before it. In
 -- the end all members must agree.
-local Cluster = require "support.raft.cluster"
+local Cluster = require "support.units.raft.cluster"
 local depth = require "support.depth"
-local random = require "support.raft.random"
+local random = require "support.units.raft.random"
 local T = Cluster.T
 local chance = random.chance
 

@@ -91,7 +91,7 @@ local function run_stories(file, title, mutant)
   os.remove(counts)
   local command = (
     "MOONCLAVE_BUILD='%s' MOONCLAVE_COUNTS='%s' MOONCLAVE_MUTANT='%s' MOONCLAVE_DEPTH=deep "
-    .. "busted --lua=lua5.4 -o spec/support/report.lua %s %s 2>&1"
+    .. "busted --lua=lua5.4 -o spec/support/runner/report.lua %s %s 2>&1"
   ):format(build, counts, mutant or "", filter, file)
   local pipe = assert(io.popen(command))
   local output = pipe:read "a"

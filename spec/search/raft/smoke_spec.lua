@@ -1,9 +1,9 @@
 -- Runs servers with a network that loses, duplicates and reorders messages, with slow or full
 -- disks, and with crashes. Every step is checked (support/cluster.lua), and all servers must agree
 -- in the end. The simulator (spec/search/sim) does this at length; this spec tests the core alone.
-local Cluster = require "support.raft.cluster"
+local Cluster = require "support.units.raft.cluster"
 local depth = require "support.depth"
-local random = require "support.raft.random"
+local random = require "support.units.raft.random"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local chance = random.chance
 

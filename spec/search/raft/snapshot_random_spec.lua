@@ -3,9 +3,9 @@
 -- crash between any two effects. A snapshot must contain exactly the committed entries, no
 -- acknowledged entry may be lost, and all servers must agree in the end (cluster.lua checks each
 -- step).
-local Cluster = require "support.raft.cluster"
+local Cluster = require "support.units.raft.cluster"
 local depth = require "support.depth"
-local random = require "support.raft.random"
+local random = require "support.units.raft.random"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local chance = random.chance
 

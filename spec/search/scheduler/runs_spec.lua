@@ -7,7 +7,7 @@
 local depth = require "support.depth"
 local models = require "search.scheduler.model"
 local randoms = require "moonclave.kit.sim.random"
-local scheduled = require "support.scheduled"
+local scheduled = require "support.units.scheduled"
 
 local STEPS = 60
 local WEIGHTS = { pass = 9, outcome = 3, set = 4, retry = 4, deploy = 2 } -- The other steps have 1.

@@ -1,7 +1,7 @@
 -- Within a command, tables of the state behave as tables do in Lua.
 local depth = require "support.depth"
 local fsm = require "moonclave.fsmcore"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 local value, failure = support.value, support.failure
 
 -- Returns the state that a command leaves.

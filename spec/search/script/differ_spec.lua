@@ -1,6 +1,6 @@
 -- The part of scripts/verify/lua-diff that needs no download.
 local shell = require "support.shell"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local function output(command)
   local pipe <close> = io.popen(command)

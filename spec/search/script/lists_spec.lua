@@ -2,7 +2,7 @@
 -- how a list is stored.
 local depth = require "support.depth"
 local fsm = require "native.machine"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local APP = [[
 local function run(state, code, ctx) return assert(load("local state, l, ctx = ... " .. code))(state, state.l, ctx) end

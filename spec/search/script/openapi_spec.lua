@@ -167,7 +167,7 @@ describe("the OpenAPI description #extra", function()
       })
       local verdicts = shell.lines(
         shell.must(
-          "NODE_PATH=build/ajv/node_modules node spec/support/ajv/judge.js '%s' '%s'",
+          "NODE_PATH=build/ajv/node_modules node spec/support/external/ajv/judge.js '%s' '%s'",
           folder.path .. "/openapi.json",
           folder.path .. "/cases"
         )

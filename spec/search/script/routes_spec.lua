@@ -3,7 +3,7 @@
 local cluster = require "support.cluster"
 local depth = require "support.depth"
 local generator = require "support.generator"
-local node_of = require "support.api"
+local node_of = require "support.units.api"
 local uv = require "luv"
 
 local METHODS = { "GET", "GET", "HEAD", "POST", "PUT", "OPTIONS", "DELETE" }

@@ -1,7 +1,7 @@
 -- One machine runs random changes, some of them in savepoints that fail. A second machine runs only
 -- the changes that are not rolled back. The first packs all its records before each command.
 local depth = require "support.depth"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 describe("random changes in savepoints that fail", function()
   local APP = [[

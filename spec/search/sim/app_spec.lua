@@ -2,7 +2,7 @@
 -- replays it. Each app here is the key-value example with one change.
 local depth = require "support.depth"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"
 local read = shell.read

@@ -2,7 +2,7 @@
 -- with and without sanitizers. At the deep depth, scripts/test makes the builds and names their
 -- folders in MOONCLAVE_VARIANTS.
 local depth = require "support.depth"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 local SEEDS = depth(6, 12)
 local variants = os.getenv "MOONCLAVE_VARIANTS"
@@ -23,7 +23,7 @@ end
 -- first.
 local function hashes_of(build, options)
   local code = ([[
-    local sim = require "support.sim"
+    local sim = require "support.units.sim"
     for seed = 1, %d do
       local r = sim.run { seed = seed, machine = %q, app = %s, disk = %q }
       print(r.ok, r.trace_hash, r.steps)

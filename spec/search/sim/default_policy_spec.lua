@@ -10,7 +10,7 @@ local MINUTE_US, HALF_DAY_US = 60 * 1000000, 12 * 3600 * 1000000
 
 -- The oracle is the only invariant, so it is asked a minute after an event, and days later.
 local SCENARIO = [[
-local oracle = require "support.policy_oracle"
+local oracle = require "support.units.policy_oracle"
 local function labels_of(zone) return { zone = zone ~= "-" and zone or nil } end
 local founders, zones = {}, { (%q):byte(1, -1) }
 for zone in (%q):gmatch "." do table.insert(founders, labels_of(zone)) end

@@ -3,7 +3,7 @@
 local depth = require "support.depth"
 local search = require "search.sim.search"
 local shell = require "support.shell"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 local support = require "support.cluster"
 
 local program = (os.getenv "MOONCLAVE_BUILD" or "build") .. "/moonclave"

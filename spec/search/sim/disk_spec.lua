@@ -3,7 +3,7 @@
 -- check that the seeds reach the faults of disks, clocks and memory.
 local depth = require "support.depth"
 local search = require "search.sim.search"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 local function assert_reach_everything(sums)
   for _, name in ipairs {

@@ -4,7 +4,7 @@
 local depth = require "support.depth"
 local merged = require "support.merged"
 local search = require "search.sim.search"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 local function report(sums)
   print(

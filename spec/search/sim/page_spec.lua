@@ -1,14 +1,14 @@
 -- The record of a run, and the web page that is made from it.
 local base = require "native.base"
 local body = require "moonclave.kit.sim.body"
-local browser = require "support.browser"
+local browser = require "support.clients.browser"
 local cluster = require "support.cluster"
 local depth = require "support.depth"
 local http = require "native.http"
 local page = require "moonclave.kit.sim.page"
 local search = require "search.sim.search"
 local shell = require "support.shell"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 -- ---- reading ----
 
@@ -488,7 +488,7 @@ describe("the record of a mutant #deep", function()
       return pending "there is no build with mutants (MOONCLAVE_MUTANTS_BUILD)"
     end
     local path = os.tmpname()
-    local code = ([[local sim = require "support.sim"
+    local code = ([[local sim = require "support.units.sim"
       for seed = 1, 50 do
         local r = sim.run { seed = seed, trace = "%s.html" }
         if not r.ok then print(r.violation.invariant, r.violation.step) break end

@@ -4,7 +4,7 @@
 local cluster = require "support.cluster"
 local depth = require "support.depth"
 local search = require "search.sim.search"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 local SEEDS = { 8, 16, 60 }
 

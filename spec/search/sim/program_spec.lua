@@ -40,7 +40,7 @@ describe("the program's simulator", function()
 
   it("lets a deploy in the test kit remove a table only with keep_data", function()
     local text = run [[
-      local c <close> = sim.cluster { app = "spec/support/notes", nodes = 1 }
+      local c <close> = sim.cluster { app = "spec/support/apps/notes", nodes = 1 }
       local empty = { ["fsm.lua"] = "return { version = 9, commands = {} }" }
       print(select(2, c:deploy(empty)))
       print(assert(c:deploy(empty, { keep_data = true })).to)]]

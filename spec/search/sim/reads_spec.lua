@@ -2,7 +2,7 @@
 local depth = require "support.depth"
 local search = require "search.sim.search"
 local shell = require "support.shell"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 local APP = "spec/search/sim/reads"
 

@@ -4,7 +4,7 @@ local depth = require "support.depth"
 local kit = require "moonclave.sim"
 local search = require "search.sim.search"
 local shell = require "support.shell"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 local ALLOCATING = [[
 local fsm = require "moonclave.fsm" { version = 1 }
@@ -14,7 +14,7 @@ return fsm]]
 -- What another Lua process, with modules of another build, says of some seeds.
 local function elsewhere(cpath, seeds)
   local code = ([[
-    local sim = require "support.sim"
+    local sim = require "support.units.sim"
     for seed = 1, %d do local r = sim.run { seed = seed } print(r.ok, r.trace_hash, r.steps) end]]):format(
     seeds
   )

@@ -1,7 +1,7 @@
 -- Backups are restored through the log under all faults. A restore happens entirely or not at all,
 -- at the same index on every node, and later replies must agree with the restored state.
 local search = require "search.sim.search"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 describe("restores of backups", function()
   it("keep every invariant while nodes are killed, cut off and restarted", function()

@@ -4,7 +4,7 @@
 -- Names are options of sim.run; stop=1 ends at the first violation.
 -- Prints, for spec/search/sim/search.lua: "seed N" before each, "violation N ..." after a bad one,
 -- and sums at the end.
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 local first, last, stride =
   math.tointeger(arg[1]), math.tointeger(arg[2]), math.tointeger(arg[3])

@@ -9,7 +9,7 @@
 -- A runner that does not start, or ends with a Lua error, is no violation: `seeds` raises an error.
 local depth = require "support.depth"
 local merged = require "support.merged"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 local M = {}
 

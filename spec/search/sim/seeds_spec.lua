@@ -1,7 +1,7 @@
 -- Whole clusters of 3 and 5 nodes under every fault the seeds draw: no invariant fails, a healed
 -- majority always goes on, and in the end all nodes agree.
 local search = require "search.sim.search"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 -- Fewer than one seed in 400 meets this, so only the 2,000 seeds of the deep search have to.
 local RAREST = "candidate receives a snapshot's chunk"

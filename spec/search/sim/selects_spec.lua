@@ -19,7 +19,8 @@ describe("a cluster of the test kit", function()
   it(
     "answers named SELECTs, those of a user, live ones, and those of HTTP routes and handlers",
     function()
-      local cluster <close> = sim.cluster { app = "spec/support/notes", nodes = 3, seed = 7 }
+      local cluster <close> =
+        sim.cluster { app = "spec/support/apps/notes", nodes = 3, seed = 7 }
       local mine = cluster:live("mine", {}, { user = { id = "ann" } })
       assert.same({}, mine())
       cluster:command("note", { owner = "ann", n = 1, done = true })
@@ -39,7 +40,7 @@ describe("a cluster of the test kit", function()
   )
 
   it("returns _index and _number only from a SELECT that mentions them", function()
-    local cluster <close> = sim.cluster { app = "spec/support/notes", nodes = 1 }
+    local cluster <close> = sim.cluster { app = "spec/support/apps/notes", nodes = 1 }
     local note = { owner = "ann", n = 1, done = true }
     cluster:command("note", note)
     assert.same({ note }, cluster:sql "SELECT * FROM notes AS not_index")
@@ -72,7 +73,7 @@ describe("a cluster of the test kit", function()
     "blames the disk in the error of a SELECT that waits for rows that cannot be written",
     function()
       local cluster <close> =
-        sim.cluster { app = "spec/support/notes", nodes = 1, seed = 7, disk = "sqlite" }
+        sim.cluster { app = "spec/support/apps/notes", nodes = 1, seed = 7, disk = "sqlite" }
       -- The writer rests after this row, so the next ones wait.
       cluster:command("emit", { count = 1, padding = 1 })
       cluster:command("emit", { count = 5, padding = 100000 })

@@ -1,7 +1,7 @@
 -- A leader holds the replicated time instead of moving it by more than 30 days, until a simulated
 -- operator confirms or corrects the clocks (src/tools/sim/faults/time_hold.c).
 local search = require "search.sim.search"
-local sim = require "support.sim"
+local sim = require "support.units.sim"
 
 local APP, DAY_S = "spec/search/sim/app_timer", 86400
 

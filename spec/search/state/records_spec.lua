@@ -2,7 +2,7 @@
 -- These tests check that a caller cannot observe which form it has.
 local depth = require "support.depth"
 local state = require "native.state"
-local model = require "support.state_model"
+local model = require "support.units.state_model"
 
 local random = math.random
 local function chance(percent) return random(100) <= percent end

@@ -2,7 +2,7 @@
 -- error or a full disk at every file system call, one call per run.
 local depth = require "support.depth"
 local expect = require "support.expect"
-local support = require "support.store"
+local support = require "support.units.store"
 local both = support.both(describe, setup, teardown)
 
 -- Plays the story once for each file system call, with a fault at that call, and calls `after` to

@@ -2,7 +2,7 @@
 -- acknowledged data must never be lost silently.
 local depth = require "support.depth"
 local expect = require "support.expect"
-local support = require "support.store"
+local support = require "support.units.store"
 
 -- Returns the frames of a WAL. Each has its byte range, whether it ends a commit, and whether it
 -- belongs to the generation in the WAL's header.

@@ -1,6 +1,6 @@
 -- Runs the store for a long time on the same files, with every kind of disk fault in random order.
 local depth = require "support.depth"
-local support = require "support.store"
+local support = require "support.units.store"
 local both = support.both(describe, setup, teardown)
 
 local SEEDS = depth(10, 100)

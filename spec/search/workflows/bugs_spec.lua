@@ -1,6 +1,6 @@
 -- Random workflows whose actions have bugs, with retries, cancels and deploys.
 local depth = require "support.depth"
-local workflows = require "support.workflows"
+local workflows = require "support.units.workflows"
 
 local SOURCE = [[
 local function follow(flow, plan)

@@ -1,5 +1,5 @@
 -- Workflows in simulated clusters, with api.lua.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 local depth = require "support.depth"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"

@@ -7,7 +7,7 @@ local depth = require "support.depth"
 local machines = require "native.machine"
 local programs = require "search.workflows.replays.programs"
 local shell = require "support.shell"
-local workflows = require "support.workflows"
+local workflows = require "support.units.workflows"
 
 local IN_BUNDLE = "lua_modules/share/lua/5.4/moonclave/"
 local OPERATIONS_PER_SEED = 60

@@ -1,5 +1,5 @@
-/* native.crash: a function for handlers that must crash (support/faults.lua). It uses a null
- * pointer. */
+/* native.crash: a function for handlers that must crash (support/apps/faulty_handlers.lua). It uses
+ * a null pointer. */
 #include <lua.h>
 
 static int crash(lua_State *L)

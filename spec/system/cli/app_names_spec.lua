@@ -2,7 +2,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
-local screens = require "support.screen"
+local screens = require "support.clients.screen"
 local shell = require "support.shell"
 
 local NAMES =

@@ -5,7 +5,7 @@ local expect = require "support.expect"
 local files = require "moonclave.cli.archive.files"
 local iso8601 = require "moonclave.base.iso8601"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 local uv = require "luv"
 
 -- The first version has no SQL tables.

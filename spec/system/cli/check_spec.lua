@@ -2,7 +2,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local folder = shell.folder()
 
@@ -443,7 +443,7 @@ describe("moonclave check", function()
   end)
 
   it("notes a mistyped action, but not one whose worker may be elsewhere", function()
-    local fsm = require "support.workflows".source(
+    local fsm = require "support.units.workflows".source(
       'function flows.define.a(f) f:call "mail"\nf:call("charge") end'
     )
     local api = "local api = { actions = {} } function api.actions.%s() end return api"
@@ -459,7 +459,7 @@ describe("moonclave check", function()
 
   it("notes options for an action that no workflow calls", function()
     local function lines_for(actions)
-      local fsm = require "support.workflows".source(
+      local fsm = require "support.units.workflows".source(
         'function flows.define.a(f) f:call("charge", 1, { compensation = "refund" }) end',
         "{ actions = {\n" .. actions .. "\n} }"
       )
@@ -475,7 +475,7 @@ describe("moonclave check", function()
   end)
 
   it("notes a name that is both a command and an action", function()
-    local fsm = require "support.workflows".source "\nfunction fsm.commands.refund() end"
+    local fsm = require "support.units.workflows".source "\nfunction fsm.commands.refund() end"
     local api = "local function run() end return { actions = { %s = run } }"
     local lines = expect.exit(0, check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "refund" })
     assert.matches("^app/fsm.lua:2: note: `refund` is both a command and an action", lines[1])
@@ -484,7 +484,7 @@ describe("moonclave check", function()
 
   it("notes a pcall around a step of a workflow, and no other pcall", function()
     local fsm =
-      require "support.workflows".source [[local function pay(flow) pcall(flow.now, flow) end
+      require "support.units.workflows".source [[local function pay(flow) pcall(flow.now, flow) end
       function flows.define.a(f, order)
         pcall(f.call, f, "charge")
         xpcall(function() f:call "charge" end, tostring)
@@ -505,7 +505,7 @@ describe("moonclave check", function()
   end)
 
   it("notes a compensation that is neither a command nor an action", function()
-    local fsm = require "support.workflows".source [[
+    local fsm = require "support.units.workflows".source [[
       function flows.define.a(f) f:add_compensation "relaese"
         f:call("charge", 1, { compensation = "refnud" })
         f:call("charge", 1, { compensation = { attempts = 2, name = "give_back" } })

@@ -352,7 +352,7 @@ describe("a change of voters", function()
     local node <close> = fake_node(
       function(method) return method == "members" and members "" or { state = "healthy" } end
     )
-    local terminal <close> = require "support.screen".open {
+    local terminal <close> = require "support.clients.screen".open {
       cluster.program,
       "member",
       "remove",

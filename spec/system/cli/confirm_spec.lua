@@ -1,7 +1,7 @@
 -- A confirmation applies only to the situation that its question described.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local screens = require "support.screen"
+local screens = require "support.clients.screen"
 local shell = require "support.shell"
 
 local FSM = [[return { commands = {

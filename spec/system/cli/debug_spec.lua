@@ -2,8 +2,8 @@
 -- the guide's page about them.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local reader = require "support.reader"
-local screens = require "support.screen"
+local reader = require "support.clients.reader"
+local screens = require "support.clients.screen"
 local shell = require "support.shell"
 
 local function has(text, ...)
@@ -354,8 +354,8 @@ return fsm]]):format(call)
   )
 end)
 
--- Returns a reader (support/reader.lua) that can also check `top`, type commands into the debugger,
--- and debug the entry that replay has shown.
+-- Returns a reader (support/clients/reader.lua) that can also check `top`, type commands into the
+-- debugger, and debug the entry that replay has shown.
 local function debugging_reader(folder)
   local someone = reader.new(folder)
   function someone:type(command, shown, varies)

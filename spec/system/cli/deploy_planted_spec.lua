@@ -1,7 +1,7 @@
 -- Plants a crash on each line of the commands of an app, for the dry run of a deploy to find.
 local cluster = require "support.cluster"
 local depth = require "support.depth"
-local planted = require "support.planted_crashes"
+local planted = require "support.faults.planted_crashes"
 
 describe("the dry run of a deploy", function()
   cluster.it(

@@ -114,7 +114,7 @@ describe("moonclave deploy", function()
 
   it("shows a change of tzdata, and warns if this machine's is older", function()
     local fsm, report = require "moonclave.fsmcore", require "moonclave.cli.deploy.report"
-    local tzdata = require "support.tzdata"
+    local tzdata = require "support.units.tzdata"
     local function bundle_with(release)
       local zones <close> = require "support.shell".folder()
       tzdata.make(zones.path, "Z Test 1 - TEST\n", "slim", release)
@@ -141,7 +141,7 @@ describe("moonclave deploy", function()
     local scans = 0
     local function machine(number)
       local made =
-        require("support.fsm").machine [[return { commands = { run = function(state, n)
+        require("support.units.fsm").machine [[return { commands = { run = function(state, n)
         state.same, state.other = { a = { { 1 } } }, { a = { n = n }, b = { n = 0 } }
       end } }]]
       made:apply({ index = 2 }, "run", number)
@@ -160,7 +160,7 @@ describe("moonclave deploy", function()
   it("shows a table whose JSON type changes, and warns of lost expiries", function()
     local fsm, report = require "moonclave.fsmcore", require "moonclave.cli.deploy.report"
     local function machine(body)
-      local made = require("support.fsm").machine(
+      local made = require("support.units.fsm").machine(
         ("return { commands = { run = function(state) %s end } }"):format(body)
       )
       made:apply({ index = 2 }, "run")

@@ -2,7 +2,7 @@
 -- REPL can inject.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
-local screens = require "support.screen"
+local screens = require "support.clients.screen"
 local uv = require "luv"
 
 -- Returns the command lines that contain `text`, by pid. Each argument ends with a zero byte.

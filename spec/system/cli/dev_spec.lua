@@ -1,6 +1,6 @@
 -- `moonclave dev` in a terminal, while an author edits the app.
 local cluster = require "support.cluster"
-local screens = require "support.screen"
+local screens = require "support.clients.screen"
 local shell = require "support.shell"
 
 local function literal(text) return (text:gsub("%p", "%%%0"):gsub("%s+", "%%s+")) end

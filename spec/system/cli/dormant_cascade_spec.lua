@@ -1,7 +1,7 @@
 -- A reference with on_delete keeps acting while its column or table is dormant.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local services = require "support.upgrades.service"
+local services = require "support.compatibility.upgrades.service"
 local shell = require "support.shell"
 
 local APP = [[

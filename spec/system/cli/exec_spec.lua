@@ -3,9 +3,9 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
-local screens = require "support.screen"
+local screens = require "support.clients.screen"
 local shell = require "support.shell"
-local streams = require "support.streams"
+local streams = require "support.clients.streams"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {}, declare = { add = { access = "internal" } } }

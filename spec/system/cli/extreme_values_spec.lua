@@ -4,7 +4,7 @@ local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
-local sockets = require "support.sockets"
+local sockets = require "support.clients.sockets"
 
 local DEPTH_MAX, WORKFLOW_BYTES_MAX = 24, 256 << 10
 local BYTES_MAX = 64 << 10 -- entry_bytes_max and value_bytes_max, lowered to keep the spec fast

@@ -2,7 +2,7 @@
 -- pages about the protocols are complete.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local reader = require "support.reader"
+local reader = require "support.clients.reader"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
 local uv = require "luv"

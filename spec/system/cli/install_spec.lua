@@ -1,7 +1,7 @@
 -- `make install` and `make uninstall`. The installed tree must work wherever it is moved.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local reader = require "support.reader"
+local reader = require "support.clients.reader"
 local shell = require "support.shell"
 
 local function make(target, variables, ...)

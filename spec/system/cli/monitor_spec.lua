@@ -2,7 +2,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.base.printer".json
-local reader = require "support.reader"
+local reader = require "support.clients.reader"
 local shell = require "support.shell"
 
 local SLOW = "disk_persist_duration_seconds_bucket"

@@ -3,7 +3,7 @@
 local base = require "native.base"
 local expect = require "support.expect"
 local formats = require "native.formats"
-local screen = require "support.screen"
+local screen = require "support.clients.screen"
 local store = require "native.store"
 local uv = require "luv"
 local cluster = require "support.cluster"

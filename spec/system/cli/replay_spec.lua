@@ -8,7 +8,7 @@ local fsm = require "moonclave.fsmcore"
 local mirror = require "moonclave.cli.stored.mirror"
 local replicas = require "moonclave.replica"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 local store = require "native.store"
 
 local run = cluster.moonclave
@@ -176,7 +176,7 @@ describe("moonclave inspect replay", function()
   end)
 
   cluster.it("does not take the hash of the next app for a difference", function()
-    local source = require "support.workflows".source [[
+    local source = require "support.units.workflows".source [[
       function flows.define.main(flow) flow:wait "go" end]]
     local first, next_app = folder .. "/flows.lua", folder .. "/next.lua"
     cluster.write_file(first, source)

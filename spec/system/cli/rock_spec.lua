@@ -4,7 +4,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
-local user = require "support.user"
+local user = require "support.clients.user"
 
 local path = "moonclave-scm-1.rockspec"
 local rockspec = {}

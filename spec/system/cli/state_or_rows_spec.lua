@@ -3,7 +3,7 @@
 local cluster = require "support.cluster"
 local depth = require "support.depth"
 local expect = require "support.expect"
-local rollbacks = require "support.rollbacks"
+local rollbacks = require "support.workloads.rollbacks"
 
 local PLACES = {}
 PLACES.state = [[

@@ -3,7 +3,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local APP = [[
   return {

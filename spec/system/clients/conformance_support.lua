@@ -1,10 +1,10 @@
 -- Drivers and proxies for the conformance suite. README.md describes the drivers.
-local clients = require "support.clients"
+local clients = require "support.clients.packages"
 local cluster = require "support.cluster"
 local hosts = require "system.clients.plain.hosts_support"
 local json = require "moonclave.json"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 local uv = require "luv"
 
 local M = {}

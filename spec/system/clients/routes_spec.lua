@@ -113,7 +113,7 @@ describe("declared routes #extra", function()
 
   it("have types for Python", function()
     local folder <close> = shell.folder()
-    require("support.clients").link(folder.path)
+    require("support.clients.packages").link(folder.path)
     shell.write_files(folder.path .. "/app", { ["fsm.lua"] = FSM, ["api.lua"] = API })
     local program = types_of(folder.path .. "/app", "python")
       .. [[

@@ -2,7 +2,7 @@
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local secret = require "moonclave.secret"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 local support = require "system.clients.conformance_support"
 local uv = require "luv"
 

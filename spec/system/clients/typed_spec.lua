@@ -1,5 +1,5 @@
 -- `moonclave types`, and what real type checkers make of its output.
-local clients = require "support.clients"
+local clients = require "support.clients.packages"
 local json = require "moonclave.json"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"

@@ -3,7 +3,7 @@
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
-local sockets = require "support.sockets"
+local sockets = require "support.clients.sockets"
 local uv = require "luv"
 
 local ACCOUNTS, LIVE_QUERIES, MIB = 10, 500, 1 << 20

@@ -1,8 +1,8 @@
 -- examples/chat in Chromium, against three nodes with a secret. Each of three people has a browser.
 -- Those of Ann and Eve reach the nodes through taps, which record the bytes that the nodes send.
-local chromium = require "support.browser"
+local chromium = require "support.clients.browser"
 local cluster = require "support.cluster"
-local oidc = require "support.oidc"
+local oidc = require "support.external.oidc"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
 local uv = require "luv"

@@ -1,8 +1,8 @@
 -- The guide's pages on clients, and the programs of examples/clients, on real nodes.
 -- `scripts/deps --all` installs their languages and libraries.
-local clients = require "support.clients"
+local clients = require "support.clients.packages"
 local cluster = require "support.cluster"
-local reader = require "support.reader"
+local reader = require "support.clients.reader"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
 local uv = require "luv"

@@ -1,6 +1,6 @@
--- The README and pages of the guide, each followed in an empty folder (support/reader.lua).
+-- The README and pages of the guide, each followed in an empty folder (support/clients/reader.lua).
 local cluster = require "support.cluster"
-local reader = require "support.reader"
+local reader = require "support.clients.reader"
 local shell = require "support.shell"
 local uv = require "luv"
 

@@ -1,7 +1,7 @@
 -- Pages of the guide and the examples' READMEs, line by line: each command must print what the page
 -- shows. Only the ports are replaced.
 local cluster = require "support.cluster"
-local reader = require "support.reader"
+local reader = require "support.clients.reader"
 local uv = require "luv"
 
 -- Without `--all`, only these READMEs are followed.

@@ -1,6 +1,6 @@
 -- The runs of a schedule that is changed or deleted, also across deploys of the module of
 -- 1.0.0-rc2.
-local scheduled = require "support.scheduled"
+local scheduled = require "support.units.scheduled"
 
 local MINUTE, HOUR = 60000, 3600000
 local ONE_O_CLOCK = scheduled.START + HOUR

@@ -2,7 +2,7 @@ require "moonclave.sim" -- lets `require` find the deployed modules
 
 local bundle = require "native.machine".bundle
 local cluster = require "support.cluster"
-local machines = require "support.fsm"
+local machines = require "support.units.fsm"
 local shell = require "support.shell"
 local uv = require "luv"
 

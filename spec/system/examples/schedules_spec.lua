@@ -5,8 +5,8 @@ local fsm = require "native.machine"
 local next_time = require "moonclave.scheduler.cron"
 local shell = require "support.shell"
 local timezones = require "moonclave.timezones"
-local tzdata = require "support.tzdata"
-local workflows = require "support.workflows"
+local tzdata = require "support.units.tzdata"
+local workflows = require "support.units.workflows"
 
 local SECOND, MINUTE, HOUR, DAY = 1000, 60000, 3600000, 86400000
 

@@ -1,7 +1,7 @@
 -- The programs of examples/workers, on real nodes. `scripts/deps --all` installs their languages.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
-local shop = require "support.shop"
+local shop = require "support.workloads.shop"
 
 local function serve_orders(name)
   -- The app is started without api.lua, so that only the external worker runs actions.

@@ -17,9 +17,12 @@ describe("the users of a sim.lua", function()
   it("reach the app and the model, in `sim` and in `check` #extra", function()
     assert.matches(
       " 0 violations",
-      shell.must("'%s' sim spec/support/inboxes --seeds 1", shell.program)
+      shell.must("'%s' sim spec/support/apps/inboxes --seeds 1", shell.program)
     )
-    assert.matches(" 0 findings", shell.must("'%s' check spec/support/inboxes", shell.program))
+    assert.matches(
+      " 0 findings",
+      shell.must("'%s' check spec/support/apps/inboxes", shell.program)
+    )
   end)
 end)
 

@@ -1,7 +1,7 @@
 -- A limit of the operating system that is too low gives a message with the remedy, and no crash.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 describe("a stack limit", function()
   local function with_stack(kib, arguments)

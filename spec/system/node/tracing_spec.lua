@@ -208,7 +208,7 @@ describe("a request over HTTP", function()
     local code, output = cluster.execute("env", {
       "NODE_PATH=build/opentelemetry/node_modules",
       "node",
-      "spec/support/opentelemetry/call.js",
+      "spec/support/external/opentelemetry/call.js",
       tostring(c.nodes[follower].http_port),
     })
     assert.equal(0, code, output)

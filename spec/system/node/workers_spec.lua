@@ -3,7 +3,7 @@
 local base = require "native.base"
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
-local faults = require "support.faults"
+local faults = require "support.apps.faulty_handlers"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
 local uv = require "luv"

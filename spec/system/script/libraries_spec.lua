@@ -1,8 +1,8 @@
 -- Rocks in an app, and the idioms of real libraries that a state machine must allow or reject.
-local api_node = require "support.api"
+local api_node = require "support.units.api"
 local native = require "native.machine"
 local shell = require "support.shell"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 local value, failure = support.value, support.failure
 
 local ROCKS = "lua_modules/share/lua/5.4/"

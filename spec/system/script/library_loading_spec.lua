@@ -1,5 +1,5 @@
 -- Compares what a library sees while it loads in a state machine, and in plain Lua.
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local function source_of(code)
   return ("local function probe(...) %s end return { probe(...) }"):format(code)

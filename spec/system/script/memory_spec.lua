@@ -1,5 +1,5 @@
 -- The step limit bounds the memory of a command, and the allocator limits that of a query.
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local MIB = 1 << 20
 local BYTES_PER_STEP = 80 -- the bound that the guide gives
@@ -8,7 +8,7 @@ local STEPS = 500000
 local SLACK_BYTES = 2 * MIB
 
 local PROGRAM = [[
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 local function peak() return 1024 * io.open "/proc/self/status":read "a":match "VmHWM:%%s*(%%d+)" end
 local before = "local json = require 'moonclave.json'"
 local machine = support.machine(support.app(%q, before))

@@ -2,7 +2,7 @@
 local fsm = require "native.machine"
 local policyvm = require "native.policyvm"
 local shell = require "support.shell"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local value, failure = support.value, support.failure
 local INF, NAN = math.huge, 0 / 0

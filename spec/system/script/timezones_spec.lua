@@ -4,12 +4,12 @@ require "moonclave.sim" -- lets `require` find the deployed modules
 local cluster = require "support.cluster"
 local compile = require "moonclave.node.tzdata"
 local depth = require "support.depth"
-local machines = require "support.fsm"
+local machines = require "support.units.fsm"
 local native = require "native.machine"
 local rules = require "moonclave.timezones.rules"
 local shell = require "support.shell"
 local timezones = require "moonclave.timezones"
-local tzdata = require "support.tzdata"
+local tzdata = require "support.units.tzdata"
 
 local SYSTEM = os.getenv "TZDIR" or "/usr/share/zoneinfo"
 

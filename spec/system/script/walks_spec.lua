@@ -16,7 +16,7 @@ describe("the memory of the process", function()
   local LEAN =
     'ASAN_OPTIONS="$ASAN_OPTIONS:quarantine_size_mb=0:max_redzone=16:malloc_context_size=0"'
   local PROGRAM = [[
-    local machine = require("support.fsm").machine(%q)
+    local machine = require("support.units.fsm").machine(%q)
     local function peak() return 1024 * io.open "/proc/self/status":read "a":match "VmHWM:%%s*(%%d+)" end
     for i = 1, 100000, 500 do machine:apply({}, "fill", { i, i + 499 }) end
     for _, text in ipairs { %q, %q } do

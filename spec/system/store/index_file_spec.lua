@@ -3,7 +3,7 @@ local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local depth = require "support.depth"
 local formats = require "moonclave.rows"
-local pages = require "support.pages"
+local pages = require "support.faults.pages"
 local shell = require "support.shell"
 local sql_file = require "native.sql_file"
 

@@ -64,7 +64,7 @@ describe("a lookup on the event loop", function()
     local at = shell.must("grep -abo 'a 200;' %s", path):match "%d+"
     shell.must(
       "lua5.4 -e %s",
-      shell.quote(('require("support.pages").flip(%q, %d)'):format(path, at * 8))
+      shell.quote(('require("support.faults.pages").flip(%q, %d)'):format(path, at * 8))
     )
     assert.is_nil(look_up(1, 200))
     assert.equal("corrupt", look_up(1, 200, true)) -- This closes the connection.

@@ -4,7 +4,7 @@
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local databases = require "moonclave.cli.rows.database"
-local pages = require "support.pages"
+local pages = require "support.faults.pages"
 local sql_file = require "native.sql_file"
 
 local PAGE, FRAME, WAL_HEADER, ROWS = pages.BYTES, 24 + pages.BYTES, 32, 300
@@ -55,7 +55,7 @@ describe("the file of the SQL tables", function()
   local function page_with(text) return sound:find(text, 1, true) // PAGE + 1 end
   -- Inverts a bit without releasing the locks of this process.
   local function flip(file, bit)
-    shell("lua5.4 -e 'require(\"support.pages\").flip(%q, %d)'", file, bit)
+    shell("lua5.4 -e 'require(\"support.faults.pages\").flip(%q, %d)'", file, bit)
   end
 
   -- The file has two levels of pages, an index and free pages.

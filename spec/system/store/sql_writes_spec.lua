@@ -2,7 +2,7 @@
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
-local pages = require "support.pages"
+local pages = require "support.faults.pages"
 local sql_file = require "native.sql_file"
 
 local ROWS, ROWID_INTERIOR_PAGE = 2400, 5

@@ -2,7 +2,7 @@
 -- module interface, so each test also runs with a renamed copy of workflows and the runner.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local renamed = require "support.renamed_modules"
+local renamed = require "support.units.renamed_modules"
 local shell = require "support.shell"
 
 local function has(text, ...)

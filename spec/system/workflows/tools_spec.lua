@@ -1,5 +1,5 @@
 -- How an app with workflows appears in the log, in the debugger and to the clients of a real node.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local moonclave = require "moonclave"

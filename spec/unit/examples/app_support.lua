@@ -4,7 +4,7 @@
 local base = require "native.base"
 local fsm = require "native.machine"
 local http = require "native.http"
-local node_of = require "support.api"
+local node_of = require "support.units.api"
 
 local M = {}
 M.__index = M

@@ -1,5 +1,5 @@
 -- The problems that the queue and the scheduler report to `moonclave health`.
-local problems = require "support.problems"
+local problems = require "support.units.problems"
 
 describe("the health of a queue", function()
   local QUEUE = 'fsm.use("jobs", require "moonclave.queue")'

@@ -1,7 +1,7 @@
 -- The leases module, and to whom a lock or a lease belongs.
 local apps = require "moonclave.kit.sim.app"
 local fsm = require "native.machine"
-local problems = require "support.problems"
+local problems = require "support.units.problems"
 local replay = require "moonclave.cli.check.replay"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"

@@ -1,6 +1,6 @@
 -- The queue under load: large bodies, a full state, and an import. Also, calls of the queue and the
 -- other modules from outside a command.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 local machines = require "native.machine"
 
 local function queue(options, settings, source)
@@ -125,7 +125,7 @@ end)
 describe("a job that a worker has taken", function()
   it("accepts reports only from that caller, and a late ack from an earlier one", function()
     local c <close> =
-      require("support.problems").start 'fsm.use("jobs", require "moonclave.queue")'
+      require("support.units.problems").start 'fsm.use("jobs", require "moonclave.queue")'
     local function send(name, verb, job)
       local arguments = job and { id = job.id, token = job.token } or {}
       local result, err =
@@ -151,7 +151,7 @@ end)
 describe("a job that nobody has taken", function()
   it("is not completed by an ack with the token 0", function()
     local c <close> =
-      require("support.problems").start 'fsm.use("jobs", require "moonclave.queue")'
+      require("support.units.problems").start 'fsm.use("jobs", require "moonclave.queue")'
     local id = c:command("jobs.push", {})
     assert.is_nil((c:command("jobs.ack", { id = id, token = 0 })))
     assert.equal(id, c:command("jobs.take").id)

@@ -1,7 +1,7 @@
 -- The guarantees of the locks, bank, leaderboard and queue examples, tested in simulated
 -- clusters with virtual time.
-local apps = require "support.workflows"
-local machines = require "support.fsm"
+local apps = require "support.units.workflows"
+local machines = require "support.units.fsm"
 local read_file = require "support.cluster".read_file
 local shell = require "support.shell"
 local sim = require "moonclave.sim"

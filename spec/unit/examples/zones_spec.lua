@@ -2,7 +2,7 @@
 -- example's few commands.
 local fsm = require "moonclave.fsmcore"
 local shell = require "support.shell"
-local views = require "support.policy_views"
+local views = require "support.units.policy_views"
 
 local NIGHT = 3 * 3600000
 

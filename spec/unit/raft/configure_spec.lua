@@ -1,9 +1,9 @@
 -- Membership changes, following section 4 of Ongaro's dissertation. The known bugs are in
 -- bugs/membership.lua.
-local Cluster = require "support.raft.cluster"
+local Cluster = require "support.units.raft.cluster"
 local formats = require "native.formats"
-local scene = require "support.raft.snapshot_scene"
-local scenes = require "support.raft.scenes"
+local scene = require "support.units.raft.snapshot_scene"
+local scenes = require "support.units.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local FIVE = { "a", "b", "c", "d", "e" }
 local played = scenes.played

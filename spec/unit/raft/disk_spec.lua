@@ -1,8 +1,8 @@
 -- The gate between the core and its disk: numbered writes, the entries that each completion makes
 -- durable, and a full disk.
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
-local scene = require "support.raft.snapshot_scene"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
+local scene = require "support.units.raft.snapshot_scene"
 local core = require "native.core"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local RETRY = 500000

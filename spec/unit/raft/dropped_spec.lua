@@ -1,6 +1,6 @@
 -- Servers whose disks have dropped the end of the log after a power loss (raft_durable.dropped).
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 local T = Cluster.T
 local UNKNOWN = -1 -- RAFT_INDEX_UNKNOWN
 

@@ -1,7 +1,7 @@
 -- Early elections, which do not wait for the election timeout: after the leader's process has
 -- ended, and after a start. bugs/reads.lua covers their interaction with leases.
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local STEP = HEARTBEAT // 5
 

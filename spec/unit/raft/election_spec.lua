@@ -1,8 +1,8 @@
 -- Elections: which servers may campaign, which requests are ignored, whose votes count, and which
 -- state must be durable before a message is sent.
-local Cluster = require "support.raft.cluster"
+local Cluster = require "support.units.raft.cluster"
 local merged = require "support.merged"
-local scenes = require "support.raft.scenes"
+local scenes = require "support.units.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played = scenes.played
 

@@ -1,7 +1,7 @@
 -- The figures of the paper (Ongaro and Ousterhout, "In Search of an Understandable Consensus
 -- Algorithm"), as scenarios.
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 local played = scenes.played
 
 describe("Figure 2, AppendEntries rule", function()

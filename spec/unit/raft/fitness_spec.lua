@@ -1,7 +1,7 @@
 -- Which server leads if some are unfit (src/raft/fitness.c), and elections on slow disks.
 -- unit/node/host/core/monitor_spec.lua tests the comparison of disks.
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local NO_API, HALTED, DIVERGED = 30, 80, 100

@@ -1,7 +1,7 @@
 -- A follower that receives a snapshot: its responses, how it tells snapshots apart, and how it
 -- handles late messages and disk reports.
-local Cluster = require "support.raft.cluster"
-local follower = require("support.raft.snapshot_scene").follower
+local Cluster = require "support.units.raft.cluster"
+local follower = require("support.units.raft.snapshot_scene").follower
 local WANTED, INSTALLED, REJECTED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REJECTED
 
 local MEMBERS = { "a", "b", "c" }

@@ -1,7 +1,7 @@
 -- Lease reads (Ongaro §6.4.1), and reads at followers (§6.4). The known bugs are in bugs/reads.lua.
-local Cluster = require "support.raft.cluster"
+local Cluster = require "support.units.raft.cluster"
 local depth = require "support.depth"
-local scenes = require "support.raft.scenes"
+local scenes = require "support.units.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local MEMBERS = { "a", "b", "c" }
 local ROUNDS_KEPT = 32

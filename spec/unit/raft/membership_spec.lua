@@ -1,7 +1,7 @@
 -- Configurations in the log: they take effect when appended, are rolled back when truncated, and
 -- are restored after a restart.
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 local HEARTBEAT = Cluster.HEARTBEAT
 
 local function log_with(terms, index, members)

@@ -1,6 +1,6 @@
 -- Proposals: the fields that the leader assigns, the reasons for rejection, and a cluster of one.
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 
 local function leader(settings)
   local c = Cluster.new { ids = { "a", "b", "c" }, run = { "a" }, settings = settings }

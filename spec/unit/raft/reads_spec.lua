@@ -1,6 +1,6 @@
 -- Linearizable reads: which heartbeat round confirms a read, and when a read fails.
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local MEMBERS = { "a", "b", "c" }
 

@@ -1,7 +1,7 @@
 -- Replication: the appends that a leader sends and the responses that it trusts, and the entries
 -- that a follower accepts and acknowledges.
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played, indexes = scenes.played, scenes.indexes
 

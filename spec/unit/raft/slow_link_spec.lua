@@ -1,7 +1,7 @@
 -- Bytes that arrive slowly are a sign of life (src/raft/slow_link.c). No complete message arrives
 -- in these tests unless they say so.
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 
 -- For `us` microseconds, `receivers` get bytes from `sender`. Only their RECEIVING messages get

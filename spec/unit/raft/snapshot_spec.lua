@@ -1,9 +1,9 @@
 -- Snapshots: which entries may be compacted, how a snapshot is sent, and what remains of a log that
 -- it replaces. The numbered bugs are in bugs/snapshots.lua.
-local Cluster = require "support.raft.cluster"
+local Cluster = require "support.units.raft.cluster"
 local merged = require "support.merged"
-local scene = require "support.raft.snapshot_scene"
-local scenes = require "support.raft.scenes"
+local scene = require "support.units.raft.snapshot_scene"
+local scenes = require "support.units.raft.scenes"
 local core = require "native.core"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local WANTED, INSTALLED, REJECTED = Cluster.WANTED, Cluster.INSTALLED, Cluster.REJECTED

@@ -1,6 +1,6 @@
 -- Leadership transfer (Ongaro §3.10). The known bugs are in bugs/transfer.lua.
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played = scenes.played
 

@@ -1,8 +1,8 @@
 -- An uncaught bug suspends a workflow. A rejection, a cancel or an outage compensates it.
-local problems = require "support.problems"
+local problems = require "support.units.problems"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
-local workflows = require "support.workflows"
+local workflows = require "support.units.workflows"
 
 local APP = [[
 fsm.sql = { tables = {

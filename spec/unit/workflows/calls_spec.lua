@@ -1,5 +1,5 @@
 -- The calls that workflows make to external actions, as the action workers see them.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 
 local function caller(action_options)
   return apps.new(

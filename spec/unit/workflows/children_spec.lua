@@ -1,5 +1,5 @@
 -- Child workflows: flow:child and flow:map.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 
 -- The child `item` has the action `work` process its input, and registers a compensation.
 local ITEM = [[

@@ -1,5 +1,5 @@
 -- Compensations: which ones run, when they run, and what they receive.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 
 -- The command `undo` notes the input and the result of its step, as in "tea=p1".
 local function source(body)

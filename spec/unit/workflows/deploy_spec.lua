@@ -1,5 +1,5 @@
 -- How a deploy treats the workflows that are still open.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 
 local function main(body) return "function flows.define.main(flow, input) " .. body .. " end" end
 

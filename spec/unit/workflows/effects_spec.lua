@@ -1,7 +1,7 @@
 -- Actions whose effect outside the cluster must be neither repeated nor forgotten.
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
-local workflows = require "support.workflows"
+local workflows = require "support.units.workflows"
 
 local FSM = [[
 local fsm = require "moonclave.fsm" { version = 1 }

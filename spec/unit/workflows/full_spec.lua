@@ -2,7 +2,7 @@
 -- and sends its commands straight to a state machine.
 require "moonclave.sim" -- lets `require` find the deployed modules
 
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 local json = require "moonclave.json"
 local processes = require "moonclave.modules.runner.sim.process"
 

@@ -1,5 +1,5 @@
 -- The problems that the workflows module reports to `moonclave health`.
-local problems = require "support.problems"
+local problems = require "support.units.problems"
 
 local USE = 'local flows = fsm.use("flows", require "moonclave.workflows", %s); '
 

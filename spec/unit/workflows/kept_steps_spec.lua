@@ -1,5 +1,5 @@
 -- The steps that a workflow keeps when a later step suspends it, or has to wait.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 
 local HOUR_MS = 3600000
 local COMMANDS = [[

@@ -1,5 +1,5 @@
 -- The filters and orders of flows.list.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 
 local SOURCE = [[
 function flows.define.main(flow) return flow:wait "go" or error { code = "no" } end

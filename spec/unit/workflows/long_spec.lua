@@ -1,5 +1,5 @@
 -- Workflows with long histories, whose finished steps are replayed without comparing their inputs.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 
 local function main(body) return "function flows.define.main(flow, input) " .. body .. " end" end
 

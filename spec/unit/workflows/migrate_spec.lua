@@ -1,6 +1,6 @@
 -- A backup of 1.0.0-rc1 may have dormant data of version 1, which a deploy would bring back.
 local fsm = require "moonclave.fsmcore"
-local workflows = require "support.workflows"
+local workflows = require "support.units.workflows"
 
 local OF_VERSION_1 = [[
 local fsm = require "moonclave.fsm" { version = 1 }

@@ -1,5 +1,5 @@
 -- What an operator's retries and dismissals do to workflows, and what a deploy leaves to them.
-local workflows = require "support.workflows"
+local workflows = require "support.units.workflows"
 
 local function listed(app) return assert(app:query("$failures", { kind = "flows" })).items end
 

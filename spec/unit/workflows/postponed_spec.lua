@@ -1,8 +1,8 @@
 -- Jobs and workflows whose requests the cluster temporarily rejects.
-local problems = require "support.problems"
+local problems = require "support.units.problems"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
-local workflows = require "support.workflows"
+local workflows = require "support.units.workflows"
 
 local FSM = [[
 local fsm = require "moonclave.fsm" { version = 1 }

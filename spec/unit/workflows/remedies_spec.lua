@@ -1,6 +1,6 @@
 -- The remedies that health advises for workflows and jobs work at the limit that has caused the
 -- problem. spec/system/cluster/limits/limits_spec.lua tests the remedies of the node's own limits.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 local monitor = require "moonclave.node.monitor.app"
 
 local LIMIT_BYTES = 40000

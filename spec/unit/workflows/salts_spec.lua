@@ -3,7 +3,7 @@
 local machines = require "native.machine"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
-local workflows = require "support.workflows"
+local workflows = require "support.units.workflows"
 
 local MAIN = 'function flows.define.main(flow) flow:call "act" end '
 local JOBS = 'fsm.use("jobs", require "moonclave.queue", { attempts = 1 }) '

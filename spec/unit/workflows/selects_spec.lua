@@ -1,7 +1,7 @@
 -- flow:select runs a declared SELECT as a step.
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
-local workflows = require "support.workflows"
+local workflows = require "support.units.workflows"
 
 local OPTIONS = '{ selects = { "sales" } }'
 local APP = [[

@@ -1,5 +1,5 @@
 -- The steps of a workflow, and its life cycle from start to end.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 
 local function main(body, ...)
   return apps.new("function flows.define.main(flow, input) " .. body .. " end", ...)

@@ -1,5 +1,5 @@
 -- The arguments and results of steps: nothing is dropped or changed on the way.
-local apps = require "support.workflows"
+local apps = require "support.units.workflows"
 
 local ECHO = [[
   function flows.define.echo(_, input) return input end

@@ -215,7 +215,7 @@ function M.edit(original, line)
   return program
 end
 
----Returns the source of a program for support.workflows.
+---Returns the source of a program for support.units.workflows.
 function M.source(program)
   local lines = { HEAD }
   for i, line in ipairs(program) do

@@ -1,7 +1,7 @@
 -- The REPL as an operator's console for an app with SQL tables, in scripts and in a terminal.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local screens = require "support.screen"
+local screens = require "support.clients.screen"
 local shell = require "support.shell"
 
 local FSM = [[

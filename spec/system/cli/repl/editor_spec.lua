@@ -1,7 +1,7 @@
 -- The REPL's line editor alone, in a terminal: keys are sent, and what the editor returns is
 -- printed in quotes.
 local cluster = require "support.cluster"
-local screens = require "support.screen"
+local screens = require "support.clients.screen"
 
 local PROGRAM = [[
 local editor = require "moonclave.cli.editor"

@@ -2,7 +2,7 @@
 -- signal to their own process, so that it arrives at a known point.
 local cluster = require "support.cluster"
 local depth = require "support.depth"
-local screens = require "support.screen"
+local screens = require "support.clients.screen"
 local shell = require "support.shell"
 
 local APP = [[

@@ -2,7 +2,7 @@
 -- and the screen must show what the page shows.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local screens = require "support.screen"
+local screens = require "support.clients.screen"
 local shell = require "support.shell"
 
 local APP = [[

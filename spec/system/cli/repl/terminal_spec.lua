@@ -2,7 +2,7 @@
 -- cluster. The first test is a whole session that checks each screen exactly, except for the parts
 -- that `alike` masks. Each of the other tests covers a few features.
 local cluster = require "support.cluster"
-local screens = require "support.screen"
+local screens = require "support.clients.screen"
 
 local PROMPT = "n%d leader t%d+ #%d+>"
 
@@ -495,7 +495,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
 
   cluster.it("lists, signals, cancels and retries workflows", function()
     cluster.in_folder(function(app)
-      cluster.write_file(app .. "/fsm.lua", require "support.flows_app")
+      cluster.write_file(app .. "/fsm.lua", require "support.apps.flows_app")
       local c <close> = cluster.started { nodes = 1, app = app }
       local screen <close> = open(c, { columns = 100 })
       local function shows(input, pattern)

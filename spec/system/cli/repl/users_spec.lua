@@ -1,5 +1,5 @@
 -- An administrator calls as a user of the app: with the Lua client, the REPL and the dashboard.
-local browser = require "support.browser"
+local browser = require "support.clients.browser"
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local secret = require "moonclave.secret"

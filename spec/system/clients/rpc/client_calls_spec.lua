@@ -1,7 +1,7 @@
 -- Tests the client against fake nodes: its session, members, addresses and events, closing it, its
 -- use in a blocking script, and misuse.
 local cluster = require "support.cluster"
-local fake = require "support.fake_nodes"
+local fake = require "support.faults.fake_nodes"
 local moonclave = require "moonclave"
 
 local connect, with, strike_once, ANSWER_BYTES =

@@ -3,7 +3,7 @@
 -- twice, or exceed its timeout.
 local base = require "native.base"
 local cluster = require "support.cluster"
-local fake = require "support.fake_nodes"
+local fake = require "support.faults.fake_nodes"
 local moonclave = require "moonclave"
 local uv = require "luv"
 

@@ -3,7 +3,7 @@
 -- and blocking, in a stock lua5.4.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local lua = require("support.fake_nodes").lua
+local lua = require("support.faults.fake_nodes").lua
 local moonclave = require "moonclave"
 local shell = require "support.shell"
 local uv = require "luv"

@@ -7,7 +7,7 @@ local uv = require "luv"
 local function start(nodes)
   local c = cluster.new {
     nodes = nodes,
-    app = uv.cwd() .. "/spec/support/inboxes",
+    app = uv.cwd() .. "/spec/support/apps/inboxes",
     flags = {
       "--heartbeat-ms=20",
       "--election-timeout-ms=300",

@@ -3,7 +3,7 @@
 -- later.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local V1 = {
   ["fsm.lua"] = [[

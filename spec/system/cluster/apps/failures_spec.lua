@@ -3,7 +3,7 @@ local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
 
-local APP = "spec/support/failing"
+local APP = "spec/support/apps/failing"
 local KINDS = { "cron", "flows", "jobs", "leases", "outbox", "timer:work" }
 
 local function has(text, part) assert.matches(part, text, 1, true) end

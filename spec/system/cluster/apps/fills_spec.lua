@@ -1,7 +1,7 @@
 -- A declared backfill on a real cluster. A row that fails holds it in the middle.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local pages = require "support.pages"
+local pages = require "support.faults.pages"
 
 local APP = [[
 local fsm = require "moonclave.fsm" { version = 1 }

@@ -1,7 +1,7 @@
 -- Tests moonclave.http in the handlers of a real node, against HTTP servers that the spec runs.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 local uv = require "luv"
 
 local API = [[

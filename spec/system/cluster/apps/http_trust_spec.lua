@@ -1,9 +1,9 @@
 -- Tests which certificate authorities moonclave.http trusts, and for how long. The node has a mount
 -- namespace, in which a folder of the spec replaces Debian's /etc/ssl/certs.
 local cluster = require "support.cluster"
-local container = require "support.container"
+local container = require "support.faults.container"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local API = [[
 local http = require "moonclave.http"

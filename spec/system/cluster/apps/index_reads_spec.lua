@@ -2,7 +2,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
-local streams = require "support.streams"
+local streams = require "support.clients.streams"
 
 local APP = [[
 local fsm = { commands = {}, queries = {} }

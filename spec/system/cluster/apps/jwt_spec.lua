@@ -1,7 +1,7 @@
 -- Tests moonclave.jwt and moonclave.crypto in the single worker of a real node. The spec acts as
 -- the identity provider and controls the clock.
 local cluster = require "support.cluster"
-local oidc = require "support.oidc"
+local oidc = require "support.external.oidc"
 local shell = require "support.shell"
 local uv = require "luv"
 

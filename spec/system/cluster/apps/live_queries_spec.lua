@@ -2,7 +2,7 @@
 -- intervals.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
-local open = require("support.streams").open
+local open = require("support.clients.streams").open
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
 

@@ -1,7 +1,7 @@
 -- Handlers that wait in cluster.live with `interruptible`. Their loops have no other end.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
-local streams = require "support.streams"
+local streams = require "support.clients.streams"
 
 local FSM = [[
 return { commands = { touch = function() end }, queries = { get = function() return "last" end } }]]

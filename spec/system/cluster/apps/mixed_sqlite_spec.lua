@@ -1,5 +1,5 @@
 -- Apps whose SELECTs a node cannot prepare: because n3 has an older SQLite
--- (spec/support/old_sqlite.c), or because they call a function that is not allowed.
+-- (spec/support/faults/old_sqlite.c), or because they call a function that is not allowed.
 local base64 = require "moonclave.base64"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
@@ -33,7 +33,7 @@ describe("a member with an older SQLite", function()
       end,
     }
     shell.must(
-      "env -u LD_PRELOAD cc -shared -fPIC -o '%s/old.so' spec/support/old_sqlite.c -ldl",
+      "env -u LD_PRELOAD cc -shared -fPIC -o '%s/old.so' spec/support/faults/old_sqlite.c -ldl",
       c.folder
     )
     c:start()

@@ -1,15 +1,15 @@
--- Reading SQL tables (guide/reference/sql.md), with the app in spec/support/notes. The tests share
--- one cluster and depend on their order.
+-- Reading SQL tables (guide/reference/sql.md), with the app in spec/support/apps/notes. The tests
+-- share one cluster and depend on their order.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local fsm = require "native.machine"
 local json = require "moonclave_client.json"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
-local streams = require "support.streams"
+local streams = require "support.clients.streams"
 local uv = require "luv"
 
-local APP = uv.cwd() .. "/spec/support/notes"
+local APP = uv.cwd() .. "/spec/support/apps/notes"
 local FOREVER = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) "
 local c, folder, secret_file, leader, follower
 

@@ -2,9 +2,9 @@
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
-local streams = require "support.streams"
+local streams = require "support.clients.streams"
 
-local APP = shell.here .. "/spec/support/streaming"
+local APP = shell.here .. "/spec/support/apps/streaming"
 local TRUNCATED = 18 -- an exit code of curl
 
 describe("a handler's stream", function()

@@ -1,7 +1,7 @@
 -- Timers in real processes, and how operators can observe them.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local APP = "spec/search/sim/timed/alarms.lua"
 

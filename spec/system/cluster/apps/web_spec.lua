@@ -4,7 +4,7 @@
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
-local streams = require "support.streams"
+local streams = require "support.clients.streams"
 
 local FSM = [[
 return { commands = { add = function(state) state.n = (state.n or 0) + 1 end },

@@ -1,8 +1,8 @@
 -- Divergent states in real processes, caused by overwriting a byte of a node's memory, or by a C
 -- library that reads a number differently.
 local cluster = require "support.cluster"
-local reader = require "support.reader"
-local shim = require "support.shim"
+local reader = require "support.clients.reader"
+local shim = require "support.faults.shim"
 local run = cluster.moonclave
 
 local APP = [[

@@ -1,9 +1,9 @@
 -- Queries that are sent to a slow follower. upgrades/rolling_spec.lua checks the history of clients
 -- beside leaders and followers of another release.
 local cluster = require "support.cluster"
-local history = require "support.history"
+local history = require "support.workloads.history"
 local json = require "moonclave.json"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local SLOW_CHECK = [[return { commands = {}, declare = { all = { arguments = {} } }, sql = {
   tables = { t = { key = { "n" }, columns = { n = "integer" } } },
@@ -27,7 +27,7 @@ describe("a follower #extra", function()
   end)
 
   cluster.it("forwards the app's SELECTs while its tables lag, but no ad hoc SELECT", function()
-    local c <close> = cluster.started { app = "spec/support/notes", wrap = shim.wrap }
+    local c <close> = cluster.started { app = "spec/support/apps/notes", wrap = shim.wrap }
     c.headers = { authorization = "Bearer mct1.admin.dev" } -- The app requires a sign-in.
     local leader = c:leader()
     local slow = c:others(leader)[1]

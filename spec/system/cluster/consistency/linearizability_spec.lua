@@ -4,7 +4,7 @@ local cluster = require "support.cluster"
 local depth = require "support.depth"
 local generator = require "support.generator"
 local linearizable = require "moonclave.kit.linearizable"
-local outcome_of = require("support.history").outcome_of
+local outcome_of = require("support.workloads.history").outcome_of
 local uv = require "luv"
 
 local KEYS = { "a", "b", "c" }

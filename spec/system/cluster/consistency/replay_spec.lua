@@ -1,7 +1,7 @@
 -- A C library that reads a number differently stands for a program that behaves differently.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local APP = [[
   return {

@@ -2,9 +2,9 @@
 -- the others are still served.
 local base = require "native.base"
 local cluster = require "support.cluster"
-local container = require "support.container"
+local container = require "support.faults.container"
 local shell = require "support.shell"
-local sockets = require "support.sockets"
+local sockets = require "support.clients.sockets"
 
 local MIB = 1 << 20
 local APP = [[

@@ -4,7 +4,7 @@ local cluster = require "support.cluster"
 local expect = require "support.expect"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
-local sockets = require "support.sockets"
+local sockets = require "support.clients.sockets"
 
 local FOREVER = 4102444800
 

@@ -1,6 +1,6 @@
 -- Queries on a node whose container has little memory.
 local cluster = require "support.cluster"
-local container = require "support.container"
+local container = require "support.faults.container"
 
 local LIMIT_MIB = 128
 

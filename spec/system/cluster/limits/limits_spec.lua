@@ -3,8 +3,8 @@
 -- node keeps running.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local shim = require "support.shim"
-local sockets = require "support.sockets"
+local shim = require "support.faults.shim"
+local sockets = require "support.clients.sockets"
 
 local APP = [[
 local fsm = { commands = {}, queries = {} }

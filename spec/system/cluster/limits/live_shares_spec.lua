@@ -1,7 +1,7 @@
 -- Each user and each anonymous address has a share of the memory for live results, and each user
 -- also of the time.
 local cluster = require "support.cluster"
-local streams = require "support.streams"
+local streams = require "support.clients.streams"
 local uv = require "luv"
 
 local FSM = [[

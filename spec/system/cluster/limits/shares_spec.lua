@@ -3,7 +3,7 @@ local cluster = require "support.cluster"
 local pack = require("native.base").pack
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
-local sockets = require "support.sockets"
+local sockets = require "support.clients.sockets"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {} }

@@ -1,7 +1,7 @@
 -- A short form of `make soak`. Requests get a longer timeout, so that a slow machine does not fail
 -- them.
 local cluster = require "support.cluster"
-local soak = require "support.soak"
+local soak = require "support.workloads.soak"
 
 describe("a cluster with default limits", function()
   cluster.it(

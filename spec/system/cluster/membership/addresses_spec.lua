@@ -2,7 +2,7 @@
 -- spec/unit/node/host/members/addresses_spec.lua covers the rules in detail, and the simulator
 -- moves nodes at random.
 local cluster = require "support.cluster"
-local reader = require "support.reader"
+local reader = require "support.clients.reader"
 
 local FLAGS = { "--election-timeout-ms=300", "--heartbeat-ms=50", "--request-timeout-ms=3000" }
 

@@ -2,7 +2,7 @@
 -- a stale line in the hosts file or an unreachable address family. Nodes and commands must use the
 -- address that works.
 local cluster = require "support.cluster"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 local uv = require "luv"
 
 local DEAD, NAME = "127.0.43.1", "node.test"

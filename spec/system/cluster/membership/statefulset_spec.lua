@@ -2,7 +2,7 @@
 -- spec/unit/node/host/members/statefulset_spec.lua cannot cover.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local function status(c, name, path)
   local answer = c:http(name, "GET", path)

@@ -3,7 +3,7 @@ local cluster = require "support.cluster"
 local expect = require "support.expect"
 local moonclave = require "moonclave"
 local readers = require "moonclave.cli.backups.reader"
-local screens = require "support.screen"
+local screens = require "support.clients.screen"
 local shell = require "support.shell"
 local uv = require "luv"
 

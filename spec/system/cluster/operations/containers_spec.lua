@@ -2,9 +2,9 @@
 -- gives each node a folder as its volume, free ports, and a new address at every start, which its
 -- name then resolves to.
 local cluster = require "support.cluster"
-local reader = require "support.reader"
+local reader = require "support.clients.reader"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 local yaml = require "lyaml"
 
 local function read(file)

@@ -1,6 +1,6 @@
 -- Nodes that are not fit to lead. unit/raft/fitness_spec.lua tests the rule itself.
 local cluster = require "support.cluster"
-local sick = require "support.sick"
+local sick = require "support.faults.sick"
 
 local FAST = { flags = { "--election-timeout-ms", "300", "--heartbeat-ms", "30" } }
 

@@ -1,8 +1,8 @@
 -- What the dashboard shows about the app during an incident, and the figures behind it. To keep
 -- screenshots, set MOONCLAVE_SCREENSHOTS to a folder.
-local browser = require "support.browser"
+local browser = require "support.clients.browser"
 local cluster = require "support.cluster"
-local incident = require "support.incident"
+local incident = require "support.apps.incident"
 
 local function with_shop(nodes, body)
   cluster.in_folder(function(folder)

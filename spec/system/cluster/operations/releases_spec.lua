@@ -1,9 +1,9 @@
 -- Real nodes continue from the data that each release has left (spec/rules/releases/README.md).
 local channel = require "moonclave.channel"
-local checks = require "support.kept.checks"
+local checks = require "support.compatibility.kept.checks"
 local cluster = require "support.cluster"
-local make = require "support.kept.make"
-local releases = require "support.releases"
+local make = require "support.compatibility.kept.make"
+local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 local uv = require "luv"
 
@@ -109,7 +109,7 @@ describe("the data that a release of this tree would keep #deep", function()
   end)
 
   it("uses every shipped module", function()
-    local app = shell.read "spec/support/kept/scenario/app/fsm.lua"
+    local app = shell.read "spec/support/compatibility/kept/scenario/app/fsm.lua"
     for name in shell.must("ls lua/moonclave/modules"):gmatch "([%w_]+)[^\n]*" do
       if require("moonclave.fsmcore").public_names()["moonclave." .. name] then
         assert(app:find('"moonclave.' .. name .. '"', 1, true), "add to the scenario: " .. name)

@@ -1,6 +1,6 @@
 -- A node's dashboard in Chromium, operated with the keyboard alone, and the two endpoints that
 -- exist for it.
-local browser = require "support.browser"
+local browser = require "support.clients.browser"
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
@@ -369,7 +369,7 @@ describe("the dashboard #extra", function()
         for _, url in ipairs(page.requests) do
           assert.not_matches("evil", url:match "^[^#]*")
         end
-      end, require "support.flows_app", OPEN_FLOWS)
+      end, require "support.apps.flows_app", OPEN_FLOWS)
     end
   )
 
@@ -427,7 +427,7 @@ describe("the dashboard #extra", function()
       page:choose "Workflows"
       page:sees("#statuses", "^all 59 ")
       assert.same({}, page.errors)
-    end, require "support.flows_app", OPEN_FLOWS)
+    end, require "support.apps.flows_app", OPEN_FLOWS)
   end)
 
   cluster.it("lists failed work, and retries it", function()

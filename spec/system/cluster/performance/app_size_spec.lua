@@ -1,6 +1,6 @@
 -- A request must not pay for the rest of its app. This counts the instructions of a node and its
 -- worker under callgrind, in a small app and in one with more functions, routes and tables.
-local callgrind = require "support.callgrind"
+local callgrind = require "support.measure.callgrind"
 local cluster = require "support.cluster"
 local uv = require "luv"
 

@@ -1,10 +1,11 @@
 -- The instructions and allocations that a put and a linearizable get of examples/kv cost on the
--- leader and on a follower (see support/cost.lua). The instructions are compared with those of a
--- release that is built and measured in the same way, so that small losses cannot add up unseen.
+-- leader and on a follower (see support/measure/cost.lua). The instructions are compared with those
+-- of a release that is built and measured in the same way, so that small losses cannot add up
+-- unseen.
 local cluster = require "support.cluster"
-local cost = require "support.cost"
-local programs = require "support.upgrades.programs"
-local releases = require "support.releases"
+local cost = require "support.measure.cost"
+local programs = require "support.compatibility.upgrades.programs"
+local releases = require "support.compatibility.releases"
 
 -- The tolerated growth since the last release, and since the first one. The second limit keeps
 -- losses from adding up from release to release. It needs another build, so it is checked only

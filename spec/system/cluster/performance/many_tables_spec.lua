@@ -1,5 +1,5 @@
 -- Counts the instructions of a single node under callgrind, in apps with few and many SQL tables.
-local callgrind = require "support.callgrind"
+local callgrind = require "support.measure.callgrind"
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 

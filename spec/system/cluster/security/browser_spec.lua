@@ -1,7 +1,7 @@
 -- Web pages in a real browser, headless Chromium, against a node without a secret.
 -- no_secret_spec.lua sends the headers that browsers are known to send; this shows that a browser
 -- does send them.
-local chromium = require "support.browser"
+local chromium = require "support.clients.browser"
 local cluster = require "support.cluster"
 local fsm = require "moonclave.fsmcore"
 local shell = require "support.shell"

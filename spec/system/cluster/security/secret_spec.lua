@@ -296,7 +296,7 @@ describe("a cluster with a secret", function()
     function()
       local app <close> = cluster.new {
         nodes = 1,
-        app = uv.cwd() .. "/spec/support/inboxes",
+        app = uv.cwd() .. "/spec/support/apps/inboxes",
         flags = { "--secret-file=" .. secrets },
       }
       app.headers = c.headers

@@ -1,8 +1,8 @@
 -- Writes between the check of a SELECT and its result. spec/unit/tools/kit has the other cases.
 local cluster = require "support.cluster"
 local shell = require "support.shell"
-local shim = require "support.shim"
-local streams = require "support.streams"
+local shim = require "support.faults.shim"
+local streams = require "support.clients.streams"
 
 local APP = [[
 local fsm = require "moonclave.fsm" { version = 1 }

@@ -3,7 +3,7 @@
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
-local streams = require "support.streams"
+local streams = require "support.clients.streams"
 
 local FSM = [[
 return {

@@ -1,15 +1,15 @@
--- The users of an app (guide/reference/users.md). spec/support/inboxes is the app; secret_spec.lua
--- has the table of roles.
+-- The users of an app (guide/reference/users.md). spec/support/apps/inboxes is the app;
+-- secret_spec.lua has the table of roles.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"
 local pack = require("native.base").pack
 local rpc = require "moonclave.channel"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
-local streams = require "support.streams"
+local streams = require "support.clients.streams"
 local uv = require "luv"
 
-local APP = uv.cwd() .. "/spec/support/inboxes"
+local APP = uv.cwd() .. "/spec/support/apps/inboxes"
 local c, folder, admin, leader, follower
 
 local function ask(token, method, path, body, headers, name)

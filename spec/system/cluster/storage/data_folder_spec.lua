@@ -3,7 +3,7 @@
 -- says what to do.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local reader = require "support.reader"
+local reader = require "support.clients.reader"
 local run = cluster.moonclave
 
 local function put(c, name, from, to)

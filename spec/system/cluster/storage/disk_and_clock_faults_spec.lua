@@ -4,9 +4,9 @@
 local base = require "native.base"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local history = require "support.history"
+local history = require "support.workloads.history"
 local http = require "native.http"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local ELECTION_MS = 1000
 

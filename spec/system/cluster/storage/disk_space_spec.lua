@@ -2,7 +2,7 @@
 -- its own: a tmpfs in a mount namespace.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 local uv = require "luv"
 
 local MIB = 1 << 20

@@ -1,7 +1,7 @@
 -- File systems on which the files that a node maps into memory can fail.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local APP = [[
 local tables = { t = { columns = { n = "integer" }, key = { "n" } } }

@@ -1,7 +1,7 @@
 -- Flips single bits at random places in the SQL file of one real node.
 local cluster = require "support.cluster"
 local depth = require "support.depth"
-local pages = require "support.pages"
+local pages = require "support.faults.pages"
 
 local ROWS = 1000
 -- `fill` always writes the same rows, so every correct answer is the same.

@@ -2,11 +2,11 @@
 -- table.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
-local shim = require "support.shim"
-local streams = require "support.streams"
+local shim = require "support.faults.shim"
+local streams = require "support.clients.streams"
 
 -- The app runs without its api.lua, which identifies users.
-local FSM = cluster.read_file("spec/support/notes/fsm.lua"):gsub('access = "user"', "")
+local FSM = cluster.read_file("spec/support/apps/notes/fsm.lua"):gsub('access = "user"', "")
 local EVENTS = 'events = { columns = { n = "integer", padding = "string?" }, key = { "n" } },'
 local INDEXED = EVENTS:gsub("key =", 'indexes = { { "padding" } }, key =')
 local NARROWED = EVENTS:gsub(', padding = "string%?"', "")

@@ -1,7 +1,7 @@
 -- An earlier version of a page, with its valid checksum, returns to the SQL file of a real node.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local pages = require "support.pages"
+local pages = require "support.faults.pages"
 local moonclave = cluster.moonclave
 
 local LOST = "the file has a wrong checksum: the disk has lost a write"

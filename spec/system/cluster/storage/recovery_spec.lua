@@ -1,7 +1,7 @@
 -- Disaster recovery. The specs run exactly the commands that the tools recommend.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local reader = require "support.reader"
+local reader = require "support.clients.reader"
 local run = cluster.moonclave
 
 -- Returns the commands of a numbered list, without the remarks in parentheses after them.

@@ -2,8 +2,8 @@
 -- state, so the app itself notices a read that is stale, or that comes from the future.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
-local shim = require "support.shim"
-local streams = require "support.streams"
+local shim = require "support.faults.shim"
+local streams = require "support.clients.streams"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {}, version = 1 }

@@ -1,7 +1,7 @@
 -- A feed still reports expired rows after `repair salvage` has rebuilt the SQL tables.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local pages = require "support.pages"
+local pages = require "support.faults.pages"
 local shell = require "support.shell"
 
 local APP = [[

@@ -2,7 +2,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
-local pages = require "support.pages"
+local pages = require "support.faults.pages"
 
 -- The key of `single` is the rowid. The keys are not consecutive, so that one could be missing.
 local FSM = [[

@@ -3,7 +3,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local uv = require "luv"
-local with_stale = require "support.pages".with_stale
+local with_stale = require "support.faults.pages".with_stale
 local moonclave = cluster.moonclave
 
 local PAGE_BYTES, ROWS = 4096, 600

@@ -1,7 +1,7 @@
 -- A node shares its SQLite files with long SELECTs, and with programs that operators run on them.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
-local pages = require "support.pages"
+local pages = require "support.faults.pages"
 local uv = require "luv"
 local moonclave = cluster.moonclave
 

@@ -1,8 +1,8 @@
 -- A node whose tables.db is stalled, while its log is not. `scripts/verify/degraded/run
 -- stalled-tables` measures the heartbeats of a cluster in that situation.
 local cluster = require "support.cluster"
-local shim = require "support.shim"
-local tables = require "support.stalled_tables"
+local shim = require "support.faults.shim"
+local tables = require "support.faults.stalled_tables"
 
 describe("a node with a stalled tables.db", function()
   local c

@@ -2,7 +2,7 @@
 -- real nodes, and follows each value through them: it must be written to the WAL or the journal,
 -- then synced, and only then acknowledged.
 local cluster = require "support.cluster"
-local strace = require "support.strace"
+local strace = require "support.measure.strace"
 local wire = require "native.wire"
 
 local WRITES = {

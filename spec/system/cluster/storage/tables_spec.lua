@@ -1,9 +1,9 @@
 -- The file of the SQL tables on real nodes. The specs read it as users do, with the sqlite3
 -- program.
 local cluster = require "support.cluster"
-local pages = require "support.pages"
-local shim = require "support.shim"
-local strace = require "support.strace"
+local pages = require "support.faults.pages"
+local shim = require "support.faults.shim"
+local strace = require "support.measure.strace"
 local uv = require "luv"
 local moonclave = cluster.moonclave
 

@@ -2,9 +2,9 @@
 -- share with the previous word, so the marker is the only word with its first letter.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local pages = require "support.pages"
+local pages = require "support.faults.pages"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local APP = [[
 local fsm = require "moonclave.fsm" { version = 1 }

@@ -3,7 +3,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
-local shim = require "support.shim"
+local shim = require "support.faults.shim"
 
 local YEAR_MS = 365 * 86400000
 

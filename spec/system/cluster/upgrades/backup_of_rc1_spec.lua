@@ -2,8 +2,8 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local moonclave = require "moonclave"
-local nodes = require "support.kept.nodes"
-local releases = require "support.releases"
+local nodes = require "support.compatibility.kept.nodes"
+local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 
 local RELEASE = releases.open(releases.FOLDER .. "/1.0.0-rc1")

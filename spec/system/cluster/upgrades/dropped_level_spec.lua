@@ -1,8 +1,8 @@
 -- A later release drops the level of this program. It rejects a cluster and data folders that still
 -- have that level without harming them, and says which step must come first.
 local cluster = require "support.cluster"
-local programs = require "support.upgrades.programs"
-local services = require "support.upgrades.service"
+local programs = require "support.compatibility.upgrades.programs"
+local services = require "support.compatibility.upgrades.service"
 local shell = require "support.shell"
 
 local DROPPED = require("moonclave.channel").level_max

@@ -1,10 +1,10 @@
--- Programs with changes that could break an upgrade (support/upgrades/patches.lua).
+-- Programs with changes that could break an upgrade (support/compatibility/upgrades/patches.lua).
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave_client.json"
-local loads = require "support.upgrades.load"
-local programs = require "support.upgrades.programs"
-local services = require "support.upgrades.service"
+local loads = require "support.compatibility.upgrades.load"
+local programs = require "support.compatibility.upgrades.programs"
+local services = require "support.compatibility.upgrades.service"
 
 local OLD = cluster.program
 local DIFFERS = "the replay gives a different state"

@@ -1,11 +1,11 @@
 -- An upgrade between two real programs of different levels, while clients work and nodes crash.
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
-local loads = require "support.upgrades.load"
-local programs = require "support.upgrades.programs"
-local releases = require "support.releases"
-local services = require "support.upgrades.service"
-local stages = require "support.upgrades.stages"
+local loads = require "support.compatibility.upgrades.load"
+local programs = require "support.compatibility.upgrades.programs"
+local releases = require "support.compatibility.releases"
+local services = require "support.compatibility.upgrades.service"
+local stages = require "support.compatibility.upgrades.stages"
 
 local LEVEL_MIN, LEVEL = channel.level_min, channel.level_max
 local OPTIONS = { flags = { "--election-timeout-ms=400" } }

@@ -1,8 +1,8 @@
 -- Deploys, archives and restores on both sides of the entry that raises the level.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local programs = require "support.upgrades.programs"
-local services = require "support.upgrades.service"
+local programs = require "support.compatibility.upgrades.programs"
+local services = require "support.compatibility.upgrades.service"
 local shell = require "support.shell"
 
 local OLD, LEVEL = shell.build .. "/moonclave", require("moonclave.channel").level_max

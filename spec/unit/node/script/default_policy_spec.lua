@@ -1,10 +1,10 @@
--- The plans of the default and StatefulSet policies for single views. support/policy_views.lua
--- explains the notation. spec/search/sim/default_policy_spec.lua runs the default policy in
--- clusters.
+-- The plans of the default and StatefulSet policies for single views.
+-- support/units/policy_views.lua explains the notation. spec/search/sim/default_policy_spec.lua
+-- runs the default policy in clusters.
 local depth = require "support.depth"
-local oracle = require "support.policy_oracle"
+local oracle = require "support.units.policy_oracle"
 local randoms = require "moonclave.kit.sim.random"
-local views = require "support.policy_views"
+local views = require "support.units.policy_views"
 
 local function default(options)
   return views.policy(('return require "moonclave.policy" { %s }'):format(options))

@@ -1,7 +1,7 @@
 -- Tests data folders in which some files were truncated, emptied, deleted, or replaced by an older
 -- copy. The store must either fail to open or have everything that it acknowledged. It cannot
 -- detect a folder in which all files were replaced by older copies together.
-local support = require "support.store"
+local support = require "support.units.store"
 
 local SNAPSHOT = support.FOLDER .. "/snapshot-0"
 

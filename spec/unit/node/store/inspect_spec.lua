@@ -1,6 +1,6 @@
 -- Tests that an inspection reports a data folder as intact exactly when the store can open it.
 local shell = require "support.shell"
-local support = require "support.store"
+local support = require "support.units.store"
 local store = require "native.store"
 local cluster = require "support.cluster"
 

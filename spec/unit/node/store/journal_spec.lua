@@ -4,7 +4,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local store = require "native.store"
-local support = require "support.store"
+local support = require "support.units.store"
 local uv = require "luv"
 
 local SEGMENT = support.JOURNAL.segment_bytes

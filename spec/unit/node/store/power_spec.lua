@@ -3,7 +3,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local store = require "native.store"
-local support = require "support.store"
+local support = require "support.units.store"
 
 local with = support.with
 local SEGMENT = support.FOLDER .. "/journal-0"

@@ -1,7 +1,7 @@
 -- Tests that store_purge removes the bytes of compacted entries from all files, and that a crash or
 -- a full disk in the middle loses nothing.
 local formats = require "native.formats"
-local support = require "support.store"
+local support = require "support.units.store"
 local both = support.both(describe, setup, teardown)
 
 local MARKER, PURGED, LAST = "MARKER", 30, 36

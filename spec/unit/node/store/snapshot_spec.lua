@@ -3,7 +3,7 @@
 local depth = require "support.depth"
 local expect = require "support.expect"
 local merged = require "support.merged"
-local support = require "support.store"
+local support = require "support.units.store"
 local base = require "native.base"
 local formats = require "native.formats"
 local store = require "native.store"

@@ -4,7 +4,7 @@ local expect = require "support.expect"
 local hex = require("support.bytes").hex
 local shell = require "support.shell"
 local store = require "native.store"
-local support = require "support.store"
+local support = require "support.units.store"
 
 -- Calls `body` with an unused path in the real file system, and removes the path afterwards.
 local function in_fresh_folder(body)

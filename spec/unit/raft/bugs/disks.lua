@@ -1,8 +1,8 @@
 -- Bugs of disks that fail, lag or forget (see all.lua).
 local assert = require "luassert"
-local Cluster = require "support.raft.cluster"
+local Cluster = require "support.units.raft.cluster"
 local merged = require "support.merged"
-local scenes = require "support.raft.scenes"
+local scenes = require "support.units.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played, leader = scenes.played, scenes.leader
 

@@ -1,8 +1,8 @@
 -- Bugs of membership: which changes a leader accepts, which servers count in a quorum, and whose
 -- messages are ignored (see all.lua).
 local assert = require "luassert"
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played = scenes.played
 

@@ -1,7 +1,7 @@
 -- Bugs of reads and leases (see all.lua).
 local assert = require "luassert"
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 local T, HEARTBEAT = Cluster.T, Cluster.HEARTBEAT
 local played, leader = scenes.played, scenes.leader
 

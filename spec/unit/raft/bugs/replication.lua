@@ -1,8 +1,8 @@
 -- Bugs of replication and commit (see all.lua). Bugs 24 and 25 concern compacted logs. Here the
 -- commit index stands in for the snapshot; snapshots.lua tests them with a real one.
 local assert = require "luassert"
-local Cluster = require "support.raft.cluster"
-local scenes = require "support.raft.scenes"
+local Cluster = require "support.units.raft.cluster"
+local scenes = require "support.units.raft.scenes"
 local HEARTBEAT = Cluster.HEARTBEAT
 local played, leader = scenes.played, scenes.leader
 

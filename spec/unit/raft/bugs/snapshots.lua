@@ -1,7 +1,7 @@
 -- Bugs of snapshots, and of installing them (see all.lua).
 local assert = require "luassert"
-local Cluster = require "support.raft.cluster"
-local scene = require "support.raft.snapshot_scene"
+local Cluster = require "support.units.raft.cluster"
+local scene = require "support.units.raft.snapshot_scene"
 local INSTALLED = Cluster.INSTALLED
 local MEMBERS, log, configuration, snapshot =
   scene.MEMBERS, scene.log, scene.configuration, scene.snapshot

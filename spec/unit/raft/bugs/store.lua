@@ -1,6 +1,6 @@
 -- Bugs that the store prevents, on a disk that loses what was not synced, and lies (see all.lua).
 local assert = require "luassert"
-local support = require "support.store"
+local support = require "support.units.store"
 
 local function bytes_of(index, size) return ("%d "):format(index):rep(size):sub(1, size) end
 

@@ -1,7 +1,7 @@
 -- fsm.declare: the declared arguments of commands and queries are checked, whatever interface a
 -- call comes from.
 local fsm = require "native.machine"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local SOURCE = [[
 local function echo(_, arguments) return arguments end

@@ -1,7 +1,7 @@
 -- The basics of a state machine: loading an app, commands, queries, rejections, failures and
 -- logging.
 local fsm = require "native.machine"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local kv = [[
 local fsm = { version = 1, commands = {}, queries = {} }

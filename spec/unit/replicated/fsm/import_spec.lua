@@ -1,6 +1,6 @@
 -- The writes of `moonclave import`, compared with a command that stores the same values.
 local channel = require "moonclave.channel"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local pack = channel.pack
 local APP = support.app "state.key = command[1]"

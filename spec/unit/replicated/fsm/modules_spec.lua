@@ -1,6 +1,6 @@
 -- fsm.use in one state machine: names, calls, timers, tables, and deploys.
 local fsm = require "native.machine"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local TALLY = [[
 local M = { version = 1, commands = {}, queries = {} }

@@ -2,7 +2,7 @@
 local fsm = require "native.machine"
 local sim = require "moonclave.sim"
 local shell = require "support.shell"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local APP = [[
 local fsm = { version = 1, commands = {}, queries = {} }

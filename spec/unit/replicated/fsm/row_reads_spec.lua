@@ -2,7 +2,7 @@
 -- no file, so all their rows are among the unwritten changes.
 local channel = require "moonclave.channel"
 local fsm = require "native.machine"
-local problems = require "support.problems"
+local problems = require "support.units.problems"
 
 local SOURCE = [[
 local fsm = require "moonclave.fsm" { version = %d }

@@ -1,6 +1,6 @@
 -- moonclave._savepoint, _limited, _stoppable and _stop.
 local fsm = require "native.machine"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 local value, failure = support.value, support.failure
 
 local SAME = "local function same(...) return ... end"

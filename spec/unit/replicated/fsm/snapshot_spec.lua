@@ -1,7 +1,7 @@
 -- Snapshots of a state machine: writing one while commands are applied, and restoring a machine
 -- from one.
 local fsm = require "native.machine"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local APP = [[
 local fsm = { commands = {}, queries = {} }

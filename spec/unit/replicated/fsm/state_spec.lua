@@ -1,6 +1,6 @@
 -- The state as a script sees it: reading, iterating, assigning, copying, null, and results.
 local printer = require "moonclave.base.printer"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 local value, failure = support.value, support.failure
 
 describe("a table of the state", function()

@@ -2,7 +2,7 @@
 local fsm = require "native.machine"
 local monitor = require "moonclave.node.monitor.app"
 local pack = require "moonclave.channel".pack
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local APP = [[
 local function child(parent)

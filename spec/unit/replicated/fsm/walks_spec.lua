@@ -1,7 +1,7 @@
 -- Long loops over the state: a command needs no memory for the records that it no longer
 -- references.
 local base = require "native.base"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local MIB = 1 << 20
 

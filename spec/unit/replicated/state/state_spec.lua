@@ -1,6 +1,6 @@
 local depth = require "support.depth"
 local state = require "native.state"
-local model = require "support.state_model"
+local model = require "support.units.state_model"
 
 local function in_transaction(tree, change)
   tree:begin()

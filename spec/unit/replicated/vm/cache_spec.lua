@@ -1,7 +1,7 @@
 -- Machines in tools share a cache of compiled files and checked declarations
 -- (src/replicated/vm/cache.h).
 local fsm = require "native.machine"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 -- Loads an app and runs its command. Returns everything that a caller can observe.
 local function observe(machine, files)

@@ -1,6 +1,6 @@
 -- JSON, base64, SHA-256 and dates: the same in fsm.lua and in api.lua, and charged in fsm.lua.
-local api_node = require "support.api"
-local fsm = require "support.fsm"
+local api_node = require "support.units.api"
+local fsm = require "support.units.fsm"
 
 local MODULES = 'local json, base64, sha256 = require "moonclave.json", '
   .. 'require "moonclave.base64", '

@@ -1,7 +1,7 @@
 -- range, count, at, rank, key and unkey. spec/unit/replicated/state has positions in large tables,
 -- after rollbacks and restores.
 local ranges = require("moonclave.fsmcore").ranges
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 local value, failure = support.value, support.failure
 local key, unkey, random = ranges.key, ranges.unkey, math.random
 

@@ -2,7 +2,7 @@
 local changes = require "moonclave.cli.stored.changes"
 local channel = require "moonclave.channel"
 local modules = require "moonclave.cli.stored.modules"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 local system_root = require "moonclave.cli.stored.system_root"
 local writer = require "moonclave.cli.export.writer"
 

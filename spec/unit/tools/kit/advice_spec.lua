@@ -1,6 +1,6 @@
 -- Advice reaches the caller of a command, but neither scripts nor replicated data.
 local sim = require "moonclave.sim"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local FIXED = "os.clock is not available in a state machine"
 local ADVISED = FIXED .. ": use ctx.time"

@@ -3,7 +3,7 @@ local monitor = require "moonclave.node.monitor.app"
 local native = require "native.machine"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local APP = [[
 local fsm = require "moonclave.fsm" { version = 1 }

@@ -19,7 +19,8 @@ end
 
 describe("a cluster of the test kit", function()
   it("passes a user to commands, queries and live queries", function()
-    local cluster <close> = sim.cluster { app = "spec/support/inboxes", nodes = 3, seed = 7 }
+    local cluster <close> =
+      sim.cluster { app = "spec/support/apps/inboxes", nodes = 3, seed = 7 }
     local ann, bob = { id = "ann", admin = true }, { id = "bob" }
     local follower = others(cluster, cluster:leader())[1]
     assert.same(ann, cluster:command("caller", {}, { user = ann, node = follower }))

@@ -90,7 +90,7 @@ describe("the fields of arguments", function()
   end)
 
   it("are made up so that their declarations accept them", function()
-    local machine = require "support.fsm".machine [[
+    local machine = require "support.units.fsm".machine [[
       local code = { type = "string", min = 7, max = 8 }
       return { commands = { put = function() end }, declare = { put = { arguments = {
         low = { type = "integer?", max = -5 }, high = { type = "integer?", min = math.maxinteger - 1 },

@@ -7,7 +7,7 @@ describe("a handler's stream in the test kit", function()
   local function get(path, method) return assert(c:request { path = path, method = method }) end
 
   setup(
-    function() c = sim.cluster { app = shell.here .. "/spec/support/streaming", nodes = 1 } end
+    function() c = sim.cluster { app = shell.here .. "/spec/support/apps/streaming", nodes = 1 } end
   )
   teardown(function() c:close() end)
 

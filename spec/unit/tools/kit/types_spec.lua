@@ -2,7 +2,7 @@
 local json = require "moonclave.json"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local null = sim.null
 local HEAD = [[

@@ -1,6 +1,6 @@
 -- The handlers of api.lua: the request that they receive, their calls to the cluster, their
 -- responses, and what happens when they fail.
-local node_of = require "support.api"
+local node_of = require "support.units.api"
 
 local PRELUDE = [[
 local cluster = require "moonclave.cluster"

@@ -1,6 +1,6 @@
 -- A handler that sets a global raises an error, unless api.globals lists that global.
 local shell = require "support.shell"
-local support = require "support.api"
+local support = require "support.units.api"
 
 describe("a global of api.lua", function()
   local node

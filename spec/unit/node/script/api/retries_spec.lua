@@ -1,7 +1,7 @@
 -- The ways in which api.lua has a command applied exactly once: the request's Idempotency-Key, or a
 -- key that the handler chooses.
 local sessions = require "native.sessions"
-local support = require "support.api"
+local support = require "support.units.api"
 
 local HEAD = [[
 local cluster = require "moonclave.cluster"

@@ -1,6 +1,6 @@
 -- Routes: which handler serves a request, and which patterns are rejected when api.lua loads.
 local expect = require "support.expect"
-local node_of = require "support.api"
+local node_of = require "support.units.api"
 
 -- An app whose handlers all answer with their own pattern and parameters.
 local function serving(patterns)

@@ -2,7 +2,7 @@
 -- api.lua from loading.
 local base = require "native.base"
 local apivm = require "native.apivm"
-local support = require "support.api"
+local support = require "support.units.api"
 
 -- Loads api.lua on a node that has the secret KEY. Returns the error if it does not load, and
 -- otherwise the last line that it has printed.

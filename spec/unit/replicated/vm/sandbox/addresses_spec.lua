@@ -1,6 +1,6 @@
 -- The numbers that stand for the addresses of tables and functions.
 local fsm = require "native.machine"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 local value = support.value
 
 describe("tostring", function()

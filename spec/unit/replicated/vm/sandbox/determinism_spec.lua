@@ -3,7 +3,7 @@
 -- strings.
 local fsm = require "native.machine"
 local merged = require "support.merged"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local MIB = 1 << 20
 local SMALL = { value_bytes_max = MIB }

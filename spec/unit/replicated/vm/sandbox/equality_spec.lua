@@ -1,5 +1,5 @@
 -- An object's metamethods work when the other operand is a table of the state.
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local CLASS = [[
   local Class = {}

@@ -1,5 +1,5 @@
 -- Corner cases of the language that commands are written in, one row for each.
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local app = [[
 local found = require "found"

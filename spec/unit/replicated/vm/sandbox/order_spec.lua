@@ -1,5 +1,5 @@
 -- `next` returns the smallest key after the given one, whether it scans the table or has an index.
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 local value, failure = support.value, support.failure
 
 local HELPERS = {

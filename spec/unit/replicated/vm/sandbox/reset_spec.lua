@@ -2,7 +2,7 @@
 -- (write_guards/reset.h).
 local fsm = require "native.machine"
 local merged = require "support.merged"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local LIBRARY = [[
 local M, n, list, map = {}, 0, { 3, 1, 2 }, { a = 1, inner = {} }

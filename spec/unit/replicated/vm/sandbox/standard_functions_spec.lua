@@ -1,5 +1,5 @@
 -- Less common uses of standard functions, which give Lua's results.
-local fsm = require "support.fsm"
+local fsm = require "support.units.fsm"
 
 describe("load", function()
   it("reads on after its reader has returned a number", function()

@@ -1,7 +1,7 @@
--- Like support.fsm, but `value` and `failure` also run the body as a one-off transaction, and
+-- Like support.units.fsm, but `value` and `failure` also run the body as a one-off transaction, and
 -- assert that it has the same outcome there.
 local assert = require "luassert"
-local support = require "support.fsm"
+local support = require "support.units.fsm"
 
 local M = setmetatable({}, { __index = support })
 

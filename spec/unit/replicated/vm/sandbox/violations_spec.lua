@@ -1,6 +1,6 @@
 -- Scripts cannot catch the errors that only the sandbox raises (violations.c).
-local support = require "support.fsm"
-local workflows = require "support.workflows"
+local support = require "support.units.fsm"
+local workflows = require "support.units.workflows"
 
 local BEFORE = "local cache, n, word = {}, 0, ('a b'):gmatch '%a' "
   .. "local function count() n = n + 1 end local function write() rawset(cache, 1, 1) end"

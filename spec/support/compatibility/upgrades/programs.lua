@@ -1,0 +1,112 @@
+-- Builds other programs than the one under test: this tree with patches, and earlier releases.
+-- Patched files are compiled without optimization, which is several times faster.
+local patches = require "support.compatibility.upgrades.patches"
+local shell = require "support.shell"
+local uv = require "luv"
+
+local M = {}
+
+-- SANITIZE and CC come from the environment, as they did for the build under test.
+local MAKE = 'env -u LD_PRELOAD -u MAKEFLAGS make -s -j"$(nproc)" BUILD=build'
+local UNOPTIMIZED = "CFLAGS= OPTIMIZE=-O0"
+-- The flags of the build under test, except for the default -g, which does not change the code.
+local OPTIMIZED = 'CFLAGS="${CFLAGS-}"'
+
+-- Copies the sources, and then each object that depends on none of the files in $changed. The
+-- objects are therefore newer than the sources, and make compiles only the missing ones.
+local COPY = [[
+set -e
+tree=%s build=%s changed=%s
+cp -Rp src "$tree"
+for name in Makefile examples lua scripts spec; do ln -s "$PWD/$name" "$tree"; done
+lists=$(find src spec/support/native -name '*.c' -o -name '*.cpp' |
+  sed -E 's,^(src|spec/support)/,,; s/c(pp)?$/d/')
+mkdir "$tree/build"
+cd "$build"
+cp -p VERSION HTTP_PARSER "$tree/build"
+grep -sLF "$changed" $lists | sed 's/d$/o/' | xargs cp --parents -t "$tree/build"]]
+
+-- Returns the texts of the files that the named patches change, by path. Raises an error if a patch
+-- no longer fits the source.
+local function patched_sources(names)
+  local texts = {}
+  for _, name in ipairs(names) do
+    for _, edit in ipairs(assert(patches[name], name)) do
+      local path, pattern, replacement = table.unpack(edit)
+      local text, count = (texts[path] or shell.read(path)):gsub(pattern, replacement)
+      local problem = "%q must match %s once, not %d times: adapt the patch %s in "
+        .. "spec/support/compatibility/upgrades/patches.lua"
+      assert(count == 1, problem:format(pattern, path, count, name))
+      texts[path] = text
+    end
+  end
+  return texts
+end
+
+local Tree = {}
+Tree.__index = Tree
+
+-- Builds this tree with the named patches, in a new folder. The build under test is only read.
+-- `variables` are optional arguments for make. Returns a tree, whose `program` is a path. Remove it
+-- with `tree:remove()` or a `<close>` variable.
+function M.patched(names, variables)
+  local texts, paths = patched_sources(names), {}
+  for path in pairs(texts) do
+    paths[#paths + 1] = path
+  end
+  local path = assert(uv.fs_mkdtemp(shell.build .. "/patched-XXXXXX"))
+  local tree =
+    { path = path, program = path .. "/build/moonclave", variables = variables or "" }
+  local changed = table.concat(paths, "\n")
+  shell.must(COPY, shell.quote(path), shell.quote(shell.build), shell.quote(changed))
+  shell.write_files(path, texts)
+  setmetatable(tree, Tree):make "build/moonclave"
+  return tree
+end
+
+-- Returns the tree of an imaginary next release, which has one more level than this program.
+function M.next_release(variables)
+  return M.patched({ "next_level" }, "VERSION=99.0.0 " .. (variables or ""))
+end
+
+-- Builds further targets, which are separated by spaces.
+function Tree:make(targets)
+  local flags = self.optimized and OPTIMIZED or UNOPTIMIZED
+  shell.must("%s %s -C %s %s %s", MAKE, flags, shell.quote(self.path), self.variables, targets)
+end
+
+-- Runs busted in the tree. Modules that it has not built come from the build under test. Returns
+-- the exit code and the output.
+function Tree:busted(arguments)
+  local function modules_in(build) return ("%s/spec/?.so;%s/lua/?.so;"):format(build, build) end
+  return shell.run(
+    "cd %s && MOONCLAVE_BUILD=build LUA_CPATH=%s busted --lua=lua5.4 %s",
+    shell.quote(self.path),
+    shell.quote(modules_in "build" .. modules_in(shell.build) .. ";"),
+    arguments
+  )
+end
+
+function Tree:remove() shell.remove(self.path) end
+Tree.__close = Tree.remove
+
+-- Returns true if git has the commit. A shallow clone or a source archive does not.
+function M.has_commit(commit) return shell.run("git cat-file -e '%s^{commit}'", commit) == 0 end
+
+-- Returns the path of a commit's program. It is built without sanitizers, and kept for later runs.
+-- It is optimized like the build under test, so that their costs can be compared.
+function M.of_commit(commit)
+  local folder = shell.build .. "/commits/" .. commit .. "-optimized"
+  local program = folder .. "/moonclave"
+  if uv.fs_stat(program) then return program end
+  shell.make_folders(folder)
+  local path = assert(uv.fs_mkdtemp(folder .. "/XXXXXX"))
+  local tree <close> =
+    setmetatable({ path = path, variables = "SANITIZE=", optimized = true }, Tree)
+  shell.must("git archive %s | tar -xm -C %s", commit, shell.quote(path))
+  tree:make "build/moonclave"
+  assert(os.rename(path .. "/build/moonclave", program))
+  return program
+end
+
+return M
