@@ -180,7 +180,7 @@ $(BUILD)/lua/moonclave/fsmcore.so $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spe
 
 # The test kit runs the server of a node (src/tools/bindings/sim/front.c). The module `scripts` looks up its routes.
 $(BUILD)/lua/moonclave/simcore.so $(BUILD)/spec/moonclave/simcore.so $(BUILD)/lua/moonclave/scripts.so: \
-    $(filter $(BUILD)/node/net/% $(BUILD)/node/server/% $(BUILD)/node/worker/protocol.o,$(PROGRAM_OBJ))
+    $(filter $(BUILD)/node/net/% $(BUILD)/node/server/% $(BUILD)/node/worker/link.o,$(PROGRAM_OBJ))
 
 # The checks of the simulator's extension, for their spec.
 $(BUILD)/spec/native/sim_checks.so: $(filter-out %/module.o,$(SIM_OBJ))
@@ -191,7 +191,7 @@ $(BUILD)/spec/native/explore.so: override LDFLAGS += -Wl,--wrap=__assert_fail
 
 # The node's threads, for their spec: all of the node that a module may know.
 $(BUILD)/spec/native/threads.so: $(BUILD)/node/net/thread.o \
-    $(addprefix $(BUILD)/node/process/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/retention.o)
+    $(addprefix $(BUILD)/node/process/,memory_limit.o disk/log_thread.o disk/snapshot_thread.o disk/history.o)
 
 # The fuzz targets, around a whole node (spec/search/fuzz/README.md).
 FUZZ_WRAPS := uv_run uv_tcp_connect uv_getaddrinfo hash_header raft_chunk_checksum

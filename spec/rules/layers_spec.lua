@@ -110,7 +110,7 @@ local MAY_INCLUDE = {
   bindings = {
     "sim",
     "node/server/operations.h",
-    "node/worker/protocol.h",
+    "node/worker/link.h",
     table.unpack(SERVER_AND_BELOW),
   },
   cli = { "node", "node/worker/pool.h", "bindings", "sim", table.unpack(BELOW) },
@@ -136,7 +136,7 @@ local LIBRARIES = {
   ["msgpack.h"] = { "base/msgpack/write.c" },
   ["xxhash.h"] = { "base/hash.c" },
   ["simdjson.h"] = { "replicated/codecs/json_tokens.cpp" },
-  ["mpfr.h"] = { "replicated/vm/sandbox/math.c" },
+  ["mpfr.h"] = { "replicated/vm/sandbox/numbers.c" },
   ["curl/curl.h"] = { "node/worker/http_client.c" },
   ["zlib.h"] = { "node/protocol/http/parser.c" },
   ["http_parser.h"] = { "node/protocol/http/parser.c" },

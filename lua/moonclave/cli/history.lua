@@ -1,4 +1,4 @@
--- A node's history: a base snapshot and the entries after it (src/node/process/disk/retention.h),
+-- A node's history: a base snapshot and the entries after it (src/node/process/disk/history.h),
 -- fetched from the node or read from a backup. It is encoded as HEAD, the snapshot's data, and the
 -- entries (src/raft/types/entry.h). HEAD includes the read records of the entries
 -- (rows/records.lua).

@@ -40,7 +40,7 @@ local function mutate_all(texts)
   local c, mutants = require "c", {}
   for _, path in
     ipairs(
-      lines_of "find src/raft src/replicated/replica src/node/host src/node/tables/control/file -name '*.[ch]' | sort"
+      lines_of "find src/raft src/replicated/replica src/node/host src/node/tables/control/rows_file -name '*.[ch]' | sort"
     )
   do
     local text, found = c.mutate(texts[path], path:sub(5), #mutants + 1)

@@ -1,16 +1,17 @@
 /*
- * native.rows_file: the state machine of node/tables/control/file.h, with the spec as its owner.
+ * native.rows_file: the state machine of node/tables/control/rows_file.h, with the spec as its
+ * owner.
  *
  *   new() -> file
  *   file:step(owner, type, event) -> effects   `effects.jobs` is a list. A "report" event has a
  *                                              `job` from such a list, and the fields of its
  * report. file:status(owner) -> table                the answers to the questions of
- * node/tables/control/file.h file:want(index);  file:sync(index) -> boolean
+ * node/tables/control/rows_file.h file:want(index);  file:sync(index) -> boolean
  *
  * Fields have the names that they have in C. A position is given as `index` and `hash`.
  */
 #include "tools/bindings/common/fields.h"
-#include "node/tables/control/file.h"
+#include "node/tables/control/rows_file.h"
 
 #define FILE_TYPE "native.rows_file"
 

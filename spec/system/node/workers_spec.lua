@@ -278,7 +278,7 @@ describe("a worker", function()
       local kinds, count = {}, 0
       for name in
         cluster
-          .read_file "src/node/worker/protocol.h"
+          .read_file "src/node/worker/link.h"
           :match "enum link_type (%b{})"
           :gmatch "\n    LINK_(%u+),"
       do

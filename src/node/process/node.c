@@ -12,7 +12,7 @@
 #include "base/msgpack/mp.h"
 #include "base/stderr.h"
 #include "node/net/thread.h"
-#include "node/process/disk/retention.h"
+#include "node/process/disk/history.h"
 #include "node/process/memory_limit.h"
 #include "node/process/monitor/monitor.h"
 #include "replicated/vm/bundle.h"

@@ -9,7 +9,7 @@
 #include "replicated/vm/bundle.h"
 #include "replicated/vm/library.h"
 #include "replicated/vm/lines.h"
-#include "replicated/vm/sandbox/math.h"
+#include "replicated/vm/sandbox/numbers.h"
 #include "replicated/vm/sandbox/sandbox.h"
 #include "replicated/vm/values.h"
 

@@ -17,7 +17,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "replicated/codecs/json.h"
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 #include "node/server/operations.h"
 #include "node/server/options.h"
 #include "node/server/users.h"

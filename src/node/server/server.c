@@ -3,7 +3,7 @@
 
 #include "base/memory.h"
 #include "replicated/vm/bundle.h"
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 #include "node/server/users.h"
 
 #include <assert.h>

@@ -12,7 +12,7 @@
  */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 #include "node/server/options.h"
 
 #include <assert.h>

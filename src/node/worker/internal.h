@@ -5,7 +5,7 @@
 
 #include "node/server/pending.h"
 #include "node/worker/pool.h"
-#include "node/worker/protocol.h"
+#include "node/worker/link.h"
 
 /* For this long after a fault, another fault lengthens the pause before a restart, and the health
  * report mentions the fault. */

@@ -1,6 +1,6 @@
 /*
  * `moonclave worker`: the process that runs one version of api.lua. The API VM's ports are messages
- * to the node (protocol.h), which are sent together at the end of an event loop iteration. Writes
+ * to the node (link.h), which are sent together at the end of an event loop iteration. Writes
  * may block, because the node always reads.
  *
  * A stall, a crash or a lack of memory ends the worker. Each of them stops a script at an arbitrary
@@ -12,7 +12,7 @@
 #include "node/net/net.h"
 #include "node/net/thread.h"
 #include "node/worker/http_client.h"
-#include "node/worker/protocol.h"
+#include "node/worker/link.h"
 #include "node/worker/pool.h"
 #include "node/script/api/api.h"
 

@@ -16,7 +16,7 @@
 #include "replicated/vm/ranges.h"
 
 #include "replicated/vm/sandbox/budget.h"
-#include "replicated/vm/sandbox/math.h"
+#include "replicated/vm/sandbox/numbers.h"
 #include "replicated/vm/values.h"
 
 #include <math.h>

@@ -8,7 +8,7 @@
 #include "tools/bindings/modules.h"
 #include "node/process/node.h"
 #include "replicated/vm/library.h"
-#include "replicated/vm/sandbox/math.h"
+#include "replicated/vm/sandbox/numbers.h"
 #include "node/tables/reading/reader.h"
 #include "node/worker/pool.h"
 

@@ -26,7 +26,7 @@ local DIVISIBLE = { too_large = true, command_failed = true, state_full = true }
 local CONFLICTS = { duplicate = true, missing_parent = true }
 
 -- A node collects somewhat more changes than this before it writes them
--- (src/node/tables/control/file/writes.c).
+-- (src/node/tables/control/rows_file/writes.c).
 local UNWRITTEN_BYTES, WRITE_WAIT_S = 3 << 19, 2
 
 -- ---- checking ----

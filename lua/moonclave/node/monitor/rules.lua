@@ -37,7 +37,7 @@ local TIME_AHEAD_MS = 60000 -- a replicated time that is further ahead degrades 
 local ARCHIVE_AGE_MS = 60000 -- an archive that is further behind degrades the cluster
 local REJECTION_MS = 60000 -- for how long a rejected client is reported
 local MIB = 1 << 20
-local LONG_WAL_BYTES = 64 * MIB -- the same as in src/node/tables/control/file/freeze.c
+local LONG_WAL_BYTES = 64 * MIB -- the same as in src/node/tables/control/rows_file/freeze.c
 
 local HALTED = "has stopped applying: it crashed twice on one entry. Give it what it lacks, "
   .. "such as memory, and restart it"

@@ -5,7 +5,7 @@
 -- pack(value) returns msgpack, and raises an error unless the value is plain data.
 -- plain_message(status) is api_plain_message (src/node/script/api/plain_message.h).
 local pack, log, plain_message = ...
-local HEADERS_MAX = 16 -- as in src/node/server/http/connection.h
+local HEADERS_MAX = 16 -- as in src/node/server/http/web.h
 
 -- The statuses and codes of the node's errors.
 local ERRORS = {

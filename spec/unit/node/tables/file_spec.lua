@@ -1,5 +1,5 @@
--- The state machine of the SQL file (src/node/tables/control/file.h). The spec plays the host and
--- the store. The state machine does not parse changes, so any text serves as one.
+-- The state machine of the SQL file (src/node/tables/control/rows_file.h). The spec plays the host
+-- and the store. The state machine does not parse changes, so any text serves as one.
 local formats = require "moonclave.rows"
 local rows_file = require "native.rows_file"
 

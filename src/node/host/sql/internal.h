@@ -6,7 +6,7 @@
 
 #include "node/host/sql/compare_rows.h"
 #include "node/host/sql/sql.h"
-#include "node/tables/control/file.h"
+#include "node/tables/control/rows_file.h"
 #include "node/tables/control/unwritten.h"
 #include "node/tables/control/watch.h"
 

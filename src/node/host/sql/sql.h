@@ -1,8 +1,8 @@
 /*
- * The app's SQL tables on this node. node/tables/control/file.h has the rules for their file, and
- * tables.c and poll.c drive it. copies.c fetches and serves copies of the file, upload.c receives
- * the file of a backup, and reads.c serves the reads of commands. compare_rows.h compares the rows
- * between members.
+ * The app's SQL tables on this node. node/tables/control/rows_file.h has the rules for their file,
+ * and tables.c and poll.c drive it. copies.c fetches and serves copies of the file, upload.c
+ * receives the file of a backup, and reads.c serves the reads of commands. compare_rows.h compares
+ * the rows between members.
  */
 #ifndef MOONCLAVE_NODE_HOST_SQL_SQL_H
 #define MOONCLAVE_NODE_HOST_SQL_SQL_H

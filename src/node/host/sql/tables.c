@@ -1,6 +1,6 @@
 /*
- * Connects the state machine of the SQL file (node/tables/control/file.h) to the host: describes
- * the node to it, turns calls into its events, and gives its jobs to ports.tables.
+ * Connects the state machine of the SQL file (node/tables/control/rows_file.h) to the host:
+ * describes the node to it, turns calls into its events, and gives its jobs to ports.tables.
  *
  * A node whose file lacks rows applies nothing, forwards queries and gives up leadership, but still
  * stores entries and votes.

@@ -5,7 +5,7 @@
  * for a backup. If the app has SQL tables, the host has frozen their file at the same index, and
  * its packed form (node/tables/writing/packed.h) follows.
  *
- * The history (retention.h) is read in the same way: the base's bytes, then the encoded entries up
+ * The history (history.h) is read in the same way: the base's bytes, then the encoded entries up
  * to the last one applied. It takes no snapshot and pins nothing, so a slow client cannot make the
  * log grow.
  *

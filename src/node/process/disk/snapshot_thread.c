@@ -11,7 +11,7 @@
 #include "base/duty_cycle.h"
 #include "base/memory.h"
 #include "node/net/thread.h"
-#include "node/process/disk/retention.h"
+#include "node/process/disk/history.h"
 #include "raft/types/entry.h"
 #include "raft/types/snapshot_meta.h"
 

@@ -33,7 +33,7 @@ struct snapshot_thread_events {
 };
 
 /* Owns the store's snapshots until snapshot_thread_stop. The thread calls `wake` when there are
- * reports to gather. `folder` is the data folder; null: no history is kept (retention.h), and the
+ * reports to gather. `folder` is the data folder; null: no history is kept (history.h), and the
  * disk must not be measured. */
 struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_thread *log_thread,
                                               const char *folder,
@@ -83,7 +83,7 @@ void snapshot_thread_hold(struct snapshot_thread *thread, raft_index index, uint
 void snapshot_thread_gather(struct snapshot_thread *thread);
 void snapshot_thread_report(struct snapshot_thread *thread);
 
-/* Returns the index of the history's base (retention.h), or UINT64_MAX if no history is kept. */
+/* Returns the index of the history's base (history.h), or UINT64_MAX if no history is kept. */
 raft_index snapshot_thread_history_base(struct snapshot_thread *thread);
 
 struct snapshot_thread_counters { /* since the start */

@@ -8,7 +8,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "node/net/thread.h"
-#include "node/process/disk/retention.h"
+#include "node/process/disk/history.h"
 #include "node/process/disk/select_threads.h"
 #include "node/store/file.h"
 #include "node/tables/tables.h"

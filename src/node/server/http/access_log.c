@@ -9,7 +9,7 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "node/script/api/api.h"
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 #include "node/server/operations.h"
 
 #include <inttypes.h>

@@ -8,7 +8,7 @@
  */
 #include "base/hash.h"
 #include "base/memory.h"
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 #include "node/server/options.h"
 
 #include <strings.h>

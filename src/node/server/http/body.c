@@ -5,7 +5,7 @@
  * A large body is rejected by its head. Every body is also checked when it is complete, because a
  * deploy may have lowered its route's limit in the meantime.
  */
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 #include "node/server/operations.h"
 
 #include <inttypes.h>

@@ -2,7 +2,7 @@
  * auth.c decides which origins may. */
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 
 /* Appends a line, unless the value is empty or not valid: it may come from a worker. */
 static void add_header(struct buffer *lines, const char *name, struct slice value)

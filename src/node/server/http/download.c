@@ -1,5 +1,5 @@
 /* GET /v1/backup: a backup as the body of a response, sent as fast as the client takes it. */
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"

@@ -6,7 +6,7 @@
  */
 #include "base/msgpack/mp.h"
 #include "node/script/api/plain_message.h"
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 
 #include <inttypes.h>
 

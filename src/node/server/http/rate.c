@@ -9,7 +9,7 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 
 #define SETS          8192
 #define WAYS          8

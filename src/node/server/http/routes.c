@@ -7,7 +7,7 @@
 #include "base/uri.h"
 #include "replicated/codecs/json.h"
 #include "node/script/api/api.h"
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 #include "node/server/operations.h"
 #include "node/server/options.h"
 #include "node/server/users.h"

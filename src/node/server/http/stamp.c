@@ -1,7 +1,7 @@
 /* The headers of every response: X-Request-Id, and Date (RFC 9110, section 6.6.1). The date follows
  * the host's clock, which is virtual in the test kit. */
 #include "base/hash.h"
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 
 #include <stdio.h>
 #include <time.h>

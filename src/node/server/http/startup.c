@@ -9,7 +9,7 @@
  * `timeout` stops waiting earlier. The client libraries do not wait that long if another node is
  * ready, because they check /readyz when a response is late.
  */
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 #include "node/server/operations.h"
 #include "node/server/options.h"
 

@@ -13,7 +13,7 @@
 #include "base/uri.h"
 #include "replicated/vm/bundle.h"
 #include "replicated/vm/library.h"
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 
 #include <inttypes.h>
 

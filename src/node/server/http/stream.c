@@ -5,7 +5,7 @@
  * chunk, so its client can tell that the body is incomplete. HTTP/1.0 has no chunks, and therefore
  * gets only server-sent events, which report a failure with an event.
  */
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 
 #include "base/memory.h"
 #include "node/protocol/http/http.h"

@@ -14,7 +14,7 @@
  * A file that has gone back as a whole has a right checksum. While the file is open, the writer
  * notices that the checksum is not that of its last commit. After a restart, the file has an old
  * position, and gets the missing rows from the log or from another node
- * (node/tables/control/file.h).
+ * (node/tables/control/rows_file.h).
  */
 #include "node/tables/integrity/file_sum.h"
 

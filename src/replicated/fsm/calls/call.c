@@ -16,7 +16,7 @@
 #include "replicated/fsm/core/transaction.h"
 #include "replicated/fsm/handles/handles.h"
 #include "replicated/vm/lines.h"
-#include "replicated/vm/sandbox/math.h"
+#include "replicated/vm/sandbox/numbers.h"
 #include "replicated/vm/values.h"
 #include "replicated/state/readers.h"
 

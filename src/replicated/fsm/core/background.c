@@ -9,7 +9,7 @@
  */
 #include "replicated/fsm/core/core.h"
 
-#include "replicated/vm/sandbox/math.h"
+#include "replicated/vm/sandbox/numbers.h"
 
 #include <string.h>
 

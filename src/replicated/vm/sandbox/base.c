@@ -6,7 +6,7 @@
 
 #include "replicated/vm/library.h"
 #include "replicated/vm/sandbox/files.h"
-#include "replicated/vm/sandbox/math.h"
+#include "replicated/vm/sandbox/numbers.h"
 #include "replicated/vm/sandbox/write_guards/bytecode.h"
 #include "replicated/vm/sandbox/write_guards/reset.h"
 #include "replicated/vm/values.h"

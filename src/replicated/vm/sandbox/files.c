@@ -7,7 +7,7 @@
 #include "base/msgpack/mp.h"
 #include "replicated/vm/cache.h"
 #include "replicated/vm/library.h"
-#include "replicated/vm/sandbox/math.h"
+#include "replicated/vm/sandbox/numbers.h"
 #include "replicated/vm/sandbox/write_guards/bytecode.h"
 
 /* Nested syntax and nested calls from C share one limit in Lua. So a file is compiled for the cache

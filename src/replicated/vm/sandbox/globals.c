@@ -6,7 +6,7 @@
 #include "replicated/vm/sandbox/sandbox.h"
 
 #include "replicated/vm/library.h"
-#include "replicated/vm/sandbox/math.h"
+#include "replicated/vm/sandbox/numbers.h"
 
 #include <lualib.h>
 

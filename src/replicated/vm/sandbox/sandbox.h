@@ -6,7 +6,7 @@
  *
  * - `pairs` and `next` visit keys in sorted order, and no text contains a real address.
  * - The length of a table with holes depends only on its contents (table.c).
- * - Mathematics is correctly rounded, and a NaN has one text and one packed form (math.h).
+ * - Mathematics is correctly rounded, and a NaN has one text and one packed form (numbers.h).
  * - In string.pack, `l`, `L`, `T`, `s` and `!` mean 8 bytes, and `=` means little-endian.
  * - string.format rejects the conversions that C libraries print differently.
  *

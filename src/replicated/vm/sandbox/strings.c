@@ -4,7 +4,7 @@
  */
 #include "replicated/vm/sandbox/sandbox.h"
 
-#include "replicated/vm/sandbox/math.h"
+#include "replicated/vm/sandbox/numbers.h"
 #include "replicated/vm/sandbox/pattern.h"
 
 #include <ctype.h>

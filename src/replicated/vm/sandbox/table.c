@@ -5,7 +5,7 @@
  */
 #include "replicated/vm/sandbox/sandbox.h"
 
-#include "replicated/vm/sandbox/math.h"
+#include "replicated/vm/sandbox/numbers.h"
 #include "replicated/vm/sandbox/write_guards/reset.h"
 #include "replicated/vm/sandbox/warnings.h"
 

@@ -18,7 +18,7 @@
 #include "node/server/operations.h"
 #include "node/server/pending.h"
 #include "tools/sim/internal.h"
-#include "node/worker/protocol.h"
+#include "node/worker/link.h"
 
 #include <stdlib.h>
 #include <sys/socket.h>

@@ -1,5 +1,5 @@
-/* Encodes and decodes the messages between a node and its workers. See protocol.h. */
-#include "node/worker/protocol.h"
+/* Encodes and decodes the messages between a node and its workers. See link.h. */
+#include "node/worker/link.h"
 
 #include "base/fields.h"
 #include "base/msgpack/mp.h"

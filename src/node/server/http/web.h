@@ -1,7 +1,7 @@
 /* An HTTP connection, as the files of server/ see it. exchange.h has the functions that the rest of
  * the node uses. */
-#ifndef MOONCLAVE_NODE_SERVER_HTTP_CONNECTION_H
-#define MOONCLAVE_NODE_SERVER_HTTP_CONNECTION_H
+#ifndef MOONCLAVE_NODE_SERVER_HTTP_WEB_H
+#define MOONCLAVE_NODE_SERVER_HTTP_WEB_H
 
 #include "node/server/connections.h"
 #include "node/server/http/exchange.h"
@@ -56,7 +56,7 @@ struct web_connection {
     struct access_line *access; /* owned; null without the access log */
 };
 
-/* ---- connection.c ---- */
+/* ---- web.c ---- */
 
 /* Serves an HTTP connection, and takes ownership of the stream. `protocol` is HTTP or PUBLIC. */
 void web_accept(struct server *server, struct net_stream *stream, enum server_protocol protocol,

@@ -7,8 +7,8 @@
  * A purge (node/host/entries/purge.c) ends the history. When it is complete, the file `purged` in
  * the data folder gets its index, so that the next process does not repeat it.
  */
-#ifndef MOONCLAVE_NODE_PROCESS_DISK_RETENTION_H
-#define MOONCLAVE_NODE_PROCESS_DISK_RETENTION_H
+#ifndef MOONCLAVE_NODE_PROCESS_DISK_HISTORY_H
+#define MOONCLAVE_NODE_PROCESS_DISK_HISTORY_H
 
 #include "node/store/snapshot/snapshot.h"
 

@@ -11,7 +11,7 @@
  * decay on one node after another. A complete scan, copy or backup also verifies the checksum of
  * the whole file, which reveals a lost write.
  */
-#include "node/tables/control/file/internal.h"
+#include "node/tables/control/rows_file/internal.h"
 
 #include <assert.h>
 

@@ -7,7 +7,7 @@
  * so that the state and the rows have the same index. The file cannot be frozen during a long
  * SELECT, so backups and other nodes wait for its end, while writes and SELECTs continue.
  */
-#include "node/tables/control/file/internal.h"
+#include "node/tables/control/rows_file/internal.h"
 
 #include <assert.h>
 

@@ -1,13 +1,13 @@
 /*
  * The same numbers on every machine: correctly rounded mathematics, and one text for each number.
  *
- * Lua's operator `^` calls the C function pow. The program defines that function (math.c), so the
- * linker gives Lua our version. A stock lua5.4 that loads the test kit keeps the pow of its C
+ * Lua's operator `^` calls the C function pow. The program defines that function (numbers.c), so
+ * the linker gives Lua our version. A stock lua5.4 that loads the test kit keeps the pow of its C
  * library, and does not charge for `^`. That is safe, because its simulated nodes share one
  * processor.
  */
-#ifndef MOONCLAVE_REPLICATED_VM_SANDBOX_MATH_H
-#define MOONCLAVE_REPLICATED_VM_SANDBOX_MATH_H
+#ifndef MOONCLAVE_REPLICATED_VM_SANDBOX_NUMBERS_H
+#define MOONCLAVE_REPLICATED_VM_SANDBOX_NUMBERS_H
 
 #include "replicated/vm/sandbox/budget.h"
 

@@ -1,6 +1,6 @@
 /* Correctly rounded mathematics, by MPFR: each result is the double nearest to the true value, ties
  * to even. */
-#include "replicated/vm/sandbox/math.h"
+#include "replicated/vm/sandbox/numbers.h"
 
 #include <float.h>
 #include <math.h>

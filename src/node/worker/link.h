@@ -4,8 +4,8 @@
  * representation. A struct is sent that way only if it has no padding, which would be
  * uninitialized. The node trusts neither the messages nor the page.
  */
-#ifndef MOONCLAVE_NODE_WORKER_PROTOCOL_H
-#define MOONCLAVE_NODE_WORKER_PROTOCOL_H
+#ifndef MOONCLAVE_NODE_WORKER_LINK_H
+#define MOONCLAVE_NODE_WORKER_LINK_H
 
 #include "base/log.h"
 #include "replicated/request/request.h"

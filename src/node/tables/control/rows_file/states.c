@@ -1,5 +1,5 @@
 /* The states of the SQL file: their legal transitions, their invariants, and what each allows. */
-#include "node/tables/control/file/internal.h"
+#include "node/tables/control/rows_file/internal.h"
 
 #include <assert.h>
 

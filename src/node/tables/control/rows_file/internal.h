@@ -1,8 +1,8 @@
 /* What the files of the state machine share. */
-#ifndef MOONCLAVE_NODE_TABLES_CONTROL_FILE_INTERNAL_H
-#define MOONCLAVE_NODE_TABLES_CONTROL_FILE_INTERNAL_H
+#ifndef MOONCLAVE_NODE_TABLES_CONTROL_ROWS_FILE_INTERNAL_H
+#define MOONCLAVE_NODE_TABLES_CONTROL_ROWS_FILE_INTERNAL_H
 
-#include "node/tables/control/file.h"
+#include "node/tables/control/rows_file.h"
 
 /* The arguments of rows_file_step. */
 struct rows_step {

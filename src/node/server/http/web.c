@@ -7,7 +7,7 @@
  * connections. A large body is rejected if the memory for clients is used up
  * (node/server/client_memory.h).
  */
-#include "node/server/http/connection.h"
+#include "node/server/http/web.h"
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"

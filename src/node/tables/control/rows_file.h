@@ -7,8 +7,8 @@
  * "The state" is the app's replicated state, an index is an index of the log, and a time is in
  * microseconds on a monotonic clock.
  */
-#ifndef MOONCLAVE_NODE_TABLES_CONTROL_FILE_H
-#define MOONCLAVE_NODE_TABLES_CONTROL_FILE_H
+#ifndef MOONCLAVE_NODE_TABLES_CONTROL_ROWS_FILE_H
+#define MOONCLAVE_NODE_TABLES_CONTROL_ROWS_FILE_H
 
 #include "replicated/rows/jobs.h"
 

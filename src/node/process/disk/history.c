@@ -1,5 +1,5 @@
-/* Decides which snapshots and entries are kept as the history. See retention.h. */
-#include "node/process/disk/retention.h"
+/* Decides which snapshots and entries are kept as the history. See history.h. */
+#include "node/process/disk/history.h"
 
 #include "node/store/store.h"
 

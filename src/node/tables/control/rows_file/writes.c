@@ -13,7 +13,7 @@
  * unwritten. While that queue is written, commands may add half as many bytes as leave it, so it
  * becomes empty under any load.
  */
-#include "node/tables/control/file/internal.h"
+#include "node/tables/control/rows_file/internal.h"
 
 #include <assert.h>
 
