@@ -288,7 +288,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "configuration_index", status.configuration_index);
     mp_put_text(&map, "consistency", host_consistency_name(host->trust.consistency));
     write_counters(&host->counters, mp_put(&map, "counters"));
-    mp_put_u64(&map, "deploying_at", deploying(host) ? host->replica.entry.index : 0);
+    mp_put_u64(&map, "deploying_at", deploy_is_running(host) ? host->replica.entry.index : 0);
     if (host->space.free_bytes != UINT64_MAX)
         mp_put_u64(&map, "disk_free_bytes", host->space.free_bytes);
     mp_put_boolean(&map, "disk_full", host->disk_full);

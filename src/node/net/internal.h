@@ -108,11 +108,11 @@ int stream_descriptor(const struct net_stream *stream); /* returns -1 once the s
 void stream_fail(struct net_stream *stream, const char *why);
 
 /* Moves the next part of the backlog, which must not be empty, to `out`. */
-void backlog_take(struct net_stream *stream, struct buffer *out);
-void backlog_clear(struct net_stream *stream);
+void shared_backlog_take(struct net_stream *stream, struct buffer *out);
+void shared_backlog_clear(struct net_stream *stream);
 /* Returns the stream's share of the backlog's shared memory, which is divided equally among its
  * users. */
-size_t backlog_share(const struct net_stream *stream);
+size_t shared_backlog_share(const struct net_stream *stream);
 
 void usage_count(struct net_stream *stream); /* call it when the stream's buffers have changed */
 void usage_moved(struct net_stream *stream, size_t bytes); /* records bytes sent or received */

@@ -66,7 +66,7 @@ static void drop_first_piece(struct net_stream *stream)
     memory_free(piece);
 }
 
-void backlog_take(struct net_stream *stream, struct buffer *out)
+void shared_backlog_take(struct net_stream *stream, struct buffer *out)
 {
     struct piece *piece = stream->first_piece;
     size_t left = piece->shared->bytes.size - piece->sent,
@@ -79,13 +79,13 @@ void backlog_take(struct net_stream *stream, struct buffer *out)
     drop_first_piece(stream);
 }
 
-void backlog_clear(struct net_stream *stream)
+void shared_backlog_clear(struct net_stream *stream)
 {
     while (stream->first_piece != NULL)
         drop_first_piece(stream);
 }
 
-size_t backlog_share(const struct net_stream *stream)
+size_t shared_backlog_share(const struct net_stream *stream)
 {
     size_t bytes = 0;
     for (const struct piece *piece = stream->first_piece; piece != NULL; piece = piece->next)

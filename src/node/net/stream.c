@@ -99,7 +99,7 @@ void net_stream_close(struct net_stream *stream)
     if (stream == NULL || stream->closing) return;
     stream->closing = true;
     dirty_remove(stream);
-    backlog_clear(stream);
+    shared_backlog_clear(stream);
     usage_count(stream);
     if (stream->net->appending == stream) stream->net->appending = NULL;
     if (stream->finishing) TAILQ_REMOVE(&stream->net->finishing, stream, in_finishing);
@@ -475,7 +475,7 @@ static void write_later(struct net_stream *stream, size_t done)
 static bool send_output(struct net_stream *stream)
 {
     if (stream->first_piece != NULL)
-        backlog_take(stream, stream->tls != NULL ? &stream->plain : &stream->output);
+        shared_backlog_take(stream, stream->tls != NULL ? &stream->plain : &stream->output);
     if (stream->tls != NULL) {
         tls_encrypt(stream->tls, &stream->plain, &stream->output);
         if (stream->plain.size == 0 && stream->usage.tracking != NET_UNTRACKED)

@@ -148,7 +148,7 @@ size_t net_reclaim(struct net *net, uint64_t stalled_ms, size_t bytes_max)
     for (struct net_stream *stream = LIST_FIRST(&net->holders), *next; stream != NULL;
          stream = next) {
         next = LIST_NEXT(stream, usage.link);
-        size_t bytes = needed_bytes(stream) - stream->backlog_shared + backlog_share(stream);
+        size_t bytes = needed_bytes(stream) - stream->backlog_shared + shared_backlog_share(stream);
         if (bytes <= bytes_max && !has_stalled(stream, stalled_ms)) continue;
         LIST_REMOVE(stream, usage.link);
         LIST_INSERT_HEAD(&chosen, stream, usage.link);

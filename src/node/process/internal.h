@@ -195,9 +195,9 @@ void crash_marker_close(struct node *node);
  * tables are opened. */
 enum error_code mapped_files_prepare(const char *folder, struct error *error);
 /* Maps the one-page file of this name in the data folder, and creates it if necessary. On failure,
- * returns null and sets errno. page_unmap accepts null. */
-void *page_map(const struct node *node, const char *name);
-void page_unmap(void *page);
+ * returns null and sets errno. mapped_page_close accepts null. */
+void *mapped_page_open(const struct node *node, const char *name);
+void mapped_page_close(void *page);
 
 /* ---- disk/last_hash.c ---- */
 /* Maps node->last_hash.page, and returns the record of the previous process, or one with index 0.
@@ -207,11 +207,11 @@ void last_hash_store(void *context,
                      const struct host_last_hash *record); /* host_ports.store_hash */
 
 /* ---- disk/divergence_dump.c ---- */
-/* A marker is an empty file in the data folder. marker_create syncs it, and returns false with
- * errno set if that fails. A deletion is not synced. */
-bool marker_exists(const struct node *node, const char *name);
-bool marker_create(const struct node *node, const char *name);
-void marker_delete(const struct node *node, const char *name);
+/* A marker is an empty file in the data folder. divergence_marker_create syncs it, and returns
+ * false with errno set if that fails. A deletion is not synced. */
+bool divergence_marker_exists(const struct node *node, const char *name);
+bool divergence_marker_create(const struct node *node, const char *name);
+void divergence_marker_delete(const struct node *node, const char *name);
 enum host_consistency divergence_marker_read(const struct node *node);
 /* host_ports.store_consistency */
 void divergence_marker_write(void *node, enum host_consistency consistency);

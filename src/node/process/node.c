@@ -323,7 +323,7 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .crash_marker = crash_marker_open(node),
         .last_hash = last_hash_open(node),
         .consistency = divergence_marker_read(node),
-        .purged = purge_finished(options->data),
+        .purged = history_purge_finished(options->data),
         .has_upload = store_sql_exist(options->data, SQL_OF_BACKUP),
         .redact_state = options->secret_file != NULL,
         .apply_slice_us = APPLY_SLICE_US,
@@ -362,7 +362,7 @@ static void close_all(struct node *node)
     if (node->rejoins || __lsan_do_leak_check != NULL) fsm_free(node->fsm);
     divergence_dump_wait(node);
     crash_marker_close(node);
-    page_unmap(node->last_hash.page);
+    mapped_page_close(node->last_hash.page);
     net_run_deferred(node->net); /* the remaining calls only free their memory */
     uv_close((uv_handle_t *)&node->timer, NULL);
     uv_close((uv_handle_t *)&node->stop_timer, NULL);

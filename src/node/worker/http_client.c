@@ -54,7 +54,7 @@ static struct {
     struct multi system_trust, custom_trust;
     LIST_HEAD(, transfer) transfers;
     struct buffer text;
-    struct fetch_callbacks callbacks;
+    struct http_client_callbacks callbacks;
 } client;
 
 /* ---- the end of a transfer ---- */
@@ -71,7 +71,7 @@ static void transfer_free(struct transfer *transfer)
     memory_free(transfer);
 }
 
-void fetch_cancel(uint64_t request_id)
+void http_client_cancel(uint64_t request_id)
 {
     struct transfer *transfer = LIST_FIRST(&client.transfers);
     while (transfer != NULL && transfer->request_id != request_id)
@@ -374,8 +374,8 @@ static bool start_multi(struct multi *multi, uv_loop_t *loop)
     return true;
 }
 
-enum error_code fetch_start(uv_loop_t *loop, struct fetch_callbacks callbacks, uint64_t request_id,
-                            struct slice options, struct error *error)
+enum error_code http_client_start(uv_loop_t *loop, struct http_client_callbacks callbacks,
+                                  uint64_t request_id, struct slice options, struct error *error)
 {
     struct slice ca_file;
     bool has_ca_file = mp_get_string(options, "ca_file", &ca_file);

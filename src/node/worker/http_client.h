@@ -9,7 +9,7 @@
 
 #include <uv.h>
 
-struct fetch_callbacks {
+struct http_client_callbacks {
     /* The reply's body is a map: {body, head, status}, or {code, message?} after a failure. */
     void (*done)(uint64_t request_id, const struct reply *reply);
     /* Called whenever libcurl turns to another connection. Many handshakes can fall into one
@@ -21,8 +21,8 @@ struct fetch_callbacks {
  * is copied: url, method, headers (a list of lines), timeout_ms, bytes_max, and perhaps ca_file,
  * public_only, and body or json. After OK, `done` is called once from the loop, unless the request
  * is cancelled. */
-enum error_code fetch_start(uv_loop_t *loop, struct fetch_callbacks callbacks, uint64_t request_id,
-                            struct slice options, struct error *error);
-void fetch_cancel(uint64_t request_id); /* ignores an unknown id */
+enum error_code http_client_start(uv_loop_t *loop, struct http_client_callbacks callbacks,
+                                  uint64_t request_id, struct slice options, struct error *error);
+void http_client_cancel(uint64_t request_id); /* ignores an unknown id */
 
 #endif

@@ -250,8 +250,8 @@ static enum error_code fetch(void *context, uint64_t request_id, struct slice op
                              struct error *error)
 {
     (void)context;
-    struct fetch_callbacks callbacks = {.done = resume, .progress = note_progress};
-    return fetch_start(&self.loop, callbacks, request_id, options, error);
+    struct http_client_callbacks callbacks = {.done = resume, .progress = note_progress};
+    return http_client_start(&self.loop, callbacks, request_id, options, error);
 }
 
 struct computation {
@@ -300,7 +300,7 @@ static void forget(void *context, uint64_t request_id)
         /* this fails if the work has begun */
         if (at->request_id == request_id) uv_cancel((uv_req_t *)&at->work);
     }
-    if (!end_sleep(request_id)) fetch_cancel(request_id);
+    if (!end_sleep(request_id)) http_client_cancel(request_id);
 }
 
 static void report_tasks(void *context, struct slice state)

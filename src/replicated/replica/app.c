@@ -63,9 +63,9 @@ static enum error_code reply_deployed(struct replica *replica,
 
 static enum error_code reject_during_restore(struct replica *replica)
 {
-    return reject(replica, ERROR_CONFLICT,
-                  "a backup is being restored: wait until it is done, or give it up with "
-                  "`moonclave restore --abort`");
+    return outcome_reject(replica, ERROR_CONFLICT,
+                          "a backup is being restored: wait until it is done, or give it up with "
+                          "`moonclave restore --abort`");
 }
 
 static enum error_code reject_app(struct replica *replica, enum error_code code)
@@ -74,8 +74,8 @@ static enum error_code reject_app(struct replica *replica, enum error_code code)
     replica_log(replica, LOG_LEVEL_INFO,
                 "the app %016" PRIx64 " is rejected at index %" PRIu64 ", nothing has changed: %s",
                 bundle_name(call->bundle), replica->entry.index, call->error.text);
-    return reject(replica, code, "the app is rejected, nothing has changed: %.400s",
-                  call->error.text);
+    return outcome_reject(replica, code, "the app is rejected, nothing has changed: %.400s",
+                          call->error.text);
 }
 
 /* ---- INIT ---- */
@@ -103,7 +103,7 @@ enum error_code apply_init(struct replica *replica)
     if (decode_init(replica, &init) != ERROR_OK) return replica->failure.code;
     if (init.is_requested) {
         if (replica->system.initialised)
-            return reject(replica, ERROR_CONFLICT, "the cluster has an app already");
+            return outcome_reject(replica, ERROR_CONFLICT, "the cluster has an app already");
         if (replica->staged.id != 0) return reject_during_restore(replica);
         if (replica->machine.configure != NULL)
             replica->machine.configure(replica->machine.context, &init.settings);
@@ -220,19 +220,22 @@ enum error_code apply_deploy(struct replica *replica)
 {
     const struct system *system = &replica->system;
     struct deploy_payload deploy;
-    if (!deploy_payload_decode(replica->entry.payload.bytes, &deploy)) return fail_unknown(replica);
+    if (!deploy_payload_decode(replica->entry.payload.bytes, &deploy))
+        return outcome_fail_unknown(replica);
     if (entry_is_skipped(replica)) return reject_skipped(replica);
-    if (!system->initialised) return reject(replica, ERROR_CONFLICT, "the cluster has no app yet");
+    if (!system->initialised)
+        return outcome_reject(replica, ERROR_CONFLICT, "the cluster has no app yet");
     const bool is_same = replica->app_loaded && slice_equal(deploy.bundle, system_bundle(system));
     if (is_same && !deploy.drop_dormant) return reply_deployed(replica, NULL);
     if (!is_same && deploy.drop_dormant)
-        return reject(replica, ERROR_CONFLICT, "drop_dormant needs the app that is running");
+        return outcome_reject(replica, ERROR_CONFLICT,
+                              "drop_dormant needs the app that is running");
     if (!deploy.any && deploy.replaces != system->app_hash)
-        return reject(replica, ERROR_CONFLICT,
-                      "it is meant to follow the app %016" PRIx64
-                      ", and the cluster's is %016" PRIx64
-                      ": look at what that changed, and deploy again",
-                      deploy.replaces, system->app_hash);
+        return outcome_reject(replica, ERROR_CONFLICT,
+                              "it is meant to follow the app %016" PRIx64
+                              ", and the cluster's is %016" PRIx64
+                              ": look at what that changed, and deploy again",
+                              deploy.replaces, system->app_hash);
     if (replica->staged.id != 0) return reject_during_restore(replica);
     return begin_deploy(replica, &deploy);
 }
@@ -286,7 +289,7 @@ enum error_code apply_level(struct replica *replica)
     uint64_t level = 0;
     if (mp_check(payload, &limits, NULL) != ERROR_OK || !mp_get_u64(payload, "level", &level) ||
         !system->initialised || level != system->level + 1)
-        return fail_unknown(replica);
+        return outcome_fail_unknown(replica);
     if (replica_check_level(replica, level, "raises the cluster to", &error) != ERROR_OK)
         return replica_fail(replica, error.code, "entry %" PRIu64 " %.400s", replica->entry.index,
                             error.text);
@@ -313,7 +316,8 @@ enum error_code level_returned(struct replica *replica, enum error_code code)
     raised.level++;
     effect_add(replica, REPLICA_EFFECT_LEVEL_DECIDED);
     if (code != ERROR_OK)
-        return reject(replica, code, LEVEL_APP_FAILS, raised.level, replica->call.error.text);
+        return outcome_reject(replica, code, LEVEL_APP_FAILS, raised.level,
+                              replica->call.error.text);
     system_set_level(&replica->system, raised.level, replica->entry.index);
     adopt_settings(replica, &raised);
     replica_log(replica, LOG_LEVEL_INFO,

@@ -60,7 +60,7 @@ enum error_code apply_rewind(struct replica *replica)
     uint64_t total_ms, forward_ms;
     if (mp_get_u64(payload, "forward_ms", &forward_ms))
         return reply_number(replica, "forward_ms", forward_ms);
-    if (!mp_get_u64(payload, "total_ms", &total_ms)) return fail_unknown(replica);
+    if (!mp_get_u64(payload, "total_ms", &total_ms)) return outcome_fail_unknown(replica);
     if (total_ms <= system->rewind_ms || total_ms > system->clock_ms)
         return reply_number(replica, "back_ms", 0);
     const uint64_t back_ms = total_ms - system->rewind_ms;

@@ -49,11 +49,11 @@ enum error_code apply_settings(struct replica *replica)
     struct error error;
     if (settings_payload_decode(replica->entry.payload.bytes, &change, &error) != ERROR_OK)
         return replica_fail(replica, error.code, "entry %" PRIu64 ": %s", index, error.text);
-    if (!replica->system.initialised) return reject_without_app(replica, ERROR_UNAVAILABLE);
+    if (!replica->system.initialised) return outcome_reject_without_app(replica, ERROR_UNAVAILABLE);
     settings_change_apply(&change, &after);
     if (settings_check_change(&replica->settings, &after, true, &error) != ERROR_OK)
-        return reject(replica, ERROR_CONFLICT,
-                      "another change came first, and together they are unsafe");
+        return outcome_reject(replica, ERROR_CONFLICT,
+                              "another change came first, and together they are unsafe");
     if (change.revoked.size > 0)
         replica_log(replica, LOG_LEVEL_INFO, "tokens of %.*s are revoked, by index %" PRIu64,
                     SLICE_PRINTF(change.revoked), index);
@@ -83,7 +83,7 @@ enum error_code apply_configuration(struct replica *replica)
  * records its index in the system tree, from which each node learns to purge its files. */
 enum error_code apply_purge(struct replica *replica)
 {
-    if (!replica->system.initialised) return reject_without_app(replica, ERROR_UNAVAILABLE);
+    if (!replica->system.initialised) return outcome_reject_without_app(replica, ERROR_UNAVAILABLE);
     if (!sessions_erase(&replica->system.sessions)) return reply_number(replica, "index", 0);
     system_purge(&replica->system, replica->entry.index);
     return reply_number(replica, "index", replica->entry.index);
@@ -95,7 +95,7 @@ enum error_code apply_skip(struct replica *replica)
 {
     raft_index index = 0;
     if (!skip_payload_decode(replica->entry.payload.bytes, &index) || index >= replica->entry.index)
-        return fail_unknown(replica);
+        return outcome_fail_unknown(replica);
     if (!system_has_skipped(&replica->system, index))
         return replica_fail(replica, ERROR_CORRUPT,
                             "the cluster skips entry %" PRIu64 " (entry %" PRIu64

@@ -4,17 +4,18 @@
 /* A retry of the skipped command gets the same reply. */
 enum error_code reject_skipped(struct replica *replica)
 {
-    return reject(replica, ERROR_COMMAND_FAILED, "an operator had it skipped: it was not applied");
+    return outcome_reject(replica, ERROR_COMMAND_FAILED,
+                          "an operator had it skipped: it was not applied");
 }
 
 enum error_code apply_command(struct replica *replica)
 {
     enum error_code code;
-    if (!replica->app_loaded) return reject_without_app(replica, ERROR_SCRIPT);
+    if (!replica->app_loaded) return outcome_reject_without_app(replica, ERROR_SCRIPT);
     /* The restore may have undone the sender's earlier commands. The idempotency key is neither
      * read nor used, so that the sender cannot continue, and a new attempt can. */
     if (system_epoch_has_ended(&replica->system, replica->entry.epoch_index))
-        return reject(replica, ERROR_EPOCH_ENDED, "%s", error_help(ERROR_EPOCH_ENDED));
+        return outcome_reject(replica, ERROR_EPOCH_ENDED, "%s", error_help(ERROR_EPOCH_ENDED));
     if (!sessions_admit(&replica->system.sessions, &replica->settings, &replica->entry, &code,
                         &replica->reply))
         return code;
@@ -41,11 +42,11 @@ enum error_code command_returned(struct replica *replica, enum error_code code)
 /* Without an app there are no replicated settings, and no sessions. */
 enum error_code apply_session(struct replica *replica)
 {
-    if (!replica->app_loaded) return reject_without_app(replica, ERROR_SCRIPT);
+    if (!replica->app_loaded) return outcome_reject_without_app(replica, ERROR_SCRIPT);
     struct system *system = &replica->system;
     enum error_code code = sessions_apply(&system->sessions, &replica->settings, &replica->entry,
                                           system->session_offset, &replica->reply);
-    return code == ERROR_VERSION ? fail_unknown(replica) : code;
+    return code == ERROR_VERSION ? outcome_fail_unknown(replica) : code;
 }
 
 /* ---- new indexes ---- */

@@ -58,7 +58,8 @@ enum error_code import_admit(struct replica *replica)
         header.last_id > header.fence)
         header.fence = header.last_id;
     if (header.fence >= IMPORT_FENCE_LIMIT)
-        return reject(replica, ERROR_COMMAND_FAILED, "an import's fence must be below 2^52");
+        return outcome_reject(replica, ERROR_COMMAND_FAILED,
+                              "an import's fence must be below 2^52");
     if (header.begins)
         system_set_import(&replica->system,
                           header.abandons ? ABANDONED_INDEX : replica->entry.index);

@@ -23,13 +23,13 @@ void replica_log(struct replica *replica, enum log_level level, const char *form
 /* These three write the reply: either {key: number}, or an error that says why the entry had no
  * effect. */
 enum error_code reply_number(struct replica *replica, const char *key, uint64_t number);
-enum error_code reject(struct replica *replica, enum error_code code, const char *format, ...)
-    __attribute__((format(printf, 3, 4)));
-enum error_code reject_without_app(struct replica *replica, enum error_code code);
+enum error_code outcome_reject(struct replica *replica, enum error_code code, const char *format,
+                               ...) __attribute__((format(printf, 3, 4)));
+enum error_code outcome_reject_without_app(struct replica *replica, enum error_code code);
 enum error_code replica_fail(struct replica *replica, enum error_code code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 /* Fails because a newer program wrote the entry. */
-enum error_code fail_unknown(struct replica *replica);
+enum error_code outcome_fail_unknown(struct replica *replica);
 
 static inline void effects_clear(struct replica *replica)
 {

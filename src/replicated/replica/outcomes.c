@@ -37,7 +37,8 @@ enum error_code reply_number(struct replica *replica, const char *key, uint64_t 
     return ERROR_OK;
 }
 
-enum error_code reject(struct replica *replica, enum error_code code, const char *format, ...)
+enum error_code outcome_reject(struct replica *replica, enum error_code code, const char *format,
+                               ...)
 {
     char text[ERROR_TEXT_MAX];
     va_list arguments;
@@ -49,9 +50,9 @@ enum error_code reject(struct replica *replica, enum error_code code, const char
     return code;
 }
 
-enum error_code reject_without_app(struct replica *replica, enum error_code code)
+enum error_code outcome_reject_without_app(struct replica *replica, enum error_code code)
 {
-    return reject(replica, code, "%s", error_help(code));
+    return outcome_reject(replica, code, "%s", error_help(code));
 }
 
 /* ---- failures ---- */
@@ -67,7 +68,7 @@ enum error_code replica_fail(struct replica *replica, enum error_code code, cons
     return error_set(&replica->failure, code, "%s", text);
 }
 
-enum error_code fail_unknown(struct replica *replica)
+enum error_code outcome_fail_unknown(struct replica *replica)
 {
     return replica_fail(
         replica, ERROR_VERSION,

@@ -205,7 +205,7 @@ enum replica_progress replica_apply(struct replica *replica, const struct raft_e
     buffer_clear(&replica->reply);
     replica->entry = *entry;
     if (!replica->timers_firing && !begin_entry(replica))
-        return end_step(replica, fail_unknown(replica));
+        return end_step(replica, outcome_fail_unknown(replica));
     if (!replica_has_due_timer(replica)) return end_step(replica, entry_rows[entry->type](replica));
     fire_timer(replica);
     return REPLICA_CALLING;

@@ -125,15 +125,16 @@ static enum error_code give_up(struct replica *replica, const struct error *why)
                 "the restore that began at index %" PRIu64 " is given up: %s", replica->staged.id,
                 why->text);
     restore_drop(replica);
-    return reject(replica, code, "the backup cannot be restored, nothing has changed: %.400s",
-                  why->text);
+    return outcome_reject(replica, code,
+                          "the backup cannot be restored, nothing has changed: %.400s", why->text);
 }
 
 static enum error_code unknown_restore(struct replica *replica)
 {
-    return reject(replica, ERROR_NOT_FOUND,
-                  "no such restore is under way: it was given up, or no data has arrived for too "
-                  "long. Nothing has changed: begin again");
+    return outcome_reject(
+        replica, ERROR_NOT_FOUND,
+        "no such restore is under way: it was given up, or no data has arrived for too "
+        "long. Nothing has changed: begin again");
 }
 
 /* ---- receiving data ---- */
@@ -235,9 +236,9 @@ static enum error_code apply_commit(struct replica *replica, const struct restor
         return reply_number(replica, "index", system->restored_index);
     if (staged->id == 0 || staged->id != payload->id) return unknown_restore(replica);
     if (staged->offset != staged->meta.size)
-        return reject(replica, ERROR_CONFLICT,
-                      "only %" PRIu64 " of its %" PRIu64 " bytes are there", staged->offset,
-                      staged->meta.size);
+        return outcome_reject(replica, ERROR_CONFLICT,
+                              "only %" PRIu64 " of its %" PRIu64 " bytes are there", staged->offset,
+                              staged->meta.size);
     if (staged->intake.tree != NULL) {
         error_set(&error, ERROR_CORRUPT, "it ends in the middle");
         return give_up(replica, &error);
@@ -312,7 +313,7 @@ static enum error_code apply_begin(struct replica *replica, const struct restore
     if (replica->staged.id != 0 && staged->nonce == payload->id)
         return reply_number(replica, "id", replica->staged.id);
     if (replica->staged.id != 0)
-        return reject(
+        return outcome_reject(
             replica, ERROR_CONFLICT,
             "another restore is under way, begun at index %" PRIu64 ", with %" PRIu64 " of %" PRIu64
             " bytes: wait until it is done, or give it up with `moonclave restore --abort`",
@@ -323,7 +324,8 @@ static enum error_code apply_begin(struct replica *replica, const struct restore
     /* The leader that proposed the entry knew this format, so this node must not reject it. */
     if (code == ERROR_VERSION) return replica_fail(replica, code, "%s", error.text);
     if (code != ERROR_OK)
-        return reject(replica, ERROR_BAD_REQUEST, "the backup's head is damaged: %s", error.text);
+        return outcome_reject(replica, ERROR_BAD_REQUEST, "the backup's head is damaged: %s",
+                              error.text);
     *staged = (struct staged_restore){
         .id = replica->entry.index,
         .nonce = payload->id,
@@ -354,9 +356,9 @@ static enum error_code apply_chunk(struct replica *replica, const struct restore
         return unknown_restore(replica);
     staged->active_ms = replica->system.clock_ms;
     if (payload->number > staged->offset)
-        return reject(replica, ERROR_CONFLICT,
-                      "bytes from %" PRIu64 " on are next, not those from %" PRIu64, staged->offset,
-                      payload->number);
+        return outcome_reject(replica, ERROR_CONFLICT,
+                              "bytes from %" PRIu64 " on are next, not those from %" PRIu64,
+                              staged->offset, payload->number);
     uint64_t had = staged->offset - payload->number;
     bytes =
         had < bytes.size ? slice_of(bytes.data + had, bytes.size - (size_t)had) : slice_of(NULL, 0);
@@ -388,7 +390,7 @@ enum error_code apply_restore(struct replica *replica)
 {
     struct restore_payload payload;
     if (!restore_payload_decode(replica->entry.payload.bytes, &payload))
-        return fail_unknown(replica);
+        return outcome_fail_unknown(replica);
     switch (payload.step) {
     case RESTORE_BEGIN: return apply_begin(replica, &payload);
     case RESTORE_CHUNK: return apply_chunk(replica, &payload);

@@ -182,7 +182,7 @@ void terms_move_origin(struct state_table *table, int by)
     table->sums[0] = multiply(table->sums[0], by > 0 ? bases[at].inverse : bases[at].powers[0][1]);
 }
 
-void rehash(struct state *state, struct state_table *table)
+void table_rehash(struct state *state, struct state_table *table)
 {
     if (table->status != TABLE_ATTACHED) return;
     uint64_t change = add(digest_of_sums(table), PRIME - table->digest);

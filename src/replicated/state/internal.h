@@ -497,7 +497,7 @@ void terms_move_origin(struct state_table *table, int by);
 uint64_t digest_of_sums(const struct state_table *table);
 /* Carries a change of a table's sums or kind up to the state's hash. Does nothing unless the table
  * is attached. */
-void rehash(struct state *state, struct state_table *table);
+void table_rehash(struct state *state, struct state_table *table);
 uint64_t path_below(uint64_t path, struct state_key key);
 /* Attaching adds a root and its content to the state's hash. Detaching subtracts them. */
 void root_attach(struct state *state, struct state_table *root, uint64_t path);

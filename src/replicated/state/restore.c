@@ -76,7 +76,7 @@ static void close_tables(struct state_restore *restore)
 {
     while (restore->depth > 0 && restore->stack[restore->depth - 1].left == 0) {
         struct state_table *table = restore->stack[--restore->depth].table;
-        rehash(restore->state, table);
+        table_rehash(restore->state, table);
         table->size = size_around(table, table->size);
         if (restore->depth > 0) restore->stack[restore->depth - 1].table->size += table->size;
         pack_queue_add(table); /* a record that was split between two pieces */

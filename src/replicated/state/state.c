@@ -166,7 +166,7 @@ static struct state_item *remove_attached(struct state *state, struct state_tabl
     const struct size size = size_of(table);
     struct state_item *item = table_remove(table, key, gone);
     measure(state, table, size, 0 - value_out(state, table, item ? item_key(item) : key, gone));
-    rehash(state, table);
+    table_rehash(state, table);
     return item;
 }
 
@@ -211,14 +211,14 @@ static void put_attached(struct state *state, struct state_table *table, struct 
     const uint64_t new_size = value_in(state, table, *item ? item_key(*item) : key, &slot);
     state->grown += new_size + measure(state, table, size, new_size - gone_size);
     if (slot.type == STATE_TABLE) slot.table->item = *item;
-    rehash(state, table);
+    table_rehash(state, table);
 }
 
 static void set_kind(struct state *state, struct state_table *table, enum table_kind kind)
 {
     table->undecided = kind == KIND_UNDECIDED;
     table->object = kind != KIND_ARRAY;
-    rehash(state, table);
+    table_rehash(state, table);
 }
 
 static void change_kind(struct state *state, struct state_table *table, enum table_kind kind)
@@ -325,7 +325,7 @@ static bool overwrite(struct state *state, struct state_table *proxy, struct sta
     proxy->digest = digest_of_sums(proxy); /* rehash needs only the difference */
     term_subtract(proxy, field.key, &gone);
     term_add(proxy, field.key, &come);
-    rehash(state, proxy);
+    table_rehash(state, proxy);
     return true;
 }
 
@@ -476,7 +476,7 @@ static uint64_t reorder(struct state *state, struct state_table *table, const ui
     for (uint32_t i = range.first; i < range.first + range.count; i++) {
         if (!from || from[i] != i) moved += element_in(table, i + 1);
     }
-    rehash(state, table);
+    table_rehash(state, table);
     return moved;
 }
 
@@ -505,7 +505,7 @@ static uint64_t rotate(struct state *state, struct state_table *table,
         terms_move_origin(table, by);
         moved += element_in(table, by > 0 ? table->length : 1);
     }
-    rehash(state, table);
+    table_rehash(state, table);
     return moved;
 }
 
@@ -599,7 +599,7 @@ static void undo_remove(struct state *state, const struct undo_record *record)
     table_restore_item(table, item, record->old);
     struct state_slot slot = item_slot(item);
     measure(state, table, size, value_in(state, table, record->key, &slot));
-    rehash(state, table);
+    table_rehash(state, table);
 }
 
 /* Clears last_undo in the tables of an undo record, at the end of the transaction. */

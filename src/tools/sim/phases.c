@@ -52,7 +52,7 @@ void phases_begin_majority(struct sim *sim, uint32_t healthy_bits)
     for (unsigned n = 0; n < nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
         /* 0: down; 1: cut off; 2: cannot send; 3: cannot receive; 4: left as it is */
-        uint64_t isolation = draw(sim, STREAM_FAULTS, 5);
+        uint64_t isolation = world_draw(sim, STREAM_FAULTS, 5);
         if (!healthy[n] && isolation == 0) {
             node->held = true;
             node_crash(node);
@@ -106,9 +106,9 @@ static bool still_progresses(struct sim *sim)
 void phases_await_progress(struct sim *sim, bool late)
 {
     if (late)
-        violate(sim, NULL, "progress",
-                "a healed majority has committed nothing new in %" PRIu64 " us",
-                sim->world.now_us - sim->clients.phase_us);
+        violation_report(sim, NULL, "progress",
+                         "a healed majority has committed nothing new in %" PRIu64 " us",
+                         sim->world.now_us - sim->clients.phase_us);
     phases_poll_again(sim);
 }
 
@@ -117,9 +117,10 @@ void phases_await_agreement(struct sim *sim, bool late)
     if (late && still_progresses(sim))
         sim->phase_deadline_us += patience_us(sim) / 2;
     else if (late)
-        violate(sim, NULL, "convergence",
-                "all has been healed for %" PRIu64 " us, and the nodes do not agree yet: %s",
-                sim->world.now_us - sim->clients.phase_us, sim->waits_for);
+        violation_report(sim, NULL, "convergence",
+                         "all has been healed for %" PRIu64
+                         " us, and the nodes do not agree yet: %s",
+                         sim->world.now_us - sim->clients.phase_us, sim->waits_for);
     phases_poll_again(sim);
 }
 
@@ -132,8 +133,9 @@ static uint32_t draw_healthy(struct sim *sim)
     FOR_EACH_NODE (node, sim) {
         if (!node->disk.configuration) return healthy;
     }
-    for (uint64_t left_out = draw(sim, STREAM_FAULTS, (nodes + 1) / 2); left_out > 0; left_out--)
-        healthy &= ~(1u << draw(sim, STREAM_FAULTS, nodes));
+    for (uint64_t left_out = world_draw(sim, STREAM_FAULTS, (nodes + 1) / 2); left_out > 0;
+         left_out--)
+        healthy &= ~(1u << world_draw(sim, STREAM_FAULTS, nodes));
     return healthy;
 }
 

@@ -30,7 +30,7 @@ struct sim *sim_new(const struct sim_options *options)
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         node_init(sim, n);
         if (n < sim->plan.founders)
-            node_start_after(&sim->nodes[n], draw(sim, STREAM_NODES, sim->plan.election_us));
+            node_start_after(&sim->nodes[n], world_draw(sim, STREAM_NODES, sim->plan.election_us));
     }
     sim->network.stranded = SIM_NOBODY;
     sim->extension->begin(sim);
@@ -137,8 +137,8 @@ void sim_finish(struct sim *sim, struct sim_result *result)
     buffer_deinit(&sim->config);
     /* Another cluster may exist beside this one, and hold payloads. */
     if (!sim->options.manual && blob_count() != sim->blobs_before)
-        violate(sim, NULL, "payload_left", "%zu payloads are left at shutdown",
-                blob_count() - sim->blobs_before);
+        violation_report(sim, NULL, "payload_left", "%zu payloads are left at shutdown",
+                         blob_count() - sim->blobs_before);
     if (result) *result = sim->result;
     memory_free(sim);
 }

@@ -60,7 +60,7 @@ void copies_begin(struct sim *sim)
 {
     uint64_t max_us = sim->plan.safety_us;
     if (sim->extra->options.copies)
-        schedule(sim, draw_between(sim, STREAM_COPIES, max_us / 10, max_us / 2));
+        schedule(sim, world_draw_between(sim, STREAM_COPIES, max_us / 10, max_us / 2));
 }
 
 static void copy_free(struct sim_copy *copy)
@@ -83,10 +83,10 @@ void copies_end(struct sim *sim)
 static uint32_t draw_majority(struct sim *sim)
 {
     unsigned nodes = sim->plan.nodes, min = nodes / 2 + 1;
-    unsigned left = (unsigned)draw_between(sim, STREAM_COPIES, min, nodes - 1);
+    unsigned left = (unsigned)world_draw_between(sim, STREAM_COPIES, min, nodes - 1);
     uint32_t chosen = 0;
     while (left > 0) {
-        uint32_t bit = 1u << draw(sim, STREAM_COPIES, nodes);
+        uint32_t bit = 1u << world_draw(sim, STREAM_COPIES, nodes);
         left -= !(chosen & bit);
         chosen |= bit;
     }
@@ -134,7 +134,7 @@ static void take(struct sim *sim)
     }
     if (ready) {
         copies->taken = true;
-        pause_us = draw_between(sim, STREAM_COPIES, pause_us, sim->plan.safety_us / 2);
+        pause_us = world_draw_between(sim, STREAM_COPIES, pause_us, sim->plan.safety_us / 2);
         TRACE(sim, NULL, "--- data folders are copied: %x", (unsigned)chosen);
     }
     schedule(sim, pause_us);
@@ -170,7 +170,7 @@ static void put_back(struct sim *sim)
     sim->network.stranded = SIM_NOBODY;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         struct sim_node *node = &sim->nodes[n];
-        bool restarts = copies->copies[n] || chance(sim, STREAM_COPIES, 700);
+        bool restarts = copies->copies[n] || world_chance(sim, STREAM_COPIES, 700);
         for (unsigned other = 0; other < sim->plan.nodes; other++)
             network_heal(sim, n, other);
         if (restarts) node_crash(node);
@@ -216,17 +216,17 @@ static void judge(struct sim *sim)
         lost = lost || lacks;
         if (node->extra->rejected) continue;
         sim->checks_off = false; /* this violation counts */
-        violate(sim, node, "loss_named",
-                "holds committed entries up to %" PRIu64
-                " that the leader %s lacks, and follows it",
-                node->disk.committed, leader->id.text);
+        violation_report(sim, node, "loss_named",
+                         "holds committed entries up to %" PRIu64
+                         " that the leader %s lacks, and follows it",
+                         node->disk.committed, leader->id.text);
     }
     if (lost) COUNT(sim, copies_lost);
     if (!leader) COUNT(sim, copies_leaderless);
     if (lost && host_lost(leader->host, &by) == 0) {
         sim->checks_off = false;
-        violate(sim, leader, "loss_named",
-                "leads without committed entries that others hold, and does not say so");
+        violation_report(sim, leader, "loss_named",
+                         "leads without committed entries that others hold, and does not say so");
     }
     sim->over = true;
 }

@@ -27,8 +27,8 @@ void crash_loop_begin(struct sim *sim)
 {
     if (!sim->extra->options.crash_loop) return;
     if (sim->extra->drawn.deploys_us > 0)
-        sim->extra->crash_loop.of_deploys = chance(sim, STREAM_DEPLOYS, 500);
-    schedule_check(sim, draw(sim, STREAM_CRASH_LOOP, sim->plan.safety_us / 2 + 1));
+        sim->extra->crash_loop.of_deploys = world_chance(sim, STREAM_DEPLOYS, 500);
+    schedule_check(sim, world_draw(sim, STREAM_CRASH_LOOP, sim->plan.safety_us / 2 + 1));
 }
 
 /* A skip of an applied entry is rejected, unless it is the one that was skipped. */
@@ -72,10 +72,10 @@ void crash_loop_on_event(struct sim *sim)
             restart_halted(node);
             continue;
         }
-        if (halted > 0 && host_is_leader(node->host) && chance(sim, STREAM_CRASH_LOOP, 500))
+        if (halted > 0 && host_is_leader(node->host) && world_chance(sim, STREAM_CRASH_LOOP, 500))
             ask(sim, node, halted, false);
-        if (node_up(node) && sim->phase == PHASE_SAFETY && chance(sim, STREAM_CRASH_LOOP, 20))
-            ask(sim, node, 1 + draw(sim, STREAM_CRASH_LOOP, sim->history.applied + 1), true);
+        if (node_up(node) && sim->phase == PHASE_SAFETY && world_chance(sim, STREAM_CRASH_LOOP, 20))
+            ask(sim, node, 1 + world_draw(sim, STREAM_CRASH_LOOP, sim->history.applied + 1), true);
     }
     schedule_check(sim, sim->plan.election_us);
 }
@@ -86,9 +86,11 @@ void crash_loop_reply(struct sim_node *node, uint64_t request_id, const struct r
     trace_event(sim, TRACE_REPLY, node->number, request_id, (uint64_t)reply->code);
     if (reply->code != ERROR_OK) return;
     if (request_id == sim->extra->crash_loop.bogus)
-        violate(sim, node, "skip_rejected", "an entry that is applied is reported to be skipped");
+        violation_report(sim, node, "skip_rejected",
+                         "an entry that is applied is reported to be skipped");
     if (sim->extra->crash_loop.number == 0)
-        violate(sim, node, "skip_rejected", "a skip is done, and no entry has crashed a node");
+        violation_report(sim, node, "skip_rejected",
+                         "a skip is done, and no entry has crashed a node");
     COUNT(sim, crash_loop_skips);
 }
 
@@ -127,7 +129,7 @@ void crash_loop_process_ended(struct sim_node *node)
     struct sim_crash_marker *marker = marker_of(node);
     if (!sim->extra->options.crash_loop) return;
     if (node->stopped && marker->count > 1) marker->count = 1;
-    if (chance(sim, STREAM_CRASH_LOOP, 100)) *marker = (struct sim_crash_marker){0};
+    if (world_chance(sim, STREAM_CRASH_LOOP, 100)) *marker = (struct sim_crash_marker){0};
 }
 
 static bool die(struct sim_node *node, raft_index index)
@@ -135,8 +137,8 @@ static bool die(struct sim_node *node, raft_index index)
     struct sim *sim = node->sim;
     const struct sim_crash_marker *marker = marker_of(node);
     if (marker->count >= CRASHES_MAX && marker->suspect == index)
-        violate(sim, node, "crash_loop_halts", "tries index %" PRIu64 " after %u crashes in a row",
-                index, marker->count);
+        violation_report(sim, node, "crash_loop_halts",
+                         "tries index %" PRIu64 " after %u crashes in a row", index, marker->count);
     COUNT(sim, crash_loop_crashes);
     node->expects_fatal = true;
     return true;
@@ -167,9 +169,9 @@ bool crash_loop_kills(struct sim_node *node, const struct machine_entry *entry, 
         strike(node, index, number);
     if (crash_loop->number == 0 || crash_loop->number != number) return false;
     if (crash_loop->index != index)
-        violate(sim, node, "crash_loop_once",
-                "the crashing command stands at %" PRIu64 " and at %" PRIu64, crash_loop->index,
-                index);
+        violation_report(sim, node, "crash_loop_once",
+                         "the crashing command stands at %" PRIu64 " and at %" PRIu64,
+                         crash_loop->index, index);
     return die(node, index);
 }
 
@@ -202,7 +204,7 @@ bool crash_loop_judge_skipped(struct sim_node *node, uint64_t number, enum error
     if (crash_loop->number == 0 || crash_loop->number != number || code != ERROR_COMMAND_FAILED)
         return false;
     if (host_applied(node->host).index + 1 < crash_loop->index)
-        violate(node->sim, node, "crash_loop_reply_true",
-                "the crashing command is reported to be skipped before it was");
+        violation_report(node->sim, node, "crash_loop_reply_true",
+                         "the crashing command is reported to be skipped before it was");
     return true;
 }

@@ -28,7 +28,7 @@ void divergence_draw(struct sim *sim)
     bool drawn = (options->seed + 1) % COMPARING == 0 && !options->workload &&
                  !sim->extra->options.copies && !options->manual;
     sim->plan.settings.compare_states = drawn || sim->extra->options.divergence;
-    sim->extra->divergence.strikes = (unsigned)draw(sim, STREAM_DIVERGENCE, STRIKES_MAX + 1);
+    sim->extra->divergence.strikes = (unsigned)world_draw(sim, STREAM_DIVERGENCE, STRIKES_MAX + 1);
 }
 
 void divergence_begin(struct sim *sim)
@@ -111,8 +111,8 @@ static void divergence_see_event(void *context, enum event_type type, struct sli
         ordered = ordered && !machine_is_wrong(&sim->nodes[n]);
     if (consistency == HOST_DIVERGED ? !machine_is_wrong(node) && !ordered
                                      : sim->extra->counts.divergences == 0)
-        violate(sim, node, "divergence_true", "is %s, and its state is right",
-                host_consistency_name(consistency));
+        violation_report(sim, node, "divergence_true", "is %s, and its state is right",
+                         host_consistency_name(consistency));
 }
 
 bool divergence_settled(struct sim_node *node)
@@ -122,8 +122,8 @@ bool divergence_settled(struct sim_node *node)
     if (!unseen) return !is_known(node);
     if (node->extra->machine.unseen_us == 0) node->extra->machine.unseen_us = sim->world.now_us;
     if (sim->world.now_us - node->extra->machine.unseen_us > FOUND_TIMEOUTS * sim->plan.slowest_us)
-        violate(sim, node, "divergence_found",
-                "has applied everything, and still serves from a wrong state");
+        violation_report(sim, node, "divergence_found",
+                         "has applied everything, and still serves from a wrong state");
     return false;
 }
 
@@ -136,12 +136,12 @@ static bool may_diverge(const struct sim_node *node)
 
 static void strike(struct sim *sim)
 {
-    bool leader = chance(sim, STREAM_DIVERGENCE, 300);
+    bool leader = world_chance(sim, STREAM_DIVERGENCE, 300);
     struct sim_node *node =
         leader ? node_leading(sim) : node_draw(sim, STREAM_DIVERGENCE, may_diverge);
     if (!node || !may_diverge(node)) return;
     sim->extra->divergence.strikes--;
-    node->extra->machine.damaged = chance(sim, STREAM_DIVERGENCE, 300);
+    node->extra->machine.damaged = world_chance(sim, STREAM_DIVERGENCE, 300);
     node->extra->machine.skew = node->extra->machine.damaged ? 0 : SKEW;
     node->extra->machine.audits = host_divergence(node->host)->audits;
     COUNT(sim, divergences);
@@ -154,7 +154,7 @@ static void strike(struct sim *sim)
 static const struct sim_node *right_voter(struct sim_node *node)
 {
     struct sim *sim = node->sim;
-    unsigned first = (unsigned)draw(sim, STREAM_DIVERGENCE, sim->plan.nodes);
+    unsigned first = (unsigned)world_draw(sim, STREAM_DIVERGENCE, sim->plan.nodes);
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         const struct sim_node *other = &sim->nodes[(first + n) % sim->plan.nodes];
         const struct raft_server *server =
@@ -173,8 +173,8 @@ void divergence_see_node(struct sim_node *node)
     struct sim *sim = node->sim;
     if (node->extra->machine.damaged && !is_known(node) &&
         host_divergence(node->host)->audits > node->extra->machine.audits + 1)
-        violate(sim, node, "divergence_found",
-                "has audited a damaged state, and still serves from it");
+        violation_report(sim, node, "divergence_found",
+                         "has audited a damaged state, and still serves from it");
     if (sim->extra->counts.divergences == 0 || node != afflicted(sim) || right_voter(node)) return;
     sim->result.cut = sim->over = true;
 }
@@ -205,7 +205,7 @@ void divergence_on_event(struct sim *sim)
      * which has the same hashes. */
     bool past = sim->world.now_us >
                 sim->extra->divergence.open_us + sim->plan.late_max_us + 2 * sim->plan.slowest_us;
-    bool acts = chance(sim, STREAM_DIVERGENCE, 200);
+    bool acts = world_chance(sim, STREAM_DIVERGENCE, 200);
     if (acts && disputed)
         choose(leader);
     else if (acts && past && sim->phase == PHASE_SAFETY && sim->extra->divergence.strikes > 0)
@@ -265,8 +265,8 @@ static void filter_send(void *context, const struct raft_message *message)
     if (!wrong)
         node->sim->extra->ports.send(node, message);
     else if (node_port(node) && message->install_snapshot.chunk.bytes.size > 0 && is_known(node))
-        violate(node->sim, node, "divergence_contained",
-                "sends a snapshot of a state that it knows to differ");
+        violation_report(node->sim, node, "divergence_contained",
+                         "sends a snapshot of a state that it knows to differ");
 }
 
 void divergence_boot(struct host_ports *ports, struct machine *machine)

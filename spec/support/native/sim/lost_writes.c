@@ -44,16 +44,16 @@ static uint64_t divert(void *context, const char *name, uint64_t at, size_t size
     struct sim *sim = node->sim;
     const bool is_wal = strcmp(name, OWN_FILE "-wal") == 0;
     if (size != PAGE_BYTES || (!is_wal && strcmp(name, OWN_FILE) != 0) ||
-        !chance(sim, STREAM_SQL, is_wal ? 2 : 20) || !is_in_minority(node))
+        !world_chance(sim, STREAM_SQL, is_wal ? 2 : 20) || !is_in_minority(node))
         return at;
     node->disk.extra->sql_harmed = node->disk.extra->sql_stale = true;
     const uint64_t stride = is_wal ? FRAME_BYTES : PAGE_BYTES;
-    if (at < stride || chance(sim, STREAM_SQL, 700)) {
+    if (at < stride || world_chance(sim, STREAM_SQL, 700)) {
         TRACE(sim, node, "the write at byte %" PRIu64 " of %s is lost", at, name);
         COUNT(sim, sql_writes_lost);
         return VFS_LOSSY_NOWHERE;
     }
-    const uint64_t place = at % stride + stride * draw(sim, STREAM_SQL, at / stride);
+    const uint64_t place = at % stride + stride * world_draw(sim, STREAM_SQL, at / stride);
     TRACE(sim, node, "the write at byte %" PRIu64 " of %s lands at %" PRIu64, at, name, place);
     COUNT(sim, sql_writes_misplaced);
     return place;
@@ -67,7 +67,7 @@ void lost_writes_before_job(struct sim_node *node, const struct sql_job *job)
     sqlite3 *db = store_sql_connection(node->disk.tables.store);
     const bool is_faulty = sim->phase == PHASE_SAFETY && !replaces_file(job);
     vfs_lossy_divert(node->disk.tables.vfs, is_faulty ? divert : NULL, node);
-    if (db != NULL && node->disk.extra->sql_stale && chance(sim, STREAM_SQL, 300))
+    if (db != NULL && node->disk.extra->sql_stale && world_chance(sim, STREAM_SQL, 300))
         sqlite3_db_release_memory(db);
 }
 
@@ -91,8 +91,8 @@ static void check_rows(struct sim_node *node, const char *what, struct slice fil
     if (sqlite3_exec(db, "PRAGMA integrity_check(1)", is_not_ok, NULL, NULL) != SQLITE_OK ||
         store_sql_digest(db, &digest) != SQLITE_OK || digest.position.index != index ||
         digest.hash != rows_hash_after(node->sim, index))
-        violate(node->sim, node, "rows_spread", "%s at index %" PRIu64 " has a stale page", what,
-                index);
+        violation_report(node->sim, node, "rows_spread", "%s at index %" PRIu64 " has a stale page",
+                         what, index);
     sqlite3_close(db);
     vfs_lossy_free(vfs);
 }
@@ -125,8 +125,8 @@ static void back_up(struct sim_node *node, const struct sql_job *freeze)
     } else if (node->disk.extra->sql_stale) {
         COUNT(node->sim, sql_backups_rejected);
     } else {
-        violate(node->sim, node, "rows_sound", "a backup fails without a cause: %s",
-                report.error.text);
+        violation_report(node->sim, node, "rows_sound", "a backup fails without a cause: %s",
+                         report.error.text);
     }
     buffer_deinit(&file);
     buffer_deinit(&report.bytes);
@@ -150,6 +150,6 @@ void lost_writes_after_job(struct sim_node *node, const struct sql_job *job,
     if (job->kind != SQL_WRITE) return;
     if (job->copy != 0 && report->size > 0) back_up(node, job);
     if (sim->phase == PHASE_SAFETY &&
-        chance(sim, STREAM_SQL, node->disk.extra->sql_stale ? 300 : 10))
+        world_chance(sim, STREAM_SQL, node->disk.extra->sql_stale ? 300 : 10))
         node->host->sql->to_freeze = job->position.index;
 }

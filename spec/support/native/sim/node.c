@@ -154,7 +154,7 @@ static void choose_peers(struct sim_node *node, struct host_options *options, co
 {
     struct sim *sim = node->sim;
     bool listed =
-        !node->extra->spare && (!node->disk.configuration || chance(sim, STREAM_NODES, 500));
+        !node->extra->spare && (!node->disk.configuration || world_chance(sim, STREAM_NODES, 500));
     unsigned join_count = node->extra->spare ? operators_join_addresses(node, join) : 0;
     if (sim->extra->moved && node->disk.configuration) {
         options->peer_count = sim->plan.nodes;

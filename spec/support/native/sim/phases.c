@@ -28,14 +28,14 @@ static uint32_t draw_healthy(struct sim *sim)
         if (!sim->nodes[n].wiped && !sim->nodes[n].idle) shuffled[count++] = n;
     }
     for (unsigned i = count - 1; i > 0; i--) {
-        unsigned j = (unsigned)draw(sim, STREAM_FAULTS, i + 1), held = shuffled[i];
+        unsigned j = (unsigned)world_draw(sim, STREAM_FAULTS, i + 1), held = shuffled[i];
         shuffled[i] = shuffled[j];
         shuffled[j] = held;
     }
     electorates_draw_up(sim, NULL, &electorates);
     while (min < count && !electorates_have(&electorates, healthy))
         healthy |= 1u << shuffled[min++];
-    unsigned size = (unsigned)draw_between(sim, STREAM_FAULTS, min, count);
+    unsigned size = (unsigned)world_draw_between(sim, STREAM_FAULTS, min, count);
     bool founded = false;
     for (unsigned i = 0; i < size; i++)
         founded |= sim->nodes[shuffled[i]].disk.configuration != NULL;
@@ -109,9 +109,9 @@ static void check_stable(struct sim *sim)
         begin_convergence(sim);
         return;
     }
-    violate(sim, leader, "leader_stays",
-            "among healthy nodes, %s no longer leads as in term %" PRIu64,
-            sim->nodes[sim->extra->stable_leader].id.text, sim->extra->stable_term);
+    violation_report(sim, leader, "leader_stays",
+                     "among healthy nodes, %s no longer leads as in term %" PRIu64,
+                     sim->nodes[sim->extra->stable_leader].id.text, sim->extra->stable_term);
 }
 
 /* Do these nodes lack a majority without those whose disks have dropped entries? Then only all
@@ -192,7 +192,7 @@ static void poll_majority(struct sim *sim, bool late)
 static void mislead_one(struct sim *sim, const struct sim_node *leader)
 {
     struct sim_electorates electorates;
-    unsigned misled = (unsigned)draw(sim, STREAM_FAULTS, sim->plan.nodes);
+    unsigned misled = (unsigned)world_draw(sim, STREAM_FAULTS, sim->plan.nodes);
     uint32_t rest = 0;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         if (n != misled && node_up(&sim->nodes[n]) && !sim->nodes[n].wiped) rest |= 1u << n;

@@ -26,9 +26,9 @@ static void limit_faults(struct sim *sim)
 
 static void draw_settings(struct sim *sim)
 {
-    bool changing = chance(sim, STREAM_SETTINGS, CHANGING);
+    bool changing = world_chance(sim, STREAM_SETTINGS, CHANGING);
     uint64_t pause_us = sim->plan.election_us * DRAW_ONE(sim, STREAM_SETTINGS, 2, 10, 40);
-    bool mixed = chance(sim, STREAM_BOOT_SETTINGS, MIXED) && !sim->options.manual;
+    bool mixed = world_chance(sim, STREAM_BOOT_SETTINGS, MIXED) && !sim->options.manual;
     if (mixed) sim->plan.slowest_us = 2 * sim->plan.election_us;
     if (is_disabled(sim, SIM_DISTURBANCE_settings)) return;
     sim->extra->drawn.mixed = mixed;
@@ -37,7 +37,7 @@ static void draw_settings(struct sim *sim)
 
 static void draw_deploys(struct sim *sim)
 {
-    bool some = chance(sim, STREAM_DEPLOYS, DEPLOYING);
+    bool some = world_chance(sim, STREAM_DEPLOYS, DEPLOYING);
     uint64_t pause_us = sim->plan.election_us * DRAW_ONE(sim, STREAM_DEPLOYS, 2, 10, 40);
     if (sim->extra->options.deploys != SIM_DEPLOYS_DRAWN)
         some = sim->extra->options.deploys == SIM_DEPLOYS_ALWAYS;
@@ -48,7 +48,7 @@ static void draw_deploys(struct sim *sim)
 /* An app's own workload has long calls only on request, because its timing matters to the app. */
 static void draw_long_calls(struct sim *sim)
 {
-    bool some = chance(sim, STREAM_LONG_CALLS, LONG_CALLS) && !sim->options.workload;
+    bool some = world_chance(sim, STREAM_LONG_CALLS, LONG_CALLS) && !sim->options.workload;
     if (!some && !sim->extra->options.long_calls) return;
     unsigned permille = (unsigned)DRAW_ONE(sim, STREAM_LONG_CALLS, 5, 20, 100);
     if (!is_disabled(sim, SIM_DISTURBANCE_long_calls)) sim->extra->drawn.long_calls = permille;
@@ -59,11 +59,11 @@ static void draw_slow_nodes(struct sim *sim)
 {
     sim->extra->drawn.slow_nodes = sim->extra->options.slow_nodes;
     sim->extra->drawn.slow_apply_us = sim->extra->options.slow_apply_us;
-    if (!chance(sim, STREAM_SLOW_APPLY, SLOW_NODES) || sim->options.workload ||
+    if (!world_chance(sim, STREAM_SLOW_APPLY, SLOW_NODES) || sim->options.workload ||
         sim->extra->drawn.slow_nodes != 0 || sim->extra->drawn.long_calls > 0 ||
         is_disabled(sim, SIM_DISTURBANCE_long_calls))
         return;
-    uint64_t one = UINT64_C(1) << draw(sim, STREAM_SLOW_APPLY, sim->plan.founders);
+    uint64_t one = UINT64_C(1) << world_draw(sim, STREAM_SLOW_APPLY, sim->plan.founders);
     sim->extra->drawn.slow_nodes = DRAW_ONE(sim, STREAM_SLOW_APPLY, one, ~one, UINT64_MAX);
     sim->extra->drawn.slow_apply_us =
         sim->plan.election_us / DRAW_ONE(sim, STREAM_SLOW_APPLY, 3, 10, 50);
@@ -75,7 +75,7 @@ static void draw_capacity(struct sim *sim)
 {
     bool may = !sim->options.workload && !sim->extra->options.copies;
     bool some =
-        sim->extra->options.small_disks || (may && chance(sim, STREAM_CAPACITY, SMALL_DISKS));
+        sim->extra->options.small_disks || (may && world_chance(sim, STREAM_CAPACITY, SMALL_DISKS));
     if (some && sim->extra->options.disk == SIM_DISK_MODEL &&
         !is_disabled(sim, SIM_DISTURBANCE_limits)) {
         sim->extra->drawn.small_disks = true;

@@ -32,7 +32,7 @@ static void over(struct sim *sim);
 void restores_begin(struct sim *sim)
 {
     if (!sim->extra->options.restores) return;
-    push(sim, draw(sim, STREAM_RESTORES, sim->plan.safety_us / 4 + 1), EXTENSION_RESTORE);
+    push(sim, world_draw(sim, STREAM_RESTORES, sim->plan.safety_us / 4 + 1), EXTENSION_RESTORE);
 }
 
 void restores_end(struct sim *sim)
@@ -49,8 +49,10 @@ void restores_on_event(struct sim *sim, struct sim_event *event)
     }
     if (sim->phase != PHASE_SAFETY) return;
     consider(sim);
-    push(sim, draw_between(sim, STREAM_RESTORES, sim->plan.election_us, sim->plan.election_us * 12),
-         EXTENSION_RESTORE);
+    push(
+        sim,
+        world_draw_between(sim, STREAM_RESTORES, sim->plan.election_us, sim->plan.election_us * 12),
+        EXTENSION_RESTORE);
 }
 
 static void push(struct sim *sim, uint64_t delay_us, enum extension_event number)
@@ -62,7 +64,7 @@ static void consider(struct sim *sim)
 {
     const struct sim_ledger *ledger = &sim->extra->ledger;
     if (sim->extra->restores.active || ledger->taken_count == 0) return;
-    choose(sim, &ledger->taken[draw(sim, STREAM_RESTORES, ledger->taken_count)]);
+    choose(sim, &ledger->taken[world_draw(sim, STREAM_RESTORES, ledger->taken_count)]);
     note(sim);
     COUNT(sim, restores_begun);
     TRACE(sim, NULL, "somebody restores the backup of %" PRIu64 "%s",
@@ -83,19 +85,19 @@ static void choose(struct sim *sim, const struct sim_taken *taken)
     it->step = STEP_BEGIN;
     it->offset = 0;
     it->tries = 0;
-    it->piece = 1 + it->bytes.size / (size_t)draw_between(sim, STREAM_RESTORES, 1, 12);
-    bool leaves = chance(sim, STREAM_RESTORES, 250);
-    it->leaves_at = (size_t)draw(sim, STREAM_RESTORES, it->bytes.size + 1);
+    it->piece = 1 + it->bytes.size / (size_t)world_draw_between(sim, STREAM_RESTORES, 1, 12);
+    bool leaves = world_chance(sim, STREAM_RESTORES, 250);
+    it->leaves_at = (size_t)world_draw(sim, STREAM_RESTORES, it->bytes.size + 1);
     if (!leaves) it->leaves_at = SIZE_MAX;
-    it->aborts = chance(sim, STREAM_RESTORES, 500);
-    it->damaged = chance(sim, STREAM_RESTORES, 120);
+    it->aborts = world_chance(sim, STREAM_RESTORES, 500);
+    it->damaged = world_chance(sim, STREAM_RESTORES, 120);
     size_t more = sim->extra->drawn.deploys_us > 0 ? 3 : 1;
     /* bytes that the C machine's hash does not fully cover */
     size_t weak = 3 + 9 * (3 * EXTENSION_KEYS + more);
     size_t at =
-        (size_t)draw(sim, STREAM_RESTORES, it->bytes.size > weak ? it->bytes.size - weak : 1);
-    if (it->damaged) it->bytes.data[at] ^= (uint8_t)(1u << draw(sim, STREAM_RESTORES, 8));
-    it->meta.has_sql_tables = it->meta.has_sql_tables && chance(sim, STREAM_RESTORES, 850);
+        (size_t)world_draw(sim, STREAM_RESTORES, it->bytes.size > weak ? it->bytes.size - weak : 1);
+    if (it->damaged) it->bytes.data[at] ^= (uint8_t)(1u << world_draw(sim, STREAM_RESTORES, 8));
+    it->meta.has_sql_tables = it->meta.has_sql_tables && world_chance(sim, STREAM_RESTORES, 850);
     if (!it->meta.has_sql_tables) return;
     rows_make_file(sim, (struct sql_position){it->meta.index, it->meta.state_hash}, &it->tables);
     it->step = STEP_TABLES;
@@ -185,8 +187,9 @@ static void go_on(struct sim *sim)
     uint64_t election_ms = sim->plan.election_us / 1000;
     size_t left = it->bytes.size - it->offset;
     struct sim_admin_request admin = {.action = ACTION_RESTORE, .subject = SIM_NOBODY};
-    admin.node = up[draw(sim, STREAM_RESTORES, count)];
-    admin.timeout_ms = (uint32_t)draw_between(sim, STREAM_RESTORES, election_ms, election_ms * 4);
+    admin.node = up[world_draw(sim, STREAM_RESTORES, count)];
+    admin.timeout_ms =
+        (uint32_t)world_draw_between(sim, STREAM_RESTORES, election_ms, election_ms * 4);
     admin.restore[0] = it->step;
     admin.restore[1] = it->offset;
     admin.restore[2] = left < it->piece ? left : it->piece;
@@ -243,8 +246,9 @@ void restores_judge(struct sim_node *node, struct sim_admin_request *admin,
         if (it->damaged) return;
         /* fall through */
     default:
-        violate(sim, node, "restores_sound", "a step of restoring a sound backup is answered %s",
-                error_name(reply->code));
+        violation_report(sim, node, "restores_sound",
+                         "a step of restoring a sound backup is answered %s",
+                         error_name(reply->code));
         return;
     }
     bool sound = mp_get_u64(reply->body, keys[step], &value);
@@ -253,8 +257,8 @@ void restores_judge(struct sim_node *node, struct sim_admin_request *admin,
     if (step == STEP_COMMIT)
         sound = sound && !it->damaged && ledger_record(&sim->extra->ledger, value)->restored;
     if (!sound || value == 0)
-        violate(sim, node, "admin_reply_true",
-                "a step of restoring a backup is answered with %" PRIu64, value);
+        violation_report(sim, node, "admin_reply_true",
+                         "a step of restoring a backup is answered with %" PRIu64, value);
 }
 
 /* After a step has ended, the operator sends the next one, repeats it, or gives up. */
@@ -282,7 +286,7 @@ void restores_settled(struct sim *sim, const struct sim_admin_request *admin,
         if (it->step == STEP_CHUNK) it->offset += admin->restore[2];
         it->step = it->offset < it->bytes.size ? STEP_CHUNK : STEP_COMMIT;
     } else if (admin->code == ERROR_CONFLICT && it->step == STEP_BEGIN &&
-               chance(sim, STREAM_RESTORES, 600)) {
+               world_chance(sim, STREAM_RESTORES, 600)) {
         it->step = STEP_ABORT; /* aborts another restore that is in the way */
         it->id = 0;
     } else if (admin->code == ERROR_CONFLICT || admin->code == ERROR_NOT_FOUND) {
@@ -298,7 +302,8 @@ void restores_settled(struct sim *sim, const struct sim_admin_request *admin,
         it->tries++;
     }
     push(sim,
-         draw_between(sim, STREAM_RESTORES, AT_ONCE_US, sim->plan.election_us / 4 + AT_ONCE_US),
+         world_draw_between(sim, STREAM_RESTORES, AT_ONCE_US,
+                            sim->plan.election_us / 4 + AT_ONCE_US),
          EXTENSION_RESTORE_STEP);
 }
 
@@ -311,8 +316,8 @@ static void check_staged(struct sim_node *node, unsigned version,
     for (size_t i = 0; i < it->asked_count; i++) {
         if (check_backup(node->sim, it->asked[i].index, version, stamps)) return;
     }
-    violate(node->sim, node, "restored_whole",
-            "takes a backup in by a version of the app that none was taken with");
+    violation_report(node->sim, node, "restored_whole",
+                     "takes a backup in by a version of the app that none was taken with");
 }
 
 /* The backup's version of the app runs from here on. */
@@ -323,9 +328,9 @@ static void check_brought(struct sim_node *node, const struct machine_entry *las
     const struct sim_switch *made = deploys_switch_at(sim, last->index);
     if (made && made->version == version) return;
     if (made) {
-        violate(sim, node, "state_agrees",
-                "index %" PRIu64 " restores version %u; elsewhere version %u", last->index, version,
-                made->version);
+        violation_report(sim, node, "state_agrees",
+                         "index %" PRIu64 " restores version %u; elsewhere version %u", last->index,
+                         version, made->version);
         return;
     }
     struct sim_switch brought = {
@@ -345,8 +350,9 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
         if (record->restored && first->term == last->term && first->state_hash == hash &&
             first->time_ms == last->time_ms)
             return;
-        violate(sim, node, "state_agrees",
-                "switches to another state at %" PRIu64 " than was switched to there", last->index);
+        violation_report(sim, node, "state_agrees",
+                         "switches to another state at %" PRIu64 " than was switched to there",
+                         last->index);
         return;
     }
     const struct sim_asked_for *found = NULL;
@@ -356,8 +362,8 @@ static void check_switched(struct sim_node *node, const struct machine_entry *la
         if (whole && !one->damaged) found = one;
     }
     if (!found) {
-        violate(sim, node, "restored_whole", "switches at %" PRIu64 " to what nobody has asked for",
-                last->index);
+        violation_report(sim, node, "restored_whole",
+                         "switches at %" PRIu64 " to what nobody has asked for", last->index);
         return;
     }
     record->restored = true;
@@ -398,8 +404,8 @@ static enum error_code checked_stage_take(void *context, const struct settings *
     machine->applied = last->index;
     machine->time_ms = last->time_ms;
     if (machine->inner.hash(machine->inner.context) != hash)
-        violate(machine->node->sim, machine->node, "restored_whole",
-                "restores another state than the backup's");
+        violation_report(machine->node->sim, machine->node, "restored_whole",
+                         "restores another state than the backup's");
     check_switched(machine->node, last, hash, machine->node->extra->machine.code, entry);
     return code;
 }

@@ -66,7 +66,7 @@ void retrying_plan(struct sim *sim)
     struct sim_once_plan *plan = &sim->extra->plan;
     struct settings *settings = &sim->plan.settings;
     uint64_t election_ms = sim->plan.election_us / 1000, sessions_max = settings->sessions_max;
-    if (!chance(sim, STREAM_RETRYING, RETRYING)) return;
+    if (!world_chance(sim, STREAM_RETRYING, RETRYING)) return;
     plan->retrying_clients = (unsigned)DRAW(sim, 400, 800, 1000);
     plan->by_key = (unsigned)DRAW(sim, 0, 300, 300, 1000);
     plan->loses_replies = (unsigned)DRAW(sim, 0, 30, 150);
@@ -89,7 +89,7 @@ void retrying_plan(struct sim *sim)
         settings->idempotency_min_ms = election_ms * 80 > 1000 ? election_ms * 80 : 1000;
         settings->idempotency_max_ms = 86400000;
     }
-    if (chance(sim, STREAM_RETRYING, 40)) { /* some clients fill the cluster with sessions */
+    if (world_chance(sim, STREAM_RETRYING, 40)) { /* some clients fill the cluster with sessions */
         plan->hoards = 600;
         settings->session_bytes_max = 65536;
         settings->sessions_max = sessions_max;
@@ -106,8 +106,8 @@ void retrying_begin(struct sim *sim)
 {
     for (unsigned client = 0; client < sim->plan.clients; client++) {
         struct sim_retrying_client *retrying = &sim->extra->retrying_clients[client];
-        bool is_one = chance(sim, STREAM_RETRYING, sim->extra->plan.retrying_clients);
-        bool by_key = chance(sim, STREAM_RETRYING, sim->extra->plan.by_key);
+        bool is_one = world_chance(sim, STREAM_RETRYING, sim->extra->plan.retrying_clients);
+        bool by_key = world_chance(sim, STREAM_RETRYING, sim->extra->plan.by_key);
         retrying->way = by_key ? WAY_KEYS : WAY_SESSION;
         retrying->owner = is_one ? client % sim->extra->plan.owners : 0;
         sim->clients.retrying[client] = is_one;
@@ -119,7 +119,7 @@ void retrying_wake(struct sim *sim)
 {
     for (unsigned client = 0; client < sim->plan.clients && sim->extra->plan.pauses > 0; client++) {
         if (!sim->clients.retrying[client]) continue;
-        uint64_t delay_us = draw(sim, STREAM_RETRYING, sim->plan.think_max_us + 1);
+        uint64_t delay_us = world_draw(sim, STREAM_RETRYING, sim->plan.think_max_us + 1);
         world_push(&sim->world, delay_us, EVENT_CLIENT, 0)->number = client;
     }
 }
@@ -170,7 +170,7 @@ static uint64_t retry_or_ask(struct sim *sim, unsigned client, unsigned node)
     const struct sim_once_plan *plan = &sim->extra->plan;
     bool safety = sim->phase == PHASE_SAFETY;
     unsigned max = safety ? plan->calls_max : 1,
-             begin = (unsigned)draw(sim, STREAM_RETRYING, SIM_CALLS), busy = 0;
+             begin = (unsigned)world_draw(sim, STREAM_RETRYING, SIM_CALLS), busy = 0;
     if (operators_want_queries(sim) || (!safety && is_busy(sim, client))) return 0;
     if (retrying->way == WAY_SESSION && send_session_request(sim, client, node)) return 0;
     struct sim_call *idle = NULL, *waits = NULL;
@@ -185,13 +185,13 @@ static uint64_t retry_or_ask(struct sim *sim, unsigned client, unsigned node)
         busy += call->first != 0;
     }
     if (busy >= max) idle = NULL;
-    if (waits && (!idle || chance(sim, STREAM_RETRYING, 500)))
+    if (waits && (!idle || world_chance(sim, STREAM_RETRYING, 500)))
         ask(sim, client, node, waits);
     else if (idle)
         ask_new(sim, client, node, idle);
-    bool pauses = safety && chance(sim, STREAM_RETRYING, plan->pauses);
+    bool pauses = safety && world_chance(sim, STREAM_RETRYING, plan->pauses);
     return pauses ? sim->plan.settings.session_timeout_ms *
-                        draw_between(sim, STREAM_RETRYING, 800, 1600)
+                        world_draw_between(sim, STREAM_RETRYING, 800, 1600)
                   : 0;
 }
 
@@ -200,7 +200,7 @@ static uint64_t retry_or_ask(struct sim *sim, unsigned client, unsigned node)
 void retrying_turn(struct sim *sim, unsigned client, unsigned node)
 {
     bool up = node_up(&sim->nodes[node]),
-         plain = chance(sim, STREAM_RETRYING, sim->phase == PHASE_SAFETY ? 200 : 700);
+         plain = world_chance(sim, STREAM_RETRYING, sim->phase == PHASE_SAFETY ? 200 : 700);
     if (up && plain && !sim->clients.waits_for[client]) workload_turn(sim, client, node);
     clients_schedule(sim, client, up && !plain ? retry_or_ask(sim, client, node) : 0);
 }
@@ -221,13 +221,14 @@ static bool send_session_request(struct sim *sim, unsigned client, unsigned node
     struct sim_retrying_client *retrying = &sim->extra->retrying_clients[client];
     if (retrying->session_request) return false;
     /* and abandons the open session */
-    bool hoards = chance(sim, STREAM_RETRYING, sim->extra->plan.hoards);
-    bool open = retrying->session == 0 || hoards, renew = chance(sim, STREAM_RETRYING, RENEWS);
-    bool close = !open && sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, CLOSES);
-    bool rash = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, RASH);
+    bool hoards = world_chance(sim, STREAM_RETRYING, sim->extra->plan.hoards);
+    bool open = retrying->session == 0 || hoards,
+         renew = world_chance(sim, STREAM_RETRYING, RENEWS);
+    bool close = !open && sim->phase == PHASE_SAFETY && world_chance(sim, STREAM_RETRYING, CLOSES);
+    bool rash = sim->phase == PHASE_SAFETY && world_chance(sim, STREAM_RETRYING, RASH);
     const struct sim_retrying_client *victim = open ? NULL : draw_victim(sim, retrying);
     if (!open && !close && !renew && !victim) return false;
-    if (victim) close = chance(sim, STREAM_RETRYING, 500);
+    if (victim) close = world_chance(sim, STREAM_RETRYING, 500);
     const struct sim_retrying_client *holder = victim ? victim : retrying;
     const struct sim_attempt attempt = {.session = open ? 0 : holder->session,
                                         .provenance.owner = retrying->owner};
@@ -249,9 +250,9 @@ static bool send_session_request(struct sim *sim, unsigned client, unsigned node
 static const struct sim_retrying_client *draw_victim(struct sim *sim,
                                                      const struct sim_retrying_client *intruder)
 {
-    if (sim->phase != PHASE_SAFETY || !chance(sim, STREAM_RETRYING, INTRUDES)) return NULL;
+    if (sim->phase != PHASE_SAFETY || !world_chance(sim, STREAM_RETRYING, INTRUDES)) return NULL;
     const struct sim_retrying_client *victim =
-        &sim->extra->retrying_clients[draw(sim, STREAM_RETRYING, sim->plan.clients)];
+        &sim->extra->retrying_clients[world_draw(sim, STREAM_RETRYING, sim->plan.clients)];
     return victim->session != 0 && victim->owner != intruder->owner ? victim : NULL;
 }
 
@@ -290,13 +291,13 @@ static void ask_new(struct sim *sim, unsigned client, unsigned node, struct sim_
  * command must wait. */
 static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, struct sim_call *call)
 {
-    bool mistake = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, MISTAKES);
-    bool overruns = sim->phase == PHASE_SAFETY && chance(sim, STREAM_RETRYING, OVERRUNS);
+    bool mistake = sim->phase == PHASE_SAFETY && world_chance(sim, STREAM_RETRYING, MISTAKES);
+    bool overruns = sim->phase == PHASE_SAFETY && world_chance(sim, STREAM_RETRYING, OVERRUNS);
     if (retrying->way == WAY_KEYS) {
         uint64_t kept_us = sim->plan.settings.idempotency_min_ms * 1000;
         if (!mistake || !retrying->has_key) retrying->slot = once_new_key(sim, retrying->owner);
         retrying->has_key = true;
-        if (chance(sim, STREAM_RETRYING, sim->extra->plan.salts))
+        if (world_chance(sim, STREAM_RETRYING, sim->extra->plan.salts))
             call->provenance.request_hash = call->provenance.call_hash = sim->clients.count + 1;
         call->slot = retrying->slot;
         call->session = sim->extra->once.keys[call->slot].hash[0];
@@ -307,7 +308,8 @@ static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, str
     const struct sim_retrying_client *victim = draw_victim(sim, retrying);
     if (victim) {
         call->session = victim->session;
-        call->sequence = victim->sequence + draw(sim, STREAM_RETRYING, 2) + (victim->sequence == 0);
+        call->sequence =
+            victim->sequence + world_draw(sim, STREAM_RETRYING, 2) + (victim->sequence == 0);
         return true;
     }
     if (retrying->session == 0) return false;
@@ -315,7 +317,7 @@ static bool number_it(struct sim *sim, struct sim_retrying_client *retrying, str
     if (under_way >= sim->plan.settings.session_window && !overruns) return false;
     call->session = retrying->session;
     call->sequence = mistake && retrying->sequence > 0
-                         ? draw_between(sim, STREAM_RETRYING, 1, retrying->sequence)
+                         ? world_draw_between(sim, STREAM_RETRYING, 1, retrying->sequence)
                          : ++retrying->sequence;
     return true;
 }
@@ -333,8 +335,8 @@ static void ask(struct sim *sim, unsigned client, unsigned node, struct sim_call
     struct sim_attempt attempt = {call->first, call->session,    call->sequence,
                                   call->slot,  call->provenance, 0};
     if (call->provenance.call_hash != 0) {
-        attempt.salt = (uint32_t)draw(sim, STREAM_RETRYING, 3);
-        if (chance(sim, STREAM_RETRYING, BRANCHES))
+        attempt.salt = (uint32_t)world_draw(sim, STREAM_RETRYING, 3);
+        if (world_chance(sim, STREAM_RETRYING, BRANCHES))
             attempt.provenance.call_hash |= UINT64_C(1) << 63;
     }
     call->request_id = send_attempt(sim, &ask, client, node, &attempt);
@@ -350,7 +352,7 @@ static uint32_t draw_timeout(struct sim *sim)
     uint64_t election_ms = sim->plan.election_us / 1000;
     bool safety = sim->phase == PHASE_SAFETY;
     uint64_t min = safety ? election_ms / 4 + 1 : election_ms, max = election_ms * (safety ? 4 : 8);
-    return (uint32_t)draw_between(sim, STREAM_RETRYING, min, max);
+    return (uint32_t)world_draw_between(sim, STREAM_RETRYING, min, max);
 }
 
 /* ---- outcomes ---- */
@@ -370,13 +372,13 @@ void retrying_settled(struct sim *sim, uint64_t number, enum sim_outcome outcome
         call++;
     assert(call < retrying->calls + SIM_CALLS);
     call->request_id = 0;
-    bool lost = reply && chance(sim, STREAM_RETRYING, sim->extra->plan.loses_replies);
+    bool lost = reply && world_chance(sim, STREAM_RETRYING, sim->extra->plan.loses_replies);
     if (lost) COUNT(sim, replies_lost);
     if (lost || outcome == OUTCOME_UNKNOWN) {
         if (call->answered) call_over(call);
     } else if (outcome == OUTCOME_DEFINITE) {
         rejected(sim, retrying, call, reply ? reply->code : ERROR_UNAVAILABLE);
-    } else if (call->answered || !chance(sim, STREAM_RETRYING, ONCE_MORE)) {
+    } else if (call->answered || !world_chance(sim, STREAM_RETRYING, ONCE_MORE)) {
         cover_answer(sim, call);
         call_over(call);
     } else {
@@ -411,7 +413,7 @@ static void rejected(struct sim *sim, struct sim_retrying_client *retrying, stru
     } else {
         if (code == ERROR_REJECTED) COUNT(sim, rejected_busy);
         bool nothing_done = sim->clients.ops[call->first - 1].live_attempts == 0;
-        bool gives_up = nothing_done && chance(sim, STREAM_RETRYING, GIVES_UP);
+        bool gives_up = nothing_done && world_chance(sim, STREAM_RETRYING, GIVES_UP);
         if (!gives_up && !call->answered) return;
     }
     call_over(call);

@@ -331,7 +331,7 @@ static bool flip_bit(struct sim_node *node, const char *name)
     struct slice content = {0};
     vfs_lossy_file_read(node->disk.tables.vfs, name, &content);
     if (content.size == 0) return false;
-    uint64_t bit = draw(node->sim, STREAM_SQL, 8 * content.size);
+    uint64_t bit = world_draw(node->sim, STREAM_SQL, 8 * content.size);
     uint8_t byte = (uint8_t)(content.data[bit / 8] ^ 1 << bit % 8);
     TRACE(node->sim, node, "a bit flips in byte %" PRIu64 " of %s", bit / 8, name);
     vfs_lossy_damage(node->disk.tables.vfs, name, bit / 8, slice_of(&byte, 1));
@@ -340,7 +340,7 @@ static bool flip_bit(struct sim_node *node, const char *name)
 
 static void flip_own(struct sim_node *node)
 {
-    bool in_wal = chance(node->sim, STREAM_SQL, 400);
+    bool in_wal = world_chance(node->sim, STREAM_SQL, 400);
     if (!flip_bit(node, in_wal ? SIM_SQL_FOLDER "/" SQL_FILE "-wal" : SIM_SQL_FOLDER "/" SQL_FILE))
         return;
     COUNT(node->sim, sql_flipped);
@@ -356,12 +356,13 @@ static void flip_after(struct sim_node *node, const struct sql_job *job)
     sqlite3 *db = store_sql_connection(node->disk.tables.store);
     if (job->kind == SQL_RECEIVE && job->file == SQL_INCOMING) {
         if (job->offset == 0) extra->sql_copy_flipped = false;
-        if (extra->sql_copy_flipped || !damage_is_planned(sim) || !chance(sim, STREAM_SQL, 30))
+        if (extra->sql_copy_flipped || !damage_is_planned(sim) ||
+            !world_chance(sim, STREAM_SQL, 30))
             return;
         extra->sql_copy_flipped = flip_bit(node, SIM_SQL_FOLDER "/tables.incoming");
         COUNT(sim, sql_copies_flipped);
     } else if (db != NULL && may_damage(node) &&
-               chance(sim, STREAM_SQL, extra->sql_flipped ? 100 : 3)) {
+               world_chance(sim, STREAM_SQL, extra->sql_flipped ? 100 : 3)) {
         flip_own(node);
         sqlite3_db_release_memory(db);
     }
@@ -371,8 +372,8 @@ void rows_damage(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct vfs_lossy *vfs = node->disk.tables.vfs;
-    if (!may_damage(node) || !chance(sim, STREAM_SQL, 150)) return;
-    if (chance(sim, STREAM_SQL, 500)) {
+    if (!may_damage(node) || !world_chance(sim, STREAM_SQL, 150)) return;
+    if (world_chance(sim, STREAM_SQL, 500)) {
         flip_own(node);
         return;
     }
@@ -380,7 +381,7 @@ void rows_damage(struct sim_node *node)
     COUNT(sim, sql_damaged);
     node->disk.extra->sql_harmed = true;
     vfs_lossy_file_remove(vfs, SIM_SQL_FOLDER "/" SQL_FILE);
-    if (chance(sim, STREAM_SQL, 500)) return;
+    if (world_chance(sim, STREAM_SQL, 500)) return;
     vfs_lossy_file_remove(vfs, SIM_SQL_FOLDER "/" SQL_FILE "-wal");
     vfs_lossy_file_write(vfs, SIM_SQL_FOLDER "/" SQL_FILE,
                          slice_text("This is not a database of SQLite."));
@@ -417,15 +418,18 @@ static void check_job(struct sim_node *node, const struct sql_job *job,
         COUNT(sim, sql_queued);
     if ((job->kind == SQL_DISCARD || report->error.code == ERROR_CORRUPT) &&
         !(job->file == SQL_INCOMING ? extra->sql_copy_flipped : extra->sql_harmed))
-        violate(sim, node, "rows_sound",
-                "a file of tables is taken for damaged without a cause: %s", report->error.text);
+        violation_report(sim, node, "rows_sound",
+                         "a file of tables is taken for damaged without a cause: %s",
+                         report->error.text);
     const struct row_comparison *comparison = &node->host->sql->comparison;
     if (job->kind == SQL_HASH_RANGE && comparison->stage == RANGE_HASHING && !sim->options.manual &&
         rows_hash_after(sim, tables->index) != rows_hash_after(sim, comparison->position.index))
-        violate(sim, node, "rows_agree", "it compares other rows than those of index %" PRIu64,
-                comparison->position.index);
+        violation_report(sim, node, "rows_agree",
+                         "it compares other rows than those of index %" PRIu64,
+                         comparison->position.index);
     if (job->kind == SQL_SCAN && extra->sql_scan_failed)
-        violate(sim, node, "rows_sound", "it keeps a file in which a scan has found damage");
+        violation_report(sim, node, "rows_sound",
+                         "it keeps a file in which a scan has found damage");
     if (job->kind == SQL_SCAN) extra->sql_scan_failed = report->error.code == ERROR_CORRUPT;
     if (sql_changes_file(job->kind) && job->kind != SQL_WRITE) extra->sql_scan_failed = false;
     if (!sql_changes_file(job->kind) || report->error.code != ERROR_OK || sim->options.manual)
@@ -436,13 +440,14 @@ static void check_job(struct sim_node *node, const struct sql_job *job,
     const int result = store_sql_digest(store_sql_connection(tables->store), &file);
     if (sql_take_damage(NULL) != NULL && extra->sql_flipped) return;
     if (result != SQLITE_OK || file.hash != rows_hash_after(sim, file.position.index))
-        violate(sim, node, "rows_agree", "its %" PRIu64 " rows are not those of index %" PRIu64,
-                file.rows, file.position.index);
+        violation_report(sim, node, "rows_agree",
+                         "its %" PRIu64 " rows are not those of index %" PRIu64, file.rows,
+                         file.position.index);
     if (snapshot->has_sql_tables && file.position.index < snapshot->index &&
         !node->disk.extra->sql_harmed)
-        violate(sim, node, "rows_durable",
-                "it has rows up to index %" PRIu64 ", and a snapshot at %" PRIu64,
-                file.position.index, snapshot->index);
+        violation_report(sim, node, "rows_durable",
+                         "it has rows up to index %" PRIu64 ", and a snapshot at %" PRIu64,
+                         file.position.index, snapshot->index);
     COUNT(sim, sql_checked);
     if (job->kind == SQL_OPEN && file.position.index > snapshot->index) COUNT(sim, sql_ahead);
     if (job->kind == SQL_ADOPT) COUNT(sim, sql_copied);
@@ -489,9 +494,9 @@ void rows_offered(struct sim_node *node)
     if (tables->index > host_applied(node->host).index ||
         (tables->index < shown.reached &&
          rows_hash_after(sim, tables->index) != rows_hash_after(sim, shown.reached)))
-        violate(sim, node, "rows_fresh",
-                "it allows a read at index %" PRIu64 " of a file at %" PRIu64, shown.reached,
-                tables->index);
+        violation_report(sim, node, "rows_fresh",
+                         "it allows a read at index %" PRIu64 " of a file at %" PRIu64,
+                         shown.reached, tables->index);
 }
 
 /* Returns true if the entries after `from` and up to `to` restore a backup, or change the rows of a
@@ -518,8 +523,9 @@ void rows_selected(struct sim_node *node, const struct host_select *select)
     if (reached < applied && rows_hash_after(sim, reached) != rows_hash_after(sim, applied) &&
         mp_get_string(select->bytes, "sql", &sql) &&
         affects(sim->extra->rows, reached, applied, sql))
-        violate(sim, node, "rows_fresh",
-                "it runs a SELECT of index %" PRIu64 " on a file at %" PRIu64, applied, reached);
+        violation_report(sim, node, "rows_fresh",
+                         "it runs a SELECT of index %" PRIu64 " on a file at %" PRIu64, applied,
+                         reached);
 }
 
 /* ---- the reads of commands and queries ---- */
@@ -531,12 +537,12 @@ void rows_look_up(void *context, const struct row_lookup *lookup, struct row_ans
     struct sim *sim = node->sim;
     sqlite3 *db = store_sql_connection(node->disk.tables.store);
     COUNT(sim, sql_lookups);
-    if (sim->phase == PHASE_SAFETY && !sim->options.manual && chance(sim, STREAM_SQL, 10)) {
+    if (sim->phase == PHASE_SAFETY && !sim->options.manual && world_chance(sim, STREAM_SQL, 10)) {
         COUNT(sim, sql_lookups_delayed);
         answer->error.code = lookup->may_block ? ERROR_UNAVAILABLE : ERROR_TIMEOUT;
         return;
     }
-    if (db != NULL && node->disk.extra->sql_flipped && chance(sim, STREAM_SQL, 500) &&
+    if (db != NULL && node->disk.extra->sql_flipped && world_chance(sim, STREAM_SQL, 500) &&
         may_damage(node)) {
         flip_own(node);
         sqlite3_db_release_memory(db);
@@ -545,8 +551,8 @@ void rows_look_up(void *context, const struct row_lookup *lookup, struct row_ans
     if (answer->error.code == ERROR_CORRUPT) {
         COUNT(sim, sql_lookups_damaged);
         if (!node->disk.extra->sql_harmed)
-            violate(sim, node, "rows_sound", "a lookup finds damage without a cause: %s",
-                    answer->error.text);
+            violation_report(sim, node, "rows_sound", "a lookup finds damage without a cause: %s",
+                             answer->error.text);
     }
     if (answer->error.code != ERROR_OK || answer->index <= lookup->base) return;
     if (answer->index <= lookup->applied) COUNT(sim, sql_lookups_overtaken);
@@ -559,7 +565,7 @@ void rows_check_reply(struct sim_node *node, struct slice reply)
 {
     static const char text[] = "the rows differ from the state";
     if (reply.size > 0 && memmem(reply.data, reply.size, text, sizeof text - 1))
-        violate(node->sim, node, "rows_read", "a query finds that %s", text);
+        violation_report(node->sim, node, "rows_read", "a query finds that %s", text);
 }
 
 /* ---- lost files ---- */

@@ -240,14 +240,14 @@ static void judge_command(struct sim_node *node, raft_index index, const struct 
     struct sim_index_record *record = ledger_record(&sim->extra->ledger, index);
     struct sim_op *op = clients_find(sim, claim->number);
     if (!op) {
-        violate(sim, NULL, "command_asked", "index %" PRIu64 " holds a command nobody asked for",
-                index);
+        violation_report(sim, NULL, "command_asked",
+                         "index %" PRIu64 " holds a command nobody asked for", index);
         return;
     }
     if (op->provenance.owner != claim->provenance.owner ||
         op->provenance.request_hash != claim->provenance.request_hash)
-        violate(sim, NULL, "command_asked", "command %" PRIu64 " has lost its provenance",
-                claim->number);
+        violation_report(sim, NULL, "command_asked", "command %" PRIu64 " has lost its provenance",
+                         claim->number);
     bool keyed = claim->flags & RAFT_ENTRY_KEYED, ran = history_at(sim, index)->term != 0;
     enum once_decision decision = keyed ? by_key(sim, claim) : by_session(sim, claim);
     cover_once(sim, keyed, decision);
@@ -257,10 +257,11 @@ static void judge_command(struct sim_node *node, raft_index index, const struct 
     record->allowed = decision == ONCE_run;
     record->skipped = !ran;
     if (ran && decision == ONCE_expired) {
-        violate(sim, NULL, "session_over",
-                "index %" PRIu64 " applies a command in session %" PRIu64 ", which is over "
-                "or has another owner",
-                index, claim->session);
+        violation_report(sim, NULL, "session_over",
+                         "index %" PRIu64 " applies a command in session %" PRIu64
+                         ", which is over "
+                         "or has another owner",
+                         index, claim->session);
     }
     if (ran != (decision == ONCE_run)) {
         breach(sim, NULL, "once_by_rule",
@@ -400,8 +401,9 @@ void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t numbe
     ledger_follow(node);
     if (note_of(sim, number)->action == SESSION_CLOSE) {
         if (find_open(sim, op->session, op->provenance.owner)) {
-            violate(sim, node, "session_true",
-                    "session %" PRIu64 " is reported to be closed, and is open", op->session);
+            violation_report(sim, node, "session_true",
+                             "session %" PRIu64 " is reported to be closed, and is open",
+                             op->session);
         }
         return;
     }
@@ -412,10 +414,10 @@ void once_judge_session(struct sim_node *node, struct sim_op *op, uint64_t numbe
     bool own = session && session->owner == op->provenance.owner &&
                (renewed ? id == op->session : opened_at > op->floor && session->holder == 0);
     if (!own) {
-        violate(sim, node, "session_true",
-                "request %" PRIu64 " is told of session %" PRIu64
-                ", which does not exist, is another's, or is too old",
-                number, id);
+        violation_report(sim, node, "session_true",
+                         "request %" PRIu64 " is told of session %" PRIu64
+                         ", which does not exist, is another's, or is too old",
+                         number, id);
         return;
     }
     if (!renewed) session->holder = number;
@@ -434,9 +436,9 @@ void once_judge_rejection(struct sim_node *node, const struct sim_op *op, const 
     if (op->kind == REQUEST_SESSION)
         true_reply = decision == ONCE_expired && op->session && session && !usable;
     if (true_reply) return;
-    violate(sim, node, "session_true",
-            "a request of operation %" PRIu32 " is told %s, which is not true", op->first,
-            error_name(reply->code));
+    violation_report(sim, node, "session_true",
+                     "a request of operation %" PRIu32 " is told %s, which is not true", op->first,
+                     error_name(reply->code));
 }
 
 /* A member's sessions have the same bytes and hash after they are read back, as from a snapshot. */
@@ -454,8 +456,8 @@ void once_check_end(struct sim_node *node)
         sessions_hash(held) != sessions_hash(&again) || held->count.total != again.count.total ||
         held->bytes.total != again.bytes.total ||
         idempotency_bytes(&held->keys) != idempotency_bytes(&again.keys)) {
-        violate(node->sim, node, "sessions_sound",
-                "its sessions, read back from their bytes, differ: %s", error.text);
+        violation_report(node->sim, node, "sessions_sound",
+                         "its sessions, read back from their bytes, differ: %s", error.text);
     }
     const struct sim_once *once = &node->sim->extra->once;
     if (node->sim->extra->ledger.followed == host_applied(node->host).index &&
@@ -563,8 +565,9 @@ static struct once_key *key_of(struct sim *sim, const struct once_claim *claim)
                                ? &sim->extra->once.keys[note_of(sim, claim->number)->slot]
                                : NULL;
     if (key && key->hash[0] == claim->session && key->hash[1] == claim->sequence) return key;
-    violate(sim, NULL, "command_asked",
-            "command %" PRIu64 " comes under a key that it was not asked under", claim->number);
+    violation_report(sim, NULL, "command_asked",
+                     "command %" PRIu64 " comes under a key that it was not asked under",
+                     claim->number);
     return NULL;
 }
 

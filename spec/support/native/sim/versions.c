@@ -147,10 +147,10 @@ static void choose(struct sim *sim, struct sim_deploy *what)
 {
     struct sim_deploys *deploys = &sim->extra->deploys;
     const struct sim_switch *now = deploys_after(sim, sim->history.applied);
-    bool again = chance(sim, STREAM_DEPLOYS, deploys->unsure ? UNSURE : AGAIN);
-    unsigned version = 1 + (unsigned)draw(sim, STREAM_DEPLOYS, deploys->bundle_count);
-    unsigned other = 1 + (unsigned)draw(sim, STREAM_DEPLOYS, deploys->bundle_count);
-    uint64_t way = draw(sim, STREAM_DEPLOYS, 10);
+    bool again = world_chance(sim, STREAM_DEPLOYS, deploys->unsure ? UNSURE : AGAIN);
+    unsigned version = 1 + (unsigned)world_draw(sim, STREAM_DEPLOYS, deploys->bundle_count);
+    unsigned other = 1 + (unsigned)world_draw(sim, STREAM_DEPLOYS, deploys->bundle_count);
+    uint64_t way = world_draw(sim, STREAM_DEPLOYS, 10);
     if (again && sim->extra->last_deploy.version != 0) {
         COUNT(sim, deploys_again);
         *what = sim->extra->last_deploy;
@@ -166,14 +166,14 @@ static void choose(struct sim *sim, struct sim_deploy *what)
 void versions_begin(struct sim *sim)
 {
     if (sim->extra->drawn.deploys_us == 0) return;
-    uint64_t delay_us = draw(sim, STREAM_DEPLOYS, sim->extra->drawn.deploys_us);
+    uint64_t delay_us = world_draw(sim, STREAM_DEPLOYS, sim->extra->drawn.deploys_us);
     world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = EXTENSION_DEPLOY;
 }
 
 void versions_on_event(struct sim *sim)
 {
     if (sim->phase != PHASE_SAFETY) return;
-    bool twice = chance(sim, STREAM_DEPLOYS, TWICE);
+    bool twice = world_chance(sim, STREAM_DEPLOYS, TWICE);
     for (unsigned i = 0; i < 1u + twice; i++) {
         struct sim_deploy what;
         choose(sim, &what);

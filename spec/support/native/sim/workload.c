@@ -34,7 +34,7 @@ void workload_turn(struct sim *sim, unsigned client, unsigned node)
 {
     struct sim_ask ask = {0};
     make_ask(sim, &ask,
-             chance(sim, STREAM_CLIENTS, sim->plan.queries) || operators_want_queries(sim));
+             world_chance(sim, STREAM_CLIENTS, sim->plan.queries) || operators_want_queries(sim));
     clients_ask(sim, &ask, client, node);
 }
 
@@ -47,12 +47,12 @@ static void make_ask(struct sim *sim, struct sim_ask *ask, bool query)
 {
     struct sim_clients *clients = &sim->clients;
     struct buffer *body = &sim->extra->body;
-    bool stale = chance(sim, STREAM_CLIENTS, STALE);
-    bool lease = chance(sim, STREAM_CLIENTS, sim->plan.lease);
-    bool large = chance(sim, STREAM_CLIENTS, sim->plan.large);
+    bool stale = world_chance(sim, STREAM_CLIENTS, STALE);
+    bool lease = world_chance(sim, STREAM_CLIENTS, sim->plan.lease);
+    bool large = world_chance(sim, STREAM_CLIENTS, sim->plan.large);
     size_t max = large ? 2000 : sim->plan.padding_max;
-    uint64_t key = draw(sim, STREAM_CLIENTS, EXTENSION_KEYS);
-    size_t padding = (size_t)draw(sim, STREAM_CLIENTS, max + 1);
+    uint64_t key = world_draw(sim, STREAM_CLIENTS, EXTENSION_KEYS);
+    size_t padding = (size_t)world_draw(sim, STREAM_CLIENTS, max + 1);
     note_of(sim, clients->count + 1)->key = key;
     buffer_clear(body);
     if (query)
@@ -143,9 +143,9 @@ void workload_restored(struct sim *sim, const struct machine_entry *commit, raft
         commit->index +
         (extension->era_count > 0 ? extension->eras[extension->era_count - 1].next_offset : 0);
     if (commit->fence_offset <= highest)
-        violate(sim, NULL, "restored_whole",
-                "fences start again at %" PRIu64 ", after they had reached %" PRIu64,
-                commit->fence_offset, highest);
+        violation_report(sim, NULL, "restored_whole",
+                         "fences start again at %" PRIu64 ", after they had reached %" PRIu64,
+                         commit->fence_offset, highest);
     struct workload_history now[EXTENSION_KEYS] = {0};
     for (unsigned key = 0; key < EXTENSION_KEYS; key++) {
         const struct workload_history *then = history_of(extension, backup, key);
@@ -182,8 +182,8 @@ void workload_judge(struct sim_node *node, const struct sim_op *op, uint64_t num
 {
     if (node->sim->options.workload) return; /* an app's workload judges its own replies */
     if (reply->code != ERROR_OK) {
-        violate(node->sim, node, "reply_sound", "a sound request is answered %s",
-                error_name(reply->code));
+        violation_report(node->sim, node, "reply_sound", "a sound request is answered %s",
+                         error_name(reply->code));
     } else if (op->kind != REQUEST_QUERY) {
         judge_append(node, op, number, reply->body, shown);
     } else {
@@ -200,10 +200,10 @@ static void judge_append(struct sim_node *node, const struct sim_op *op, uint64_
     bool reported = mp_get_u64(body, "index", &index) && mp_get_u64(body, "count", &count);
     if (!reported || index_of(node->sim->extra, index) != shown || count == 0 ||
         count > history->count || history->items[count - 1].value != number) {
-        violate(node->sim, node, "reply_true",
-                "command %" PRIu64 ", applied at %" PRIu64 ", is told to be number %" PRIu64
-                " of its key, at %" PRIu64,
-                number, shown, count, index);
+        violation_report(node->sim, node, "reply_true",
+                         "command %" PRIu64 ", applied at %" PRIu64
+                         ", is told to be number %" PRIu64 " of its key, at %" PRIu64,
+                         number, shown, count, index);
     }
 }
 
@@ -213,7 +213,7 @@ static void judge_get(struct sim_node *node, const struct sim_op *op, struct sli
     uint64_t version = 0, count = 0, last = 0;
     if (!mp_get_u64(body, "version", &version) || !mp_get_u64(body, "count", &count) ||
         !mp_get_u64(body, "last", &last)) {
-        violate(sim, node, "reply_true", "an answer to a query is malformed");
+        violation_report(sim, node, "reply_true", "an answer to a query is malformed");
         return;
     }
     version = index_of(sim->extra, version);
@@ -225,9 +225,9 @@ static void judge_get(struct sim_node *node, const struct sim_op *op, struct sli
     bool ends = count == history->count ||
                 (count < history->count && history->items[count].index > version);
     if (version > sim->history.applied || !begins || !ends) {
-        violate(sim, node, "reply_true",
-                "a query shows %" PRIu64 " commands up to version %" PRIu64
-                "; that is not the state there",
-                count, version);
+        violation_report(sim, node, "reply_true",
+                         "a query shows %" PRIu64 " commands up to version %" PRIu64
+                         "; that is not the state there",
+                         count, version);
     }
 }

@@ -44,7 +44,7 @@ bool is_admin_action(const struct waiter *waiter, const char *action, struct sli
            slice_is(name, action);
 }
 
-void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us)
+void answer_suspend(struct host *host, struct waiter *waiter, uint64_t wake_us)
 {
     assert(waiter->state != WAITER_ANSWERED);
     waiter->code = ERROR_UNAVAILABLE;
@@ -130,7 +130,7 @@ void answer_with(struct host *host, struct waiter *waiter, struct reply reply)
     waiter_free(&host->waiters, waiter);
 }
 
-void answer(struct host *host, struct waiter *waiter, enum error_code code, struct slice body)
+void answer_body(struct host *host, struct waiter *waiter, enum error_code code, struct slice body)
 {
     answer_with(host, waiter, (struct reply){code, .body = body});
 }
@@ -140,7 +140,7 @@ void answer_error(struct host *host, struct waiter *waiter, enum error_code code
 {
     if (code == ERROR_SCRIPT && message == NULL) message = host->replica.app_error.text;
     reply_write_error(scratch_clear(host), code, message);
-    answer(host, waiter, code, buffer_slice(&host->scratch));
+    answer_body(host, waiter, code, buffer_slice(&host->scratch));
 }
 
 void answer_unknown(struct host *host, struct waiter *waiter)
@@ -167,12 +167,12 @@ void answer_number(struct host *host, struct waiter *waiter, const char *key, ui
 {
     struct mp_map map = scratch_map(host);
     mp_put_u64(&map, key, number);
-    answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
+    answer_body(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }
 
 void answer_text(struct host *host, struct waiter *waiter, const char *key, const char *text)
 {
     struct mp_map map = scratch_map(host);
     mp_put_text(&map, key, text);
-    answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
+    answer_body(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }

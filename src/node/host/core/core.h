@@ -352,7 +352,7 @@ bool admin_check_expected(struct host *host, struct waiter *waiter);
  * null. */
 bool is_admin_action(const struct waiter *waiter, const char *action, struct slice *arguments);
 /* Suspends a request. It is routed again at wake_us at the latest. */
-void suspend(struct host *host, struct waiter *waiter, uint64_t wake_us);
+void answer_suspend(struct host *host, struct waiter *waiter, uint64_t wake_us);
 /* Has all suspended requests routed again, because something that they may wait for has changed,
  * such as the leader, a connection or the app. It may be called within effects. */
 static inline void resume_requests(struct host *host)
@@ -368,8 +368,8 @@ void arrive_again(struct host *host, struct waiter *waiter);
  * reply is kept. */
 bool may_ask_again(const struct host *host, const struct waiter *waiter);
 /* These four answer at once and free the waiter. The last two answer {key: value}. */
-void answer(struct host *host, struct waiter *waiter, enum error_code code, struct slice body);
-/* Like `answer`, for a reply that may have the index of a log entry. */
+void answer_body(struct host *host, struct waiter *waiter, enum error_code code, struct slice body);
+/* Like answer_body, for a reply that may have the index of a log entry. */
 void answer_with(struct host *host, struct waiter *waiter, struct reply reply);
 void answer_error(struct host *host, struct waiter *waiter, enum error_code code,
                   const char *message);

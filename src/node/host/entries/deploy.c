@@ -78,7 +78,8 @@ bool await_app_check(struct host *host, struct waiter *waiter)
     const bool may_check = host->replica.system.initialised || host_awaits_app(host) ||
                            mp_get_string(arguments, "config", &config);
     if (!may_check || host->replica.applied_term != host->term) {
-        suspend(host, waiter, retry_at(host)); /* The level and the settings may be outdated. */
+        answer_suspend(host, waiter,
+                       retry_at(host)); /* The level and the settings may be outdated. */
     } else {
         waiter_move(&host->waiters, waiter, WAITER_LONG);
         waiter_wake_at(&host->waiters, waiter, waiter->deadline_us);
@@ -102,7 +103,7 @@ static bool check_replaced_index(struct host *host, struct waiter *waiter, struc
         return false;
     }
     if (!app_is_settled(host)) {
-        suspend(host, waiter, retry_at(host));
+        answer_suspend(host, waiter, retry_at(host));
         return false;
     }
     if (expected == running || changes_nothing) return true;
@@ -181,7 +182,7 @@ void host_bundles(const struct host *host, struct buffer *out)
     mp_write_string(mp_put(&map, "running"), system_bundle(system));
 }
 
-bool deploying(const struct host *host)
+bool deploy_is_running(const struct host *host)
 {
     return applying_long(host) && host->replica.call.kind == REPLICA_CALL_DEPLOY;
 }

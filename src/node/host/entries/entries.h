@@ -84,7 +84,7 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
 bool await_app_check(struct host *host, struct waiter *waiter);
 
 /* Returns whether the next entry is a DEPLOY that runs in the background. */
-bool deploying(const struct host *host);
+bool deploy_is_running(const struct host *host);
 
 /* ---- level.c ---- */
 /* Runs the action `finalize` on the leader. */

@@ -177,13 +177,13 @@ void level_propose(struct host *host, struct waiter *waiter, struct slice argume
     const bool is_known = app_is_settled(host) && level != 0;
     if (is_known && survey_members(host).highest == level) {
         level_reply_encode(&host->replica.system, level, scratch_clear(host));
-        answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
+        answer_body(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
         return;
     }
     struct error error;
     enum error_code code = is_known ? check_raise(host, waiter, &error) : ERROR_UNAVAILABLE;
     if (code == ERROR_UNAVAILABLE) {
-        suspend(host, waiter, retry_at(host));
+        answer_suspend(host, waiter, retry_at(host));
     } else if (code != ERROR_OK) {
         answer_error(host, waiter, code, error.text);
     } else if (!host->replica.app_loaded || !await_app_check(host, waiter)) {

@@ -59,7 +59,7 @@ void propose_add(struct host *host, struct waiter *waiter)
         return;
     /* An earlier version of the app may have accepted a command with this key. */
     if (!sessions_is_used(&host->replica.system.sessions, &entry))
-        answer(host, waiter, ERROR_BAD_REQUEST, buffer_slice(&host->scratch));
+        answer_body(host, waiter, ERROR_BAD_REQUEST, buffer_slice(&host->scratch));
 }
 
 /* Creates entries for the first waiting commands, as many of `count_max` as fit into
@@ -157,7 +157,7 @@ static void batch_rejected(struct host *host, size_t count, enum error_code code
     for (size_t i = 0; i < count; i++) {
         struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first;
         if (transferring || (waiter->uncertain && temporary && may_ask_again(host, waiter))) {
-            suspend(host, waiter, retry_at(host));
+            answer_suspend(host, waiter, retry_at(host));
         } else if (code == ERROR_OVERLOADED) {
             answer_at_limit(host, waiter, LIMIT_UNCOMMITTED);
         } else {
@@ -315,7 +315,7 @@ void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type 
         waiter_drop_body(waiter);
         await_entry(host, waiter, host->batch->entries[0].index, host->batch->entries[0].term);
     } else if (code == ERROR_NOT_LEADER || code == ERROR_UNAVAILABLE) {
-        suspend(host, waiter, retry_at(host));
+        answer_suspend(host, waiter, retry_at(host));
     } else {
         answer_error(host, waiter, code, NULL);
     }

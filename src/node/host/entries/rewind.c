@@ -28,7 +28,7 @@ void rewind_propose(struct host *host, struct waiter *waiter, struct slice argum
     int64_t ahead_ms;
     if (!host_clock_off(host, NULL, &ahead_ms)) {
         /* This leader is new, and does not know the clocks yet. */
-        suspend(host, waiter, retry_at(host));
+        answer_suspend(host, waiter, retry_at(host));
     } else if (mp_is_true(arguments, "forward")) {
         propose_forward(host, waiter);
     } else if (ahead_ms <= HOST_CLOCK_OFF_MS) {

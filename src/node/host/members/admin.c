@@ -319,7 +319,7 @@ void admin_follow_transfer(struct host *host, struct waiter *waiter)
         answer_error(host, waiter, ERROR_UNAVAILABLE,
                      "no other node took over in time: the leader is the same");
     } else {
-        suspend(host, waiter, waiter->deadline_us);
+        answer_suspend(host, waiter, waiter->deadline_us);
         waiter->code = ERROR_TIMEOUT;
         waiter->message = "the leadership transfer has begun, and the new leader is not known yet";
     }
@@ -389,7 +389,7 @@ static void run_drained(struct task *task)
     mp_put_u64(&map, "index", host->status.configuration_index);
     if (!safe) mp_put_text(&map, "reason", task->error.text);
     mp_put_boolean(&map, "safe", safe);
-    answer(host, task->waiter, ERROR_OK, buffer_slice(&host->scratch));
+    answer_body(host, task->waiter, ERROR_OK, buffer_slice(&host->scratch));
 }
 
 static void propose_pause(struct task *task, bool pauses)
@@ -699,7 +699,7 @@ static void configure(struct task *task)
         /* The core reports this only if no other change is in progress. */
         answer_number(host, task->waiter, "index", host->status.configuration_index);
     } else if (change.rejection == RAFT_REJECTION_TOO_EARLY) {
-        suspend(host, task->waiter, retry_at(host));
+        answer_suspend(host, task->waiter, retry_at(host));
     } else {
         answer_error(host, task->waiter, code, texts[change.rejection]);
     }
@@ -720,7 +720,7 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     if (code == ERROR_OK) {
         configure(task);
     } else if (code == ERROR_UNAVAILABLE && !task->final) {
-        suspend(host, task->waiter, retry_at(host));
+        answer_suspend(host, task->waiter, retry_at(host));
         task->waiter->message =
             edit == edit_add || edit == edit_join
                 ? "the node to add did not respond in time: start it with --join, then try again"

@@ -111,9 +111,9 @@ void forward_or_suspend(struct host *host, struct waiter *waiter)
         raft_id_none(&host->leader) ? NULL : member_find(host, host->leader.text);
     bool rejected = waiter->term == host->term;
     if (!host_runs(host) || leader == NULL || rejected || is_self(host, leader->id.text)) {
-        suspend(host, waiter, waiter->deadline_us);
+        answer_suspend(host, waiter, waiter->deadline_us);
     } else if (leader->lost_until_us > host->now_us) {
-        suspend(host, waiter, leader->lost_until_us);
+        answer_suspend(host, waiter, leader->lost_until_us);
     } else {
         send_forward(host, waiter);
     }
@@ -153,11 +153,11 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
         waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
     } else if (reply->code == ERROR_UNAVAILABLE && retry_at(host) < waiter->deadline_us) {
         waiter->term = 0;
-        suspend(host, waiter, retry_at(host));
+        answer_suspend(host, waiter, retry_at(host));
     } else if (lost(reply, waiter) && may_ask_again(host, waiter)) {
         waiter->uncertain = true;
         waiter->term = 0;
-        suspend(host, waiter, retry_at(host));
+        answer_suspend(host, waiter, retry_at(host));
     } else if (lost(reply, waiter) && waiter->tracked && !disk_blocked(host)) {
         doubt(host, waiter);
     } else {

@@ -176,7 +176,7 @@ void reads_failed(struct host *host, const struct raft_effect *effect)
     struct round *round = round_find(&host->requests->reads, effect->read.context);
     round->answered = true;
     while (round->waiters.first != NULL)
-        suspend(host, round->waiters.first, retry_at(host));
+        answer_suspend(host, round->waiters.first, retry_at(host));
 }
 
 void reads_abandon(struct host *host)
@@ -212,7 +212,7 @@ static void await_time(struct host *host, struct waiter *waiter, uint64_t min_ms
         waiter_move_to(&host->waiters, waiter, WAITER_READING, &round->waiters);
         waiter_wake_at(&host->waiters, waiter, host->now_us + timeouts_us(host, 2));
     } else if (host->role == RAFT_LEADER || waiter->remote) {
-        suspend(host, waiter, retry_at(host));
+        answer_suspend(host, waiter, retry_at(host));
     } else {
         forward_or_suspend(host, waiter);
     }
@@ -222,7 +222,7 @@ bool reads_wait_for_peer(struct host *host, struct waiter *waiter)
 {
     bool waits = waiter->remote && host->ports.peer_is_behind != NULL &&
                  host->ports.peer_is_behind(host->ports.context, &waiter->peer);
-    if (waits) suspend(host, waiter, host->now_us + PEER_PAUSE_US);
+    if (waits) answer_suspend(host, waiter, host->now_us + PEER_PAUSE_US);
     return waits;
 }
 
@@ -261,9 +261,9 @@ void reads_answer(struct host *host, struct waiter *waiter, enum error_code code
     else if (code == ERROR_OK && select_find(host, waiter->body.bytes, &select))
         selects_queue(host, waiter, &select);
     else if (code == ERROR_NO_SUCH_COMMAND) /* The machine adds the advice of other errors. */
-        answer(host, waiter, code, reply_with_advice(&reply, &host->scratch));
+        answer_body(host, waiter, code, reply_with_advice(&reply, &host->scratch));
     else
-        answer(host, waiter, code, reply.body);
+        answer_body(host, waiter, code, reply.body);
 }
 
 static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)

@@ -292,7 +292,7 @@ static void send_elsewhere(struct host *host, struct select *select)
              waiter->consistency != CONSISTENCY_STALE)
         forward_or_suspend(host, waiter);
     else if (waiter != NULL)
-        answer(host, waiter, outcome.code, buffer_slice(&outcome.body));
+        answer_body(host, waiter, outcome.code, buffer_slice(&outcome.body));
     buffer_deinit(&outcome.body);
     selects_cancel(host, select->job.token);
 }
@@ -493,7 +493,7 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
     else if (select->result != NULL)
         live_selected(host, select->result, outcome);
     else if (waiter != NULL && !reads_wait_for_peer(host, waiter))
-        answer(host, waiter, outcome->code, buffer_slice(&outcome->body));
+        answer_body(host, waiter, outcome->code, buffer_slice(&outcome->body));
     buffer_deinit(&shaped.body);
     select_free(host, select);
 }

@@ -200,7 +200,7 @@ static void route_stale(struct host *host, struct waiter *waiter)
     } else if (host->replica.app_loaded) {
         reads_add(host, waiter);
     } else {
-        suspend(host, waiter, waiter->deadline_us);
+        answer_suspend(host, waiter, waiter->deadline_us);
     }
 }
 
@@ -211,7 +211,7 @@ static void route_leading(struct host *host, struct waiter *waiter)
     } else if (host->replica.app_error.code != ERROR_OK) {
         answer_later(host, waiter, ERROR_SCRIPT, NULL);
     } else if (!host->replica.app_loaded || (waiter->kind != REQUEST_QUERY && !host->time_known)) {
-        suspend(host, waiter, waiter->deadline_us);
+        answer_suspend(host, waiter, waiter->deadline_us);
     } else if (waiter->kind == REQUEST_QUERY) {
         reads_add(host, waiter);
     } else {
@@ -228,7 +228,7 @@ static void answer_leader_address(struct host *host, struct waiter *waiter)
     mp_put_text(&map, "code", error_name(ERROR_NOT_LEADER));
     mp_put_text(&map, "leader_address", leader != NULL ? member_address(leader) : "");
     mp_put_text(&map, "message", error_help(ERROR_NOT_LEADER));
-    answer(host, waiter, ERROR_NOT_LEADER, buffer_slice(&host->scratch));
+    answer_body(host, waiter, ERROR_NOT_LEADER, buffer_slice(&host->scratch));
 }
 
 /* Routes the admin requests that do not go to the leader: snapshots, backups, uploads of SQL tables

@@ -152,7 +152,7 @@ static void answer_trial(struct host *host, struct waiter *waiter)
         const struct member *member = &host->members[i];
         if (!has_passed(host, member)) mp_write_string(map.out, slice_text(member->id.text));
     }
-    answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
+    answer_body(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }
 
 static void let_propose(struct host *host, struct waiter *waiter)
@@ -198,9 +198,9 @@ void trial_begin(struct host *host, struct waiter *waiter, struct slice declared
     if (!may_lead_trial(host)) {
         arrive_again(host, waiter);
     } else if (!knows_config || host->replica.is_loading) {
-        suspend(host, waiter, retry_at(host)); /* the app's config is not known yet */
+        answer_suspend(host, waiter, retry_at(host)); /* the app's config is not known yet */
     } else if (host->requests->trial.id != 0) {
-        suspend(host, waiter, waiter->deadline_us);
+        answer_suspend(host, waiter, waiter->deadline_us);
         waiter->message = "the members were trying another app: this one was not deployed";
     } else {
         start(host, waiter, bundle, declared);

@@ -52,14 +52,14 @@ static void route_stale(struct host *host, struct waiter *waiter)
     else if (host->halted || (waited && host->replica.applied == host->committed))
         reject_incomplete(host, waiter, needed);
     else
-        suspend(host, waiter, retry_at(host));
+        answer_suspend(host, waiter, retry_at(host));
 }
 
 static void wait_for_copy(struct host *host, struct waiter *waiter)
 {
     if (waiter->deadline_us > host->now_us + FREEZE_US ||
         host->now_us < waiter->arrived_us + FREEZE_US / 8)
-        suspend(host, waiter, retry_at(host));
+        answer_suspend(host, waiter, retry_at(host));
     else
         answer_error(host, waiter, ERROR_UNAVAILABLE,
                      "the SQL tables are in use by a long SELECT, a transaction of another "
@@ -79,7 +79,7 @@ bool snapshot_route(struct host *host, struct waiter *waiter)
     } else if (stale) {
         route_stale(host, waiter);
     } else if (raft_id_none(&host->leader)) {
-        suspend(host, waiter, waiter->deadline_us);
+        answer_suspend(host, waiter, waiter->deadline_us);
     } else {
         return false;
     }
@@ -120,5 +120,5 @@ void backup_answer(struct host *host, struct waiter *waiter)
     mp_put_u64(&map, "size", snapshots->size);
     if (has_rows) mp_put_u64(&map, "tables_copy", copy);
     mp_put_u64(&map, "time_ms", snapshots->newest_ms);
-    answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
+    answer_body(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }

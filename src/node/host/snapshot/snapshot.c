@@ -71,7 +71,7 @@ static void answer_snapshot(struct host *host, struct waiter *waiter)
     struct mp_map map = scratch_map(host);
     mp_put_u64(&map, "index", host->snapshot_index);
     mp_put_u64(&map, "size", host->snapshots->size);
-    answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
+    answer_body(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }
 
 static void job(struct host *host, struct host_snapshot_job *job)

@@ -99,14 +99,14 @@ void passes_route(struct host *host, struct waiter *waiter, struct slice argumen
     } else if (!sql_is_used(host)) {
         answer_error(host, waiter, ERROR_NOT_FOUND, "the app has no SQL tables");
     } else if (nonce == passes->reply_nonce) {
-        answer(host, waiter, ERROR_OK, buffer_slice(&passes->reply));
+        answer_body(host, waiter, ERROR_OK, buffer_slice(&passes->reply));
     } else {
         if (passes->open == RANGE_NONE) {
             passes->nonce = nonce;
             ask(host, RANGE_REQUEST, cursor, limit);
         }
         passes->has_waiters = true;
-        suspend(host, waiter, waiter->deadline_us);
+        answer_suspend(host, waiter, waiter->deadline_us);
     }
 }
 

@@ -34,7 +34,7 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
         answer_error(host, waiter, ERROR_BAD_REQUEST,
                      "the tables of a backup are sent as {bytes, id, offset}");
     } else if (upload->busy) {
-        suspend(host, waiter, waiter->deadline_us);
+        answer_suspend(host, waiter, waiter->deadline_us);
     } else if (in_use || id != upload->id || job.offset > upload->size) {
         answer_error(host, waiter, ERROR_CONFLICT,
                      "another restore is under way, or this node has restarted: try again");
@@ -54,7 +54,7 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
         upload->busy = true;
         upload->checked.index = 0;
         sql_submit(host, &job);
-        suspend(host, waiter, waiter->deadline_us);
+        answer_suspend(host, waiter, waiter->deadline_us);
     }
 }
 

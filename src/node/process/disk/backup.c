@@ -297,7 +297,7 @@ struct backup *backup_log(void *owner, raft_index first, backup_answer *answer, 
 
 void backups_await_archiver(struct node *node)
 {
-    node->archive.expected = marker_exists(node, ARCHIVER_MARKER);
+    node->archive.expected = divergence_marker_exists(node, ARCHIVER_MARKER);
     if (node->archive.expected) snapshot_thread_hold(node->snapshot_thread, 0, HOLD_MS);
 }
 
@@ -307,11 +307,12 @@ void backup_archived(void *owner, struct slice report)
     struct node *node = owner;
     uint64_t index;
     if (mp_is_true(report, "unfollow")) {
-        marker_delete(node, ARCHIVER_MARKER);
+        divergence_marker_delete(node, ARCHIVER_MARKER);
         snapshot_thread_hold(node->snapshot_thread, 0, 0);
         memset(&node->archive, 0, sizeof node->archive);
     } else if (mp_get_u64(report, "index", &index)) {
-        if (!node->archive.expected) node->archive.expected = marker_create(node, ARCHIVER_MARKER);
+        if (!node->archive.expected)
+            node->archive.expected = divergence_marker_create(node, ARCHIVER_MARKER);
         uint64_t keep_after = index;
         mp_get_u64(report, "keep_after", &keep_after);
         if (index != node->archive.index || index >= host_committed(node->host))

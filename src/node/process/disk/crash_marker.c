@@ -24,7 +24,7 @@ enum { AT_MAGIC, AT_APPLYING, AT_SUSPECT, AT_COUNT };
 
 struct host_crash_marker crash_marker_open(struct node *node)
 {
-    void *page = page_map(node, "applying");
+    void *page = mapped_page_open(node, "applying");
     if (page == NULL) {
         log_write(LOG_LEVEL_WARN, "node",
                   "%s/applying: cannot be created: %s: if an entry crashes this process, the next "
@@ -65,5 +65,5 @@ void crash_marker_close(struct node *node)
     volatile uint64_t *at = node->crash_marker;
     if (at == NULL) return;
     if (node->status == EXIT_DONE && at[AT_COUNT] > 1) at[AT_COUNT] = 1;
-    page_unmap((void *)(uintptr_t)at);
+    mapped_page_close((void *)(uintptr_t)at);
 }

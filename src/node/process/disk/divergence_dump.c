@@ -37,13 +37,13 @@ static const char *path_in(char path[PATH_MAX], const char *folder, const char *
     return path;
 }
 
-bool marker_exists(const struct node *node, const char *name)
+bool divergence_marker_exists(const struct node *node, const char *name)
 {
     char path[PATH_MAX];
     return access(path_in(path, node->options->data, name, ""), F_OK) == 0;
 }
 
-bool marker_create(const struct node *node, const char *name)
+bool divergence_marker_create(const struct node *node, const char *name)
 {
     char path[PATH_MAX];
     int file =
@@ -54,7 +54,7 @@ bool marker_create(const struct node *node, const char *name)
     return synced && store_sync_parent(path);
 }
 
-void marker_delete(const struct node *node, const char *name)
+void divergence_marker_delete(const struct node *node, const char *name)
 {
     char path[PATH_MAX];
     unlink(path_in(path, node->options->data, name, ""));
@@ -62,15 +62,15 @@ void marker_delete(const struct node *node, const char *name)
 
 enum host_consistency divergence_marker_read(const struct node *node)
 {
-    if (marker_exists(node, "diverged")) return HOST_DIVERGED;
-    return marker_exists(node, "disputed") ? HOST_DISPUTED : HOST_CONSISTENT;
+    if (divergence_marker_exists(node, "diverged")) return HOST_DIVERGED;
+    return divergence_marker_exists(node, "disputed") ? HOST_DISPUTED : HOST_CONSISTENT;
 }
 
 /* A marker that outlives its deletion only costs another comparison or repair. */
 void divergence_marker_write(void *context, enum host_consistency consistency)
 {
     if (consistency != HOST_CONSISTENT &&
-        !marker_create(context, host_consistency_name(consistency))) {
+        !divergence_marker_create(context, host_consistency_name(consistency))) {
         struct error error;
         error_set(
             &error, ERROR_IO,
@@ -79,8 +79,8 @@ void divergence_marker_write(void *context, enum host_consistency consistency)
             host_consistency_name(consistency), strerror(errno));
         node_fatal(context, &error);
     }
-    if (consistency != HOST_DIVERGED) marker_delete(context, "diverged");
-    if (consistency != HOST_DISPUTED) marker_delete(context, "disputed");
+    if (consistency != HOST_DIVERGED) divergence_marker_delete(context, "diverged");
+    if (consistency != HOST_DISPUTED) divergence_marker_delete(context, "disputed");
 }
 
 /* Writes `out`, then `state` as the blocks of a backup. */
@@ -156,8 +156,8 @@ void divergence_dump_begin(void *context, const struct host_divergence_dump *giv
     divergence_dump_wait(node);
     struct divergence_dump *dump = memory_zero(1, sizeof *dump);
     dump->folder = node->options->data;
-    dump->name =
-        marker_exists(node, "divergence-first.backup") ? "divergence-last" : "divergence-first";
+    dump->name = divergence_marker_exists(node, "divergence-first.backup") ? "divergence-last"
+                                                                           : "divergence-first";
     dump->state = *given->state;
     *given->state = (struct buffer){0};
     backup_write_begin(&dump->writer, &head, &dump->out);

@@ -67,7 +67,7 @@ static bool is_leftover(const char *name)
 
 /* A salvage that was killed leaves a whole folder. The file `purged` is not synced, because without
  * it the next process only repeats the purge. */
-bool purge_finish(const char *folder, raft_index index)
+bool history_purge_finish(const char *folder, raft_index index)
 {
     char path[PATH_MAX];
     DIR *files = opendir(folder);
@@ -88,14 +88,14 @@ bool purge_finish(const char *folder, raft_index index)
     return true;
 }
 
-void purge_forget(const char *folder)
+void history_purge_forget(const char *folder)
 {
     char path[PATH_MAX];
     snprintf(path, sizeof path, "%s/purged", folder);
     if (unlink(path) == 0) (void)store_sync_parent(path);
 }
 
-raft_index purge_finished(const char *folder)
+raft_index history_purge_finished(const char *folder)
 {
     char path[PATH_MAX];
     raft_index index = 0;

@@ -36,10 +36,10 @@ size_t history_kept(const struct history *history, raft_index *indexes);
 /* Ends a purge: deletes the dumps of divergences and the SQL files that a repair has replaced,
  * makes all deletions in the folder durable, and writes the file `purged`. Returns false if a file
  * cannot be deleted or the folder cannot be synced. */
-bool purge_finish(const char *folder, raft_index index);
+bool history_purge_finish(const char *folder, raft_index index);
 /* Deletes the file `purged`, so that the next process repeats the purge. Any thread may call it. */
-void purge_forget(const char *folder);
+void history_purge_forget(const char *folder);
 /* Returns the index in the file `purged`, or 0. Any thread may call this function. */
-raft_index purge_finished(const char *folder);
+raft_index history_purge_finished(const char *folder);
 
 #endif

@@ -39,7 +39,7 @@ static uint64_t checksum_of(const struct node *node, const struct host_last_hash
 
 struct host_last_hash last_hash_open(struct node *node)
 {
-    struct last_hash_page *page = node->last_hash.page = page_map(node, "last-hash");
+    struct last_hash_page *page = node->last_hash.page = mapped_page_open(node, "last-hash");
     if (page == NULL) {
         log_write(
             LOG_LEVEL_WARN, "node",

@@ -25,7 +25,7 @@
 
 #define PAGE 4096
 
-void *page_map(const struct node *node, const char *name)
+void *mapped_page_open(const struct node *node, const char *name)
 {
     char path[PATH_MAX];
     snprintf(path, sizeof path, "%s/%s", node->options->data, name);
@@ -40,7 +40,7 @@ void *page_map(const struct node *node, const char *name)
     return page != MAP_FAILED ? page : NULL;
 }
 
-void page_unmap(void *page)
+void mapped_page_close(void *page)
 {
     if (page != NULL) munmap(page, PAGE);
 }
@@ -102,7 +102,7 @@ static enum error_code check_mmap(const char *folder, struct error *error)
                          "%s: its files cannot be mapped into memory (shared mmap: %s): put the "
                          "data folder on a local file system such as ext4 or XFS",
                          folder, strerror(errno));
-    page_unmap(page);
+    mapped_page_close(page);
     return ERROR_OK;
 }
 

@@ -58,7 +58,7 @@ static void lane_main(void *context)
         }
         STAILQ_REMOVE_HEAD(&lane->queue, link);
         uv_mutex_unlock(&thread->mutex);
-        if (work->job.undoes_purge) purge_forget(thread->folder);
+        if (work->job.undoes_purge) history_purge_forget(thread->folder);
         store_sql_run(thread->tables, &work->job, &work->report);
         uv_mutex_lock(&thread->mutex);
         STAILQ_INSERT_TAIL(&thread->done, work, link);

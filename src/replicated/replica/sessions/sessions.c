@@ -36,9 +36,10 @@ void sessions_put(struct sessions *sessions, struct state_table *table, struct s
 }
 
 /* Replies with an error whose text is the same on every node. */
-__attribute__((format(printf, 4, 5))) static bool reject(enum error_code *code,
-                                                         struct buffer *reply, enum error_code why,
-                                                         const char *format, ...)
+__attribute__((format(printf, 4, 5))) static bool outcome_reject(enum error_code *code,
+                                                                 struct buffer *reply,
+                                                                 enum error_code why,
+                                                                 const char *format, ...)
 {
     char text[TEXT_MAX];
     va_list arguments;
@@ -183,10 +184,11 @@ static struct session *use(struct sessions *sessions, const struct raft_entry *e
     if (session != NULL)
         touch(sessions, session);
     else
-        reject(code, reply, ERROR_SESSION_EXPIRED,
-               "session %" PRIu64 " is not open: it has expired, was closed, was evicted "
-               "to free memory for other sessions, or was opened with a token of another name",
-               entry->session);
+        outcome_reject(
+            code, reply, ERROR_SESSION_EXPIRED,
+            "session %" PRIu64 " is not open: it has expired, was closed, was evicted "
+            "to free memory for other sessions, or was opened with a token of another name",
+            entry->session);
     return session;
 }
 
@@ -423,15 +425,16 @@ static bool reject_reuse(const struct raft_entry *entry, const struct kept *kept
     (void)call_name(entry->payload.bytes, &name);
     name = utf8_for_message(name, NAME_SHOWN_MAX);
     if (entry->provenance.owner == OWNER_APP)
-        return reject(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
-                      "an earlier attempt with this key has had an effect, but this one sends "
-                      "'%.*s' with other arguments, or in place of another command. If an argument "
-                      "is a salt or a time, list it in may_differ",
-                      SLICE_PRINTF(name));
-    return reject(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
-                  "this %s was used for another command: that one stands, and this one was "
-                  "not applied",
-                  entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
+        return outcome_reject(
+            code, reply, ERROR_IDEMPOTENCY_CONFLICT,
+            "an earlier attempt with this key has had an effect, but this one sends "
+            "'%.*s' with other arguments, or in place of another command. If an argument "
+            "is a salt or a time, list it in may_differ",
+            SLICE_PRINTF(name));
+    return outcome_reject(code, reply, ERROR_IDEMPOTENCY_CONFLICT,
+                          "this %s was used for another command: that one stands, and this one was "
+                          "not applied",
+                          entry->flags & RAFT_ENTRY_KEYED ? "idempotency key" : "sequence");
 }
 
 /* Answers a command whose sequence or key has a kept reply. A retry gets that reply, and any other
@@ -441,9 +444,10 @@ static bool replay(const struct raft_entry *entry, const struct kept *kept, enum
 {
     if (!is_retry(entry, kept)) return reject_reuse(entry, kept, code, reply);
     if (kept->code == KEPT_ERASED)
-        return reject(code, reply, KEPT_ERASED,
-                      "this command was executed before, and a purge has erased its reply: it was "
-                      "not executed again. Query the state to learn its outcome");
+        return outcome_reject(
+            code, reply, KEPT_ERASED,
+            "this command was executed before, and a purge has erased its reply: it was "
+            "not executed again. Query the state to learn its outcome");
     *code = kept->code;
     buffer_append_slice(reply, kept->reply);
     return false;
@@ -468,35 +472,35 @@ static bool admit_keyed(struct sessions *sessions, const struct settings *settin
     name_of(entry, name);
     if (idempotency_find(&sessions->keys, name, &kept)) return replay(entry, &kept, code, reply);
     if (sessions_is_key_check(entry))
-        return reject(code, reply, ERROR_BAD_REQUEST, "the idempotency key is not used");
+        return outcome_reject(code, reply, ERROR_BAD_REQUEST, "the idempotency key is not used");
     if (idempotency_share_is_full(&sessions->keys, settings, sharer_of(entry)))
-        return reject(code, reply, ERROR_OVERLOADED,
-                      "this client's recent idempotency keys fill its share of "
-                      "idempotency_bytes_max: the command was not applied. %s",
-                      limit_way_out(LIMIT_IDEMPOTENCY_KEYS));
+        return outcome_reject(code, reply, ERROR_OVERLOADED,
+                              "this client's recent idempotency keys fill its share of "
+                              "idempotency_bytes_max: the command was not applied. %s",
+                              limit_way_out(LIMIT_IDEMPOTENCY_KEYS));
     if (!idempotency_full(&sessions->keys, settings)) return true;
-    return reject(code, reply, ERROR_OVERLOADED,
-                  "the idempotency keys of the last %" PRIu64
-                  " s fill idempotency_bytes_max, %" PRIu64
-                  " bytes: the command was not applied. %s",
-                  sessions->keys.min_ms / 1000, settings->idempotency_bytes_max,
-                  limit_way_out(LIMIT_IDEMPOTENCY_KEYS));
+    return outcome_reject(code, reply, ERROR_OVERLOADED,
+                          "the idempotency keys of the last %" PRIu64
+                          " s fill idempotency_bytes_max, %" PRIu64
+                          " bytes: the command was not applied. %s",
+                          sessions->keys.min_ms / 1000, settings->idempotency_bytes_max,
+                          limit_way_out(LIMIT_IDEMPOTENCY_KEYS));
 }
 
 static bool reject_bytes(const struct settings *settings, enum error_code *code,
                          struct buffer *reply)
 {
-    return reject(code, reply, ERROR_OVERLOADED,
-                  "the replies kept in busy sessions fill session_bytes_max, %" PRIu64
-                  " bytes: it was not applied. %s",
-                  settings->session_bytes_max, limit_way_out(LIMIT_SESSION_REPLIES));
+    return outcome_reject(code, reply, ERROR_OVERLOADED,
+                          "the replies kept in busy sessions fill session_bytes_max, %" PRIu64
+                          " bytes: it was not applied. %s",
+                          settings->session_bytes_max, limit_way_out(LIMIT_SESSION_REPLIES));
 }
 
 static bool reject_share(enum limit limit, enum error_code *code, struct buffer *reply)
 {
-    return reject(code, reply, ERROR_OVERLOADED,
-                  "this token's busy sessions fill its share of %s: it was not applied. %s",
-                  limit_setting(limit), limit_way_out(limit));
+    return outcome_reject(code, reply, ERROR_OVERLOADED,
+                          "this token's busy sessions fill its share of %s: it was not applied. %s",
+                          limit_setting(limit), limit_way_out(limit));
 }
 
 static bool admit_in_session(struct sessions *sessions, const struct settings *settings,
@@ -507,8 +511,8 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
     struct session *session = use(sessions, entry, code, reply);
     if (session == NULL) return false;
     if (sequence == 0 || sequence > INT64_MAX)
-        return reject(code, reply, ERROR_BAD_REQUEST,
-                      "a sequence in a session is from 1 to 2^63 - 1");
+        return outcome_reject(code, reply, ERROR_BAD_REQUEST,
+                              "a sequence in a session is from 1 to 2^63 - 1");
     struct state_value value = state_get(session->replies, state_key_integer((int64_t)sequence));
     if (value.type == STATE_STRING) {
         struct kept kept;
@@ -517,10 +521,10 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
         return replay(entry, &kept, code, reply);
     }
     if (sequence <= session->floor)
-        return reject(code, reply, ERROR_SEQUENCE_TOO_OLD,
-                      "session %" PRIu64 " keeps no replies up to sequence %" PRIu64 ": %" PRIu64
-                      " was not applied now",
-                      entry->session, session->floor, sequence);
+        return outcome_reject(code, reply, ERROR_SEQUENCE_TOO_OLD,
+                              "session %" PRIu64 " keeps no replies up to sequence %" PRIu64
+                              ": %" PRIu64 " was not applied now",
+                              entry->session, session->floor, sequence);
     const uint64_t max = settings->session_bytes_max;
     if (sessions->bytes.total < max && !fills_share(&sessions->bytes, session->owner, max))
         return true;
@@ -636,11 +640,11 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
         return reject_share(LIMIT_SESSION_REPLIES, code, reply);
     while (sessions->count.total >= settings->sessions_max) {
         if (close_idle(sessions, SESSION_IDLE_MS)) continue;
-        return reject(code, reply, ERROR_OVERLOADED,
-                      "%" PRIu64
-                      " sessions were used within the last second, and sessions_max is %" PRIu64
-                      ". %s",
-                      sessions->count.total, settings->sessions_max, limit_way_out(LIMIT_SESSIONS));
+        return outcome_reject(
+            code, reply, ERROR_OVERLOADED,
+            "%" PRIu64 " sessions were used within the last second, and sessions_max is %" PRIu64
+            ". %s",
+            sessions->count.total, settings->sessions_max, limit_way_out(LIMIT_SESSIONS));
     }
     if (!free_space(sessions, settings->session_bytes_max))
         return reject_bytes(settings, code, reply);

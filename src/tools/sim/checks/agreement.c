@@ -98,7 +98,8 @@ void agreement_check_indexes(struct sim_node *node)
     struct store_sql *store = node->disk.tables.store;
     struct sqlite3 *db = store != NULL ? store_sql_connection(store) : NULL;
     if (db != NULL && !store_sql_indexes_agree(db))
-        violate(node->sim, node, "indexes_agree", "an index disagrees with its table at the end");
+        violation_report(node->sim, node, "indexes_agree",
+                         "an index disagrees with its table at the end");
 }
 
 void agreement_check_end(struct sim *sim, uint32_t members)
@@ -120,12 +121,12 @@ void agreement_check_end(struct sim *sim, uint32_t members)
         /* While timers keep firing, the nodes may be at different indexes. history.c has compared
          * their hashes at each index. */
         if (!agreement_ticks(node_leading(sim)) && (!same || hash != sim->result.state_hash))
-            violate(sim, node, "state_agrees", "its state differs from %s's at the end",
-                    reference->id.text);
+            violation_report(sim, node, "state_agrees", "its state differs from %s's at the end",
+                             reference->id.text);
         if (node->machine.applied < sim->history.applied) {
-            violate(sim, node, "nothing_lost",
-                    "its last command is %" PRIu64 "; %" PRIu64 " was applied once",
-                    node->machine.applied, sim->history.applied);
+            violation_report(sim, node, "nothing_lost",
+                             "its last command is %" PRIu64 "; %" PRIu64 " was applied once",
+                             node->machine.applied, sim->history.applied);
         }
     }
     clients_check_end(sim);

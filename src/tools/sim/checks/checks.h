@@ -9,8 +9,8 @@
 /* ---- violations.c ---- */
 
 /* Reports a violated invariant, which ends the run. `node` may be null. */
-void violate(struct sim *sim, const struct sim_node *node, const char *invariant,
-             const char *format, ...) __attribute__((format(printf, 4, 5)));
+void violation_report(struct sim *sim, const struct sim_node *node, const char *invariant,
+                      const char *format, ...) __attribute__((format(printf, 4, 5)));
 void violate_with(struct sim *sim, const struct sim_node *node, const char *invariant,
                   const char *format, va_list arguments) __attribute__((format(printf, 4, 0)));
 

@@ -50,10 +50,10 @@ void history_check_command(struct sim_node *node, const struct machine_entry *en
                record->state_hash != state_hash || record->reply_hash != reply_hash ||
                record->time_ms != entry->time_ms) {
         if (sim->result.ok && !sim->checks_off) sim->result.violation_index = entry->index;
-        violate(sim, node, "state_agrees",
-                "index %" PRIu64 " of term %" PRIu64
-                " gives another command, time, reply or state than elsewhere",
-                entry->index, entry->term);
+        violation_report(sim, node, "state_agrees",
+                         "index %" PRIu64 " of term %" PRIu64
+                         " gives another command, time, reply or state than elsewhere",
+                         entry->index, entry->term);
     }
 }
 
@@ -64,9 +64,10 @@ void history_check_load(struct sim_node *node, raft_index index, enum error_code
     uint64_t hash = hash_pair(code, state_hash);
     if (record->load_hash == 0) record->load_hash = hash;
     if (record->load_hash != hash)
-        violate(node->sim, node, "state_agrees",
-                "loading the app at index %" PRIu64 " gives another result or state than elsewhere",
-                index);
+        violation_report(node->sim, node, "state_agrees",
+                         "loading the app at index %" PRIu64
+                         " gives another result or state than elsewhere",
+                         index);
 }
 
 /* This also covers what changes the state without a command: timers and expiry. */
@@ -83,6 +84,7 @@ void history_check_host(struct sim_node *node)
         record->host_state = applied.state_hash;
     }
     if (record->host_chain != applied.chain || record->host_state != applied.state_hash)
-        violate(node->sim, node, "state_agrees",
-                "the chain of results and states differs at index %" PRIu64, applied.index);
+        violation_report(node->sim, node, "state_agrees",
+                         "the chain of results and states differs at index %" PRIu64,
+                         applied.index);
 }

@@ -49,9 +49,9 @@ static enum error_code checked_upgrade(void *context, const struct machine_entry
     history_check_load(node, entry->index, code, hash);
     /* An attempt without keep_data is repeated with it (faults/admin.c). */
     if (code != ERROR_OK && entry->keeps_data && sim->options.next.size > 0 && !sim->options.manual)
-        violate(sim, node, "deploy_accepted",
-                "the app's next version is rejected at index %llu: %s",
-                (unsigned long long)entry->index, error->text);
+        violation_report(sim, node, "deploy_accepted",
+                         "the app's next version is rejected at index %llu: %s",
+                         (unsigned long long)entry->index, error->text);
     if (code != ERROR_OK) return code;
     if (history_add(sim, entry, hash)) {
         if (sim->options.deployed)
@@ -88,8 +88,8 @@ static enum error_code checked_apply(void *context, const struct machine_entry *
     size_t before = reply->size;
     uint64_t number = take_envelope(sim, &body);
     if (machine->due_ms <= entry->time_ms)
-        violate(sim, machine->node, "timer_on_time",
-                "a command is applied before a timer that is due");
+        violation_report(sim, machine->node, "timer_on_time",
+                         "a command is applied before a timer that is due");
     enum error_code code = machine->inner.apply(machine->inner.context, entry, body, reply);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
     struct slice answer = buffer_from(reply, before);
@@ -118,14 +118,15 @@ static enum error_code checked_query(void *context, struct slice body, struct bu
     struct sim_machine *machine = context;
     size_t size = reply->size;
     if (machine->fired > host_applied(machine->node->host).index)
-        violate(machine->node->sim, machine->node, "timers_whole",
-                "a query runs between the timers of an entry");
+        violation_report(machine->node->sim, machine->node, "timers_whole",
+                         "a query runs between the timers of an entry");
     uint64_t before = checked_hash(machine);
     /* a live query has none */
     uint64_t number = state_reading ? 0 : take_envelope(machine->node->sim, &body);
     enum error_code code = machine->inner.query(machine->inner.context, body, reply);
     if (checked_hash(machine) != before)
-        violate(machine->node->sim, machine->node, "query_reads_only", "a query changed the state");
+        violation_report(machine->node->sim, machine->node, "query_reads_only",
+                         "a query changed the state");
     if (code == ERROR_TIMEOUT) return code;
     struct slice answer = buffer_from(reply, size);
     if (!state_reading)
@@ -166,8 +167,8 @@ static enum error_code checked_fire(void *context, const struct machine_entry *e
     TRACE(node->sim, node, "index %llu: timer %llu (0: an expiry) fires: %s",
           (unsigned long long)entry->index, (unsigned long long)timer->id, error_name(code));
     if (timer->due_ms > entry->time_ms)
-        violate(node->sim, node, "timer_on_time", "a timer fires early at %llu",
-                (unsigned long long)entry->index);
+        violation_report(node->sim, node, "timer_on_time", "a timer fires early at %llu",
+                         (unsigned long long)entry->index);
     return code;
 }
 

@@ -36,14 +36,14 @@ enum sim_outcome judge_failure(struct sim_node *node, const struct sim_op *op,
     struct sim *sim = node->sim;
     struct slice code;
     if (!mp_map_get(reply->body, "code", &code))
-        violate(sim, node, "reply_true", "the body of error %s has no code",
-                error_name(reply->code));
+        violation_report(sim, node, "reply_true", "the body of error %s has no code",
+                         error_name(reply->code));
     if (!error_is_definite(reply->code)) return OUTCOME_UNKNOWN;
     const struct sim_op *root = &sim->clients.ops[op->first - 1];
     if (root->applied && root->live_attempts == 1) { /* only this attempt is left */
-        violate(sim, node, "definite_means_never",
-                "a command applied at %" PRIu64 " is answered %s", root->applied,
-                error_name(reply->code));
+        violation_report(sim, node, "definite_means_never",
+                         "a command applied at %" PRIu64 " is answered %s", root->applied,
+                         error_name(reply->code));
     }
     return OUTCOME_DEFINITE;
 }
@@ -53,10 +53,10 @@ static void judge_time(struct sim_node *node, const struct sim_op *op, uint64_t 
 {
     struct sim_clients *clients = &node->sim->clients;
     if (behind || stamp_ms < op->floor_ms) {
-        violate(node->sim, node, behind ? "time_fresh" : "stale_read",
-                "query %" PRIu64 " shows the state at %" PRIu64 " ms; it was asked after %" PRIu64
-                " ms",
-                number, stamp_ms, behind ? op->min_ms : op->floor_ms);
+        violation_report(node->sim, node, behind ? "time_fresh" : "stale_read",
+                         "query %" PRIu64 " shows the state at %" PRIu64
+                         " ms; it was asked after %" PRIu64 " ms",
+                         number, stamp_ms, behind ? op->min_ms : op->floor_ms);
     }
     if (stamp_ms > clients->floor_ms) clients->floor_ms = stamp_ms;
 }
@@ -75,8 +75,8 @@ static void judge_query(struct sim_node *node, const struct sim_op *op, uint64_t
         behind = behind && run->behind;
     }
     if (!newest) {
-        violate(sim, node, "reply_true", "query %" PRIu64 " is answered with what no machine gave",
-                number);
+        violation_report(sim, node, "reply_true",
+                         "query %" PRIu64 " is answered with what no machine gave", number);
         return;
     }
     sim->clients.shown_at = newest->version;
@@ -85,10 +85,10 @@ static void judge_query(struct sim_node *node, const struct sim_op *op, uint64_t
         judge_time(node, op, number, newest->stamp_ms, behind);
     *shown = op->consistency == CONSISTENCY_STALE ? 0 : newest->version;
     if (op->consistency != CONSISTENCY_STALE && newest->version < op->floor) {
-        violate(sim, node, "stale_read",
-                "query %" PRIu64 " shows version %" PRIu64 "; %" PRIu64
-                " was shown before it was asked",
-                number, newest->version, op->floor);
+        violation_report(sim, node, "stale_read",
+                         "query %" PRIu64 " shows version %" PRIu64 "; %" PRIu64
+                         " was shown before it was asked",
+                         number, newest->version, op->floor);
     }
 }
 
@@ -97,17 +97,17 @@ static void judge_command(struct sim_node *node, const struct sim_op *op, uint64
 {
     struct sim *sim = node->sim;
     if (op->applied == 0 || sim->history.records[op->applied].reply_hash != hash) {
-        violate(sim, node, "acknowledged_applied",
-                "command %" PRIu64 " is answered; it was applied at %" PRIu64
-                " (0: nowhere), with another reply",
-                number, op->applied);
+        violation_report(sim, node, "acknowledged_applied",
+                         "command %" PRIu64 " is answered; it was applied at %" PRIu64
+                         " (0: nowhere), with another reply",
+                         number, op->applied);
         return;
     }
     if (op->applied <= op->floor) {
-        violate(sim, node, "real_time",
-                "command %" PRIu64 " takes effect at %" PRIu64 "; %" PRIu64
-                " was shown before it was asked",
-                number, op->applied, op->floor);
+        violation_report(sim, node, "real_time",
+                         "command %" PRIu64 " takes effect at %" PRIu64 "; %" PRIu64
+                         " was shown before it was asked",
+                         number, op->applied, op->floor);
     }
     *shown = op->applied;
 }
@@ -126,8 +126,8 @@ enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t 
     struct sim *sim = node->sim;
     if (!judge_is_answer(sim, op, reply)) {
         if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
-            violate(sim, node, "reply_sound", "a sound request is answered %s",
-                    error_name(reply->code));
+            violation_report(sim, node, "reply_sound", "a sound request is answered %s",
+                             error_name(reply->code));
         return judge_failure(node, op, reply);
     }
     uint64_t hash = machine_reply_hash(reply->code, reply->body);

@@ -22,8 +22,8 @@ void violate_with(struct sim *sim, const struct sim_node *node, const char *inva
     RECORD(sim, node, violation, .text = text);
 }
 
-void violate(struct sim *sim, const struct sim_node *node, const char *invariant,
-             const char *format, ...)
+void violation_report(struct sim *sim, const struct sim_node *node, const char *invariant,
+                      const char *format, ...)
 {
     va_list arguments;
     va_start(arguments, format);

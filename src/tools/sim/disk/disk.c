@@ -93,9 +93,9 @@ void disk_crash(struct sim_node *node)
     struct sim *sim = node->sim;
     struct sim_disk *disk = &node->disk;
     size_t keep = 0;
-    uint64_t kind = draw(sim, STREAM_DISK, 4);
+    uint64_t kind = world_draw(sim, STREAM_DISK, 4);
     if (kind == 2) keep = disk->count;
-    if (kind == 3) keep = draw(sim, STREAM_DISK, disk->count + 1);
+    if (kind == 3) keep = world_draw(sim, STREAM_DISK, disk->count + 1);
     if (disk->rejecting) keep = 0;
     sim->extension->store->crash(node, keep);
     RECORD(node->sim, node, kept, .values = {keep, disk->count - keep});
@@ -129,11 +129,12 @@ static uint64_t seal_of(const struct raft_persist *persist)
 uint64_t disk_takes_us(struct sim_node *node, enum sim_stream stream)
 {
     struct sim *sim = node->sim;
-    uint64_t delay = draw_between(sim, stream, sim->plan.write_min_us, sim->plan.write_max_us);
-    if (chance(sim, stream, sim->plan.slow_write))
-        delay += draw(sim, stream, sim->plan.election_us);
+    uint64_t delay =
+        world_draw_between(sim, stream, sim->plan.write_min_us, sim->plan.write_max_us);
+    if (world_chance(sim, stream, sim->plan.slow_write))
+        delay += world_draw(sim, stream, sim->plan.election_us);
     if (sim->world.now_us < node->disk.slow_until_us)
-        delay += draw(sim, stream, sim->plan.election_us / 2);
+        delay += world_draw(sim, stream, sim->plan.election_us / 2);
     return delay;
 }
 
@@ -146,7 +147,7 @@ static void kick(struct sim_node *node)
     size_t together = 0;
     while (together < disk->count && disk->ops[together].kind == DISK_PERSIST)
         together++;
-    disk->batch = together > 1 ? 1 + (size_t)draw(sim, STREAM_DISK, together) : 1;
+    disk->batch = together > 1 ? 1 + (size_t)world_draw(sim, STREAM_DISK, together) : 1;
     uint64_t delay = disk_takes_us(node, STREAM_DISK);
     if (disk->ops[0].kind != DISK_READ) delay += disk->latency_us;
     if (sim->phase == PHASE_SAFETY && (sim->plan.sluggish >> node->number & 1))
@@ -223,7 +224,7 @@ static size_t model_batch(struct sim_node *node, struct disk_report *report)
         report->code = ERROR_IO; /* a failed transaction may be durable or not */
         node->expects_fatal = true;
         COVER(sim, disk_errors);
-        return !writes || chance(sim, STREAM_DISK, 500) ? 0 : disk->batch;
+        return !writes || world_chance(sim, STREAM_DISK, 500) ? 0 : disk->batch;
     }
     return disk->batch;
 }
@@ -254,9 +255,9 @@ static void finish(struct sim_node *node, const struct sim_disk_op *op, struct d
     if (op->kind != DISK_PERSIST) return;
     if (report->code == ERROR_OK) report->number = op->persist.sequence;
     if (op->seal == seal_of(&op->persist)) return;
-    violate(node->sim, node, "persist_memory",
-            "what persist %" PRIu64 " gave was changed before it was reported",
-            op->persist.sequence);
+    violation_report(node->sim, node, "persist_memory",
+                     "what persist %" PRIu64 " gave was changed before it was reported",
+                     op->persist.sequence);
 }
 
 /* All queued writes, and those that follow until the node knows of the rejection, are dropped. */
@@ -495,7 +496,7 @@ void disk_send_report(struct sim_node *node, struct disk_report *report, enum si
     if (report->kind < DISK_MAINTAIN)
         RECORD(node->sim, node, written, .number = report->number, .values = {report->kind},
                .text = error_name(report->code));
-    uint64_t at = sim->world.now_us + draw(sim, stream, sim->plan.report_max_us + 1);
+    uint64_t at = sim->world.now_us + world_draw(sim, stream, sim->plan.report_max_us + 1);
     if (at < *last_us) at = *last_us;
     *last_us = at;
     world_push_to(node, at - sim->world.now_us, EVENT_DISK_REPORT, 0)->data = report;

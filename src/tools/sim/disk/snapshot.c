@@ -328,7 +328,8 @@ void snapshots_crash(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_snapshots *snapshots = &node->disk.snapshots;
-    size_t keep = snapshots->count > 0 ? draw(sim, STREAM_SNAPSHOTS, snapshots->count + 1) : 0;
+    size_t keep =
+        snapshots->count > 0 ? world_draw(sim, STREAM_SNAPSHOTS, snapshots->count + 1) : 0;
     for (size_t i = 0; i < keep; i++) {
         struct disk_report report = {.kind = DISK_FILE};
         sim->extension->store->run_file_job(node, snapshots->jobs[i], &report);
@@ -336,8 +337,8 @@ void snapshots_crash(struct sim_node *node)
     }
     snapshots_drop_jobs(snapshots);
     struct sim_file *incoming = snapshot_file(snapshots, FILE_INCOMING);
-    if (!incoming || chance(sim, STREAM_SNAPSHOTS, 500)) return;
-    incoming->bytes.size = draw(sim, STREAM_SNAPSHOTS, incoming->bytes.size + 1);
+    if (!incoming || world_chance(sim, STREAM_SNAPSHOTS, 500)) return;
+    incoming->bytes.size = world_draw(sim, STREAM_SNAPSHOTS, incoming->bytes.size + 1);
 }
 
 void snapshots_drop_jobs(struct sim_snapshots *snapshots)

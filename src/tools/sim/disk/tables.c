@@ -20,10 +20,10 @@ static void schedule(struct sim_node *node, unsigned lane)
 {
     struct sim *sim = node->sim;
     uint64_t delay_us =
-        draw_between(sim, STREAM_SQL, sim->plan.write_min_us, sim->plan.write_max_us);
-    if (sim->phase == PHASE_SAFETY && !sim->options.manual && chance(sim, STREAM_SQL, 20))
+        world_draw_between(sim, STREAM_SQL, sim->plan.write_min_us, sim->plan.write_max_us);
+    if (sim->phase == PHASE_SAFETY && !sim->options.manual && world_chance(sim, STREAM_SQL, 20))
         delay_us +=
-            draw(sim, STREAM_SQL, DRAW_ONE(sim, STREAM_SQL, 1, 2, 8) * sim->plan.election_us);
+            world_draw(sim, STREAM_SQL, DRAW_ONE(sim, STREAM_SQL, 1, 2, 8) * sim->plan.election_us);
     world_push_to(node, delay_us, EVENT_TABLES, lane);
 }
 
@@ -35,7 +35,7 @@ void sql_note(void *context, const struct sql_job *job)
     if (!tables->vfs) {
         static unsigned made; /* names are global in SQLite, and no run depends on them */
         snprintf(tables->name, sizeof tables->name, "tables-%u", ++made);
-        tables->vfs = vfs_lossy_new(tables->name, draw(node->sim, STREAM_SQL, UINT64_MAX));
+        tables->vfs = vfs_lossy_new(tables->name, world_draw(node->sim, STREAM_SQL, UINT64_MAX));
     }
     if (!tables->store)
         tables->store = store_sql_new(&(struct store_sql_options){.folder = SIM_SQL_FOLDER,
@@ -72,8 +72,8 @@ static void run(struct sim_node *node, struct sql_work *work)
     enum vfs_lossy_fault fault = (enum vfs_lossy_fault)DRAW_ONE(sim, STREAM_SQL, VFS_LOSSY_CRASH,
                                                                 VFS_LOSSY_FULL, VFS_LOSSY_ERROR);
     bool faulty = sim->phase == PHASE_SAFETY && sim->plan.sql_fail;
-    bool strikes = faulty && chance(sim, STREAM_SQL, work->job.kind == SQL_ADOPT ? 200 : 15);
-    vfs_lossy_fail(tables->vfs, fault, strikes ? 1 + draw(sim, STREAM_SQL, 24) : 0);
+    bool strikes = faulty && world_chance(sim, STREAM_SQL, work->job.kind == SQL_ADOPT ? 200 : 15);
+    vfs_lossy_fail(tables->vfs, fault, strikes ? 1 + world_draw(sim, STREAM_SQL, 24) : 0);
     vfs_lossy_quota(tables->vfs, node->disk.full_until_us > sim->world.now_us
                                      ? vfs_lossy_size(tables->vfs) + 1
                                      : 0);
@@ -93,7 +93,7 @@ static void run(struct sim_node *node, struct sql_work *work)
     if (error->code == ERROR_IO && strikes) node->expects_fatal = true;
     if (sql_changes_file(work->job.kind) && error->code == ERROR_OK)
         tables->index = work->report.position.index;
-    world_push_to(node, draw(sim, STREAM_SQL, sim->plan.report_max_us + 1), EVENT_TABLES,
+    world_push_to(node, world_draw(sim, STREAM_SQL, sim->plan.report_max_us + 1), EVENT_TABLES,
                   2 + (work->job.file == SQL_QUEUE));
 }
 
@@ -121,7 +121,7 @@ void sql_end_process(struct sim_node *node)
 {
     struct sim_sql *tables = &node->disk.tables;
     if (!tables->store) return;
-    uint64_t kind = draw(node->sim, STREAM_SQL, 3);
+    uint64_t kind = world_draw(node->sim, STREAM_SQL, 3);
     if (!node->stopped && kind == 0) vfs_lossy_kill(tables->vfs);
     if (!node->stopped && kind > 0)
         vfs_lossy_power_cut(tables->vfs, kind == 1 ? VFS_LOSSY_LOSE_ALL : VFS_LOSSY_LOSE_SOME);

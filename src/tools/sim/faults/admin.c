@@ -9,7 +9,7 @@
 
 void admin_begin(struct sim *sim)
 {
-    uint64_t at_us = sim->plan.safety_us * draw(sim, STREAM_DEPLOYS, 900) / 1000 + 1;
+    uint64_t at_us = sim->plan.safety_us * world_draw(sim, STREAM_DEPLOYS, 900) / 1000 + 1;
     bool left_out = sim->options.trim.disabled >> SIM_DISTURBANCE_deploys & 1;
     sim->admin.wants_next = sim->options.next.size > 0 && !left_out;
     sim->admin.shortens_retention = sim->admin.wants_next;
@@ -20,7 +20,7 @@ void admin_on_deploy(struct sim *sim, struct sim_event *event)
 {
     (void)event;
     uint64_t election_ms = sim->plan.election_us / 1000;
-    uint64_t timeout_ms = draw_between(sim, STREAM_DEPLOYS, election_ms, election_ms * 8);
+    uint64_t timeout_ms = world_draw_between(sim, STREAM_DEPLOYS, election_ms, election_ms * 8);
     const struct sim_node *node = node_draw(sim, STREAM_DEPLOYS, node_up);
     if (!node) {
         world_push(&sim->world, sim->plan.election_us, EVENT_DEPLOY, 0);
@@ -56,7 +56,7 @@ void admin_operate(struct sim *sim, unsigned node, struct slice body, uint32_t t
 
 void admin_send(struct sim *sim)
 {
-    uint64_t delay_us = draw_between(sim, STREAM_DEPLOYS, 10, 500);
+    uint64_t delay_us = world_draw_between(sim, STREAM_DEPLOYS, 10, 500);
     world_push_to(&sim->nodes[sim->admin.node], delay_us, EVENT_ADMIN, 0);
 }
 

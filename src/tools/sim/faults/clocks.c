@@ -15,7 +15,8 @@
 void clocks_begin(struct sim *sim)
 {
     if (sim->plan.clocks_us > 0)
-        world_push(&sim->world, draw(sim, STREAM_CLOCKS, sim->plan.clocks_us), EVENT_CLOCKS, 0);
+        world_push(&sim->world, world_draw(sim, STREAM_CLOCKS, sim->plan.clocks_us), EVENT_CLOCKS,
+                   0);
 }
 
 void clocks_on_jump(struct sim *sim, struct sim_event *event)
@@ -23,12 +24,12 @@ void clocks_on_jump(struct sim *sim, struct sim_event *event)
     static const int64_t jumps_ms[] = {3600000, 86400000, 631152000000, -86400000, -631152000000};
     (void)event;
     if (sim->phase != PHASE_SAFETY) return;
-    bool all = chance(sim, STREAM_CLOCKS, ALL) && !sim->plan.clocks_of_few;
+    bool all = world_chance(sim, STREAM_CLOCKS, ALL) && !sim->plan.clocks_of_few;
     unsigned few = (sim->plan.founders - 1) / 2;
     unsigned one =
-        (unsigned)draw(sim, STREAM_CLOCKS, sim->plan.clocks_of_few ? few : sim->plan.nodes);
-    int64_t jump_ms = jumps_ms[draw(sim, STREAM_CLOCKS, sizeof jumps_ms / sizeof *jumps_ms)];
-    if (chance(sim, STREAM_CLOCKS, RIGHT)) jump_ms = 0;
+        (unsigned)world_draw(sim, STREAM_CLOCKS, sim->plan.clocks_of_few ? few : sim->plan.nodes);
+    int64_t jump_ms = jumps_ms[world_draw(sim, STREAM_CLOCKS, sizeof jumps_ms / sizeof *jumps_ms)];
+    if (world_chance(sim, STREAM_CLOCKS, RIGHT)) jump_ms = 0;
     COVER(sim, clocks_set);
     FOR_EACH_NODE (node, sim) {
         if (all || node->number == one) clocks_set(node, jump_ms);

@@ -33,7 +33,8 @@ void faults_heal_node(struct sim_node *node)
     if (node->machine.fsm) fsm_fail_call(node->machine.fsm, 0);
     node->crash_after = 0;
     node->held = false;
-    if (!node->host) node_start_after(node, draw_between(node->sim, STREAM_FAULTS, 100, 5000));
+    if (!node->host)
+        node_start_after(node, world_draw_between(node->sim, STREAM_FAULTS, 100, 5000));
 }
 
 /* ---- nodes ---- */
@@ -60,7 +61,7 @@ void strike_crash(struct sim *sim)
 /* Crashes the node between two of its next `max` effects. */
 static void crash_within(struct sim_node *node, uint64_t max)
 {
-    uint64_t calls = 1 + draw(node->sim, STREAM_FAULTS, max);
+    uint64_t calls = 1 + world_draw(node->sim, STREAM_FAULTS, max);
     buffer_append_format(&node->sim->struck, "%s, %" PRIu64 " effects from now", node->id.text,
                          calls);
     if (node->host) node->crash_after = calls;
@@ -74,7 +75,7 @@ void strike_crash_midway(struct sim *sim)
 struct sim_node *faults_leader_or_any(struct sim *sim)
 {
     struct sim_node *any = faults_any_node(sim), *leader = node_leading(sim);
-    return leader && chance(sim, STREAM_FAULTS, 600) ? leader : any;
+    return leader && world_chance(sim, STREAM_FAULTS, 600) ? leader : any;
 }
 
 void strike_crash_leader(struct sim *sim)
@@ -85,9 +86,9 @@ void strike_crash_leader(struct sim *sim)
 void strike_crash_all(struct sim *sim)
 {
     COVER(sim, crashes_all);
-    bool midway = chance(sim, STREAM_FAULTS, 500);
+    bool midway = world_chance(sim, STREAM_FAULTS, 500);
     FOR_EACH_NODE (node, sim) {
-        uint64_t calls = 1 + draw(sim, STREAM_FAULTS, 12);
+        uint64_t calls = 1 + world_draw(sim, STREAM_FAULTS, 12);
         if (midway && node->host) node->crash_after = calls;
         if (!midway) node_crash(node);
     }
@@ -105,7 +106,7 @@ void strike_stop(struct sim *sim)
 /* Draws a duration of up to so many election timeouts. */
 uint64_t faults_elections(struct sim *sim, uint64_t max)
 {
-    return 1 + draw(sim, STREAM_FAULTS, sim->plan.election_us * max);
+    return 1 + world_draw(sim, STREAM_FAULTS, sim->plan.election_us * max);
 }
 
 void strike_pause(struct sim *sim)
@@ -124,7 +125,7 @@ void strike_clock_jump(struct sim *sim)
     COVER(sim, clock_jumps);
     /* drawn first: C does not define in which order arguments are evaluated */
     struct sim_node *node = faults_any_node(sim);
-    clocks_set(node, (int64_t)draw(sim, STREAM_FAULTS, 7200000) - 3600000);
+    clocks_set(node, (int64_t)world_draw(sim, STREAM_FAULTS, 7200000) - 3600000);
     buffer_append_format(&sim->struck, "%s by %.3f s", node->id.text,
                          (double)node->wall_offset_ms / 1e3);
 }
@@ -134,11 +135,11 @@ void strike_clock_jump(struct sim *sim)
 void strike_clock_rate(struct sim *sim)
 {
     struct sim_node *node = faults_any_node(sim);
-    uint64_t rate = draw_between(sim, STREAM_FAULTS, 250000, 1000000);
-    if (chance(sim, STREAM_FAULTS, 500)) rate = 1000000000000 / rate;
+    uint64_t rate = world_draw_between(sim, STREAM_FAULTS, 250000, 1000000);
+    if (world_chance(sim, STREAM_FAULTS, 500)) rate = 1000000000000 / rate;
     if (sim->plan.settings.lease_reads) {
         uint64_t drift = sim->plan.settings.clock_drift_ppm;
-        rate = 1000000 - drift + draw(sim, STREAM_FAULTS, 2 * drift + 1);
+        rate = 1000000 - drift + world_draw(sim, STREAM_FAULTS, 2 * drift + 1);
     }
     uint64_t length = faults_elections(sim, 10);
     COVER(sim, clock_rates);
@@ -157,7 +158,7 @@ void strike_clock_rate(struct sim *sim)
 void strike_no_memory(struct sim *sim)
 {
     struct sim_node *node = faults_leader_or_any(sim);
-    uint64_t calls = 1 + draw(sim, STREAM_FAULTS, 20);
+    uint64_t calls = 1 + world_draw(sim, STREAM_FAULTS, 20);
     if (!node->host || !node->machine.fsm) return;
     buffer_append_format(&sim->struck, "%s, %" PRIu64 " calls from now", node->id.text, calls);
     fsm_fail_call(node->machine.fsm, calls);
@@ -177,7 +178,7 @@ void faults_begin_partition(struct sim *sim)
 static void cut(struct sim *sim, unsigned from, unsigned to)
 {
     sim->network.blocked[from][to] = true;
-    if (chance(sim, STREAM_FAULTS, 300)) network_break(sim, from, to);
+    if (world_chance(sim, STREAM_FAULTS, 300)) network_break(sim, from, to);
 }
 
 /* Cuts between the nodes of `side` and the others, except for a node that both sides see
@@ -212,7 +213,8 @@ void strike_partition(struct sim *sim)
     if (sim->plan.nodes < 2) return;
     COVER(sim, partitions);
     faults_begin_partition(sim);
-    faults_split(sim, draw_between(sim, STREAM_FAULTS, 1, (1u << sim->plan.nodes) - 2), SIM_NOBODY);
+    faults_split(sim, world_draw_between(sim, STREAM_FAULTS, 1, (1u << sim->plan.nodes) - 2),
+                 SIM_NOBODY);
     describe_cuts(sim);
 }
 
@@ -222,10 +224,10 @@ void strike_one_way(struct sim *sim)
     COVER(sim, one_way_partitions);
     faults_begin_partition(sim);
     unsigned node = faults_leader_or_any(sim)->number;
-    bool deaf = chance(sim, STREAM_FAULTS, 500);
-    bool all = chance(sim, STREAM_FAULTS, 500);
+    bool deaf = world_chance(sim, STREAM_FAULTS, 500);
+    bool all = world_chance(sim, STREAM_FAULTS, 500);
     for (unsigned other = 0; other < sim->plan.nodes; other++) {
-        bool hit = all || chance(sim, STREAM_FAULTS, 500);
+        bool hit = all || world_chance(sim, STREAM_FAULTS, 500);
         if (other == node || !hit) continue;
         if (deaf)
             cut(sim, other, node);
@@ -241,7 +243,7 @@ void strike_bridge(struct sim *sim)
     COVER(sim, bridges);
     faults_begin_partition(sim);
     unsigned bridge = faults_any_node(sim)->number;
-    faults_split(sim, draw(sim, STREAM_FAULTS, 1u << sim->plan.nodes), bridge);
+    faults_split(sim, world_draw(sim, STREAM_FAULTS, 1u << sim->plan.nodes), bridge);
     describe_cuts(sim);
 }
 
@@ -292,11 +294,11 @@ void strike_refuse(struct sim *sim)
 {
     struct sim_node *node = faults_leader_or_any(sim);
     uint64_t length_us = faults_elections(sim, 3);
-    bool all = chance(sim, STREAM_FAULTS, 500);
+    bool all = world_chance(sim, STREAM_FAULTS, 500);
     buffer_append_format(&sim->struck, "%s to %s for %.3f s", node->id.text, all ? "all" : "some",
                          (double)length_us / 1e6);
     for (unsigned other = 0; other < sim->plan.nodes; other++) {
-        if (other != node->number && (all || chance(sim, STREAM_FAULTS, 500)))
+        if (other != node->number && (all || world_chance(sim, STREAM_FAULTS, 500)))
             network_refuse(sim, node->number, other, length_us);
     }
 }
@@ -344,7 +346,7 @@ const struct sim_fault_kind faults_kinds[] = {
 static void schedule(struct sim *sim)
 {
     uint64_t delay =
-        draw_between(sim, STREAM_FAULTS, sim->plan.fault_min_us, sim->plan.fault_max_us);
+        world_draw_between(sim, STREAM_FAULTS, sim->plan.fault_min_us, sim->plan.fault_max_us);
     world_push(&sim->world, delay, EVENT_FAULT, 0);
 }
 
@@ -368,7 +370,7 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
     /* Each fault has its own random stream, so that leaving one out does not change the next. */
     random_init(&sim->world.random[STREAM_FAULTS],
                 hash_pair(hash_pair(sim->options.seed, STREAM_FAULTS), ++sim->strikes));
-    uint64_t at = draw(sim, STREAM_FAULTS, total_weight(sim));
+    uint64_t at = world_draw(sim, STREAM_FAULTS, total_weight(sim));
     unsigned fault = 0;
     while (at >= sim->plan.weight[fault])
         at -= sim->plan.weight[fault++];

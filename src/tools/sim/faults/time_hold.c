@@ -24,7 +24,7 @@ static void schedule(struct sim_node *node, bool is_new_leader)
     uint64_t delay_us = 0;
     if (!sim->options.manual) {
         const uint64_t timeouts_max = DRAW_ONE(sim, STREAM_HOLDS, 2, 20, 100);
-        delay_us = draw(sim, STREAM_HOLDS, timeouts_max * sim->plan.election_us);
+        delay_us = world_draw(sim, STREAM_HOLDS, timeouts_max * sim->plan.election_us);
     } else if (!is_new_leader) {
         delay_us = MANUAL_TIMEOUTS * host_settings(node->host)->election_timeout_ms * 1000;
     }
@@ -94,7 +94,7 @@ void time_hold_on_event(struct sim *sim, struct sim_event *event)
     if (event->number != node->hold.generation || !node->hold.is_held) return;
     schedule(node, false);
     if (node->hold.is_confirming) return;
-    if (!sim->options.manual && has_clock_ahead(sim) && chance(sim, STREAM_HOLDS, CORRECTS))
+    if (!sim->options.manual && has_clock_ahead(sim) && world_chance(sim, STREAM_HOLDS, CORRECTS))
         correct(sim);
     else
         confirm(node);

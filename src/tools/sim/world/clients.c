@@ -23,7 +23,7 @@
 void clients_schedule(struct sim *sim, unsigned client, uint64_t pause_us)
 {
     if (pause_us == 0 && (sim->options.manual || sim->clients.scheduled[client])) return;
-    if (pause_us == 0) pause_us = draw(sim, STREAM_CLIENTS, sim->plan.think_max_us + 1);
+    if (pause_us == 0) pause_us = world_draw(sim, STREAM_CLIENTS, sim->plan.think_max_us + 1);
     sim->clients.scheduled[client] = true;
     world_push(&sim->world, pause_us, EVENT_CLIENT, 0)->number = client;
 }
@@ -31,7 +31,7 @@ void clients_schedule(struct sim *sim, unsigned client, uint64_t pause_us)
 void clients_begin(struct sim *sim)
 {
     for (unsigned client = 0; client < sim->plan.clients; client++) {
-        sim->clients.target[client] = (unsigned)draw(sim, STREAM_CLIENTS, sim->plan.founders);
+        sim->clients.target[client] = (unsigned)world_draw(sim, STREAM_CLIENTS, sim->plan.founders);
         clients_schedule(sim, client, 0);
     }
 }
@@ -39,7 +39,7 @@ void clients_begin(struct sim *sim)
 void clients_prefer(struct sim *sim, unsigned node)
 {
     for (unsigned client = 0; client < sim->plan.clients; client++) {
-        if (chance(sim, STREAM_CLIENTS, 500)) sim->clients.target[client] = node;
+        if (world_chance(sim, STREAM_CLIENTS, 500)) sim->clients.target[client] = node;
     }
 }
 
@@ -152,7 +152,7 @@ uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned clien
     clients->ops =
         memory_grow(clients->ops, clients->count, &clients->capacity, sizeof *clients->ops);
     uint64_t election_ms = sim->plan.election_us / 1000;
-    uint64_t timeout_ms = draw_between(sim, STREAM_CLIENTS, election_ms, election_ms * 8);
+    uint64_t timeout_ms = world_draw_between(sim, STREAM_CLIENTS, election_ms, election_ms * 8);
     struct sim_op *op = &clients->ops[clients->count++];
     /* the host reads session requests itself */
     size_t envelope = ask->kind == REQUEST_SESSION ? 0 : SIM_ENVELOPE;
@@ -189,7 +189,7 @@ bool clients_may_ask(const struct sim_node *node)
 
 static void choose_node(struct sim *sim, unsigned client)
 {
-    unsigned node = (unsigned)draw(sim, STREAM_CLIENTS, sim->plan.nodes);
+    unsigned node = (unsigned)world_draw(sim, STREAM_CLIENTS, sim->plan.nodes);
     for (unsigned tries = 0; tries < sim->plan.nodes; tries++) {
         if (sim->extension->serves(&sim->nodes[node])) break;
         node = (node + 1) % sim->plan.nodes;
@@ -223,7 +223,7 @@ void clients_on_client(struct sim *sim, struct sim_event *event)
     if (clients->quiet || (clients->waits_for[client] && !clients->retrying[client])) return;
     /* two clients are enough to show progress */
     if (sim->phase != PHASE_SAFETY && client >= 2) return;
-    bool elsewhere = chance(sim, STREAM_CLIENTS, 300) ||
+    bool elsewhere = world_chance(sim, STREAM_CLIENTS, 300) ||
                      !sim->extension->serves(&sim->nodes[clients->target[client]]);
     if (elsewhere || !node_up(&sim->nodes[clients->target[client]])) choose_node(sim, client);
     sim->extension->client_acts(sim, client, clients->target[client]);
@@ -253,7 +253,7 @@ void clients_dispatch(struct sim *sim, uint64_t number)
         leave_out(sim, number);
     else
         world_push_to(&sim->nodes[clients_find(sim, number)->node],
-                      draw_between(sim, STREAM_CLIENTS, 10, 500), EVENT_SUBMIT, number);
+                      world_draw_between(sim, STREAM_CLIENTS, 10, 500), EVENT_SUBMIT, number);
 }
 
 static const char *kind_text(const struct sim_op *op)
@@ -303,7 +303,7 @@ void clients_on_submit(struct sim *sim, struct sim_event *event)
     RECORD(sim, node, ask, .number = event->number, .request = moment_of(op),
            .body = bare_body(op));
     clients_submit(node, event->number, &request, &op->due_us);
-    bool cancel = chance(sim, STREAM_CLIENTS, sim->plan.cancels);
+    bool cancel = world_chance(sim, STREAM_CLIENTS, sim->plan.cancels);
     if (cancel && !node->dying) {
         COVER(sim, cancelled);
         host_cancel(node->host, event->number);
@@ -331,8 +331,9 @@ void clients_check_overdue(struct sim *sim, const struct sim_event *event, uint6
     else if (node->paused_until_us > 0 && node->paused_until_us + grace_us > sim->world.now_us)
         world_push_to(node, grace_us, EVENT_OVERDUE, event->number);
     else
-        violate(sim, node, "answered", "request %" PRIu64 " (%s) has no answer after its timeout",
-                event->number % SIM_ADMIN_IDS, what);
+        violation_report(sim, node, "answered",
+                         "request %" PRIu64 " (%s) has no answer after its timeout",
+                         event->number % SIM_ADMIN_IDS, what);
 }
 
 /* ---- outcomes ---- */
@@ -353,9 +354,10 @@ void clients_reply(struct sim_node *node, uint64_t request_id, const struct repl
            .body = reply->body);
     if (!op || op->outcome != OUTCOME_PENDING || op->node != node->number ||
         op->boot_id != node->boot_id || !op->submitted || request_id == sim->clients.submitting) {
-        violate(sim, node, "answered_once",
-                "an answer to %" PRIu64 " that is not awaited here, or comes during its submission",
-                request_id);
+        violation_report(sim, node, "answered_once",
+                         "an answer to %" PRIu64
+                         " that is not awaited here, or comes during its submission",
+                         request_id);
         return;
     }
     raft_index shown = 0;
@@ -394,7 +396,8 @@ void clients_check_state(struct sim_node *node, raft_index index)
     const bool is_true = workload->state(workload->context, index, buffer_slice(state),
                                          buffer_slice(&health), why, sizeof why);
     buffer_deinit(&health);
-    if (!is_true) violate(sim, node, "app_invariant", "after index %" PRIu64 ": %s", index, why);
+    if (!is_true)
+        violation_report(sim, node, "app_invariant", "after index %" PRIu64 ": %s", index, why);
 }
 
 void clients_applied(struct sim_node *node, raft_index index, uint64_t number, struct slice body)
@@ -405,22 +408,22 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
     bool command =
         op && (op->kind == REQUEST_COMMAND || op->kind == REQUEST_KEYED) && op->first == number;
     if (!command || !op->submitted || op->body_hash != hash_bytes(body.data, body.size)) {
-        violate(sim, NULL, "command_asked", "index %" PRIu64 " applies a command nobody asked for",
-                index);
+        violation_report(sim, NULL, "command_asked",
+                         "index %" PRIu64 " applies a command nobody asked for", index);
         return;
     }
     if (node->machine.rejected_busy) return; /* it was not applied */
     if (op->applied &&
         op->kind != REQUEST_KEYED) { /* which may run again once its key is forgotten */
-        violate(sim, NULL, "command_once",
-                "command %" PRIu64 " is applied at %" PRIu64 " and at %" PRIu64, number,
-                op->applied, index);
+        violation_report(sim, NULL, "command_once",
+                         "command %" PRIu64 " is applied at %" PRIu64 " and at %" PRIu64, number,
+                         op->applied, index);
     }
     if (op->live_attempts == 0) {
-        violate(sim, NULL, "definite_means_never",
-                "command %" PRIu64 " is applied at %" PRIu64
-                "; its client was told it was not applied",
-                number, index);
+        violation_report(sim, NULL, "definite_means_never",
+                         "command %" PRIu64 " is applied at %" PRIu64
+                         "; its client was told it was not applied",
+                         number, index);
     }
     op->applied = index;
     sim->clients.applied++;
@@ -438,7 +441,7 @@ void clients_queried(struct sim_node *node, uint64_t number, uint64_t reply_hash
     struct sim_op *op = clients_find(node->sim, number);
     if (!op && node->sim->options.front) return; /* a front has asked */
     if (!op || op->kind != REQUEST_QUERY || !op->submitted) {
-        violate(node->sim, node, "query_asked", "runs a query that nobody asked for");
+        violation_report(node->sim, node, "query_asked", "runs a query that nobody asked for");
         return;
     }
     const struct sim_machine *machine = &node->machine;
@@ -481,8 +484,8 @@ void clients_check_end(struct sim *sim)
             continue;
         raft_index applied = root_of(sim, op)->applied;
         if (applied == 0 || sim->history.records[applied].number != op->first)
-            violate(sim, NULL, "nothing_lost",
-                    "command %zu was acknowledged and is not in the state", i + 1);
+            violation_report(sim, NULL, "nothing_lost",
+                             "command %zu was acknowledged and is not in the state", i + 1);
     }
     struct sim_node *newest = NULL;
     FOR_EACH_NODE (node, sim) {

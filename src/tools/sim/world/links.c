@@ -25,12 +25,13 @@ void links_draw(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
     const struct sim_options *options = &sim->options;
-    bool some = chance(sim, STREAM_LINKS, SLOW_LINKS) || options->slow_links;
+    bool some = world_chance(sim, STREAM_LINKS, SLOW_LINKS) || options->slow_links;
     if (!some || options->manual || options->trim.disabled >> SIM_DISTURBANCE_bandwidth & 1) return;
-    uint64_t shape = draw(sim, STREAM_LINKS, 4), node = draw(sim, STREAM_LINKS, plan->founders);
+    uint64_t shape = world_draw(sim, STREAM_LINKS, 4),
+             node = world_draw(sim, STREAM_LINKS, plan->founders);
     for (unsigned from = 0; from < plan->nodes; from++) {
         for (unsigned to = 0; to < plan->nodes; to++) {
-            bool slow[] = {true, from == node, to == node, chance(sim, STREAM_LINKS, 500)};
+            bool slow[] = {true, from == node, to == node, world_chance(sim, STREAM_LINKS, 500)};
             uint64_t bytes = DRAW_ONE(sim, STREAM_LINKS, BYTES_MIN, 1000, 3000);
             sim->network.links[from][to].bytes_per_timeout = slow[shape] ? bytes : 0;
         }

@@ -121,14 +121,14 @@ static size_t payload_size(const struct sim_packet *packet)
 static void push_packet(struct sim *sim, struct sim_packet *packet, bool reliable)
 {
     uint64_t delay =
-        draw_between(sim, STREAM_NETWORK, sim->plan.latency_min_us, sim->plan.latency_max_us);
+        world_draw_between(sim, STREAM_NETWORK, sim->plan.latency_min_us, sim->plan.latency_max_us);
     if (!packet->message.urgent &&
         !links_carry(sim, packet->from, packet->to, payload_size(packet), &delay)) {
         lose(sim, packet, "queue full");
         return;
     }
-    if (!reliable && chance(sim, STREAM_NETWORK, sim->plan.late))
-        delay += draw(sim, STREAM_NETWORK, sim->plan.late_max_us - sim->plan.backlog_max_us);
+    if (!reliable && world_chance(sim, STREAM_NETWORK, sim->plan.late))
+        delay += world_draw(sim, STREAM_NETWORK, sim->plan.late_max_us - sim->plan.backlog_max_us);
     if (delay > sim->plan.election_us) COVER(sim, late);
     world_push(&sim->world, delay, EVENT_DELIVER, packet->to)->data = packet;
 }
@@ -142,12 +142,12 @@ static void dispatch(struct sim *sim, struct sim_packet *packet)
            .message = packet->kind == PACKET_MESSAGE ? &packet->message : NULL,
            .text = packet_names[packet->kind]);
     if (sim->network.blocked[packet->from][packet->to] ||
-        (!reliable && chance(sim, STREAM_NETWORK, sim->plan.drop))) {
+        (!reliable && world_chance(sim, STREAM_NETWORK, sim->plan.drop))) {
         lose(sim, packet, sim->network.blocked[packet->from][packet->to] ? "cut off" : "dropped");
         return;
     }
     if (!reliable && packet->kind == PACKET_MESSAGE &&
-        chance(sim, STREAM_NETWORK, sim->plan.duplicate)) {
+        world_chance(sim, STREAM_NETWORK, sim->plan.duplicate)) {
         COVER(sim, duplicated);
         RECORD(sim, &sim->nodes[packet->from], duplicate, .peer = packet->to,
                .number = packet->number);
@@ -272,7 +272,7 @@ void network_find_wanted(struct sim_node *node)
 
 static void hello_later(struct sim_node *node, unsigned to)
 {
-    uint64_t delay = draw_between(node->sim, STREAM_NETWORK, 100, 5000);
+    uint64_t delay = world_draw_between(node->sim, STREAM_NETWORK, 100, 5000);
     world_push_to(node, delay, EVENT_HELLO, to);
 }
 
@@ -323,7 +323,7 @@ void network_on_deliver(struct sim *sim, struct sim_event *event)
     struct sim_node *node = &sim->nodes[packet->to];
     if (strands(sim, packet)) {
         packet->trickles = true;
-        uint64_t delay = draw(sim, STREAM_NETWORK, 3 * sim->plan.election_us);
+        uint64_t delay = world_draw(sim, STREAM_NETWORK, 3 * sim->plan.election_us);
         world_push(&sim->world, delay, EVENT_DELIVER, packet->to)->data = packet;
         return;
     }
@@ -435,7 +435,7 @@ static void notice_loss_later(struct sim *sim, unsigned number, unsigned other)
     struct sim_node *node = &sim->nodes[number];
     if (!node_up(node)) return;
     node->loss_pending[other] = true;
-    world_push_to(node, draw_between(sim, STREAM_NETWORK, 100, 5000), EVENT_PEER_LOST, other);
+    world_push_to(node, world_draw_between(sim, STREAM_NETWORK, 100, 5000), EVENT_PEER_LOST, other);
 }
 
 /* Both nodes send a hello. If the second one is rejected, or the connection is cut in between, the
@@ -447,7 +447,7 @@ static bool handshake(struct sim *sim, struct sim_node *a, struct sim_node *b)
     if (!node_up(a) || !node_up(b) || !say_hello(a, b)) return false;
     if (!node_up(a) || !node_up(b)) return false;
     bool reliable = sim->network.reliable[a->number] && sim->network.reliable[b->number];
-    bool cut = !reliable && chance(sim, STREAM_NETWORK, sim->plan.reset_in_hello);
+    bool cut = !reliable && world_chance(sim, STREAM_NETWORK, sim->plan.reset_in_hello);
     if (cut || !say_hello(b, a)) {
         notice_loss_later(sim, b->number, a->number);
         return false;
@@ -483,7 +483,8 @@ void network_on_connect(struct sim *sim, struct sim_event *event)
     struct sim_node *peer = &sim->nodes[to];
     node->dialing[to] = false;
     if (!node->wants[to] || *connection(sim, node->number, to)) return;
-    uint64_t again = draw_between(sim, STREAM_NETWORK, 3000, 3000 + sim->plan.election_us / 2);
+    uint64_t again =
+        world_draw_between(sim, STREAM_NETWORK, 3000, 3000 + sim->plan.election_us / 2);
     bool way = !node_paused(node) && !sim->network.blocked[node->number][to] &&
                !sim->network.blocked[to][node->number];
     bool refused = way && refuses(sim, peer, node->number);
@@ -587,6 +588,6 @@ void network_dial_soon(struct sim_node *node)
     if (!node_up(node)) return;
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         if (n == node->number || !node->wants[n] || *connection(sim, node->number, n)) continue;
-        dial(node, n, draw_between(sim, STREAM_NETWORK, 100, 2000));
+        dial(node, n, world_draw_between(sim, STREAM_NETWORK, 100, 2000));
     }
 }

@@ -70,7 +70,7 @@ struct sim_node *node_draw(struct sim *sim, enum sim_stream stream,
     FOR_EACH_NODE (node, sim) {
         if (suits(node)) found[count++] = node;
     }
-    return count > 0 ? found[draw(sim, stream, count)] : NULL;
+    return count > 0 ? found[world_draw(sim, stream, count)] : NULL;
 }
 
 struct raft_status node_status(const struct sim_node *node)

@@ -93,7 +93,7 @@ static void draw_settings(struct sim *sim)
     settings->append_window = ONE_OF(sim, 1, 2, 4, 128);
     settings->uncommitted_bytes_max = ONE_OF(sim, 4096, 8192, 67108864);
     settings->log_cache_bytes_max = ONE_OF(sim, 0, 400, 67108864);
-    settings->disk_retry_ms = 1 + draw(sim, STREAM_PLAN, election_ms);
+    settings->disk_retry_ms = 1 + world_draw(sim, STREAM_PLAN, election_ms);
     settings->request_timeout_ms = election_ms * 5;
     settings->stop_timeout_ms = election_ms * 5;
     settings->waiting_requests_max = ONE_OF(sim, 2, 100000, 100000);
@@ -120,15 +120,16 @@ static void draw_snapshots(struct sim *sim)
 static void draw_network(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
-    plan->latency_min_us = draw_between(sim, STREAM_PLAN, 20, 200);
-    plan->latency_max_us = plan->latency_min_us + draw(sim, STREAM_PLAN, plan->election_us / 8);
+    plan->latency_min_us = world_draw_between(sim, STREAM_PLAN, 20, 200);
+    plan->latency_max_us =
+        plan->latency_min_us + world_draw(sim, STREAM_PLAN, plan->election_us / 8);
     plan->drop = (unsigned)ONE_OF(sim, 0, 0, 10, 50, 200);
     plan->duplicate = (unsigned)ONE_OF(sim, 0, 0, 20, 200);
     plan->late = (unsigned)ONE_OF(sim, 0, 10, 50, 150);
     if (sim->options.late) plan->late = 500;
     plan->late_max_us = plan->election_us * ONE_OF(sim, 1, 3, 8);
     plan->reset_in_hello = (unsigned)ONE_OF(sim, 0, 0, 50);
-    plan->cut_in_flight = chance(sim, STREAM_PLAN, 500);
+    plan->cut_in_flight = world_chance(sim, STREAM_PLAN, 500);
 }
 
 /* Leases are safe only while the clocks keep the configured bound on their drift. So with leases,
@@ -150,9 +151,9 @@ static void draw_leases(struct sim *sim)
 static void draw_disk_and_nodes(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
-    plan->write_min_us = draw_between(sim, STREAM_PLAN, 20, 200);
-    plan->write_max_us =
-        plan->write_min_us + draw(sim, STREAM_PLAN, plan->election_us / ONE_OF(sim, 3, 8, 8, 50));
+    plan->write_min_us = world_draw_between(sim, STREAM_PLAN, 20, 200);
+    plan->write_max_us = plan->write_min_us +
+                         world_draw(sim, STREAM_PLAN, plan->election_us / ONE_OF(sim, 3, 8, 8, 50));
     plan->report_max_us = ONE_OF(sim, 0, 20, plan->election_us / 20);
     plan->slow_write = (unsigned)ONE_OF(sim, 0, 0, 10, 100);
     plan->store_dies = (unsigned)ONE_OF(sim, 0, 1, 5);
@@ -164,8 +165,8 @@ static void draw_disk_and_nodes(struct sim *sim)
     plan->apply_slice_us = ONE_OF(sim, 0, 1, 500);
     /* A drift of 3% is more than the replicated time corrects, so the test kit does not have it. */
     plan->clock_drift_ppm = (unsigned)ONE_OF(sim, 0, 200, sim->options.manual ? 200 : 30000);
-    plan->restart_max_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5) + 1000;
-    if (chance(sim, STREAM_PLAN, 300)) plan->restart_max_us = plan->election_us / 8 + 1000;
+    plan->restart_max_us = plan->election_us * world_draw_between(sim, STREAM_PLAN, 1, 5) + 1000;
+    if (world_chance(sim, STREAM_PLAN, 300)) plan->restart_max_us = plan->election_us / 8 + 1000;
     draw_leases(sim);
 }
 
@@ -186,11 +187,11 @@ static void draw_faults(struct sim *sim)
     struct sim_plan *plan = &sim->plan;
     const struct sim_options *options = &sim->options;
     plan->fault_min_us = plan->election_us / 8;
-    plan->fault_max_us = plan->election_us * draw_between(sim, STREAM_PLAN, 1, 5);
+    plan->fault_max_us = plan->election_us * world_draw_between(sim, STREAM_PLAN, 1, 5);
     for (unsigned i = 0; sim->extension->faults[i].name; i++) {
         const struct sim_fault_kind *kind = &sim->extension->faults[i];
-        bool in = chance(sim, kind->stream, kind->in_seed);
-        uint64_t weight = draw_between(sim, kind->stream, 1, kind->weight_max);
+        bool in = world_chance(sim, kind->stream, kind->in_seed);
+        uint64_t weight = world_draw_between(sim, kind->stream, 1, kind->weight_max);
         if (in) plan->weight[i] = (unsigned)weight;
         if (options->frequent >> i & 1) plan->weight[i] = FREQUENT_WEIGHT;
         /* Nodes that learn of refused connections seldom compete for votes. So in a third of the
@@ -209,17 +210,18 @@ static void draw_faults(struct sim *sim)
 static void draw_sluggish(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
-    bool some = chance(sim, STREAM_SLUGGISH, SLUGGISH) && !sim->options.manual;
+    bool some = world_chance(sim, STREAM_SLUGGISH, SLUGGISH) && !sim->options.manual;
     uint64_t longer_us = plan->election_us / DRAW_ONE(sim, STREAM_SLUGGISH, 2, 3, 5);
-    plan->sluggish = 1u << draw(sim, STREAM_SLUGGISH, plan->founders);
+    plan->sluggish = 1u << world_draw(sim, STREAM_SLUGGISH, plan->founders);
     if (!some) return;
     plan->sluggish_us = longer_us;
     plan->settings.slow_disk_ms = longer_us / 1000;
-    if (!chance(sim, STREAM_SLUGGISH, SLUGGISH_TOGETHER)) return;
-    bool all = chance(sim, STREAM_SLUGGISH, 500);
-    plan->sluggish |= all ? UINT32_MAX : (uint32_t)draw(sim, STREAM_SLUGGISH, 1u << plan->nodes);
+    if (!world_chance(sim, STREAM_SLUGGISH, SLUGGISH_TOGETHER)) return;
+    bool all = world_chance(sim, STREAM_SLUGGISH, 500);
+    plan->sluggish |=
+        all ? UINT32_MAX : (uint32_t)world_draw(sim, STREAM_SLUGGISH, 1u << plan->nodes);
     plan->sluggish_us =
-        draw_between(sim, STREAM_SLUGGISH, plan->election_us / 2, 2 * plan->election_us);
+        world_draw_between(sim, STREAM_SLUGGISH, plan->election_us / 2, 2 * plan->election_us);
 }
 
 /* In half of the seeds that set wall clocks, only those of a minority of the first members are
@@ -227,9 +229,9 @@ static void draw_sluggish(struct sim *sim)
 static void draw_clocks(struct sim *sim)
 {
     struct sim_plan *plan = &sim->plan;
-    bool some = chance(sim, STREAM_CLOCKS, SETTING_CLOCKS) && !sim->options.manual;
+    bool some = world_chance(sim, STREAM_CLOCKS, SETTING_CLOCKS) && !sim->options.manual;
     if (some) plan->clocks_us = plan->election_us * DRAW_ONE(sim, STREAM_CLOCKS, 10, 50, 200);
-    plan->clocks_of_few = chance(sim, STREAM_CLOCKS, 500) && plan->founders > 2;
+    plan->clocks_of_few = world_chance(sim, STREAM_CLOCKS, 500) && plan->founders > 2;
 }
 
 void plan_draw(struct sim *sim)
@@ -240,7 +242,8 @@ void plan_draw(struct sim *sim)
     if (sim->options.nodes) plan->founders = sim->options.nodes;
     assert(plan->founders <= SIM_NODES_MAX);
     plan->spares = (unsigned)ONE_OF(sim, 1, 2, 3);
-    if (!chance(sim, STREAM_PLAN, OPERATED) || sim->options.manual || !sim->extra) plan->spares = 0;
+    if (!world_chance(sim, STREAM_PLAN, OPERATED) || sim->options.manual || !sim->extra)
+        plan->spares = 0;
     plan->nodes = plan->founders + plan->spares;
     if (plan->nodes > SIM_NODES_MAX) plan->nodes = SIM_NODES_MAX;
     draw_settings(sim);
@@ -252,7 +255,7 @@ void plan_draw(struct sim *sim)
     assert(plan->clients <= SIM_CLIENTS_MAX);
     draw_faults(sim);
     plan->safety_us =
-        plan->election_us * draw_between(sim, STREAM_PLAN, 20, ONE_OF(sim, 60, 150, 500));
+        plan->election_us * world_draw_between(sim, STREAM_PLAN, 20, ONE_OF(sim, 60, 150, 500));
     if (sim->options.safety_us) plan->safety_us = sim->options.safety_us;
     plan->slowest_us = plan->election_us;
     draw_sluggish(sim);

@@ -11,7 +11,7 @@ static uint64_t port_now_us(void *context)
     struct sim_node *node = context;
     struct sim *sim = node->sim;
     if (sim->plan.reading_clock_us > 0)
-        node->clock_spent_us += draw(sim, STREAM_NODES, sim->plan.reading_clock_us + 1);
+        node->clock_spent_us += world_draw(sim, STREAM_NODES, sim->plan.reading_clock_us + 1);
     return node_clock_us(node);
 }
 
@@ -127,7 +127,8 @@ static void port_stopped(void *context)
     trace_event(node->sim, TRACE_STOP, node->number, writes, 0);
     uint64_t took_us = node_clock_us(node) - node->stop_began_us;
     if (node->stopping && writes > 0 && took_us < node->sim->plan.settings.stop_timeout_ms * 1000)
-        violate(node->sim, node, "stop_drains", "stopped with %zu writes under way", writes);
+        violation_report(node->sim, node, "stop_drains", "stopped with %zu writes under way",
+                         writes);
     node->stopped = true;
 }
 
@@ -147,7 +148,7 @@ static void port_fatal(void *context, const struct error *error)
                    error->code == ERROR_BAD_REQUEST);
     if (denied) node->denied = *error;
     if (!node->expects_fatal && !exhausted && !denied)
-        violate(node->sim, node, "fatal", "%s: %s", error_name(error->code), error->text);
+        violation_report(node->sim, node, "fatal", "%s: %s", error_name(error->code), error->text);
     node->dying = true;
 }
 
@@ -157,8 +158,8 @@ static void port_event(void *context, enum event_type type, struct slice data)
     struct sim_node *node = context;
     if (node->front) node->sim->options.front->event(node->front, type, data);
     if (type == EVENT_DIVERGENCE && !node->dying)
-        violate(node->sim, node, "divergence_true",
-                "reports a divergence, although its state is right");
+        violation_report(node->sim, node, "divergence_true",
+                         "reports a divergence, although its state is right");
 }
 
 static void port_log(void *context, enum log_level level, const char *component, const char *text)

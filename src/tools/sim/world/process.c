@@ -18,7 +18,7 @@ void node_restart(struct sim_node *node)
     if (node->held || node->abandoned || sim->phase == PHASE_OVER) return;
     uint64_t max = node->restarts_at_once ? RESTART_MIN_US : sim->plan.restart_max_us;
     node->restarts_at_once = false;
-    node_start_after(node, draw_between(sim, STREAM_NODES, RESTART_MIN_US, max));
+    node_start_after(node, world_draw_between(sim, STREAM_NODES, RESTART_MIN_US, max));
 }
 
 void node_end_process(struct sim_node *node)
@@ -113,7 +113,7 @@ void node_leave(struct sim_node *node)
         return;
     }
     node->iteration_scheduled = true;
-    uint64_t delay = draw(sim, STREAM_NODES, sim->plan.iteration_max_us + 1);
+    uint64_t delay = world_draw(sim, STREAM_NODES, sim->plan.iteration_max_us + 1);
     world_push_to(node, delay, EVENT_ITERATION, 0);
 }
 

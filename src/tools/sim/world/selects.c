@@ -38,7 +38,7 @@ void selects_note(void *context, const struct host_select *select)
     TRACE(sim, node, "runs a SELECT at index %llu: %s", (unsigned long long)tables->index,
           error_name(outcome.code));
     clients_selected(node, select->tag, hash_for_client(node, select, &outcome));
-    outcome.took_us = 1 + draw(sim, STREAM_SELECTS, sim->plan.write_max_us + 1);
+    outcome.took_us = 1 + world_draw(sim, STREAM_SELECTS, sim->plan.write_max_us + 1);
     struct blob *report = blob_new_empty(sizeof outcome + outcome.body.size);
     memcpy(report->data, &outcome, sizeof outcome);
     memcpy(report->data + sizeof outcome, outcome.body.data, outcome.body.size);

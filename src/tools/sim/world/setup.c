@@ -43,10 +43,10 @@ static void begin_clock(struct sim_node *node)
     struct sim *sim = node->sim;
     if (node->clock_rate_ppm == 0) {
         uint64_t drift = sim->plan.clock_drift_ppm;
-        node->clock_rate_ppm = 1000000 - drift + draw(sim, STREAM_NODES, 2 * drift + 1);
+        node->clock_rate_ppm = 1000000 - drift + world_draw(sim, STREAM_NODES, 2 * drift + 1);
         node->usual_rate_ppm = node->clock_rate_ppm;
     }
-    node->clock_base_us = draw(sim, STREAM_NODES, 1000000000);
+    node->clock_base_us = world_draw(sim, STREAM_NODES, 1000000000);
     node->clock_born_us = sim->world.now_us;
     node->clock_spent_us = 0;
 }

@@ -91,18 +91,18 @@ void world_defer(struct sim_world *world, const struct sim_event *event, uint64_
     again->boot_id = event->boot_id;
 }
 
-uint64_t draw(struct sim *sim, enum sim_stream stream, uint64_t limit)
+uint64_t world_draw(struct sim *sim, enum sim_stream stream, uint64_t limit)
 {
     return limit == 0 ? 0 : random_below(&sim->world.random[stream], limit);
 }
 
-uint64_t draw_between(struct sim *sim, enum sim_stream stream, uint64_t min, uint64_t max)
+uint64_t world_draw_between(struct sim *sim, enum sim_stream stream, uint64_t min, uint64_t max)
 {
     assert(min <= max);
     return min + random_below(&sim->world.random[stream], max - min + 1);
 }
 
-bool chance(struct sim *sim, enum sim_stream stream, unsigned permille)
+bool world_chance(struct sim *sim, enum sim_stream stream, unsigned permille)
 {
     return permille > 0 && random_below(&sim->world.random[stream], 1000) < permille;
 }

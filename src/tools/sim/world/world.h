@@ -121,13 +121,13 @@ bool world_pop(struct sim_world *world, uint64_t until_us, struct sim_event *eve
 void world_defer(struct sim_world *world, const struct sim_event *event, uint64_t until_us);
 
 /* Returns a random number from 0 to limit - 1, or 0 if the limit is 0. */
-uint64_t draw(struct sim *sim, enum sim_stream stream, uint64_t limit);
+uint64_t world_draw(struct sim *sim, enum sim_stream stream, uint64_t limit);
 /* Returns a random number from min to max, both included. */
-uint64_t draw_between(struct sim *sim, enum sim_stream stream, uint64_t min, uint64_t max);
-bool chance(struct sim *sim, enum sim_stream stream, unsigned permille);
+uint64_t world_draw_between(struct sim *sim, enum sim_stream stream, uint64_t min, uint64_t max);
+bool world_chance(struct sim *sim, enum sim_stream stream, unsigned permille);
 /* Draws one of the given numbers. */
 #define DRAW_ONE(sim, stream, ...) \
-    ((const uint64_t[]){__VA_ARGS__}[draw( \
+    ((const uint64_t[]){__VA_ARGS__}[world_draw( \
         (sim), (stream), sizeof((const uint64_t[]){__VA_ARGS__}) / sizeof(uint64_t))])
 
 /* ---- plan.c ---- */

@@ -65,27 +65,28 @@ void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry)
     }
     uint64_t min_ms = clocks->first_ms + (own_us - clocks->first_us) / 1000 * 98 / 100;
     if (entry->time_ms + slack_ms < min_ms && entry->type != RAFT_CONFIGURATION) {
-        violate(sim, node, "time_goes_on",
-                "stamps index %" PRIu64 " with %" PRIu64 " ms; by its own clock it is %" PRIu64
-                " ms at least",
-                entry->index, entry->time_ms, min_ms);
+        violation_report(sim, node, "time_goes_on",
+                         "stamps index %" PRIu64 " with %" PRIu64
+                         " ms; by its own clock it is %" PRIu64 " ms at least",
+                         entry->index, entry->time_ms, min_ms);
     }
     /* clocks run at most four times as fast */
     uint64_t passed_ms = (sim->world.now_us - clocks->newest_us) / 1000 * 5;
     uint64_t max_ms = clocks->newest_ms + passed_ms + slack_ms,
              shown_ms = max_shown_ms(sim) + clocks->rewind_ms + slack_ms;
     if (entry->time_ms > max_ms && entry->time_ms > shown_ms) {
-        violate(sim, node, "time_of_majority",
-                "stamps index %" PRIu64 " with %" PRIu64
-                " ms; a majority's clocks have shown %" PRIu64 " ms at most",
-                entry->index, entry->time_ms, shown_ms);
+        violation_report(sim, node, "time_of_majority",
+                         "stamps index %" PRIu64 " with %" PRIu64
+                         " ms; a majority's clocks have shown %" PRIu64 " ms at most",
+                         entry->index, entry->time_ms, shown_ms);
     }
     const bool is_long_jump = clocks->newest_ms > 0 && entry->time_ms > max_ms + JUMP_MS_MAX;
     if (is_long_jump && ++clocks->long_jumps > sim->clocks.confirmations) {
-        violate(sim, node, "time_confirmed",
-                "stamps index %" PRIu64 " with %" PRIu64 " ms, more than 30 days after %" PRIu64
-                " ms, and no operator has confirmed that",
-                entry->index, entry->time_ms, clocks->newest_ms);
+        violation_report(sim, node, "time_confirmed",
+                         "stamps index %" PRIu64 " with %" PRIu64
+                         " ms, more than 30 days after %" PRIu64
+                         " ms, and no operator has confirmed that",
+                         entry->index, entry->time_ms, clocks->newest_ms);
     }
     if (entry->time_ms < clocks->newest_ms) return;
     clocks->newest_ms = entry->time_ms;

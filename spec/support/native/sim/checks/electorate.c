@@ -40,8 +40,9 @@ void configuration_seen(struct sim *sim, const struct raft_entry *entry)
     struct raft_configuration parsed = {0};
     struct error error;
     if (raft_configuration_decode(entry->payload.bytes, &parsed, &error) != ERROR_OK) {
-        violate(sim, NULL, "configuration_sound", "the configuration at %llu is malformed: %s",
-                (unsigned long long)entry->index, error.text);
+        violation_report(sim, NULL, "configuration_sound",
+                         "the configuration at %llu is malformed: %s",
+                         (unsigned long long)entry->index, error.text);
         return;
     }
     push(&sim->extra->ledger,

@@ -2,9 +2,9 @@
  * What must hold of elections, logs and commits, checked after every call of a host and at every
  * write. Each check looks only at what has changed on the node since the last one.
  *
- * violate() reports what a client or a disk could notice: lost, changed, diverged or stale data.
- * breach() reports a broken rule that could lead to that, such as a vote that is not durable. The
- * option outcome_only leaves the rules out, to show that a mutant does harm.
+ * violation_report() reports what a client or a disk could notice: lost, changed, diverged or stale
+ * data. breach() reports a broken rule that could lead to that, such as a vote that is not durable.
+ * The option outcome_only leaves the rules out, to show that a mutant does harm.
  */
 #include "native/sim/extension.h"
 
@@ -33,8 +33,8 @@ void check_bootstrap(struct sim_node *node, struct slice configuration)
     uint64_t hash = hash_bytes(configuration.data, configuration.size);
     if (sim->extra->ledger.configuration_hash == 0) sim->extra->ledger.configuration_hash = hash;
     if (hash != sim->extra->ledger.configuration_hash)
-        violate(sim, node, "one_cluster",
-                "bootstraps a configuration that differs from the first node's");
+        violation_report(sim, node, "one_cluster",
+                         "bootstraps a configuration that differs from the first node's");
     configuration_first(sim, configuration);
     /* A wiped node is a member again once the cluster has removed it and let it in with its new
      * incarnation. */
@@ -42,7 +42,8 @@ void check_bootstrap(struct sim_node *node, struct slice configuration)
         const struct sim_configuration *it = &sim->extra->ledger.configurations[i];
         if (it->committed && configuration_names(&it->parsed, node)) node->wiped = false;
     }
-    if (node->wiped) violate(sim, node, "wiped_stays_out", "a wiped node bootstraps itself");
+    if (node->wiped)
+        violation_report(sim, node, "wiped_stays_out", "a wiped node bootstraps itself");
 }
 
 /*
@@ -60,8 +61,9 @@ static void check_truncation(struct sim_node *node, const struct raft_persist *p
     if (from == 0 || from > disk->intended.count) return;
     const struct sim_leadership *leadership = ledger_leadership(&sim->extra->ledger, term);
     if (leadership->leader == node->number && leadership->boot_id == node->boot_id) {
-        violate(sim, node, "leader_append_only",
-                "truncates its log from %" PRIu64 " as the leader of term %" PRIu64, from, term);
+        violation_report(sim, node, "leader_append_only",
+                         "truncates its log from %" PRIu64 " as the leader of term %" PRIu64, from,
+                         term);
     }
     if (disk->extra->retries && persist->entry_count > 0) term = persist->entries[0].term;
     if (ledger_leader_term_at(&sim->extra->ledger, term, from) ==
@@ -119,23 +121,26 @@ static void check_entries(struct sim_node *node, const struct raft_persist *pers
     for (size_t i = 0; i < persist->entry_count; i++) {
         const struct raft_entry *entry = &persist->entries[i];
         if (entry->index != ++last) {
-            violate(sim, node, "log_contiguous",
-                    "writes index %" PRIu64 " where %" PRIu64 " is next", entry->index, last);
+            violation_report(sim, node, "log_contiguous",
+                             "writes index %" PRIu64 " where %" PRIu64 " is next", entry->index,
+                             last);
             return;
         }
         bool begins = entry->term > previous->term &&
                       ledger_leadership(&sim->extra->ledger, entry->term)->lost_time;
         if (entry->term < previous->term || entry->term > term ||
             (entry->time_ms < previous->time_ms && !begins)) {
-            violate(sim, node, "log_ascends",
-                    "index %" PRIu64 ": term %" PRIu64 " time %" PRIu64 " after term %" PRIu64
-                    " time %" PRIu64 ", in term %" PRIu64,
-                    last, entry->term, entry->time_ms, previous->term, previous->time_ms, term);
+            violation_report(sim, node, "log_ascends",
+                             "index %" PRIu64 ": term %" PRIu64 " time %" PRIu64
+                             " after term %" PRIu64 " time %" PRIu64 ", in term %" PRIu64,
+                             last, entry->term, entry->time_ms, previous->term, previous->time_ms,
+                             term);
         }
         if (entry->chain != raft_entry_chain(entry, previous->chain)) {
-            violate(sim, node, "log_chain",
-                    "index %" PRIu64 " of term %" PRIu64 " is not chained to the entry before it",
-                    last, entry->term);
+            violation_report(sim, node, "log_chain",
+                             "index %" PRIu64 " of term %" PRIu64
+                             " is not chained to the entry before it",
+                             last, entry->term);
         }
         check_entry_seen(node, entry);
         check_changes(node, entry);
@@ -155,12 +160,12 @@ void check_persist(struct sim_node *node, const struct raft_persist *persist)
     const struct raft_hard_state *before = &disk->intended_hard_state;
     const struct raft_hard_state *after = persist->has_hard_state ? &persist->hard_state : before;
     if (after->term < before->term)
-        violate(sim, node, "term_monotonic", "writes term %" PRIu64 " over %" PRIu64, after->term,
-                before->term);
+        violation_report(sim, node, "term_monotonic", "writes term %" PRIu64 " over %" PRIu64,
+                         after->term, before->term);
     if (after->term == before->term && !raft_id_none(&before->vote) &&
         !raft_id_equal(&before->vote, &after->vote)) {
-        violate(sim, node, "one_vote", "writes vote '%s' over '%s' in term %" PRIu64,
-                after->vote.text, before->vote.text, after->term);
+        violation_report(sim, node, "one_vote", "writes vote '%s' over '%s' in term %" PRIu64,
+                         after->vote.text, before->vote.text, after->term);
     }
     check_truncation(node, persist, after->term);
     check_entries(node, persist, after->term);
@@ -173,9 +178,10 @@ static void check_committed_kept(struct sim_node *node, const struct raft_persis
     raft_index committed = node->disk.committed, from = persist->truncate_from;
     if (from == 0 || from > committed || from > node->disk.log.count) return;
     node->sim->checks_off = false;
-    violate(node->sim, node, "committed_kept",
-            "cuts its log from %" PRIu64 " on; its disk says that it is committed up to %" PRIu64,
-            from, committed);
+    violation_report(node->sim, node, "committed_kept",
+                     "cuts its log from %" PRIu64
+                     " on; its disk says that it is committed up to %" PRIu64,
+                     from, committed);
 }
 
 /* When a node leaves a term, this notes how much of that term's leader's log it had, because late
@@ -200,8 +206,9 @@ void check_after_durable(struct sim_node *node, const struct raft_persist *persi
     uint8_t vote = (uint8_t)(candidate->number + 1);
     if ((ballot->durable && ballot->durable != vote) ||
         (ballot->promised && ballot->promised != vote)) {
-        violate(sim, node, "one_vote", "a second vote in term %" PRIu64 ", for %s, becomes durable",
-                persist->hard_state.term, candidate->id.text);
+        violation_report(sim, node, "one_vote",
+                         "a second vote in term %" PRIu64 ", for %s, becomes durable",
+                         persist->hard_state.term, candidate->id.text);
     }
     ballot->durable = ballot->promised = vote;
 }
@@ -219,11 +226,11 @@ static void check_complete(struct sim_node *node, const struct raft *raft, raft_
     if (index == 0) return;
     raft_term held = ledger_term_of(&sim->extra->ledger, raft, index);
     if (held == sim->extra->ledger.records[index].committed_term) return;
-    violate(sim, node, "leader_complete",
-            "leads term %" PRIu64 " with term %" PRIu64 " at index %" PRIu64 ", where term %" PRIu64
-            " was committed in term %" PRIu64,
-            term, held, index, sim->extra->ledger.records[index].committed_term,
-            sim->extra->ledger.records[index].announced_in);
+    violation_report(sim, node, "leader_complete",
+                     "leads term %" PRIu64 " with term %" PRIu64 " at index %" PRIu64
+                     ", where term %" PRIu64 " was committed in term %" PRIu64,
+                     term, held, index, sim->extra->ledger.records[index].committed_term,
+                     sim->extra->ledger.records[index].announced_in);
 }
 
 /* While a leader has a lease, no other node is elected (Ongaro 6.4.1), even if nobody reads by the
@@ -252,8 +259,8 @@ void check_role(struct sim_node *node, enum raft_role role, raft_term term)
     struct sim_leadership *leadership = ledger_leadership(&sim->extra->ledger, term);
     if (leadership->leader != SIM_NOBODY) {
         if (leadership->leader != node->number || leadership->boot_id != node->boot_id) {
-            violate(sim, node, "one_leader", "term %" PRIu64 " had leader %s already", term,
-                    sim->nodes[leadership->leader].id.text);
+            violation_report(sim, node, "one_leader", "term %" PRIu64 " had leader %s already",
+                             term, sim->nodes[leadership->leader].id.text);
         }
         return;
     }
@@ -283,8 +290,9 @@ static void check_commit(struct sim_node *node, const struct raft *raft,
     struct sim *sim = node->sim;
     struct sim_ledger *ledger = &sim->extra->ledger;
     if (status->commit_index > status->last_index) {
-        violate(sim, node, "commit_in_log", "commit %" PRIu64 " past its last index %" PRIu64,
-                status->commit_index, status->last_index);
+        violation_report(sim, node, "commit_in_log",
+                         "commit %" PRIu64 " past its last index %" PRIu64, status->commit_index,
+                         status->last_index);
         return;
     }
     raft_index newest = 0;
@@ -294,9 +302,10 @@ static void check_commit(struct sim_node *node, const struct raft *raft,
         const struct sim_entry *known = ledger_entry(ledger, index, term);
         struct sim_index_record *record = ledger_record(ledger, index);
         if (!known) {
-            violate(sim, node, "commit_known",
-                    "commits index %" PRIu64 " of term %" PRIu64 ", which nobody has written",
-                    index, term);
+            violation_report(sim, node, "commit_known",
+                             "commits index %" PRIu64 " of term %" PRIu64
+                             ", which nobody has written",
+                             index, term);
             return;
         }
         if (record->committed_term == 0) {
@@ -310,10 +319,10 @@ static void check_commit(struct sim_node *node, const struct raft *raft,
         }
         raft_term applied_term = history_at(sim, index)->term;
         if (record->committed_chain != known->chain || (applied_term && applied_term != term)) {
-            violate(sim, node, "commit_changed",
-                    "commits term %" PRIu64 " at index %" PRIu64 ", where term %" PRIu64
-                    " was committed",
-                    term, index, record->committed_term);
+            violation_report(sim, node, "commit_changed",
+                             "commits term %" PRIu64 " at index %" PRIu64 ", where term %" PRIu64
+                             " was committed",
+                             term, index, record->committed_term);
             return;
         }
     }
@@ -391,12 +400,12 @@ static void check_applied(struct sim_node *node, const struct raft_status *statu
     }
     if (applied.index == node->extra->checker.applied) return;
     if (applied.index < node->extra->checker.applied)
-        violate(sim, node, "apply_once", "applied %" PRIu64 " after %" PRIu64, applied.index,
-                node->extra->checker.applied);
+        violation_report(sim, node, "apply_once", "applied %" PRIu64 " after %" PRIu64,
+                         applied.index, node->extra->checker.applied);
     if (applied.index > status->commit_index || applied.index > node->disk.log.count) {
-        violate(sim, node, "apply_committed",
-                "applied %" PRIu64 ", commit %" PRIu64 ", durable %zu", applied.index,
-                status->commit_index, node->disk.log.count);
+        violation_report(sim, node, "apply_committed",
+                         "applied %" PRIu64 ", commit %" PRIu64 ", durable %zu", applied.index,
+                         status->commit_index, node->disk.log.count);
     }
     node->extra->checker.applied = applied.index;
     ledger_follow(node);
@@ -440,9 +449,10 @@ static void check_configuration(struct sim_node *node, const struct raft *raft,
         index--;
     }
     if (index != status->configuration_index) {
-        violate(sim, node, "configuration_recomputed",
-                "uses the configuration of index %" PRIu64 "; its log's newest is at %" PRIu64,
-                status->configuration_index, index);
+        violation_report(sim, node, "configuration_recomputed",
+                         "uses the configuration of index %" PRIu64
+                         "; its log's newest is at %" PRIu64,
+                         status->configuration_index, index);
         return;
     }
     struct slice stored = index == 0 ? disk_configuration(&node->disk) : (struct slice){0};
@@ -455,8 +465,9 @@ static void check_configuration(struct sim_node *node, const struct raft *raft,
     struct buffer encoded = {0};
     raft_configuration_encode(status->configuration, &encoded);
     if (!slice_equal(buffer_slice(&encoded), stored)) {
-        violate(sim, node, "configuration_recomputed",
-                "uses a configuration that differs from the entry at index %" PRIu64, index);
+        violation_report(sim, node, "configuration_recomputed",
+                         "uses a configuration that differs from the entry at index %" PRIu64,
+                         index);
     }
     buffer_deinit(&encoded);
 }
@@ -469,8 +480,8 @@ void check_node(struct sim_node *node)
     struct sim_checker *checker = &node->extra->checker;
     struct raft_status status = node_status(node);
     if (status.term < node->term)
-        violate(sim, node, "term_monotonic", "term %" PRIu64 " after %" PRIu64, status.term,
-                node->term);
+        violation_report(sim, node, "term_monotonic", "term %" PRIu64 " after %" PRIu64,
+                         status.term, node->term);
     bool still_leads =
         status.role == RAFT_LEADER && node->role == RAFT_LEADER && status.term == node->term;
     if (status.role == RAFT_LEADER && !still_leads) {
@@ -480,12 +491,13 @@ void check_node(struct sim_node *node)
         memset(checker->match_of, 0, sizeof checker->match_of);
     }
     if (still_leads && status.last_index < checker->last) {
-        violate(sim, node, "leader_append_only", "its log ends at %" PRIu64 " after %" PRIu64,
-                status.last_index, checker->last);
+        violation_report(sim, node, "leader_append_only",
+                         "its log ends at %" PRIu64 " after %" PRIu64, status.last_index,
+                         checker->last);
     }
     if (status.commit_index < checker->commit)
-        violate(sim, node, "commit_monotonic", "commit %" PRIu64 " after %" PRIu64,
-                status.commit_index, checker->commit);
+        violation_report(sim, node, "commit_monotonic", "commit %" PRIu64 " after %" PRIu64,
+                         status.commit_index, checker->commit);
     if (status.commit_index > checker->commit) check_commit(node, raft, &status);
     check_durable_index(node, raft, &status);
     if (status.role == RAFT_LEADER) check_peers(node, &status);
@@ -510,9 +522,10 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, raft_
     struct sim *sim = node->sim;
     const struct raft *raft = host_raft(node->host);
     if (entry->index <= previous || entry->time_ms < previous_ms) {
-        violate(sim, node, "apply_once",
-                "applies index %" PRIu64 " at %" PRIu64 " ms after %" PRIu64 " at %" PRIu64 " ms",
-                entry->index, entry->time_ms, previous, previous_ms);
+        violation_report(sim, node, "apply_once",
+                         "applies index %" PRIu64 " at %" PRIu64 " ms after %" PRIu64 " at %" PRIu64
+                         " ms",
+                         entry->index, entry->time_ms, previous, previous_ms);
     }
     ledger_follow(node); /* marks entries that must not run */
     check_budget(node, entry->index);
@@ -524,15 +537,16 @@ void check_apply(struct sim_node *node, const struct machine_entry *entry, raft_
         bool command =
             known && known->type == RAFT_COMMAND && !sim->extra->ledger.records[index].skipped;
         if (!known || command != (index == entry->index)) {
-            violate(sim, node, "apply_gapless",
-                    "applies %" PRIu64 " after %" PRIu64 "; index %" PRIu64 " is %sa command",
-                    entry->index, previous, index, command ? "" : "not ");
+            violation_report(sim, node, "apply_gapless",
+                             "applies %" PRIu64 " after %" PRIu64 "; index %" PRIu64
+                             " is %sa command",
+                             entry->index, previous, index, command ? "" : "not ");
             break;
         }
     }
     if (entry->term != raft_log_term(raft, entry->index) || entry->index > node->disk.log.count) {
-        violate(sim, node, "apply_durable",
-                "applies index %" PRIu64 " of term %" PRIu64 "; durable are %zu", entry->index,
-                entry->term, node->disk.log.count);
+        violation_report(sim, node, "apply_durable",
+                         "applies index %" PRIu64 " of term %" PRIu64 "; durable are %zu",
+                         entry->index, entry->term, node->disk.log.count);
     }
 }

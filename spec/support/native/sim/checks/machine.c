@@ -16,7 +16,8 @@
 static void check_alone(const struct sim_machine *machine, const char *what)
 {
     if (machine->node->extra->run)
-        violate(machine->node->sim, machine->node, "long_alone", "%s during a long call", what);
+        violation_report(machine->node->sim, machine->node, "long_alone", "%s during a long call",
+                         what);
 }
 
 static void checked_run_limits(void *context, struct machine_run_limits limits)
@@ -26,7 +27,7 @@ static void checked_run_limits(void *context, struct machine_run_limits limits)
     machine->node->extra->machine.run_limits = limits;
     limits.us_max = 0; /* real time must not decide a run */
     if (limits.steps_max > 0)
-        limits.steps_max = 1 + draw(machine->node->sim, STREAM_LONG_CALLS, FOREGROUND_STEPS);
+        limits.steps_max = 1 + world_draw(machine->node->sim, STREAM_LONG_CALLS, FOREGROUND_STEPS);
     if (machine->inner.set_run_limits)
         machine->inner.set_run_limits(machine->inner.context, limits);
 }
@@ -37,11 +38,11 @@ static enum error_code checked_load(void *context, const struct machine_entry *e
     struct sim_machine *machine = context;
     struct sim *sim = machine->node->sim;
     if (machine->loaded)
-        violate(sim, machine->node, "init_once", "INIT a second time, at index %llu",
-                (unsigned long long)entry->index);
+        violation_report(sim, machine->node, "init_once", "INIT a second time, at index %llu",
+                         (unsigned long long)entry->index);
     if (!slice_equal(bundle, buffer_slice(&sim->bundle)))
-        violate(sim, machine->node, "init_bundle",
-                "INIT carries other bytes than the nodes were started with");
+        violation_report(sim, machine->node, "init_bundle",
+                         "INIT carries other bytes than the nodes were started with");
     if (long_calls_postpone(machine->node, entry, true)) return ERROR_TIMEOUT;
     enum error_code code = machine_checker.load(machine, entry, bundle, config, error);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
@@ -62,7 +63,7 @@ static enum error_code checked_upgrade(void *context, const struct machine_entry
     struct sim *sim = node->sim;
     check_alone(machine, "a version is deployed");
     if (!machine->loaded)
-        violate(sim, node, "init_first", "a version of the app is deployed before INIT");
+        violation_report(sim, node, "init_first", "a version of the app is deployed before INIT");
     if (machine->node->extra->machine.staging)
         breach(sim, node, "deploy_waits", "a version is deployed while a backup is being received");
     if (long_calls_postpone(node, entry, true)) return ERROR_TIMEOUT;
@@ -72,8 +73,8 @@ static enum error_code checked_upgrade(void *context, const struct machine_entry
     if (code == ERROR_INTERNAL) return code; /* no result: the host must stop the node */
     uint64_t after = machine->inner.hash(machine->inner.context);
     if (code != ERROR_OK && before != after)
-        violate(sim, node, "deploy_whole", "version %u is rejected, and has changed the state",
-                version);
+        violation_report(sim, node, "deploy_whole",
+                         "version %u is rejected, and has changed the state", version);
     if (code == ERROR_TIMEOUT) return code;
     if (code == ERROR_OK) machine->node->extra->machine.code = version;
     if (machine->node->extra->machine.run_limits.interrupt) COUNT(sim, long_deploys);
@@ -91,14 +92,15 @@ static enum error_code checked_reload(void *context, const struct machine_entry 
     struct sim_node *node = machine->node;
     check_alone(machine, "the app is loaded again");
     if (versions_find(node->sim, bundle) != node->extra->machine.code)
-        violate(node->sim, node, "reload_same", "a new level loads another version of the app");
+        violation_report(node->sim, node, "reload_same",
+                         "a new level loads another version of the app");
     if (long_calls_postpone(node, NULL, false)) return ERROR_TIMEOUT;
     if (!machine->inner.reload) return ERROR_OK;
     const uint64_t before = machine->inner.hash(machine->inner.context);
     enum error_code code =
         machine->inner.reload(machine->inner.context, entry, bundle, level, error);
     if (code != ERROR_INTERNAL && machine->inner.hash(machine->inner.context) != before)
-        violate(node->sim, node, "reload_same", "a new level has changed the state");
+        violation_report(node->sim, node, "reload_same", "a new level has changed the state");
     return code;
 }
 
@@ -122,8 +124,9 @@ static void follow_command(struct sim_node *node, raft_index index, size_t reply
     bool allowed = ledger_run(node, index, reply_size);
     if (!op || op->applied != index) return;
     if (earlier && !allowed)
-        violate(sim, NULL, "command_once", "command %llu is applied at %llu and at %llu",
-                (unsigned long long)number, (unsigned long long)earlier, (unsigned long long)index);
+        violation_report(sim, NULL, "command_once", "command %llu is applied at %llu and at %llu",
+                         (unsigned long long)number, (unsigned long long)earlier,
+                         (unsigned long long)index);
     if (!sim->options.workload) workload_applied(sim, index, number);
 }
 
@@ -145,7 +148,7 @@ static enum error_code checked_apply(void *context, const struct machine_entry *
     struct sim *sim = machine->node->sim;
     check_alone(machine, "a command is applied");
     if (!machine->loaded)
-        violate(sim, machine->node, "init_first", "a command is applied before INIT");
+        violation_report(sim, machine->node, "init_first", "a command is applied before INIT");
     if (long_calls_is_slow(machine->node) || long_calls_postpone(machine->node, entry, false))
         return ERROR_TIMEOUT;
     const struct sim_op *op =
@@ -161,9 +164,9 @@ static enum error_code checked_apply(void *context, const struct machine_entry *
     uint64_t has = machine->inner.bytes ? machine->inner.bytes(machine->inner.context) : 0;
     uint64_t max = machine->node->extra->machine.settings.state_bytes_max;
     if (max > 0 && has > max && has > had)
-        violate(sim, machine->node, "state_bounded",
-                "its state takes %llu bytes; state_bytes_max is %llu", (unsigned long long)has,
-                (unsigned long long)max);
+        violation_report(sim, machine->node, "state_bounded",
+                         "its state takes %llu bytes; state_bytes_max is %llu",
+                         (unsigned long long)has, (unsigned long long)max);
     check_apply(machine->node, entry, previous, previous_ms);
     if (first) follow_command(machine->node, entry->index, reply->size - before, earlier);
     return code;
@@ -174,7 +177,8 @@ static enum error_code checked_query(void *context, struct slice body, struct bu
     struct sim_machine *machine = context;
     check_alone(machine, "a query is answered");
     if (!machine->loaded)
-        violate(machine->node->sim, machine->node, "init_first", "a query is answered before INIT");
+        violation_report(machine->node->sim, machine->node, "init_first",
+                         "a query is answered before INIT");
     if (long_calls_postpone(machine->node, NULL, false)) return ERROR_TIMEOUT;
     const size_t before = reply->size;
     enum error_code code = machine_checker.query(machine, body, reply);
@@ -226,8 +230,8 @@ static uint64_t checked_snapshot_begin(void *context)
     check_alone(machine, "a snapshot begins");
     uint64_t hash = machine->inner.hash(machine->inner.context);
     if (machine->inner.snapshot_begin(machine->inner.context) != hash)
-        violate(machine->node->sim, machine->node, "state_agrees",
-                "begins a snapshot of another state than it has");
+        violation_report(machine->node->sim, machine->node, "state_agrees",
+                         "begins a snapshot of another state than it has");
     machine->node->extra->machine.sum =
         hash ^ machine->node->extra->machine.skew ^ machine->node->extra->machine.damaged;
     /* the machine's own sum replaces the hash */

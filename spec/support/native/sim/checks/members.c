@@ -87,11 +87,11 @@ static void check_status(struct sim_node *node, bool member)
     host_members(node->host, &members);
     if (mp_check(buffer_slice(&status), &limits, &error) != ERROR_OK ||
         mp_check(buffer_slice(&members), &limits, &error) != ERROR_OK) {
-        violate(sim, node, "status_sound", "its status is malformed: %s", error.text);
+        violation_report(sim, node, "status_sound", "its status is malformed: %s", error.text);
     }
     if (host_ready(node->host) != member)
-        violate(sim, node, "ready", "is %s in a healthy cluster",
-                member ? "not ready" : "ready and not a member");
+        violation_report(sim, node, "ready", "is %s in a healthy cluster",
+                         member ? "not ready" : "ready and not a member");
     buffer_deinit(&status);
     buffer_deinit(&members);
 }

@@ -264,5 +264,5 @@ void check_removed(struct sim_node *node)
         if (it->committed && !named && it->index > last_unnamed) last_unnamed = it->index;
     }
     if (first_named < last_unnamed) return;
-    violate(sim, node, "removed", "stops as if it had been removed");
+    violation_report(sim, node, "removed", "stops as if it had been removed");
 }

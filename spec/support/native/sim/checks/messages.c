@@ -43,9 +43,9 @@ static void promise(struct sim_node *node, raft_term term, const struct sim_node
     struct sim_ballot *ballot = ledger_ballot(&node->sim->extra->ledger, node->number, term);
     uint8_t vote = (uint8_t)(candidate->number + 1);
     if (ballot->promised && ballot->promised != vote) {
-        violate(node->sim, node, "one_vote",
-                "votes for %s in term %" PRIu64 " and has voted for %s", candidate->id.text, term,
-                node->sim->nodes[ballot->promised - 1].id.text);
+        violation_report(node->sim, node, "one_vote",
+                         "votes for %s in term %" PRIu64 " and has voted for %s",
+                         candidate->id.text, term, node->sim->nodes[ballot->promised - 1].id.text);
     }
     ballot->promised = vote;
 }
@@ -129,18 +129,19 @@ static void check_append(struct sim_node *node, const struct raft_message *messa
     }
     raft_term own = ledger_leader_term_at(&sim->extra->ledger, message->term, append->prev_index);
     if (own != append->prev_term) {
-        violate(sim, node, "append_own_log",
-                "says term %" PRIu64 " at index %" PRIu64 ", where its log has %" PRIu64,
-                append->prev_term, append->prev_index, own);
+        violation_report(sim, node, "append_own_log",
+                         "says term %" PRIu64 " at index %" PRIu64 ", where its log has %" PRIu64,
+                         append->prev_term, append->prev_index, own);
     }
     for (size_t i = 0; i < append->entry_count; i++) {
         const struct raft_entry *entry = &append->entries[i];
         raft_index index = append->prev_index + 1 + i;
         if (entry->index != index ||
             entry->term != ledger_leader_term_at(&sim->extra->ledger, message->term, index)) {
-            violate(sim, node, "append_own_log",
-                    "sends index %" PRIu64 " of term %" PRIu64 " in place of index %" PRIu64,
-                    entry->index, entry->term, index);
+            violation_report(sim, node, "append_own_log",
+                             "sends index %" PRIu64 " of term %" PRIu64
+                             " in place of index %" PRIu64,
+                             entry->index, entry->term, index);
             return;
         }
         check_entry_seen(node, entry);
@@ -174,11 +175,11 @@ void check_send(struct sim_node *node, const struct raft_message *message)
 {
     struct sim *sim = node->sim;
     if (!raft_id_equal(&message->from, &node->id) || !node_find(sim, &message->to)) {
-        violate(sim, node, "message_address", "a message from '%s' to '%s'", message->from.text,
-                message->to.text);
+        violation_report(sim, node, "message_address", "a message from '%s' to '%s'",
+                         message->from.text, message->to.text);
         return;
     }
-    if (node->wiped) violate(sim, node, "wiped_stays_out", "a wiped node takes part");
+    if (node->wiped) violation_report(sim, node, "wiped_stays_out", "a wiped node takes part");
     switch (message->type) {
     case RAFT_REQUEST_VOTE: check_request_vote(node, message); break;
     case RAFT_VOTE: check_vote(node, message); break;
@@ -219,9 +220,9 @@ void check_entry_seen(struct sim_node *node, const struct raft_entry *entry)
         return;
     }
     if (known->chain != entry->chain || known->type != entry->type) {
-        violate(sim, node, "log_matching",
-                "another entry of term %" PRIu64 " at index %" PRIu64 " than seen before",
-                entry->term, entry->index);
+        violation_report(sim, node, "log_matching",
+                         "another entry of term %" PRIu64 " at index %" PRIu64 " than seen before",
+                         entry->term, entry->index);
     }
 }
 

@@ -21,9 +21,10 @@ static void check_begun(struct sim_node *node, const struct raft_snapshot_meta *
                           ? meta->index > applied && meta->index <= host_committed(node->host)
                           : meta->index == applied;
     if (meta->index == 0 || !fits || meta->index <= node->disk.snapshots.meta.index) {
-        violate(sim, node, "snapshot_applied",
-                "takes a snapshot at %" PRIu64 ", has applied %" PRIu64 " and has one at %" PRIu64,
-                meta->index, applied, node->disk.snapshots.meta.index);
+        violation_report(sim, node, "snapshot_applied",
+                         "takes a snapshot at %" PRIu64 ", has applied %" PRIu64
+                         " and has one at %" PRIu64,
+                         meta->index, applied, node->disk.snapshots.meta.index);
     }
 }
 
@@ -32,9 +33,9 @@ static void check_complete(struct sim_node *node, const struct raft_snapshot_met
     const struct sim_record *record = history_at(node->sim, meta->index);
     if (divergence_taints(node->sim, meta->state_hash)) return;
     if (record->host_chain == 0 || record->host_state == meta->state_hash) return;
-    violate(node->sim, node, "snapshot_true",
-            "says the state at %" PRIu64 " is %016" PRIx64 "; it was %016" PRIx64, meta->index,
-            meta->state_hash, record->host_state);
+    violation_report(node->sim, node, "snapshot_true",
+                     "says the state at %" PRIu64 " is %016" PRIx64 "; it was %016" PRIx64,
+                     meta->index, meta->state_hash, record->host_state);
 }
 
 /* An install replaces the log. No committed entry from the snapshot's index on may be in it: such a
@@ -59,10 +60,10 @@ static void check_compacted(struct sim_node *node, const struct host_snapshot_jo
     struct sim *sim = node->sim;
     raft_index own = node->disk.snapshots.meta.index;
     if (job->up_to > own || job->meta.index > own) {
-        violate(sim, node, "compacts_covered",
-                "discards its log up to %" PRIu64 " and snapshots before %" PRIu64
-                "; the one it has is at %" PRIu64,
-                job->up_to, job->meta.index, own);
+        violation_report(sim, node, "compacts_covered",
+                         "discards its log up to %" PRIu64 " and snapshots before %" PRIu64
+                         "; the one it has is at %" PRIu64,
+                         job->up_to, job->meta.index, own);
     }
     struct raft_status status = node_status(node);
     for (size_t i = 0; i < status.peer_count; i++) {
@@ -88,13 +89,14 @@ void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *j
     case HOST_SNAPSHOT_FINISH:
         disk->taking = false;
         if (index <= disk->installing) {
-            violate(node->sim, node, "own_given_up",
-                    "finishes its snapshot at %" PRIu64 ", and has installed the one at %" PRIu64,
-                    index, disk->installing);
+            violation_report(node->sim, node, "own_given_up",
+                             "finishes its snapshot at %" PRIu64
+                             ", and has installed the one at %" PRIu64,
+                             index, disk->installing);
         }
         if (disk->damaged)
-            violate(node->sim, node, "divergence_contained",
-                    "finishes a snapshot of a damaged state");
+            violation_report(node->sim, node, "divergence_contained",
+                             "finishes a snapshot of a damaged state");
         check_complete(node, &job->meta);
         break;
     case HOST_SNAPSHOT_ABORT: disk->taking = false; break;
@@ -108,7 +110,8 @@ void check_snapshot_job(struct sim_node *node, const struct host_snapshot_job *j
         break;
     case HOST_SNAPSHOT_COMPACT: check_compacted(node, job); break;
     case HOST_SNAPSHOT_READ:
-        if (job->max_bytes == 0) violate(node->sim, node, "snapshot_read", "asks for no bytes");
+        if (job->max_bytes == 0)
+            violation_report(node->sim, node, "snapshot_read", "asks for no bytes");
         break;
     case HOST_SNAPSHOT_WRITE:
     case HOST_SNAPSHOT_RECEIVE: break;
@@ -131,9 +134,10 @@ static void check_configured(struct sim_node *node, const struct raft_snapshot_m
                 slice_equal(buffer_slice(&encoded), meta->configuration);
     buffer_deinit(&encoded);
     if (same) return;
-    violate(node->sim, node, "snapshot_true",
-            "says the configuration of %" PRIu64 " holds at %" PRIu64 "; it is the one of %" PRIu64,
-            meta->configuration_index, meta->index, newest ? newest->index : 0);
+    violation_report(node->sim, node, "snapshot_true",
+                     "says the configuration of %" PRIu64 " holds at %" PRIu64
+                     "; it is the one of %" PRIu64,
+                     meta->configuration_index, meta->index, newest ? newest->index : 0);
 }
 
 /* Checked when the snapshot is complete, because it may be begun in the call that commits its last
@@ -144,11 +148,11 @@ static void check_true(struct sim_node *node, const struct raft_snapshot_meta *m
     const struct sim_index_record *record = ledger_record(&node->sim->extra->ledger, meta->index);
     if (record->committed_term == 0) return;
     if (record->committed_term != meta->term || record->committed_chain != meta->chain) {
-        violate(node->sim, node, "snapshot_true",
-                "says its snapshot at %" PRIu64 " ends in term %" PRIu64 ", chain %016" PRIx64
-                "; committed there is term %" PRIu64 ", chain %016" PRIx64,
-                meta->index, meta->term, meta->chain, record->committed_term,
-                record->committed_chain);
+        violation_report(
+            node->sim, node, "snapshot_true",
+            "says its snapshot at %" PRIu64 " ends in term %" PRIu64 ", chain %016" PRIx64
+            "; committed there is term %" PRIu64 ", chain %016" PRIx64,
+            meta->index, meta->term, meta->chain, record->committed_term, record->committed_chain);
     }
     check_configured(node, meta);
 }
@@ -178,12 +182,13 @@ void check_finished(struct sim_node *node, const struct raft_snapshot_meta *meta
     }
     if (!raft_snapshot_meta_equal(&taken->meta, meta) ||
         !slice_equal(buffer_slice(&taken->bytes), bytes)) {
-        violate(node->sim, node, "snapshot_agrees",
-                "its snapshot at %" PRIu64 " (%zu bytes, state %016" PRIx64 ", system %016" PRIx64
-                ") differs from the one taken before (%zu bytes, state %016" PRIx64
-                ", system %016" PRIx64 ")",
-                meta->index, bytes.size, meta->state_hash, meta->system_hash, taken->bytes.size,
-                taken->meta.state_hash, taken->meta.system_hash);
+        violation_report(node->sim, node, "snapshot_agrees",
+                         "its snapshot at %" PRIu64 " (%zu bytes, state %016" PRIx64
+                         ", system %016" PRIx64
+                         ") differs from the one taken before (%zu bytes, state %016" PRIx64
+                         ", system %016" PRIx64 ")",
+                         meta->index, bytes.size, meta->state_hash, meta->system_hash,
+                         taken->bytes.size, taken->meta.state_hash, taken->meta.system_hash);
     }
 }
 
@@ -193,9 +198,10 @@ void check_snapshot_bytes(struct sim_node *node, raft_index index, uint64_t offs
     const struct sim_taken *taken = ledger_taken(&node->sim->extra->ledger, index);
     bool within = taken && offset <= taken->bytes.size && bytes.size <= taken->bytes.size - offset;
     if (within && slice_equal(bytes, slice_of(taken->bytes.data + offset, bytes.size))) return;
-    violate(node->sim, node, "snapshot_bytes",
-            "%zu bytes at %" PRIu64 " of the snapshot at %" PRIu64 " are not those that were taken",
-            bytes.size, offset, index);
+    violation_report(node->sim, node, "snapshot_bytes",
+                     "%zu bytes at %" PRIu64 " of the snapshot at %" PRIu64
+                     " are not those that were taken",
+                     bytes.size, offset, index);
 }
 
 void check_installed(struct sim_node *node, const struct raft_snapshot_meta *meta,
@@ -205,8 +211,8 @@ void check_installed(struct sim_node *node, const struct raft_snapshot_meta *met
     if (taken && raft_snapshot_meta_equal(&taken->meta, meta) &&
         slice_equal(buffer_slice(&taken->bytes), bytes))
         return;
-    violate(node->sim, node, "snapshot_agrees",
-            "installs a snapshot at %" PRIu64 " that nobody has taken", meta->index);
+    violation_report(node->sim, node, "snapshot_agrees",
+                     "installs a snapshot at %" PRIu64 " that nobody has taken", meta->index);
 }
 
 /* Only snapshots that were taken are sent, by leaders. */
@@ -220,8 +226,9 @@ void check_chunk(struct sim_node *node, const struct raft_message *message)
     else
         COUNT(sim, snapshot_offers);
     if (!taken || !raft_snapshot_meta_equal(&taken->meta, &install->meta)) {
-        violate(sim, node, "snapshot_agrees",
-                "sends a snapshot at %" PRIu64 " that nobody has taken", install->meta.index);
+        violation_report(sim, node, "snapshot_agrees",
+                         "sends a snapshot at %" PRIu64 " that nobody has taken",
+                         install->meta.index);
         return;
     }
     check_snapshot_bytes(node, install->meta.index, install->offset, install->chunk.bytes);
@@ -247,16 +254,16 @@ void check_restored(struct sim_node *node, const struct machine_entry *entry, ui
     const struct sim_taken *taken = ledger_taken(&sim->extra->ledger, index);
     if (node->extra->machine.skew) return;
     if (!taken || (last > 0 && entry->index != last)) {
-        violate(sim, node, "restores_own",
-                "restores its machine as after command %" PRIu64 "; its snapshot at %" PRIu64
-                " follows %" PRIu64,
-                entry->index, index, last);
+        violation_report(sim, node, "restores_own",
+                         "restores its machine as after command %" PRIu64
+                         "; its snapshot at %" PRIu64 " follows %" PRIu64,
+                         entry->index, index, last);
         return;
     }
     uint64_t time_ms = last > 0 ? history_at(sim, last)->time_ms : entry->time_ms;
     if (hash == taken->meta.state_hash && entry->time_ms == time_ms) return;
-    violate(sim, node, "state_agrees",
-            "restored at %" PRIu64 " its state is %016" PRIx64 " at %" PRIu64
-            " ms; it was %016" PRIx64 " at %" PRIu64 " ms",
-            index, hash, entry->time_ms, taken->meta.state_hash, time_ms);
+    violation_report(sim, node, "state_agrees",
+                     "restored at %" PRIu64 " its state is %016" PRIx64 " at %" PRIu64
+                     " ms; it was %016" PRIx64 " at %" PRIu64 " ms",
+                     index, hash, entry->time_ms, taken->meta.state_hash, time_ms);
 }

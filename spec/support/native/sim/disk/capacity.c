@@ -44,11 +44,12 @@ static void enlarge_if_reported(struct sim_node *node)
         bool reported = node->host->disk_full || limit_is_near(space_limit(node->host)) ||
                         host_sql(node->host).needed_bytes > 0;
         if (!reported || sim->world.now_us < disk->full_until_us) return;
-        if (sim->phase == PHASE_SAFETY && !chance(sim, STREAM_CAPACITY, OPERATOR_LOOKS)) return;
+        if (sim->phase == PHASE_SAFETY && !world_chance(sim, STREAM_CAPACITY, OPERATOR_LOOKS))
+            return;
     }
     disk->extra->capacity_bytes +=
         disk->extra->capacity_bytes / 4 +
-        sim->plan.settings.disk_reserve_bytes * draw_between(sim, STREAM_CAPACITY, 1, 3);
+        sim->plan.settings.disk_reserve_bytes * world_draw_between(sim, STREAM_CAPACITY, 1, 3);
     TRACE(sim, node, "its disk has %" PRIu64 " bytes now", disk->extra->capacity_bytes);
 }
 

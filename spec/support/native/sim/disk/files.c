@@ -30,7 +30,7 @@ bool snapshots_rot(struct sim_node *node)
     const struct sim_file *file = snapshot_file_at(snapshots, snapshots->meta.index);
     if (!file || file->bytes.size == 0) return false;
     node->disk.extra->snapshot_rot_index = file->meta.index;
-    node->disk.extra->snapshot_rot_at = draw(node->sim, STREAM_SNAPSHOTS, file->bytes.size);
+    node->disk.extra->snapshot_rot_at = world_draw(node->sim, STREAM_SNAPSHOTS, file->bytes.size);
     TRACE(node->sim, node, "its disk rots: byte %" PRIu64 " of the snapshot at %" PRIu64,
           node->disk.extra->snapshot_rot_at, node->disk.extra->snapshot_rot_index);
     return true;
@@ -60,9 +60,10 @@ static void follow_size(struct sim_node *node, const struct host_snapshot_job *j
     if (incoming->size_queried ? size == incoming->bytes.size : size <= incoming->bytes.size)
         incoming->bytes.size = size;
     else
-        violate(node->sim, node, "store_contract",
-                "it says %" PRIu64 " bytes exist of the snapshot at %" PRIu64 "; %zu were written",
-                size, job->meta.index, incoming->bytes.size);
+        violation_report(node->sim, node, "store_contract",
+                         "it says %" PRIu64 " bytes exist of the snapshot at %" PRIu64
+                         "; %zu were written",
+                         size, job->meta.index, incoming->bytes.size);
 }
 
 /* Applies a RECEIVE job to the model. With `compares`, the report has the real store's answer. */
@@ -76,15 +77,15 @@ static void receive(struct sim_node *node, struct host_snapshot_job *job,
         node->disk.extra->received = true;
     } else if (incoming && incoming->size_queried &&
                !raft_snapshot_meta_equal(&incoming->meta, &job->meta)) {
-        violate(node->sim, node, "chunk_of_another",
-                "writes a chunk of the snapshot at %" PRIu64 " to the one at %" PRIu64,
-                job->meta.index, incoming->meta.index);
+        violation_report(node->sim, node, "chunk_of_another",
+                         "writes a chunk of the snapshot at %" PRIu64 " to the one at %" PRIu64,
+                         job->meta.index, incoming->meta.index);
     }
     snapshot_job_apply(node, job, report);
     if (compares && reported != report->offset)
-        violate(node->sim, node, "store_contract",
-                "it says %" PRIu64 " bytes of the incoming snapshot exist, not %" PRIu64, reported,
-                report->offset);
+        violation_report(node->sim, node, "store_contract",
+                         "it says %" PRIu64 " bytes of the incoming snapshot exist, not %" PRIu64,
+                         reported, report->offset);
 }
 
 /* Applies a job that has succeeded to the model, and checks the file. */
@@ -118,8 +119,9 @@ enum error_code files_run_job(struct sim_node *node, struct host_snapshot_job *j
                               struct disk_report *report)
 {
     if (job->kind == HOST_SNAPSHOT_BEGIN && snapshot_file(&node->disk.snapshots, FILE_TAKING)) {
-        violate(node->sim, node, "snapshot_single",
-                "begins a snapshot at %" PRIu64 " while it takes another", job->meta.index);
+        violation_report(node->sim, node, "snapshot_single",
+                         "begins a snapshot at %" PRIu64 " while it takes another",
+                         job->meta.index);
         return ERROR_UNAVAILABLE;
     }
     enum error_code code = snapshot_job_check(node, job);
@@ -142,7 +144,7 @@ void files_crash(struct sim_node *node)
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     const struct sim_real *real = node->disk.extra->real;
     bool works = snapshots->count > 0 && real->open && !real_dead(real);
-    size_t keep = works ? draw(node->sim, STREAM_SNAPSHOTS, snapshots->count + 1) : 0;
+    size_t keep = works ? world_draw(node->sim, STREAM_SNAPSHOTS, snapshots->count + 1) : 0;
     for (size_t i = 0; i < keep && !real->failed; i++) {
         struct disk_report report = {.kind = DISK_FILE};
         files_run_job(node, snapshots->jobs[i], &report);

@@ -58,7 +58,8 @@ static void limit(struct sim_node *node)
     struct sim_real *real = node->disk.extra->real;
     bool full = sim->world.now_us < node->disk.full_until_us;
     if (full && !real->limited)
-        vfs_lossy_quota(real->vfs, vfs_lossy_size(real->vfs) + 1 + draw(sim, STREAM_DISK, 4096));
+        vfs_lossy_quota(real->vfs,
+                        vfs_lossy_size(real->vfs) + 1 + world_draw(sim, STREAM_DISK, 4096));
     if (!full) vfs_lossy_quota(real->vfs, 0);
     real->limited = full;
 }
@@ -98,7 +99,7 @@ static bool check_open(struct sim_node *node, enum error_code code, const struct
         COUNT(sim, store_rots_rejected);
         disk_abandon(node);
     } else {
-        violate(sim, node, "store_contract", "its store does not open: %s", error->text);
+        violation_report(sim, node, "store_contract", "its store does not open: %s", error->text);
     }
     return false;
 }
@@ -110,7 +111,7 @@ static void cut_power(struct sim_node *node)
     struct sim *sim = node->sim;
     struct sim_real *real = node->disk.extra->real;
     /* 0: only the process is killed; 1: all unsynced writes are lost; 2: some of them are lost */
-    uint64_t loss = draw_between(sim, STREAM_DISK, real->loses_power ? 1 : 0, 2);
+    uint64_t loss = world_draw_between(sim, STREAM_DISK, real->loses_power ? 1 : 0, 2);
     if (real_dead(real)) COUNT(sim, store_crashes);
     if (loss == 0) {
         vfs_lossy_kill(real->vfs);
@@ -269,11 +270,11 @@ static void judge_dropped(struct sim_node *node)
     bool news = !raft_position_reaches(real->dropped, dropped);
     if (news && !disk->extra->rotten) COUNT(node->sim, store_tears_dropped);
     if (news && !disk->extra->rotten && real->doubt_count == 0)
-        violate(node->sim, node, "store_contract",
-                "its store drops entry %" PRIu64 " without a cause", dropped.index);
+        violation_report(node->sim, node, "store_contract",
+                         "its store drops entry %" PRIu64 " without a cause", dropped.index);
     if (disk_lacks_lost(disk) && !raft_position_reaches(dropped, disk->extra->lost))
-        violate(node->sim, node, "store_contract", "its store forgets that it lacks entry %" PRIu64,
-                disk->extra->lost.index);
+        violation_report(node->sim, node, "store_contract",
+                         "its store forgets that it lacks entry %" PRIu64, disk->extra->lost.index);
     real->dropped = dropped;
 }
 
@@ -304,23 +305,24 @@ static bool judge(struct sim_node *node)
             COUNT(sim, store_rots_undetectable);
             disk_abandon(node);
         } else {
-            violate(sim, node, "store_contract",
-                    "its store opens with term %" PRIu64 " '%s' log %" PRIu64 " cluster %" PRIx64
-                    "; it had reported term "
-                    "%" PRIu64 " '%s' log %" PRIu64 " cluster %" PRIx64 " (%zu writes in doubt)",
-                    found.hard_state.term, found.hard_state.vote.text, found.last, found.cluster,
-                    model.hard_state.term, model.hard_state.vote.text, model.last, model.cluster,
-                    real->doubt_count);
+            violation_report(sim, node, "store_contract",
+                             "its store opens with term %" PRIu64 " '%s' log %" PRIu64
+                             " cluster %" PRIx64 "; it had reported term "
+                             "%" PRIu64 " '%s' log %" PRIu64 " cluster %" PRIx64
+                             " (%zu writes in doubt)",
+                             found.hard_state.term, found.hard_state.vote.text, found.last,
+                             found.cluster, model.hard_state.term, model.hard_state.vote.text,
+                             model.last, model.cluster, real->doubt_count);
         }
         return false;
     }
     judge_dropped(node);
     if (!rest_agrees(node))
-        violate(sim, node, "store_contract",
-                "its store opens with another identity or first configuration");
+        violation_report(sim, node, "store_contract",
+                         "its store opens with another identity or first configuration");
     if (!real_own_snapshot(node))
-        violate(sim, node, "store_contract",
-                "the snapshot that it starts from is not the one that was taken");
+        violation_report(sim, node, "store_contract",
+                         "the snapshot that it starts from is not the one that was taken");
     if (!disk->extra->snapshot_lost) {
         if (disk->extra->rotten) COUNT(sim, store_rots_harmless);
         disk->extra->rotten = false; /* every row has been read, so the damage is harmless */
@@ -352,11 +354,12 @@ bool real_begin(struct sim_node *node, bool faults)
         .journal_after_bytes = (node->disk.incarnation >> 3) % 3 ? 1 : UINT32_MAX,
     };
     limit(node);
-    if (faults && chance(sim, STREAM_DISK, sim->plan.open_fails)) {
+    if (faults && world_chance(sim, STREAM_DISK, sim->plan.open_fails)) {
         static const enum vfs_lossy_fault kinds[] = {VFS_LOSSY_CRASH, VFS_LOSSY_CRASH,
                                                      VFS_LOSSY_ERROR, VFS_LOSSY_READ_ERROR};
-        enum vfs_lossy_fault kind = kinds[draw(sim, STREAM_DISK, 4)];
-        arm(real, kind, 1 + draw(sim, STREAM_DISK, chance(sim, STREAM_DISK, 500) ? 4 : 60));
+        enum vfs_lossy_fault kind = kinds[world_draw(sim, STREAM_DISK, 4)];
+        arm(real, kind,
+            1 + world_draw(sim, STREAM_DISK, world_chance(sim, STREAM_DISK, 500) ? 4 : 60));
     }
     struct error error;
     real->failed = real->struck_before = false;
@@ -442,8 +445,8 @@ static enum error_code read_entries(struct sim_node *node, const struct sim_disk
     }
     store_entries_free(&found);
     if (!same && !node->disk.extra->rotten)
-        violate(node->sim, node, "store_contract",
-                "entries read from %" PRIu64 " are not those written", op->first);
+        violation_report(node->sim, node, "store_contract",
+                         "entries read from %" PRIu64 " are not those written", op->first);
     if (!same) node->expects_fatal = true; /* the host must notice */
     return code;
 }
@@ -497,12 +500,13 @@ void real_prepare(struct sim_node *node, bool reading)
     limit(node);
     if (node->disk.fail_next) {
         node->disk.fail_next = false;
-        reading = reading || chance(sim, STREAM_DISK, 200);
-        arm(real, reading ? VFS_LOSSY_READ_ERROR : VFS_LOSSY_ERROR, 1 + draw(sim, STREAM_DISK, 12));
+        reading = reading || world_chance(sim, STREAM_DISK, 200);
+        arm(real, reading ? VFS_LOSSY_READ_ERROR : VFS_LOSSY_ERROR,
+            1 + world_draw(sim, STREAM_DISK, 12));
     }
     bool may_die = sim->phase == PHASE_SAFETY && !sim->options.manual && !real->armed;
-    if (may_die && chance(sim, STREAM_DISK, sim->plan.store_dies))
-        arm(real, VFS_LOSSY_CRASH, 1 + draw(sim, STREAM_DISK, 12));
+    if (may_die && world_chance(sim, STREAM_DISK, sim->plan.store_dies))
+        arm(real, VFS_LOSSY_CRASH, 1 + world_draw(sim, STREAM_DISK, 12));
 }
 
 void real_remember(struct sim_node *node)
@@ -531,7 +535,8 @@ enum error_code real_failing(struct sim_node *node, enum error_code code, const 
     bool explained = struck(real) || real->struck_before || node->disk.extra->rotten ||
                      (code == ERROR_DISK_FULL && real->limited);
     if (!explained)
-        violate(sim, node, "store_contract", "its store fails without a cause: %s", error->text);
+        violation_report(sim, node, "store_contract", "its store fails without a cause: %s",
+                         error->text);
     if (code == ERROR_DISK_FULL) return code;
     if (!real->failed) COVER(sim, disk_errors);
     if (!real->failed && node->disk.extra->rotten) COUNT(sim, rots_read);
@@ -549,7 +554,7 @@ enum error_code real_maintain(struct sim_node *node)
     vfs_lossy_seed_sqlite(real->vfs);
     enum error_code code = real_failing(node, store_maintain(real->open, &error), &error);
     node->sim->extra->counts.store_checkpoints += store_counters(real->open).checkpoints - before;
-    if (code != ERROR_OK || !chance(node->sim, STREAM_DISK, WATERMARK_SYNCS)) return code;
+    if (code != ERROR_OK || !world_chance(node->sim, STREAM_DISK, WATERMARK_SYNCS)) return code;
     code =
         real_failing(node, store_sync_watermark(real->open, node->disk.committed, &error), &error);
     if (code == ERROR_OK) real->synced = true;
@@ -597,7 +602,7 @@ static void die_midway(struct sim_node *node, size_t from)
     struct sim_real *real = disk->extra->real;
     while (from < disk->count && disk->ops[from].kind == DISK_READ)
         from++;
-    arm(real, VFS_LOSSY_CRASH, 1 + draw(sim, STREAM_DISK, 12));
+    arm(real, VFS_LOSSY_CRASH, 1 + world_draw(sim, STREAM_DISK, 12));
     size_t count = writes_from(disk, from, disk->count);
     const struct sim_disk_op *ops = &disk->ops[from];
     if (count > 0 && transact(node, ops, count) == ERROR_OK) {
@@ -619,11 +624,11 @@ void real_crash(struct sim_node *node, size_t keep)
     for (size_t i = keep; i < disk->count; i++) {
         if (disk->ops[i].kind != DISK_READ) COVER(sim, lost_writes); /* except for those in doubt */
     }
-    if (alive && !node->stopped && chance(sim, STREAM_DISK, 600))
+    if (alive && !node->stopped && world_chance(sim, STREAM_DISK, 600))
         die_midway(node, disk->rejecting ? disk->count : keep);
     if (alive && node->stopped) {
-        if (chance(sim, STREAM_DISK, 300))
-            arm(real, VFS_LOSSY_CRASH, 1 + draw(sim, STREAM_DISK, 40));
+        if (world_chance(sim, STREAM_DISK, 300))
+            arm(real, VFS_LOSSY_CRASH, 1 + world_draw(sim, STREAM_DISK, 40));
         vfs_lossy_seed_sqlite(real->vfs);
         store_close(real->open);
         real->open = NULL;

@@ -47,8 +47,8 @@ enum error_code real_file_job(struct sim_node *node, const struct host_snapshot_
     vfs_lossy_seed_sqlite(real->vfs);
     enum error_code code = do_job(real, job, report, &error);
     if (code == ERROR_NOT_FOUND || code == ERROR_UNAVAILABLE) {
-        violate(node->sim, node, "store_contract",
-                "a snapshot file that was written is missing: %s", error.text);
+        violation_report(node->sim, node, "store_contract",
+                         "a snapshot file that was written is missing: %s", error.text);
         return ERROR_UNAVAILABLE;
     }
     if (code == ERROR_CORRUPT) node->disk.extra->snapshot_lost = true;

@@ -104,7 +104,7 @@ static const char *any_snapshot(struct sim_node *node)
                   content.size > 0;
         if (is) there[count++] = files[i];
     }
-    return count > 0 ? there[draw(node->sim, STREAM_SNAPSHOTS, count)] : NULL;
+    return count > 0 ? there[world_draw(node->sim, STREAM_SNAPSHOTS, count)] : NULL;
 }
 
 /* Draws any file of the journal, in use or not. Returns null if there is none. */
@@ -115,7 +115,7 @@ static const char *any_segment(struct sim_node *node)
     uint64_t count = 0;
     for (size_t i = 0; (name = vfs_lossy_file_name(real->vfs, i)); i++) {
         if (strncmp(name, JOURNAL, strlen(JOURNAL)) == 0 &&
-            draw(node->sim, STREAM_FAULTS, ++count) == 0)
+            world_draw(node->sim, STREAM_FAULTS, ++count) == 0)
             snprintf(real->segment, sizeof real->segment, "%s", name);
     }
     return count > 0 ? real->segment : NULL;
@@ -132,18 +132,20 @@ static bool damage_at(struct sim_node *node, const char *file, struct slice cont
     if (strcmp(file, WAL) == 0) wal_read(content, &wal);
     static const enum sim_damage_kind kinds[] = {DAMAGE_BIT, DAMAGE_BIT, DAMAGE_BYTE, DAMAGE_ZEROS,
                                                  DAMAGE_COPY};
-    damage.kind = kinds[draw(sim, STREAM_FAULTS, sizeof kinds / sizeof *kinds)];
+    damage.kind = kinds[world_draw(sim, STREAM_FAULTS, sizeof kinds / sizeof *kinds)];
     if (content.size == 0) return false;
-    damage.at = from + draw(sim, STREAM_FAULTS, content.size - from);
+    damage.at = from + world_draw(sim, STREAM_FAULTS, content.size - from);
     if (wal.frames > 1) { /* most often near the end, where it matters most */
-        uint64_t min = chance(sim, STREAM_FAULTS, 500) ? 0 : wal_frame_at(&wal, wal.frames - 1);
-        damage.at = draw_between(sim, STREAM_FAULTS, min, wal_frame_at(&wal, wal.frames + 1) - 1);
+        uint64_t min =
+            world_chance(sim, STREAM_FAULTS, 500) ? 0 : wal_frame_at(&wal, wal.frames - 1);
+        damage.at =
+            world_draw_between(sim, STREAM_FAULTS, min, wal_frame_at(&wal, wal.frames + 1) - 1);
     }
     /* the schema, the log's root page, and term and vote */
     uint64_t first_pages = 3 * (uint64_t)sim->plan.page_size;
-    if (strcmp(file, DATABASE) == 0 && chance(sim, STREAM_FAULTS, 500))
+    if (strcmp(file, DATABASE) == 0 && world_chance(sim, STREAM_FAULTS, 500))
         damage.at =
-            draw(sim, STREAM_FAULTS, first_pages < content.size ? first_pages : content.size);
+            world_draw(sim, STREAM_FAULTS, first_pages < content.size ? first_pages : content.size);
     damage.size = 1;
     if (damage.kind == DAMAGE_ZEROS || damage.kind == DAMAGE_COPY) {
         damage.at -= damage.at % SIM_SECTOR;
@@ -152,11 +154,13 @@ static bool damage_at(struct sim_node *node, const char *file, struct slice cont
     }
     memcpy(after, content.data + damage.at, damage.size);
     switch (damage.kind) {
-    case DAMAGE_BIT: after[0] = (uint8_t)(after[0] ^ 1U << draw(sim, STREAM_FAULTS, 8)); break;
-    case DAMAGE_BYTE: after[0] = (uint8_t)draw(sim, STREAM_FAULTS, 256); break;
+    case DAMAGE_BIT:
+        after[0] = (uint8_t)(after[0] ^ 1U << world_draw(sim, STREAM_FAULTS, 8));
+        break;
+    case DAMAGE_BYTE: after[0] = (uint8_t)world_draw(sim, STREAM_FAULTS, 256); break;
     case DAMAGE_ZEROS: memset(after, 0, damage.size); break;
     case DAMAGE_COPY: { /* a misdirected write */
-        uint64_t other = draw(sim, STREAM_FAULTS, content.size / SIM_SECTOR + 1) * SIM_SECTOR;
+        uint64_t other = world_draw(sim, STREAM_FAULTS, content.size / SIM_SECTOR + 1) * SIM_SECTOR;
         if (other + damage.size > content.size) return false;
         memcpy(after, content.data + other, damage.size);
         break;
@@ -178,11 +182,11 @@ static bool damage_file(struct sim_node *node)
     struct sim *sim = node->sim;
     struct sim_real *real = node->disk.extra->real;
     static const char *const files[] = {DATABASE, DATABASE, WAL, WAL, WAL, WATERMARK};
-    const char *file = files[draw(sim, STREAM_FAULTS, sizeof files / sizeof *files)];
+    const char *file = files[world_draw(sim, STREAM_FAULTS, sizeof files / sizeof *files)];
     struct slice content;
     const char *snapshot = any_snapshot(node), *segment = any_segment(node);
-    if (segment && chance(sim, STREAM_FAULTS, 400)) file = segment;
-    if (snapshot && chance(sim, STREAM_SNAPSHOTS, 300)) file = snapshot;
+    if (segment && world_chance(sim, STREAM_FAULTS, 400)) file = segment;
+    if (snapshot && world_chance(sim, STREAM_SNAPSHOTS, 300)) file = snapshot;
     return vfs_lossy_file_read(real->vfs, file, &content) && damage_at(node, file, content, 0);
 }
 
@@ -192,14 +196,14 @@ bool disk_rot(struct sim_node *node)
     struct sim_disk *disk = &node->disk;
     if (disk->extra->real) {
         if (!damage_file(node)) return false;
-    } else if (disk->snapshots.meta.index > 0 && chance(sim, STREAM_SNAPSHOTS, 400) &&
+    } else if (disk->snapshots.meta.index > 0 && world_chance(sim, STREAM_SNAPSHOTS, 400) &&
                snapshots_rot(node)) {
         disk->extra->rot_index = 0;
     } else {
         size_t base = disk->snapshots.base;
-        bool hard_state = disk->log.count == base || chance(sim, STREAM_FAULTS, 200);
+        bool hard_state = disk->log.count == base || world_chance(sim, STREAM_FAULTS, 200);
         disk->extra->rot_index =
-            hard_state ? 0 : base + 1 + draw(sim, STREAM_FAULTS, disk->log.count - base);
+            hard_state ? 0 : base + 1 + world_draw(sim, STREAM_FAULTS, disk->log.count - base);
         TRACE(sim, node, "its disk rots: entry %" PRIu64 " (0: the hard state)",
               disk->extra->rot_index);
     }
@@ -262,7 +266,8 @@ bool disk_lose_tail(struct sim_node *node)
         if (!vfs_lossy_file_read(real->vfs, WAL, &content) || !wal_read(content, &wal) ||
             wal.frames == 0)
             return false;
-        uint32_t lost = 1 + (uint32_t)draw(sim, STREAM_FAULTS, wal.frames < 8 ? wal.frames : 8);
+        uint32_t lost =
+            1 + (uint32_t)world_draw(sim, STREAM_FAULTS, wal.frames < 8 ? wal.frames : 8);
         real->damage = (struct sim_damage){
             .kind = DAMAGE_TAIL, .file = WAL, .at = wal_frame_at(&wal, wal.frames + 1 - lost)};
         struct buffer left = {0};

@@ -89,10 +89,10 @@ bool snapshot_switch_sound(struct sim_node *node, const struct sim_disk_op *op)
                  : op->kind == DISK_INSTALL ? index > own
                                             : op->job->up_to <= own;
     if (sound) return true;
-    violate(node->sim, node, "snapshot_order",
-            "%s of %" PRIu64 " (log up to %" PRIu64 ") where the snapshot is at %" PRIu64
-            " and the log ends at %zu",
-            snapshot_job_name(op->job->kind), index, op->job->up_to, own, disk->log.count);
+    violation_report(node->sim, node, "snapshot_order",
+                     "%s of %" PRIu64 " (log up to %" PRIu64 ") where the snapshot is at %" PRIu64
+                     " and the log ends at %zu",
+                     snapshot_job_name(op->job->kind), index, op->job->up_to, own, disk->log.count);
     return false;
 }
 
@@ -106,9 +106,10 @@ static void fill_from_ledger(struct sim_node *node, const struct raft_snapshot_m
         const struct sim_index_record *record = ledger_record(ledger, index);
         const struct sim_entry *known = ledger_entry(ledger, index, record->committed_term);
         if (record->committed_term == 0 || !known) {
-            violate(node->sim, node, "snapshot_committed",
-                    "installs a snapshot of %" PRIu64 "; index %" PRIu64 " is not committed",
-                    meta->index, index);
+            violation_report(node->sim, node, "snapshot_committed",
+                             "installs a snapshot of %" PRIu64 "; index %" PRIu64
+                             " is not committed",
+                             meta->index, index);
             return;
         }
         if (index <= log->count && log->entries[index - 1].chain == known->chain) continue;

@@ -45,11 +45,11 @@ void sim_admin_send(struct sim *sim, const struct sim_admin_request *given)
     bool own = admin->action == ACTION_CONFIG || deploys; /* these have their own random streams */
     if (admin->until_us > operators->settled_us && !own) operators->settled_us = admin->until_us;
     operators->pending++;
-    uint64_t delay = draw_between(sim,
-                                  deploys ? STREAM_DEPLOYS
-                                  : own   ? STREAM_SETTINGS
-                                          : STREAM_FAULTS,
-                                  10, 500);
+    uint64_t delay = world_draw_between(sim,
+                                        deploys ? STREAM_DEPLOYS
+                                        : own   ? STREAM_SETTINGS
+                                                : STREAM_FAULTS,
+                                        10, 500);
     world_push_to(&sim->nodes[admin->node], delay, EVENT_SUBMIT, SIM_ADMIN_IDS + operators->count);
 }
 
@@ -57,7 +57,7 @@ bool sim_admin_send_anywhere(struct sim *sim, enum sim_stream stream,
                              struct sim_admin_request admin)
 {
     uint64_t election_ms = sim->plan.election_us / 1000;
-    admin.timeout_ms = (uint32_t)draw_between(sim, stream, election_ms, election_ms * 8);
+    admin.timeout_ms = (uint32_t)world_draw_between(sim, stream, election_ms, election_ms * 8);
     const struct sim_node *node = node_draw(sim, stream, node_up);
     if (!node) return false;
     admin.node = node->number;
@@ -194,8 +194,8 @@ static void judge_error(struct sim_node *node, const struct sim_admin_request *a
             return;
         /* fall through */
     default:
-        violate(node->sim, node, "reply_sound", "an operator's %s is answered %s",
-                actions[admin->action], error_name(reply->code));
+        violation_report(node->sim, node, "reply_sound", "an operator's %s is answered %s",
+                         actions[admin->action], error_name(reply->code));
     }
 }
 
@@ -210,10 +210,10 @@ static void judge_snapshot(struct sim_node *node, const struct reply *reply)
     const struct sim_taken *taken =
         reported ? ledger_taken(&node->sim->extra->ledger, index) : NULL;
     if (taken && taken->bytes.size == size && node->disk.snapshots.meta.index >= index) return;
-    violate(node->sim, node, "admin_reply_true",
-            "a snapshot is reported to be taken at %" PRIu64 ", of %" PRIu64
-            " bytes; its disk has one at %" PRIu64,
-            index, size, node->disk.snapshots.meta.index);
+    violation_report(node->sim, node, "admin_reply_true",
+                     "a snapshot is reported to be taken at %" PRIu64 ", of %" PRIu64
+                     " bytes; its disk has one at %" PRIu64,
+                     index, size, node->disk.snapshots.meta.index);
 }
 
 /* For a learner that is to be promoted, "done" means that it is pinned as a voter. */
@@ -257,9 +257,10 @@ static void judge_transfer(struct sim_node *node, const struct sim_admin_request
         if (leader != SIM_NOBODY && slice_equal(text, slice_text(sim->nodes[leader].id.text)))
             return;
     }
-    violate(node->sim, node, "admin_reply_true",
-            "leadership is reported to be transferred to a node that never led, or to another node "
-            "than the named one");
+    violation_report(
+        node->sim, node, "admin_reply_true",
+        "leadership is reported to be transferred to a node that never led, or to another node "
+        "than the named one");
 }
 
 static void judge_change(struct sim_node *node, struct sim_admin_request *admin,
@@ -275,9 +276,9 @@ static void judge_change(struct sim_node *node, struct sim_admin_request *admin,
         if (it->committed) break;
     }
     if (admin->reported > 0) return;
-    violate(node->sim, node, "admin_reply_true",
-            "%s is reported to be done at %" PRIu64 "; no configuration there says so",
-            actions[admin->action], index);
+    violation_report(node->sim, node, "admin_reply_true",
+                     "%s is reported to be done at %" PRIu64 "; no configuration there says so",
+                     actions[admin->action], index);
 }
 
 static void judge(struct sim_node *node, struct sim_admin_request *admin, const struct reply *reply)
@@ -309,9 +310,10 @@ void sim_admin_reply(struct sim_node *node, uint64_t request_id, const struct re
     if (!admin || admin->outcome != OUTCOME_PENDING || admin->node != node->number ||
         admin->boot_id != node->boot_id || !admin->submitted ||
         request_id == sim->clients.submitting) {
-        violate(sim, node, "answered_once",
-                "an answer to an operator's request that is not awaited here, or comes during its "
-                "submission");
+        violation_report(
+            sim, node, "answered_once",
+            "an answer to an operator's request that is not awaited here, or comes during its "
+            "submission");
         return;
     }
     admin->code = reply->code;
@@ -333,9 +335,10 @@ void sim_admin_check_end(struct sim *sim)
         if (admin->reported == 0 ||
             sim->extra->ledger.configurations[admin->reported - 1].committed)
             continue;
-        violate(sim, NULL, "admin_reply_true",
-                "%s was reported to be done at %" PRIu64 ", and never was", actions[admin->action],
-                sim->extra->ledger.configurations[admin->reported - 1].index);
+        violation_report(sim, NULL, "admin_reply_true",
+                         "%s was reported to be done at %" PRIu64 ", and never was",
+                         actions[admin->action],
+                         sim->extra->ledger.configurations[admin->reported - 1].index);
     }
     deploys_judge_end(sim);
 }

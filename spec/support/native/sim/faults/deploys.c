@@ -105,8 +105,8 @@ void deploys_entry_seen(struct sim *sim, const struct raft_entry *entry)
                 same_deploy(&admin->deploy, &what);
     }
     if (!asked)
-        violate(sim, NULL, "deploy_asked", "index %" PRIu64 " deploys what nobody asked for",
-                entry->index);
+        violation_report(sim, NULL, "deploy_asked",
+                         "index %" PRIu64 " deploys what nobody asked for", entry->index);
     deploys->seen = memory_grow(deploys->seen, deploys->seen_count, &deploys->seen_capacity,
                                 sizeof *deploys->seen);
     deploys->seen[deploys->seen_count++] = (struct sim_deploy_seen){
@@ -161,9 +161,9 @@ static void follow_deploy(struct sim_node *node, raft_index index, raft_term ter
     } /* from here on, what the machines did counts */
     if (!made) return;
     if (made->version != seen->what.version) {
-        violate(sim, node, "deploy_by_rule",
-                "index %" PRIu64 " deploys version %u; the machine was given version %u", index,
-                seen->what.version, made->version);
+        violation_report(sim, node, "deploy_by_rule",
+                         "index %" PRIu64 " deploys version %u; the machine was given version %u",
+                         index, seen->what.version, made->version);
     }
     made->runs = made->code == ERROR_OK;
     if (made->runs)
@@ -219,8 +219,8 @@ void check_loaded(struct sim_node *node, const struct machine_entry *entry, unsi
     struct sim *sim = node->sim;
     const struct sim_switch *made = deploys_switch_at(sim, entry->index);
     if (version == 0)
-        violate(sim, node, "deploy_asked", "is given code at %" PRIu64 " that nobody has made",
-                entry->index);
+        violation_report(sim, node, "deploy_asked",
+                         "is given code at %" PRIu64 " that nobody has made", entry->index);
     if (!made) {
         deploys_add_switch(sim, &(struct sim_switch){entry->index, entry->term, version, code,
                                                      *numbers, *entry, .state_hash = state_hash});
@@ -230,13 +230,13 @@ void check_loaded(struct sim_node *node, const struct machine_entry *entry, unsi
         made->numbers.from == numbers->from && made->numbers.to == numbers->to &&
         same_stamps(&made->stamps, entry) && made->state_hash == state_hash)
         return;
-    violate(sim, node, "state_agrees",
-            "index %" PRIu64 " switches version %u from %" PRId64 " to %" PRId64
-            " (%s), with state %016" PRIx64 "; elsewhere version %u from %" PRId64 " to %" PRId64
-            " (%s), with state %016" PRIx64,
-            entry->index, version, numbers->from, numbers->to, error_name(code), state_hash,
-            made->version, made->numbers.from, made->numbers.to, error_name(made->code),
-            made->state_hash);
+    violation_report(sim, node, "state_agrees",
+                     "index %" PRIu64 " switches version %u from %" PRId64 " to %" PRId64
+                     " (%s), with state %016" PRIx64 "; elsewhere version %u from %" PRId64
+                     " to %" PRId64 " (%s), with state %016" PRIx64,
+                     entry->index, version, numbers->from, numbers->to, error_name(code),
+                     state_hash, made->version, made->numbers.from, made->numbers.to,
+                     error_name(made->code), made->state_hash);
 }
 
 bool check_backup(const struct sim *sim, raft_index index, unsigned version,
@@ -258,9 +258,10 @@ void check_snapshot_code(struct sim_node *node, const struct machine_entry *stam
     }
     bool other = !then || then->version != version;
     if (other) {
-        violate(sim, node, "snapshot_code",
-                "the snapshot at %" PRIu64 " brings version %u of the app; version %u ran there",
-                index, version, then ? then->version : 0);
+        violation_report(sim, node, "snapshot_code",
+                         "the snapshot at %" PRIu64
+                         " brings version %u of the app; version %u ran there",
+                         index, version, then ? then->version : 0);
     }
     breach(sim, node, "snapshot_code",
            "the snapshot at %" PRIu64 " loads its app by the stamps of %" PRIu64
@@ -278,10 +279,10 @@ void check_code(const struct sim_node *node, raft_index index)
 {
     unsigned version = version_after(node->sim, index - 1);
     if (node->extra->machine.code == version) return;
-    violate(node->sim, node, "code_agrees",
-            "applies index %" PRIu64
-            " by version %u of the app; the entries up to there say version %u",
-            index, node->extra->machine.code, version);
+    violation_report(node->sim, node, "code_agrees",
+                     "applies index %" PRIu64
+                     " by version %u of the app; the entries up to there say version %u",
+                     index, node->extra->machine.code, version);
 }
 
 void check_running(const struct sim_node *node, raft_index applied)
@@ -289,11 +290,12 @@ void check_running(const struct sim_node *node, raft_index applied)
     unsigned version = version_after(node->sim, applied);
     bool agrees = node->extra->machine.code == version && node->extra->app == version;
     if (agrees || node->sim->over) return;
-    violate(node->sim, node, "code_agrees",
-            "at index %" PRIu64
-            " its machine runs version %u of the app, and its host version %u; the entries up to "
-            "there say version %u",
-            applied, node->extra->machine.code, node->extra->app, version);
+    violation_report(
+        node->sim, node, "code_agrees",
+        "at index %" PRIu64
+        " its machine runs version %u of the app, and its host version %u; the entries up to "
+        "there say version %u",
+        applied, node->extra->machine.code, node->extra->app, version);
 }
 
 /* ---- replies ---- */
@@ -322,26 +324,27 @@ static void judge_done(struct sim_node *node, struct sim_admin_request *admin,
     struct sim_switch *made = deploys_switch_at(sim, index);
     reported = reported && has_hash(reply, versions_at(sim, admin->deploy.version)->hash);
     if (!reported || !now || now->index != index || now->version != admin->deploy.version) {
-        violate(sim, node, "admin_reply_true",
-                "version %u is reported to run from %" PRIu64 " on, and does not",
-                admin->deploy.version, index);
+        violation_report(sim, node, "admin_reply_true",
+                         "version %u is reported to run from %" PRIu64 " on, and does not",
+                         admin->deploy.version, index);
         return;
     }
     if (!fresh) return;
     const struct sim_deploy *what = &admin->deploy;
     bool follows = what->any || what->replaces == hash_after(sim, index - 1);
     if (!follows) {
-        violate(sim, node, "admin_reply_true",
-                "version %u is reported to run from %" PRIu64 " on, but replaces the wrong version",
-                what->version, index);
+        violation_report(sim, node, "admin_reply_true",
+                         "version %u is reported to run from %" PRIu64
+                         " on, but replaces the wrong version",
+                         what->version, index);
     }
     const struct sim_switch *before = deploys_after(sim, index - 1);
     bool again = before && before->version == what->version;
     if (!made || made->reported || again || made->backup != 0 || index <= admin->floor) {
-        violate(sim, node, "deploy_once",
-                "version %u is reported to be deployed at %" PRIu64
-                ", which was reported before, is too early, or changed nothing",
-                what->version, index);
+        violation_report(sim, node, "deploy_once",
+                         "version %u is reported to be deployed at %" PRIu64
+                         ", which was reported before, is too early, or changed nothing",
+                         what->version, index);
         return;
     }
     made->reported = true;
@@ -398,8 +401,8 @@ void deploys_judge(struct sim_node *node, struct sim_admin_request *admin,
     default: sound = false;
     }
     if (sound) return;
-    violate(sim, node, "reply_sound", "version %u, deployed, is answered %s", admin->deploy.version,
-            error_name(reply->code));
+    violation_report(sim, node, "reply_sound", "version %u, deployed, is answered %s",
+                     admin->deploy.version, error_name(reply->code));
 }
 
 /* Every deploy that was reported was committed, and no deploy happened more often than it was asked
@@ -413,9 +416,9 @@ void deploys_judge_end(struct sim *sim)
         if (!seen || made->code != ERROR_OK) continue;
         if (made->reported &&
             ledger_record(&sim->extra->ledger, made->index)->committed_term != made->term) {
-            violate(sim, NULL, "admin_reply_true",
-                    "version %u was reported to run from %" PRIu64 " on, and never did",
-                    made->version, made->index);
+            violation_report(sim, NULL, "admin_reply_true",
+                             "version %u was reported to run from %" PRIu64 " on, and never did",
+                             made->version, made->index);
         }
         size_t done = 0, asked = 0;
         for (size_t j = 0; j < deploys->switch_count; j++) {
@@ -430,10 +433,11 @@ void deploys_judge_end(struct sim *sim)
             if (may && same_deploy(&admin->deploy, &seen->what)) asked++;
         }
         if (done <= asked) continue;
-        violate(sim, NULL, "deploy_once",
-                "version %u was deployed %zu times; %zu requests may have done that, the others "
-                "were told that it was "
-                "rejected",
-                made->version, done, asked);
+        violation_report(
+            sim, NULL, "deploy_once",
+            "version %u was deployed %zu times; %zu requests may have done that, the others "
+            "were told that it was "
+            "rejected",
+            made->version, done, asked);
     }
 }

@@ -79,7 +79,7 @@ static void move(struct sim_node *node)
 void strike_move(struct sim *sim)
 {
     struct sim_node *one = faults_leader_or_any(sim);
-    bool all = chance(sim, STREAM_FAULTS, 400);
+    bool all = world_chance(sim, STREAM_FAULTS, 400);
     bool founded = false;
     for (unsigned n = 0; n < sim->plan.nodes; n++)
         founded |= sim->nodes[n].disk.configuration != NULL;
@@ -106,7 +106,7 @@ void strike_bit_rot(struct sim *sim)
     struct sim_node *node = faults_any_node(sim);
     if (!may_lose(sim, node)) return;
     /* damage and crash often come together */
-    if (node->host && chance(sim, STREAM_FAULTS, 500)) node_crash(node);
+    if (node->host && world_chance(sim, STREAM_FAULTS, 500)) node_crash(node);
     if (!disk_rot(node)) return;
     COUNT(sim, rots);
     buffer_append_format(&sim->struck, "%s", node->id.text);

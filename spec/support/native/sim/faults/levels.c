@@ -23,7 +23,7 @@
 
 static void schedule(struct sim *sim)
 {
-    uint64_t delay_us = draw(sim, STREAM_LEVELS, sim->extra->levels.pause_us);
+    uint64_t delay_us = world_draw(sim, STREAM_LEVELS, sim->extra->levels.pause_us);
     world_push(&sim->world, delay_us, EVENT_EXTENSION, 0)->number = EXTENSION_LEVELS;
 }
 
@@ -32,8 +32,8 @@ void levels_begin(struct sim *sim)
     struct sim_levels *levels = &sim->extra->levels;
     if (!sim->extra->options.levels) return;
     levels->pause_us = sim->plan.safety_us / DRAW_ONE(sim, STREAM_LEVELS, 10, 20, 40);
-    if (chance(sim, STREAM_LEVELS, 500))
-        levels->installed = (uint32_t)draw(sim, STREAM_LEVELS, 1u << sim->plan.nodes);
+    if (world_chance(sim, STREAM_LEVELS, 500))
+        levels->installed = (uint32_t)world_draw(sim, STREAM_LEVELS, 1u << sim->plan.nodes);
     schedule(sim);
 }
 
@@ -68,7 +68,7 @@ static void switch_release(struct sim_node *node)
         sim->extra->levels.installed &= ~(1u << node->number);
         COUNT(sim, levels_downgrades);
     }
-    node->restarts_at_once = chance(sim, STREAM_LEVELS, 700);
+    node->restarts_at_once = world_chance(sim, STREAM_LEVELS, 700);
     node_crash(node);
 }
 
@@ -86,10 +86,10 @@ void levels_downgrade(struct sim *sim)
 void levels_on_event(struct sim *sim)
 {
     if (sim->phase != PHASE_SAFETY) return;
-    if (chance(sim, STREAM_LEVELS, 500)) {
+    if (world_chance(sim, STREAM_LEVELS, 500)) {
         send_finalize(sim);
-        if (chance(sim, STREAM_LEVELS, 300)) send_finalize(sim);
-    } else if (chance(sim, STREAM_LEVELS, 150)) {
+        if (world_chance(sim, STREAM_LEVELS, 300)) send_finalize(sim);
+    } else if (world_chance(sim, STREAM_LEVELS, 150)) {
         levels_downgrade(sim);
     } else {
         switch_release(node_draw(sim, STREAM_LEVELS, runs_old));
@@ -163,9 +163,9 @@ static void check_members(struct sim_node *leader, raft_index index)
         const uint64_t ended_us = node->extra->new_ended_us;
         if (ended_us == 0 ||
             ended_us + sim->plan.late_max_us + sim->plan.slowest_us < asked_us(sim))
-            violate(sim, leader, "finalize_waits",
-                    "raises the level at index %" PRIu64 ", although %s is %s", index,
-                    node->id.text, node_up(node) ? "too old" : "down");
+            violation_report(sim, leader, "finalize_waits",
+                             "raises the level at index %" PRIu64 ", although %s is %s", index,
+                             node->id.text, node_up(node) ? "too old" : "down");
     }
 }
 
@@ -177,14 +177,15 @@ void levels_entry_seen(struct sim_node *leader, const struct raft_entry *entry)
     if (level > level_oldest()) sim->extra->levels.is_proposed = true;
     if (entry->type != RAFT_LEVEL) return;
     check_members(leader, entry->index);
-    if (chance(sim, STREAM_LEVELS, 400)) /* This is the worst moment for a downgrade. */
+    if (world_chance(sim, STREAM_LEVELS, 400)) /* This is the worst moment for a downgrade. */
         world_push(&sim->world, 0, EVENT_EXTENSION, 0)->number = EXTENSION_DOWNGRADE;
 }
 
 void levels_follow(struct sim *sim, raft_index index)
 {
     if (sim->extra->levels.raised != 0)
-        violate(sim, NULL, "level_agrees", "index %" PRIu64 " raises the level again", index);
+        violation_report(sim, NULL, "level_agrees", "index %" PRIu64 " raises the level again",
+                         index);
     sim->extra->levels.raised = index;
     COUNT(sim, levels_raised);
     if (sim->phase == PHASE_SAFETY) COUNT(sim, levels_raised_in_faults);
@@ -197,13 +198,14 @@ void check_level(const struct sim_node *node, raft_index applied, uint64_t level
     if (levels->first == 0) levels->first = level;
     const uint64_t wanted = levels->first + (levels->raised != 0 && applied >= levels->raised);
     if (level != wanted)
-        violate(node->sim, node, "level_agrees",
-                "%s has level %" PRIu64 " after index %" PRIu64 ", and the cluster %" PRIu64, who,
-                level, applied, wanted);
+        violation_report(node->sim, node, "level_agrees",
+                         "%s has level %" PRIu64 " after index %" PRIu64
+                         ", and the cluster %" PRIu64,
+                         who, level, applied, wanted);
     if (node->extra->is_old && wanted > level_oldest())
-        violate(node->sim, node, "level_supported",
-                "has applied index %" PRIu64 ", although its release lacks level %" PRIu64, applied,
-                wanted);
+        violation_report(node->sim, node, "level_supported",
+                         "has applied index %" PRIu64 ", although its release lacks level %" PRIu64,
+                         applied, wanted);
 }
 
 void levels_judge(struct sim_node *node, const struct reply *reply)
@@ -215,7 +217,8 @@ void levels_judge(struct sim_node *node, const struct reply *reply)
     ledger_follow(node);
     if (levels->first == 0) levels->first = level; /* INIT was applied in this very call. */
     if (level != levels->first + (index != 0) || (index != 0 && index != levels->raised))
-        violate(node->sim, node, "admin_reply_true",
-                "the level is reported to be %" PRIu64 " from index %" PRIu64 " on, and is not",
-                level, index);
+        violation_report(node->sim, node, "admin_reply_true",
+                         "the level is reported to be %" PRIu64 " from index %" PRIu64
+                         " on, and is not",
+                         level, index);
 }

@@ -26,8 +26,8 @@ static uint64_t draw_duration_us(const struct sim_node *node)
     if (sim->phase != PHASE_SAFETY) return 1; /* the later phases have deadlines */
     if (is_slow_node(node) && node->machine.loaded) return sim->extra->drawn.slow_apply_us;
     if (sim->extra->drawn.long_calls == 0) return 1;
-    return 1 + draw(sim, STREAM_LONG_CALLS,
-                    DRAW_ONE(sim, STREAM_LONG_CALLS, 1, 1, 1, 10, 30, 80) * election_us / 10);
+    return 1 + world_draw(sim, STREAM_LONG_CALLS,
+                          DRAW_ONE(sim, STREAM_LONG_CALLS, 1, 1, 1, 10, 30, 80) * election_us / 10);
 }
 
 /* A slow command is slow on all nodes, and so is every second deploy. A host that sets no step
@@ -38,11 +38,11 @@ bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entr
     const struct machine_run_limits *limits = &node->extra->machine.run_limits;
     if (node->extra->abandons) return true;
     if (limits->interrupt)
-        return atomic_load(limits->interrupt) && chance(sim, STREAM_LONG_CALLS, 900);
+        return atomic_load(limits->interrupt) && world_chance(sim, STREAM_LONG_CALLS, 900);
     if (sim->extra->drawn.long_calls == 0 || sim->phase != PHASE_SAFETY) return false;
     unsigned permille = deploys ? 500 : sim->extra->drawn.long_calls;
     bool slow = entry ? hash_pair(entry->index, sim->options.seed) % 1000 < permille
-                      : chance(sim, STREAM_LONG_CALLS, permille);
+                      : world_chance(sim, STREAM_LONG_CALLS, permille);
     if (slow && limits->steps_max == 0)
         node->paused_until_us = sim->world.now_us + draw_duration_us(node);
     return slow && limits->steps_max > 0;

@@ -31,9 +31,9 @@ unsigned operators_join_addresses(struct sim_node *node, const char **join)
         if (other != node && node_up(other) && member) found[count++] = n;
     }
     if (count == 0) found[count++] = node->number == 0 ? 1 : 0;
-    unsigned wanted = 1 + (unsigned)draw(sim, STREAM_NODES, 2);
+    unsigned wanted = 1 + (unsigned)world_draw(sim, STREAM_NODES, 2);
     for (unsigned i = 0; i < wanted && i < count; i++) {
-        unsigned at = i + (unsigned)draw(sim, STREAM_NODES, count - i), held = found[i];
+        unsigned at = i + (unsigned)world_draw(sim, STREAM_NODES, count - i), held = found[i];
         found[i] = found[at];
         found[at] = held;
         join[i] = sim->nodes[found[i]].address;
@@ -68,10 +68,11 @@ static void send_if_safe(struct sim *sim, struct sim_admin_request admin)
         now && !too_many(sim) ? node_draw(sim, STREAM_FAULTS, node_up) : NULL;
     if (!asked) return;
     admin.node = asked->number;
-    admin.expects = chance(sim, STREAM_FAULTS, 300);
+    admin.expects = world_chance(sim, STREAM_FAULTS, 300);
     admin.expected = now->index;
     uint64_t election_ms = sim->plan.election_us / 1000;
-    admin.timeout_ms = (uint32_t)draw_between(sim, STREAM_FAULTS, election_ms, election_ms * 8);
+    admin.timeout_ms =
+        (uint32_t)world_draw_between(sim, STREAM_FAULTS, election_ms, election_ms * 8);
     electorates_draw_up(sim, &admin, &electorates);
     if (!electorates_have(&electorates, UINT32_MAX)) return;
     describe_strike(sim, action_name(admin.action),
@@ -93,7 +94,7 @@ void strike_join(struct sim *sim)
     COUNT(sim, joins);
     node->idle = false;
     node_start_after(node, 0);
-    bool added = chance(sim, STREAM_FAULTS, 500);
+    bool added = world_chance(sim, STREAM_FAULTS, 500);
     if (added)
         send_if_safe(sim, (struct sim_admin_request){
                               .action = ACTION_ADD, .subject = node->number, .learner = true});
@@ -110,7 +111,7 @@ void strike_rejoin(struct sim *sim)
 {
     struct sim_node *node = node_draw(sim, STREAM_FAULTS, is_wiped);
     if (!node) return;
-    bool too = chance(sim, STREAM_FAULTS, 700) && !too_many(sim);
+    bool too = world_chance(sim, STREAM_FAULTS, 700) && !too_many(sim);
     describe_strike(sim, too ? "is removed and joins again:" : "joins again:", node);
     COUNT(sim, rejoins);
     node->extra->spare = true;
@@ -152,7 +153,7 @@ bool operators_may_lose_disk(struct sim *sim, const struct sim_node *node)
 static unsigned leader_or(struct sim *sim, unsigned otherwise)
 {
     const struct sim_node *leader = node_leading(sim);
-    return leader && chance(sim, STREAM_FAULTS, 250) ? leader->number : otherwise;
+    return leader && world_chance(sim, STREAM_FAULTS, 250) ? leader->number : otherwise;
 }
 
 /* Draws a server of the newest committed configuration, with `voter` a voter. Sometimes it draws
@@ -160,9 +161,9 @@ static unsigned leader_or(struct sim *sim, unsigned otherwise)
 static unsigned a_server(struct sim *sim, bool voter)
 {
     const struct sim_configuration *now = configuration_now(sim);
-    unsigned any = (unsigned)draw(sim, STREAM_FAULTS, sim->plan.nodes);
-    if (!now || now->parsed.server_count == 0 || chance(sim, STREAM_FAULTS, 100)) return any;
-    size_t at = (size_t)draw(sim, STREAM_FAULTS, now->parsed.server_count);
+    unsigned any = (unsigned)world_draw(sim, STREAM_FAULTS, sim->plan.nodes);
+    if (!now || now->parsed.server_count == 0 || world_chance(sim, STREAM_FAULTS, 100)) return any;
+    size_t at = (size_t)world_draw(sim, STREAM_FAULTS, now->parsed.server_count);
     for (size_t i = 0; voter && i < now->parsed.server_count; i++) {
         if (now->parsed.servers[at].role == RAFT_VOTER) break;
         at = (at + 1) % now->parsed.server_count;
@@ -193,11 +194,11 @@ void strike_promote(struct sim *sim)
     unsigned subject = a_server(sim, false);
     for (size_t i = 0; now && i < now->parsed.server_count; i++) {
         const struct raft_server *server = &now->parsed.servers[i];
-        if (server->role != RAFT_LEARNER || !chance(sim, STREAM_FAULTS, 700)) continue;
+        if (server->role != RAFT_LEARNER || !world_chance(sim, STREAM_FAULTS, 700)) continue;
         subject = node_find(sim, &server->id)->number;
         break;
     }
-    bool forced = chance(sim, STREAM_FAULTS, 300) && has_data(sim, 1u << subject);
+    bool forced = world_chance(sim, STREAM_FAULTS, 300) && has_data(sim, 1u << subject);
     send_if_safe(sim, (struct sim_admin_request){
                           .action = ACTION_PROMOTE, .subject = subject, .forced = forced});
 }
@@ -216,9 +217,9 @@ void strike_replace(struct sim *sim)
     for (size_t i = 0; now && i < now->parsed.server_count; i++) {
         const struct sim_node *node = node_find(sim, &now->parsed.servers[i].id);
         bool there = configuration_names(&now->parsed, node) != NULL;
-        if (there && chance(sim, STREAM_FAULTS, 600)) set |= 1u << node->number;
+        if (there && world_chance(sim, STREAM_FAULTS, 600)) set |= 1u << node->number;
     }
-    bool forced = chance(sim, STREAM_FAULTS, 500) && has_data(sim, set);
+    bool forced = world_chance(sim, STREAM_FAULTS, 500) && has_data(sim, set);
     if (set == 0) return;
     send_if_safe(sim,
                  (struct sim_admin_request){
@@ -230,10 +231,10 @@ void strike_replace(struct sim *sim)
 void strike_transfer(struct sim *sim)
 {
     unsigned target = a_server(sim, false);
-    if (chance(sim, STREAM_FAULTS, 300)) target = SIM_NOBODY;
-    bool pauses_target = chance(sim, STREAM_FAULTS, 300);
-    uint64_t throttled_us = 1 + draw(sim, STREAM_FAULTS, 2 * sim->plan.election_us);
-    bool deafens = chance(sim, STREAM_FAULTS, 700);
+    if (world_chance(sim, STREAM_FAULTS, 300)) target = SIM_NOBODY;
+    bool pauses_target = world_chance(sim, STREAM_FAULTS, 300);
+    uint64_t throttled_us = 1 + world_draw(sim, STREAM_FAULTS, 2 * sim->plan.election_us);
+    bool deafens = world_chance(sim, STREAM_FAULTS, 700);
     send_if_safe(sim, (struct sim_admin_request){.action = ACTION_TRANSFER, .subject = target});
     sim->extra->operators.target_pause_us = pauses_target ? throttled_us : 0;
     sim->extra->operators.deafens = deafens;
@@ -243,7 +244,7 @@ void strike_transfer(struct sim *sim)
 void strike_order(struct sim *sim)
 {
     unsigned subject = a_server(sim, false);
-    enum sim_action action = ACTION_UNPIN + (unsigned)draw(sim, STREAM_FAULTS, 3);
+    enum sim_action action = ACTION_UNPIN + (unsigned)world_draw(sim, STREAM_FAULTS, 3);
     send_if_safe(sim, (struct sim_admin_request){.action = action, .subject = subject});
 }
 
@@ -287,7 +288,7 @@ void operators_see_campaign(struct sim_node *candidate)
 void strike_forget(struct sim *sim)
 {
     const struct sim_node *leader = node_leading(sim);
-    unsigned challenger = (unsigned)draw(sim, STREAM_FAULTS, sim->plan.nodes);
+    unsigned challenger = (unsigned)world_draw(sim, STREAM_FAULTS, sim->plan.nodes);
     if (!sim->plan.settings.lease_reads || !leader || leader->number == challenger) return;
     describe_strike(sim, "does not hear its leader:", &sim->nodes[challenger]);
     faults_part(sim, leader->number, challenger);

@@ -42,8 +42,8 @@ void policy_draw(struct sim *sim, bool operated)
     struct sim_plan *plan = &sim->plan;
     struct settings *settings = &plan->settings;
     uint64_t election_ms = plan->election_us / 1000;
-    bool some = chance(sim, STREAM_POLICY, WITH_POLICY) && operated;
-    bool script = chance(sim, STREAM_POLICY, BY_SCRIPT);
+    bool some = world_chance(sim, STREAM_POLICY, WITH_POLICY) && operated;
+    bool script = world_chance(sim, STREAM_POLICY, BY_SCRIPT);
     sim->extra->drawn.policy = !some    ? SIM_POLICY_NONE
                                : script ? SIM_POLICY_SCRIPT
                                         : SIM_POLICY_RANDOM;
@@ -81,9 +81,9 @@ void policy_note(void *context, uint64_t request_id, struct slice view)
     struct sim *sim = node->sim;
     trace_event(sim, TRACE_POLICY, node->number, request_id, hash_bytes(view.data, view.size));
     COUNT(sim, policy_asked);
-    uint64_t max =
-        chance(sim, STREAM_POLICY, 100) ? 8 * sim->plan.election_us : sim->plan.election_us / 8;
-    world_push_to(node, draw(sim, STREAM_POLICY, max + 1), EVENT_POLICY, request_id)->data =
+    uint64_t max = world_chance(sim, STREAM_POLICY, 100) ? 8 * sim->plan.election_us
+                                                         : sim->plan.election_us / 8;
+    world_push_to(node, world_draw(sim, STREAM_POLICY, max + 1), EVENT_POLICY, request_id)->data =
         blob_new(view.data, view.size);
 }
 
@@ -133,8 +133,8 @@ static struct seen read_view(struct sim *sim, struct slice view)
 static void plan_at_random(struct sim *sim, struct slice view, struct buffer *answer)
 {
     const struct seen seen = read_view(sim, view);
-    const uint64_t sets = (uint64_t)1 << sim->plan.nodes, kind = draw(sim, STREAM_POLICY, 10);
-    uint64_t voters = draw(sim, STREAM_POLICY, sets); /* These may not even be members. */
+    const uint64_t sets = (uint64_t)1 << sim->plan.nodes, kind = world_draw(sim, STREAM_POLICY, 10);
+    uint64_t voters = world_draw(sim, STREAM_POLICY, sets); /* These may not even be members. */
     if (kind < 3)
         voters &= seen.members;
     else if (kind < 5)
@@ -142,8 +142,8 @@ static void plan_at_random(struct sim *sim, struct slice view, struct buffer *an
     else if (kind < 9)
         voters = seen.voters & (seen.healthy | seen.leader); /* which soon needs no other step */
     uint64_t remove = seen.members & ~voters;
-    if (chance(sim, STREAM_POLICY, 200)) remove &= draw(sim, STREAM_POLICY, sets);
-    const unsigned leader = (unsigned)draw(sim, STREAM_POLICY, sim->plan.nodes);
+    if (world_chance(sim, STREAM_POLICY, 200)) remove &= world_draw(sim, STREAM_POLICY, sets);
+    const unsigned leader = (unsigned)world_draw(sim, STREAM_POLICY, sim->plan.nodes);
     write_plan(sim, voters, voters >> leader & 1 ? leader : SIM_NOBODY, remove, answer);
 }
 
@@ -151,15 +151,15 @@ static bool answer_at_random(struct sim *sim, struct slice view, bool admission,
                              struct buffer *answer, struct error *problem)
 {
     static const uint8_t nonsense[] = {0x93, 0x01, 0xc1};
-    uint64_t kind = draw(sim, STREAM_POLICY, 10);
+    uint64_t kind = world_draw(sim, STREAM_POLICY, 10);
     if (kind == 0)
         error_set(problem, ERROR_SCRIPT, "policy.lua:%" PRIu64 ": a random error",
-                  draw(sim, STREAM_POLICY, 100));
+                  world_draw(sim, STREAM_POLICY, 100));
     else if (kind == 1)
         buffer_append_slice(answer, slice_of(nonsense, sizeof nonsense));
     else if (!admission)
         plan_at_random(sim, view, answer);
-    else if (chance(sim, STREAM_POLICY, 200))
+    else if (world_chance(sim, STREAM_POLICY, 200))
         mp_write_text(answer, "not today");
     else
         mp_write_boolean(answer, true);
@@ -181,7 +181,7 @@ static bool decide(struct sim_node *node, struct slice view, bool admission, str
         return true;
     }
     if (sim_policy_decide(sim, node->number, view, answer, NULL, problem) == ERROR_OK) return true;
-    violate(sim, node, "policy_runs", "the policy fails: %s", problem->text);
+    violation_report(sim, node, "policy_runs", "the policy fails: %s", problem->text);
     return false;
 }
 

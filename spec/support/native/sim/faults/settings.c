@@ -59,15 +59,16 @@ struct settings settings_draw_for_boot(struct sim *sim)
     struct settings settings = sim->plan.settings;
     if (!sim->extra->drawn.mixed) return settings;
     settings.election_timeout_ms =
-        (sim->plan.election_us + draw(sim, STREAM_BOOT_SETTINGS, 2) * sim->plan.election_us) / 1000;
-    if (chance(sim, STREAM_BOOT_SETTINGS, 250)) settings.lease_reads = 0;
+        (sim->plan.election_us + world_draw(sim, STREAM_BOOT_SETTINGS, 2) * sim->plan.election_us) /
+        1000;
+    if (world_chance(sim, STREAM_BOOT_SETTINGS, 250)) settings.lease_reads = 0;
     return settings;
 }
 
 void settings_schedule(struct sim *sim)
 {
     if (sim->extra->drawn.settings_us == 0) return;
-    world_push(&sim->world, draw(sim, STREAM_SETTINGS, sim->extra->drawn.settings_us),
+    world_push(&sim->world, world_draw(sim, STREAM_SETTINGS, sim->extra->drawn.settings_us),
                EVENT_EXTENSION, 0)
         ->number = EXTENSION_SETTINGS;
 }
@@ -77,12 +78,12 @@ static void send_change(struct sim *sim)
 {
     struct sim_admin_request admin = {.action = ACTION_CONFIG};
     struct sim_new_settings *change = &admin.change;
-    unsigned wanted = 1 + (unsigned)draw(sim, STREAM_SETTINGS, SIM_CHANGES);
-    bool mixed = chance(sim, STREAM_SETTINGS, 50);
+    unsigned wanted = 1 + (unsigned)world_draw(sim, STREAM_SETTINGS, SIM_CHANGES);
+    bool mixed = world_chance(sim, STREAM_SETTINGS, 50);
     for (unsigned tries = 0; change->count < wanted && tries < 20; tries++) {
-        const struct option *option = &options[draw(sim, STREAM_SETTINGS, OPTIONS)];
+        const struct option *option = &options[world_draw(sim, STREAM_SETTINGS, OPTIONS)];
         const struct setting_row *row = settings_find(option->name);
-        uint64_t value = option->values[draw(sim, STREAM_SETTINGS, 4)];
+        uint64_t value = option->values[world_draw(sim, STREAM_SETTINGS, 4)];
         assert(row != NULL);
         if (option->halves) value = value * settings_get(&sim->plan.settings, row) / 2;
         if (value < row->min) value = row->min;
@@ -98,7 +99,7 @@ static void send_change(struct sim *sim)
 void settings_on_event(struct sim *sim)
 {
     if (sim->phase != PHASE_SAFETY) return;
-    bool twice = chance(sim, STREAM_SETTINGS, TWICE);
+    bool twice = world_chance(sim, STREAM_SETTINGS, TWICE);
     send_change(sim);
     if (twice) send_change(sim);
     settings_schedule(sim);
@@ -125,8 +126,8 @@ void settings_entry_seen(struct sim *sim, const struct raft_entry *entry)
     *seen = (struct sim_change){.index = entry->index, .term = entry->term};
     if (settings_payload_decode(entry->payload.bytes, &seen->change, &error) != ERROR_OK ||
         seen->change.count == 0)
-        violate(sim, NULL, "settings_sound", "index %" PRIu64 " changes settings and says nothing",
-                entry->index);
+        violation_report(sim, NULL, "settings_sound",
+                         "index %" PRIu64 " changes settings and says nothing", entry->index);
 }
 
 static const struct sim_change *seen_at(const struct sim *sim, raft_index index, raft_term term)
@@ -224,8 +225,9 @@ void settings_judge(struct sim_node *node, struct sim_admin_request *admin,
         sound = sound && mp_get_u64(reply->body, "index", &admin->taken_index);
     }
     if (sound) return;
-    violate(node->sim, node, "admin_reply_true", "%s is reported to be %" PRIu64 ", and is not",
-            change->rows[0]->name, change->values[0]);
+    violation_report(node->sim, node, "admin_reply_true",
+                     "%s is reported to be %" PRIu64 ", and is not", change->rows[0]->name,
+                     change->values[0]);
 }
 
 void settings_judge_end(struct sim *sim, const struct sim_admin_request *admin)
@@ -240,7 +242,7 @@ void settings_judge_end(struct sim *sim, const struct sim_admin_request *admin)
                 has(&seen->change.values, &admin->change) &&
                 has(settings_in_force_after(sim, index), &admin->change);
     if (same) return;
-    violate(sim, NULL, "admin_reply_true",
-            "%s is reported to be %" PRIu64 " from index %" PRIu64 " on, and is not",
-            admin->change.rows[0]->name, admin->change.values[0], index);
+    violation_report(sim, NULL, "admin_reply_true",
+                     "%s is reported to be %" PRIu64 " from index %" PRIu64 " on, and is not",
+                     admin->change.rows[0]->name, admin->change.values[0], index);
 }

@@ -35,7 +35,7 @@ void live_send_tagged(struct host *host, const struct live_result *result, struc
     mp_put_u64(&map, "index", tag.index);
     if (changed && result->code == ERROR_OK) mp_write_raw(mp_put(&map, "result"), value);
     live_tag_write(mp_put(&map, "tag"), &tag);
-    answer(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
+    answer_body(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
 }
 
 /* Advances result->index as far as the value is known to be right. */
@@ -53,7 +53,7 @@ void live_send_result(struct host *host, struct live_result *result, struct wait
     if (result->code != ERROR_OK && result->code != ERROR_REJECTED &&
         result->code != ERROR_COMMAND_FAILED) {
         /* No change of the state would fix this error. */
-        answer(host, waiter, result->code, blob_slice(result->value));
+        answer_body(host, waiter, result->code, blob_slice(result->value));
         return;
     }
     advance_index(host, result);

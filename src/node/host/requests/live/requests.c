@@ -62,7 +62,7 @@ void live_route(struct host *host, struct waiter *waiter)
         /* A repair briefly takes the state back to an earlier index, so the request needs a read
          * round. */
         if (!waiter->live_accepts_stale) waiter->consistency = CONSISTENCY_LINEARIZABLE;
-        suspend(host, waiter, retry_at(host));
+        answer_suspend(host, waiter, retry_at(host));
     }
 }
 

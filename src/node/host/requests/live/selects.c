@@ -101,7 +101,7 @@ void live_end_select(struct host *host, struct live_result *result)
     struct select_outcome *outcome = &result->select->outcome;
     if (outcome->code == ERROR_TIMEOUT || outcome->code == ERROR_UNAVAILABLE) {
         while (result->waiters.first != NULL)
-            answer(host, result->waiters.first, outcome->code, buffer_slice(&outcome->body));
+            answer_body(host, result->waiters.first, outcome->code, buffer_slice(&outcome->body));
     } else if (live_keep_value(host, result, outcome->code, &outcome->body,
                                result->select->reads_user)) {
         result->timed = result->select->timed;
