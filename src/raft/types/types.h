@@ -48,15 +48,15 @@ enum raft_entry_type {
     RAFT_INIT = 2, /* payload: replicated/replica/system.h: level, settings, bundle, config */
     RAFT_DEPLOY = 3,
     RAFT_COMMAND = 4, /* payload: [name, arguments] */
-    RAFT_SESSION =
-        5, /* payload: session_body_write (replicated/request/request.h); `session`: its id */
-    RAFT_SETTINGS =
-        6, /* payload: replicated/replica/system.h: {name: value} of the changed settings */
+    /* payload: session_body_write (replicated/request/request.h); `session`: its id */
+    RAFT_SESSION = 5,
+    /* payload: replicated/replica/system.h: {name: value} of the changed settings */
+    RAFT_SETTINGS = 6,
     RAFT_SKIP = 7,
     RAFT_RESTORE = 8, /* payload: replicated/replica/restore.c: a part of a backup being restored */
     RAFT_REWIND = 9,  /* payload: replicated/replica/clock.c: the replicated time is set back */
-    RAFT_PURGE =
-        10, /* no payload; node/host/entries/purge.c: deleted data is removed from the disks */
+    /* no payload; node/host/entries/purge.c: deleted data is removed from the disks */
+    RAFT_PURGE = 10,
     RAFT_LEVEL = 11, /* payload: replicated/replica/app.c: the compatibility level is raised */
 };
 #define RAFT_ENTRY_TYPES 12
@@ -90,8 +90,8 @@ struct raft_entry {
     uint64_t time_ms;
     uint64_t seed;    /* for the script's random numbers; drawn by the leader */
     uint64_t session; /* 0: none */
-    uint64_t
-        sequence; /* without a session: 0, or the id of a request (node/host/requests/forward.c) */
+    /* without a session: 0, or the id of a request (node/host/requests/forward.c) */
+    uint64_t sequence;
     struct provenance provenance;
     raft_index epoch_index; /* as in struct request (replicated/request/request.h) */
     uint64_t chain;         /* hash(previous entry's chain, this): entry.h */

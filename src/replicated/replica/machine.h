@@ -24,8 +24,8 @@
 struct machine_entry {
     uint64_t index;
     uint64_t term;
-    uint64_t
-        fence_offset; /* the app sees index and term plus this (replicated/replica/offsets.h) */
+    /* the app sees index and term plus this (replicated/replica/offsets.h) */
+    uint64_t fence_offset;
     /* the replicated time, not less than the previous entry's, except after `rewind` */
     uint64_t time_ms;
     uint64_t downtime_ms; /* the total length of all outages (replicated/replica/clock.c) */
