@@ -187,7 +187,8 @@ struct host {
     struct log_usage *log_usage; /* log_usage.h */
     struct host_counters counters;
 
-    /* The facts that each topic publishes to the others. Only that topic changes them. */
+    /* The facts that each topic publishes to the others. Only that topic changes them, except
+     * that sql/copies.c resets `purged` when a copy of the tables may bring deleted rows back. */
 
     /* entries/ */
     raft_index committed;     /* the last entry that is committed and durable here */
