@@ -58,11 +58,13 @@ local function back_up(options, cluster, attempt)
   attempt.is_final = true
   local file <close> = backups.create(path)
   attempt.is_final = false
+
   local function write(bytes)
     attempt.is_final = true
     file:write(bytes)
     attempt.is_final = path == "-"
   end
+
   local node, past = backups.one_node(cluster), nil
   local reader <close>, about, size = backups.fetch(node, {
     what = "backup",
@@ -71,6 +73,7 @@ local function back_up(options, cluster, attempt)
     tables = not options.without_rows,
     keep = write,
   })
+
   if options.history then
     past = history.fetch(node):fetch_records(node, true)
     local bytes = past:encode()
@@ -79,9 +82,11 @@ local function back_up(options, cluster, attempt)
     write(bytes)
     about.history, size = past:range(about.index), size + #head + #bytes
   end
+
   attempt.is_final = true
   file:keep()
   backups.warn_of_import(reader)
+
   local text = ("%s: index %d, %s, %s"):format(
     path == "-" and "backup" or path,
     about.index,
@@ -101,6 +106,7 @@ local function back_up_any(options, cluster)
   for _, address in ipairs(cluster.addresses) do
     if address ~= cluster.address then addresses[#addresses + 1] = address end
   end
+
   for i, address in ipairs(addresses) do
     local attempt = {}
     local done, result, text = pcall(function()
@@ -109,6 +115,7 @@ local function back_up_any(options, cluster)
       return back_up(options, other or cluster, attempt)
     end)
     if done then return result, text end
+
     local may_go_on = type(result) == "table" and not (attempt.is_final or FINAL[result.code])
     if not may_go_on or i == #addresses then error(result, 0) end
     io.stderr:write(
@@ -180,10 +187,12 @@ with --unfollow.
     for _, flag in ipairs { "keep", "snapshot-every", "via" } do
       if options[flag:gsub("-", "_")] then flags.usage("--%s goes with --follow", flag) end
     end
+
     if options.unfollow then
       if path then flags.usage "--unfollow takes no FILE" end
       return
     end
+
     if not path then flags.usage("FILE is missing: %s backup FILE", arg[0]) end
     if options.history and options.without_rows then
       flags.usage "--history cannot be used with --without-rows"

@@ -74,6 +74,7 @@ local function run(options, phase, seconds, where)
     if shows then io.stderr:write("\r\27[K", where(state, passed)) end
   until over or passed >= seconds
   if shows then io.stderr:write "\r\27[K" end
+
   if state.wrong_protocol then
     fail(
       "bad_request",
@@ -93,6 +94,7 @@ local function connect(options)
     CONNECT_S,
     function(state) return ("connecting: %d of %d"):format(state.connected, options.clients) end
   )
+
   if state.rejected then
     fail(
       "unavailable",
@@ -129,6 +131,7 @@ local function fill(options)
         )
       end
     )
+
     if state.filled == filled then
       fail(
         "unavailable",
@@ -149,12 +152,14 @@ end
 local function measure(options)
   connect(options)
   if options.reads > 0 then fill(options) end
+
   run(
     options,
     "warmup",
     options.warmup,
     function() return ("warming up for %d s"):format(options.warmup) end
   )
+
   local _, _, seconds = run(
     options,
     "measure",
@@ -168,6 +173,7 @@ local function measure(options)
       )
     end
   )
+
   run(options, "drain", DRAIN_S, function() return "waiting for the last answers" end)
   return options.load:close(), seconds
 end
@@ -188,6 +194,7 @@ local function explain_failure(options, state)
       )
     end
   end
+
   if not options.http then
     local _ <close>, err =
       moonclave.connect { addresses = { address }, timeout = CONNECT_S, session = false }
@@ -195,6 +202,7 @@ local function explain_failure(options, state)
       error(cluster.explain_rejection(err, address), 0)
     end
   end
+
   fail(
     "failed",
     "no request succeeded: check the cluster with `%s status`; its app must be examples/kv",
@@ -223,6 +231,7 @@ local function report(options, operation, figures, seconds)
       figures.failed
     )
   end
+
   return printer.json {
     clients = options.clients,
     errors = figures.failed,
@@ -258,9 +267,11 @@ local function print_report(options, state, seconds)
       )
     )
   end
+
   if options.reads < 100 then io.stdout:write(report(options, "put", state.put, seconds)) end
   if options.reads > 0 then io.stdout:write(report(options, "get", state.get, seconds)) end
   io.stdout:flush() -- programs read stdout, so errors go to stderr
+
   local codes = {}
   for i, row in ipairs(state.errors) do
     codes[i] = ("%s: %d"):format(row.code, row.count)
@@ -334,6 +345,7 @@ CPU time; --json shows how much it used.
   run = function(options)
     options.addr = options.addr or options.http and "127.0.0.1:9091" or "127.0.0.1:5001"
     options.servers = servers_of(options.addr)
+
     local token, why = credentials.get()
     if why then flags.usage("%s", why) end
     if options.http and token and not credentials.token then
@@ -343,10 +355,12 @@ CPU time; --json shows how much it used.
         require "moonclave.secret".token(credentials.secret_file, "write", "bench", until_s)
     end
     options.token = token
+
     options.put, options.get = requests(options)
     local load <close> = engine.open(options)
     options.load = load
     local state, seconds = measure(options)
+
     print_report(options, state, seconds)
     if state.put.succeeded + state.get.succeeded == 0 then explain_failure(options, state) end
     return nil, nil, #state.errors > 0 and 1 or 0

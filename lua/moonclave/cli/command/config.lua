@@ -66,6 +66,7 @@ local function scope_text(response, scope)
       end
     end
   end
+
   local head = scope == "node" and ("\nsettings of %s"):format(response.id)
     or ("settings of the cluster, as %s has them at index %d"):format(
       response.id,
@@ -99,12 +100,14 @@ local function setting_text(response, name, setting)
     shown(name, setting.max),
     shown(name, setting.default)
   )
+
   lines[4] = ("  %s, %s"):format(
     setting.scope == "cluster" and "the cluster's" or "this node's own",
     setting.index and "changed at index " .. setting.index
       or SOURCES[setting.source]
       or "from elsewhere"
   )
+
   if setting.started_with then
     lines[5] = ("  %s was started with %s, which has no effect: the cluster's applies"):format(
       response.id,
@@ -161,6 +164,7 @@ local function set(options, cluster)
     changes[options[i][1]] = options[i][2]
   end
   local response = cluster:admin("config", changes)
+
   for i = 2, #options do
     local name, text = table.unpack(options[i])
     local value = program.setting(name, text)
@@ -175,6 +179,7 @@ local function set(options, cluster)
         )
     )
   end
+
   if options.experimental and not response.index then
     lines[#lines + 1] = "  experimental = true"
   end

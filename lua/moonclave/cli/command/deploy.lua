@@ -78,6 +78,7 @@ local function begin_report(options, cluster)
     warnings = {},
   }
   if not options.replaces then report.left_out = source.left_out(options[1]) end
+
   local status, node = cluster:current_status()
   local found = {
     is_from_cluster = options.replaces ~= nil,
@@ -89,11 +90,13 @@ local function begin_report(options, cluster)
     status = status,
     replaces_index = options.replaces_index or (status.app or {}).index,
   }
+
   local runs = (found.status.app or {}).hash or ""
   if options.first then
     if runs:find "^0*$" then return found, cluster end
     fail("conflict", "nothing was sent: the cluster has an app already: deploy without --first")
   end
+
   cluster.require_app(status)
   if runs:find "^0*$" then cluster.fail_unconfirmed() end
   if (is_same(options, found, runs) or status.level < channel.level_max) and not node then
@@ -148,10 +151,12 @@ local function run_trial(options, cluster, found, copy)
     fail(reader.code, "the state cannot be fetched for the dry run: %s", reader.message)
   end
   local _ <close> = reader
+
   if is_same(options, found, about.app) then
     found.status = cluster:rpc "status" -- It has the index of that deploy.
     return
   end
+
   found.app, found.about = reader:system(), about
   local log = cluster:rpc "log/commands"
   local select = copy and lookups.in_folder(copy.folder)
@@ -199,6 +204,7 @@ local function dry_run(options, cluster, found)
     if err.code == "conflict" then error(err, 0) end
     fail(err.code, DRY_RUN_FAILED, err.message)
   end
+
   if found.report.same or found.doubt then return end
   if not found.trial.rejected then
     check_selects(found, found.trial.machine, found.trial.old_machine)
@@ -209,6 +215,7 @@ local function dry_run(options, cluster, found)
     if found.contents["policy.lua"] or running["policy.lua"] then try_policy(cluster, found) end
   end
   check_source(options, cluster, found, found.trial.machine)
+
   -- This comes last, because it returns the trial's machine to the running version.
   if not found.trial.rejected and not options.replaces then
     found.report.rollback = found.trial.try_rollback()
@@ -221,6 +228,7 @@ local function check_without_state(options, cluster, found)
   local machine = fsm.new(nil, found.status.level)
   local code, text = machine:restore_begin(found.bundle)
   if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
+
   local running = cluster:rpc "app"
   found.report.version = { from = running.version, to = machine:version() }
   if machine:version() < running.version then
@@ -230,6 +238,7 @@ local function check_without_state(options, cluster, found)
     )
   end
   check_selects(found, machine)
+
   -- If the tables do not fit, the cluster says why.
   local old = (running.sql or {}).tables or {}
   local fits, tables = pcall(stored_schema, {
@@ -240,6 +249,7 @@ local function check_without_state(options, cluster, found)
     drop_dormant = options.drop_dormant,
     dropped_names = options.dropped_names,
   })
+
   if fits then
     for _, what in ipairs(schema.compare(old, tables).revived) do
       table.insert(found.report.warnings, what .. " returns with its dormant data")
@@ -250,6 +260,7 @@ local function check_without_state(options, cluster, found)
     end
   end
   if fits and not options.force then check_space(options, cluster, found, tables) end
+
   scripts.check(found, cluster, {}, machine, found.report.warnings)
   if not found.report.access then
     table.insert(
@@ -301,12 +312,14 @@ local function review(options, found)
   report[options.force and "forced" or "objections"] = list[1] and list
   if not options.json then print(format.printable(reports.text(found))) end
   if not report.rejected and not why then return end
+
   if options.json then print(require "moonclave.base.printer".json(report)) end
   io.stdout:flush()
   if why then
     local code = found.shortage and "disk_full" or "script_error"
     fail(code, "nothing was sent: %s; --force sends it anyway", why)
   end
+
   if report.traceback and not options.json then
     io.stderr:write(format.printable(table.concat(report.traceback, "\n")), "\n")
   end
@@ -365,12 +378,14 @@ local function send(options, cluster, found, trial_only)
     rollback = options.rollback,
     trial_only = trial_only,
   }
+
   local deadline, unsure = channel.clock() + (options.timeout or 60), false
   while true do
     local _, address = cluster.client:leader()
     local where = { address = address, timeout = math.max(deadline - channel.clock(), 0.1) }
     local response, err = cluster.client:admin("deploy", body, where)
     if response then return response end
+
     unsure = unsure or RETRYABLE[err.code] and not trial_only
     if RETRYABLE[err.code] == nil or channel.clock() + PAUSE_S >= deadline then
       explain(found, err, unsure)
@@ -565,10 +580,12 @@ is never applied twice.
     local found, node = begin_report(options, cluster)
     if options.first then return deploy_first(options, cluster, found) end
     level.check(found.bundle, found.status)
+
     if not found.report.same and not options.skip_dry_run then dry_run(options, node, found) end
     if not found.report.same and not found.trial then
       check_without_state(options, node, found)
     end
+
     if found.report.same then
       local since =
         "the cluster runs this app already (app %s, since index %d): there is nothing to do"
@@ -577,26 +594,32 @@ is never applied twice.
       local _, statuses = node:await_applied(found.status.app.index)
       return check_nodes(statuses, found.report, text)
     end
+
     check_stored_data(node, found)
     previous.check(options, node, found)
     review(options, found)
+
     -- The deploy has a trial of its own, so this one is only for a user who has yet to decide.
     if options.dry_run or not options.yes then try_on_members(options, cluster, found) end
     if options.dry_run then return found.report, "dry run: nothing has changed" end
+
     local effect = options.drop_dormant and "it deletes the dormant data for good"
       or "it changes the app of the whole cluster"
     local changes = found.report.round_trip_changes
     if changes then effect = effect .. ", and upgrading again would change " .. changes end
     if not options.yes then cluster:confirm(effect) end
+
     local response = send(options, cluster, found)
     local unconfirmed, statuses = cluster:await_applied(response.index)
     local report, text = describe_result(found, response, unconfirmed)
+
     local after = statuses[1] or found.trial or {}
     local advice = dormant.drop_advice(found.status.dormant, after.dormant)
     if advice then
       table.insert(report.warnings, advice)
       text = text .. "\n" .. advice
     end
+
     report.indexes = statuses[1] and statuses[1].tables_indexes
     if report.indexes then
       local are_usable = report.indexes.building == 0

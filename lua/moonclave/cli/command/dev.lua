@@ -56,6 +56,7 @@ function dev:welcome()
     (options.no_reload and "" or "Save a file to reload the app. ")
       .. ("Press Ctrl-%s to stop."):format(self.has_repl and "D" or "C"),
   }
+
   self.show:say("ready", table.concat(lines, "\n"))
   if self.opens_browser then os.execute(OPEN:format(dashboard)) end
   self.opens_browser = false
@@ -78,16 +79,20 @@ function dev:run_cluster()
     has_repl = self.has_repl,
     is_reset = self.is_reset,
   }
+
   for i, node in ipairs(plan.nodes) do
     addresses[i] = node.address
     node.replays = program.folder(folder.path .. "/" .. node.id) ~= nil
   end
+
   -- Errors quote source lines only if the running version is known. Existing data has its own
   -- version until the first reload, and with --no-reload the user deploys other versions.
   local is_known = not (plan.nodes[1].replays or self.options.no_reload)
   reload.running, reload.rejected = is_known and self.bundle or nil, false
   reload.saved = nil -- makes the reloader deploy and check the present files
+
   function plan.ready() self:welcome() end
+
   local function show_line(node, line, replays)
     if reload.deploying then -- it is not yet known which version the line is about
       held[#held + 1] = { node, line, replays }
@@ -95,12 +100,15 @@ function dev:run_cluster()
       show:log(node, line, reload.running, channel.clock(), replays)
     end
   end
+
   function plan.print(_, node, line) show_line(node, line, plan.nodes[node].replays or false) end
+
   function plan.joiner(labels)
     local node = setup.plan_joiner(self.options, folder.path, addresses, labels)
     addresses[#addresses + 1] = node.address
     return node
   end
+
   function plan.reset()
     if self.options.data then
       return nil, ("reset does not delete --data: exit, and remove %s"):format(folder.path)
@@ -109,6 +117,7 @@ function dev:run_cluster()
     if plan.must_restart then plan:stop() end
     return nil, "the state is kept, because the app does not load"
   end
+
   function plan.tick()
     show.out = plan.news or io.stdout
     reload:listen()
@@ -120,12 +129,14 @@ function dev:run_cluster()
     end
     if show.closed then plan:stop() end
   end
+
   show:say(
     "starting",
     ("%s on %s"):format(self.options[1], plural(#addresses, "node"))
       .. (self.options.data and ", with data in " .. folder.path or "")
   )
   local status = children.run(plan)
+
   show.out = io.stdout
   reload:cancel()
   if not plan.must_restart then return status end
@@ -213,12 +224,14 @@ data was last used, they are deployed as soon as the cluster is ready, except wi
     if options.relay then
       return nil, nil, require "moonclave.cli.nodes.relay".run(options[1])
     end
+
     flags.check_settings(options.settings)
     local bundle, code, problem = fsm.bundle(options[1])
     if not bundle then fail(code, "%s", problem) end
     rocks.add_to_cpath(options[1])
     read_config(options)
     setup.check_node_count(options)
+
     local show = shows.new(options[1], io.stdout, options)
     local at_terminal = tty.isatty(0) and tty.isatty(1)
     local self = setmetatable({
@@ -228,11 +241,13 @@ data was last used, they are deployed as soon as the cluster is ready, except wi
       has_repl = not options.no_repl and at_terminal,
       opens_browser = not options.no_open and at_terminal,
     }, dev)
+
     if options.no_reload then self.bundle = setup.read_app(options[1], options) end
     while not (self.bundle or self.reload:is_saved() and self:loads()) do
       if process.take_signal() or show.closed then return end
       cluster.sleep(0.05)
     end
+
     self.ports, self.http_ports = setup.choose_ports(options, 1, options.nodes)
     local status
     repeat

@@ -10,6 +10,7 @@ local function group_text(group)
   local place = group.file and ("%s:%d in "):format(group.file, group.line) or ""
   local lines = { place .. table.concat(calls, ", ") }
   local function add(label, text) lines[#lines + 1] = ("  %-10s %s"):format(label, text) end
+
   add("error", group.message)
   add("count", ("%d on %s"):format(group.count, table.concat(group.nodes, ", ")))
   add("first", date(group.first_ms))
@@ -18,6 +19,7 @@ local function group_text(group)
   add("app", app or "version unknown")
   if group.request_id then add("request", group.request_id) end
   if group.index then add("log entry", group.index) end
+
   local label = "traceback"
   for frame in group.traceback:gmatch "[^\n]+" do
     add(label, frame)
@@ -29,9 +31,11 @@ end
 local function report_text(report, limit)
   local lines = {}
   local function add(text, ...) lines[#lines + 1] = text:format(...) end
+
   for i = 1, math.min(#report.errors, limit) do
     lines[i] = group_text(report.errors[i])
   end
+
   if not report.errors[1] then add "No errors are recorded." end
   if #report.errors > limit then
     add("%d of %d shown: raise --limit.", limit, #report.errors)
@@ -39,6 +43,7 @@ local function report_text(report, limit)
   if report.dropped > 0 then
     add("The nodes had no space left for %s.", plural(report.dropped, "older error"))
   end
+
   add(
     "A node forgets its errors when it restarts. The last start was at %s.",
     date(report.since_ms)

@@ -84,6 +84,7 @@ exec.
   run = function(options, cluster)
     local cursor, reached, warned =
       { types = options.type, after = not options.new and 0 or nil }, false, false
+
     while true do
       -- For --new, the first request does not wait: its response tells the number of the newest
       -- event.

@@ -38,6 +38,7 @@ local function read_cluster(cluster, options, tables, begin, feed)
   if (options[1] or "-") == "-" and tty.isatty(1) then
     node = setmetatable({ wait_text = function() end }, { __index = node })
   end
+
   local function describe_app()
     local app = node:rpc "app"
     return {
@@ -47,6 +48,7 @@ local function read_cluster(cluster, options, tables, begin, feed)
       kinds = app.kinds,
     }
   end
+
   local status = node:rpc "status"
   node.require_app(status)
   local app = describe_app()
@@ -57,6 +59,7 @@ local function read_cluster(cluster, options, tables, begin, feed)
         .. "cannot import them. `moonclave health` names the rule"
     )
   end
+
   local _ <close> = backups.fetch(node, {
     what = "export",
     consistency = options.consistency,
@@ -66,6 +69,8 @@ local function read_cluster(cluster, options, tables, begin, feed)
     rows = function(bytes) tables:feed(bytes) end,
     begin = function(index) begin(status.cluster, index, app) end,
   })
+
+  -- No migration converts imported data, so the first line must have the versions of this data.
   if printer.json(describe_app()) == printer.json(app) then return selected end
   fail(
     "conflict",
@@ -149,6 +154,7 @@ such data back.
     cluster = cluster or terminal.alone(options)
     local backup <close> = options.backup and offline.open(cluster, options, path)
     local file <close> = backups.create(path)
+
     local function begin(id, index, app)
       first = {
         cluster = id,
@@ -159,6 +165,7 @@ such data back.
         table = options.keys[1] and options.keys,
       }
     end
+
     local function write(text) -- the first line waits until the table is found
       if text == "" then return end
       if size == 0 then
@@ -168,6 +175,7 @@ such data back.
       size = size + #text
       file:write(text)
     end
+
     feed, counts = writer.new(options.keys, write)
     local fetched <close> = not backup and rows.new(path)
     local tables = fetched or backup.rows
@@ -182,6 +190,7 @@ such data back.
         printer.path(options.keys)
       )
     end
+
     local timers, by_module = counts.timers, counts.module_timers
     local ending = timers > 0 and { timers = timers, modules = next(by_module) and by_module }
       or {}
@@ -191,6 +200,7 @@ such data back.
     if ending.during_import then
       io.stderr:write "warning: an import was unfinished, so the exported data may be incomplete\n"
     end
+
     local text = ("%s: index %d, %s, %s, %s%s"):format(
       path == "-" and "export" or path,
       first.index,
@@ -203,6 +213,7 @@ such data back.
       text = ("%s; not exported: %s"):format(text, format.plural(timers, "timer"))
     end
     if options.omits_dormant then text = text .. "; dormant data is not exported" end
+
     if path == "-" then return cluster:print(text) end
     return {
       index = first.index,

@@ -166,11 +166,13 @@ local function change(cluster, action, options)
   elseif not options.yes and retry_warnings(cluster, options)[1] then
     cluster:confirm_unchanged(function() return describe_retry(cluster, options) end)
   end
+
   local total = change_chosen(cluster, action, options)
   local lines = { ("%s: %d"):format(DONE[action], total.count) }
   if action == "retry" and total.count > 0 then
     lines[1] = lines[1] .. ". Work that fails again returns to the list."
   end
+
   for i = 1, math.min(#total.rejected, REJECTED_SHOWN) do
     lines[#lines + 1] = ("not %s: %s"):format(
       DONE[action],

@@ -61,6 +61,7 @@ local function ask_leader(cluster, report)
       )
       break
     end
+
     report = other
   end
   return report
@@ -94,6 +95,7 @@ local function add_answers(report, responses)
       local is_shared = problem.id == "" and not problem.severity
       if problem.id == response.id or is_shared then add(report, problem) end
     end
+
     if not response.result and not is_listed(report, nil, response.id) then
       if report.leads then
         unasked[#unasked + 1] = response.id
@@ -109,6 +111,7 @@ local function add_answers(report, responses)
       end
     end
   end
+
   if not unasked[1] then return end
   add(report, {
     code = "unasked",

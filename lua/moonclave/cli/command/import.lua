@@ -187,6 +187,7 @@ local function send(job, batch, first, last)
   if process.take_signal() then
     stop(job, "unavailable", "interrupted", batch.numbers[first])
   end
+
   local count = 0
   for i = first, last do
     count = count + batch.counts[i]
@@ -196,18 +197,21 @@ local function send(job, batch, first, last)
   if passed < job.plan.bytes then -- --from must leave something to import
     header.line = math.min(batch.ends[last] + 1, job.plan.number)
   end
+
   local _, err =
     submit(job, string.pack(">BI4", 0xdd, 1 + count) .. channel.pack(header) .. writes)
   if not err then
     job.sent, job.passed = job.sent + #writes, passed
     return job.progress(passed)
   end
+
   local number = batch.numbers[first]
   if err.code == "index_not_ready" then -- A delete needs the index of a new reference.
     report_wait(job, number)
     sleep(err.retry_after_ms / 1000)
     return send(job, batch, first, last)
   end
+
   local is_written = err.reason == "key_written"
   if err.code == "conflict" and not is_written and job.sent > 0 then
     fail_ended(
@@ -216,14 +220,18 @@ local function send(job, batch, first, last)
       ("It has stopped before line %d, and the earlier lines"):format(number)
     )
   end
+
   -- A purge erases the stored reply, so that a retry cannot learn the outcome.
   if meaning_of(err) == "unknown" or err.code == "sequence_too_old" then
     stop(job, err.code, err.message, number, batch.ends[last])
   end
+
+  -- Similar lines are checked and sent as one run, which hides the line that is at fault.
   if next(batch.runs) then -- The batch is still whole.
     batch = plans.split_runs(batch)
     last = #batch.numbers
   end
+
   local advice = rules.ADVICE[err.code] -- A batch that breaks a rule is divided too.
   if not (DIVISIBLE[err.code] or advice or is_written) then
     stop(job, err.code, err.message, number)
@@ -235,6 +243,7 @@ local function send(job, batch, first, last)
     local why = ("%s: line %d: %s%s"):format(job.name, number, err.message, advice or "")
     stop(job, err.code, why, number)
   end
+
   send(job, batch, first, (first + last) // 2)
   send(job, batch, (first + last) // 2 + 1, last)
 end
@@ -301,8 +310,10 @@ local function begin(job, plan, record)
     fail(err.code, text, err.message)
   end
   if err then fail(err.code, "%s. Nothing was imported", err.message) end
+
   job.since, job.earlier = reply.index, reply.unfinished or {}
   job.record = table.remove(job.earlier)
+
   local filled = not plan.mode and plan.existing:find_filled()
   if filled then
     local why = "a client has written to %s, which was empty when the file was checked"
@@ -433,6 +444,7 @@ This needs the role `admin`.
   end,
   run = function(options, cluster)
     if options.abandon then return abandon(options, cluster) end
+
     local name = options[1] == "-" and "stdin" or options[1]
     local plan <close> = plans.new(cluster, options, name)
     read_file(plan, cluster, options[1], name)
@@ -445,14 +457,17 @@ This needs the role `admin`.
       )
     end
     check_timers(plan, options, name)
+
     local lines = plural(plan.lines, "line")
     local response =
       { lines = plan.lines, plan = channel.array(review(plan, options, cluster)) }
     if options.dry_run then
       return response, ("dry run: nothing has changed; the import would write %s"):format(lines)
     end
+
     if not options.yes then cluster:confirm(("this writes %s into the state"):format(lines)) end
     exec.check_no_run(cluster)
+
     local progress <close> = backups.progress(cluster, "import", plan.bytes)
     local job = new_job(cluster, options)
     local record = unfinished.record(plan, name, options.table)
@@ -461,6 +476,7 @@ This needs the role `admin`.
     check_gap(job, plan)
     send_all(job, plan)
     finish(job)
+
     local text = ("imported %s from %s"):format(lines, name)
     if job.skipped[1] then
       response.lines, response.skipped = plan.lines - job.skipped_count, job.skipped

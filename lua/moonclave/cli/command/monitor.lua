@@ -139,6 +139,7 @@ local function graph(name, labels)
       legend
     )
   end
+
   local title = name
     :gsub("_seconds$", "")
     :gsub("_total$", " per second")
@@ -190,6 +191,7 @@ local function board(job)
     count = count + 1
     list[#list + 1], one.id, one.gridPos = one, count, { x = x, y = y, w = w, h = h }
   end
+
   local function put_graphs(list, metrics, y)
     for i, metric in ipairs(metrics) do
       put(
@@ -202,23 +204,27 @@ local function board(job)
       )
     end
   end
+
   put(panels, failing_calls(), 0, 0, 24, 4)
   for i, row in ipairs(SERVICE) do
     local one = panel("timeseries", row[1], row[3], { target("A", row[2], row[4]) })
     put(panels, one, (i - 1) * 8, 4, 8, 8)
   end
+
   for i, row in ipairs(FIGURES) do
     local figure = panel("stat", row[1], row[3], { target("A", row[2], row[4]) })
     figure.targets[1].instant, figure.options =
       true, { colorMode = "none", textMode = row[4] and "name" or "value" }
     put(panels, figure, (i - 1) * 4, 12, 4, 4)
   end
+
   put_graphs(panels, metrics_named(OVERVIEW), 16)
   for i, row in ipairs(metric_groups) do
     local group = { type = "row", title = row.title, collapsed = true, panels = {} }
     put(panels, group, 0, 39 + i, 24, 1)
     put_graphs(group.panels, row, 40 + i)
   end
+
   return json {
     title = "Moonclave",
     uid = "moonclave",

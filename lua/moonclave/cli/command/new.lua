@@ -70,6 +70,7 @@ local function make_files(created, path, name)
   local editor = require "moonclave.cli.types.editor"
   local library = require "moonclave.library"
   local words = { NAME = name, PROGRAM = ("%q"):format(program_name()):sub(2, -2) }
+
   make_folder(created, path)
   make_folder(created, path .. "/spec")
   for _, row in ipairs(FILES) do
@@ -77,6 +78,7 @@ local function make_files(created, path, name)
       flags.usage("%s/%s exists already: choose a folder that has no app", path, row[2])
     end
   end
+
   for _, row in ipairs(FILES) do
     make_file(
       created,
@@ -84,6 +86,7 @@ local function make_files(created, path, name)
       (library.read("src/template/" .. row[1]):gsub("@(%u+)@", words))
     )
   end
+
   make_folder(created, path .. "/.types")
   for file, text in pairs(editor.files { ["fsm.lua"] = library.read "src/template/fsm.lua" }) do
     make_file(created, path .. "/" .. file, text)
@@ -120,6 +123,7 @@ letters, digits, hyphens and underscores. It may also be an existing folder with
         path
       )
     end
+
     local created = {}
     local done, err = pcall(make_files, created, path, name)
     if not done then -- an incomplete app is removed, for example after the disk was full
@@ -128,6 +132,7 @@ letters, digits, hyphens and underscores. It may also be an existing folder with
       end
       error(err, 0)
     end
+
     local lines = { "created " .. (created[path] and path or name) .. ":" }
     for i, row in ipairs(FILES) do
       local file = path .. "/" .. row[2]

@@ -119,6 +119,7 @@ integer, the keys of some deleted rows remain. See `moonclave help guide/erasure
     local members = cluster:members()
     check_leader(cluster)
     local index = begin(cluster)
+
     local nodes, lines = await(cluster, members, index), {}
     for i, node in ipairs(nodes) do
       lines[i] = ("%s: %s%s"):format(
@@ -127,12 +128,14 @@ integer, the keys of some deleted rows remain. See `moonclave help guide/erasure
         node.reason and ": " .. node.reason or ""
       )
     end
+
     local complete = #ids_in(nodes, "purged") == #nodes
     lines[#lines + 1] = complete
         and ("No node has data that was deleted before index %d."):format(index)
       or ids_in(nodes, "partial")[1] and "The purge is NOT complete."
       or "The purge is NOT complete. Each node finishes it by itself when it can: run this command "
         .. "again to confirm that."
+
     lines[#lines + 1] = NOT_REACHED
     local notes = { (NOT_REACHED:gsub("\n", " ")) }
     local remains = dormant.line(cluster:ask_leader("status").dormant)
@@ -140,6 +143,7 @@ integer, the keys of some deleted rows remain. See `moonclave help guide/erasure
       notes[2] = DORMANT_NOTE:format(remains)
       lines[#lines + 1] = notes[2]
     end
+
     local response = { index = index, complete = complete, nodes = nodes, notes = notes }
     return response, table.concat(lines, "\n"), complete and 0 or 1
   end,

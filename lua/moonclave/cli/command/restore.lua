@@ -127,6 +127,7 @@ local function send_tables(job, cluster, path)
   local piece =
     math.min(PIECE_BYTES * 2, cluster:rpc "config".settings.entry_bytes_max.value // 2)
   job.upload = math.floor(channel.random() * 2 ^ 53) + 1
+
   local function take_rows(rows)
     for at = 1, #rows, piece do
       send_rows(job, members, offset + at - 1, rows:sub(at, at + piece - 1))
@@ -138,6 +139,7 @@ local function send_tables(job, cluster, path)
     return reader:feed(bytes, take_rows)
   end)
   send_rows(job, members, offset, "")
+
   local lead, failed = 0, nil
   for _, member in ipairs(members) do
     if member.role ~= "learner" then lead = lead + (member.err and -1 or 1) end
@@ -151,6 +153,7 @@ local function send_tables(job, cluster, path)
       )
     end
   end
+
   if lead > 0 then return end
   fail(
     failed.err.code,
@@ -208,12 +211,14 @@ local function restore(job, cluster, path, reader)
     )
   ).id
   reader:close()
+
   local done, result = pcall(function()
     send_file(job, cluster, path)
     if job.was_empty then check_still_empty(job, cluster) end
     return commit(job)
   end)
   if done then return result end
+
   job.client:admin("restore", { "abort", job.id }, { timeout = ATTEMPT_S })
   error(result, 0)
 end
@@ -232,6 +237,7 @@ local function print_what_is_replaced(cluster, status, about)
       snapshot > 0 and ", last snapshot " .. format.bytes(snapshot) or ""
     )
   )
+
   cluster:print(
     ("with:     cluster %s at index %d, app %s%s, %s, %s"):format(
       about.cluster,
@@ -444,6 +450,7 @@ local function run_without_cluster(options)
     local kept <close> = files.open(options[1], options.via)
     return moments.verify(alone, kept)
   end
+
   local temporary <close> = storages.temporary()
   local path, unchecked = options[1], 0
   if options.moment then
@@ -453,9 +460,11 @@ local function run_without_cluster(options)
     local backup = options.backup or check_file(alone, path, options[1])
     path = make_substitute(options, alone, temporary, backup, channel.level_min)
   end
+
   local about, text = backups.describe(alone, path)
   about.unchecked_entries = unchecked
   if unchecked > 0 then text = text:gsub("checksums and hashes match", "checksums match") end
+
   if options.output then
     local file <close> = backups.create(options.output, backups.temporary_paths(temporary.path))
     backups.each_piece(
@@ -622,6 +631,7 @@ The exit code is 70 if a file is damaged.
       without_rows = options.without_rows,
       answered_at = channel.clock(),
     }
+
     if options.abort then
       local given_up = must(ask(job, "abort", 0))
       return given_up,
@@ -629,6 +639,7 @@ The exit code is 70 if a file is damaged.
           given_up.id
         )
     end
+
     local temporary <close> = (options.moment or options.app) and storages.temporary()
     local backup, unchecked, forced = options.backup, nil, nil
     if options.moment then
@@ -637,6 +648,7 @@ The exit code is 70 if a file is damaged.
       backup = check_file(cluster, path, options[1])
       print_moment(cluster, backup.about)
     end
+
     local status, node = cluster:current_status()
     levels.check_release(status)
     if node then
@@ -644,12 +656,14 @@ The exit code is 70 if a file is damaged.
     else
       check_unconfirmed(status) -- The first step checks the level.
     end
+
     if options.app then
       local level = math.max(status.level, channel.level_min) -- It is 0 if there is no app yet.
       local path
       path, forced = make_substitute(options, cluster, temporary, backup, level)
       backup = check_file(cluster, path, options[1])
     end
+
     local path, reader, about = backup.path, backup.reader, backup.about
     print_what_is_replaced(cluster, status, about)
     if options.settings == "cluster" and not has_app(status) then
@@ -659,6 +673,7 @@ The exit code is 70 if a file is damaged.
           .. "--settings, and use `moonclave config set` after the restore"
       )
     end
+
     local settings = plan_settings(
       node or cluster,
       status,
@@ -667,12 +682,14 @@ The exit code is 70 if a file is damaged.
     )
     job.settings = next(settings.taken) and settings.taken
     job.was_empty = status.level == 0
+
     if not options.force then
       check_secrets(cluster, reader:system())
       check_space(cluster, about, job.without_rows)
     end
     warn_of_selects(cluster, reader, about)
     local api = try_on_members(cluster, options, reader:system())
+
     local preview = print_preview(node or cluster, options, backup, status, api)
     local response = {
       from_index = about.index,
@@ -684,6 +701,7 @@ The exit code is 70 if a file is damaged.
       unchecked_entries = unchecked,
     }
     if options.dry_run then return response, "dry run: nothing has changed" end
+
     if not options.yes then cluster:confirm "this replaces all data of the cluster" end
     if about.tables and not job.without_rows then send_tables(job, cluster, path) end
     job.answered_at = channel.clock()

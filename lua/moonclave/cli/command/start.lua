@@ -124,6 +124,7 @@ local function check_exposure(options)
       advertised
     )
   end
+
   if options.public_http and not options.secret_file then
     usage(
       "--public-http needs --secret-file, because a node without a secret cannot check tokens. "
@@ -131,6 +132,7 @@ local function check_exposure(options)
       arg[0]
     )
   end
+
   if options.secret_file or options.insecure then return end
   for _, flag in ipairs { "addr", "http" } do
     if options[flag] and not is_local(options[flag]) then
@@ -317,6 +319,7 @@ function start.run(options)
   for name, value in pairs(file) do
     if options[name] == nil then options[name] = value end
   end
+
   check_own(options)
   local peers, join = split_list("--peers", options.peers), split_list("--join", options.join)
   if options.peers and options.join and not options.auto_join then
@@ -325,6 +328,7 @@ function start.run(options)
   if options.auto_join and not options.peers then
     usage "--auto-join needs --peers, which names the first nodes"
   end
+
   options.secret_file = options.secret_file or os.getenv "MOONCLAVE_SECRET_FILE"
   if options.http_port and not options.http then
     options.http = options.addr:match "^(.*:)" .. options.http_port
@@ -336,6 +340,7 @@ function start.run(options)
       options.http_port
     )
   end
+
   if (options.tls_cert == nil) ~= (options.tls_key == nil) then
     usage "--tls-cert and --tls-key go together"
   end
@@ -343,6 +348,7 @@ function start.run(options)
     usage("--log-level %s would hide the access log: use the level info", options.log_level)
   end
   check_exposure(options)
+
   return nil,
     nil,
     0,

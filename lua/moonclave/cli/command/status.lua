@@ -91,6 +91,7 @@ local function add_warnings(lines, status)
   local function warn(is_true, text, ...)
     if is_true then lines[#lines + 1] = status.id .. text:format(...) end
   end
+
   local app, policy = status.app or {}, status.policy or {}
   warn(
     status.role == "uninitialized",
@@ -115,12 +116,14 @@ local function add_warnings(lines, status)
     " is upgrading the app (entry %d): requests wait until it is done",
     status.deploying_at
   )
+
   warn(
     (policy.problem or "") ~= "",
     ": the membership policy fails, and nothing is changed: %s",
     policy.problem
   )
   warn(policy.paused, ": the membership policy is paused (`%s member resume`)", arg[0])
+
   warn(status.disk_full, " has a full disk: free some space, and it resumes by itself")
   warn(
     status.tables_wait,
@@ -145,6 +148,7 @@ local function add_warnings(lines, status)
     status.tables == "delayed",
     " is behind with the SQL tables, as while it builds an index: SELECTs of new rows wait"
   )
+
   warn(status.wiped, " has lost its data: remove it, then let it join again")
   warn(
     status.insecure,

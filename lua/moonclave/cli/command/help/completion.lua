@@ -160,6 +160,7 @@ local function bash()
         table.concat(command.subcommands, " ")
       )
     end
+
     for i, row in ipairs(flags_of(command)) do
       names[i] = dashed(row[1])
       local kind = row.value and kind_of(row.value, row.one_of)[1] or "none"
@@ -170,6 +171,7 @@ local function bash()
     if names[1] then
       all[#all + 1] = ("    '%s') echo '%s' ;;\n"):format(name, table.concat(names, " "))
     end
+
     for i, argument in ipairs(command.arguments or {}) do
       local kind = kind_of(argument, words_of(argument))[1]
       if kind ~= "any" then
@@ -177,6 +179,7 @@ local function bash()
       end
     end
   end
+
   return BASH:format(
     table.concat(commands.first_words(), " "),
     table.concat(groups),
@@ -256,6 +259,7 @@ local function zsh()
       local list = described(command.subcommands, name .. " ", 12)
       groups[#groups + 1] = ("        %s) subcommands=(\n%s        ) ;;\n"):format(name, list)
     end
+
     for _, row in ipairs(flags_of(command)) do
       local value = row.value
           and (":%s:%s"):format(quoted(row.value), kind_of(row.value, row.one_of)[2])
@@ -267,17 +271,20 @@ local function zsh()
         value
       )
     end
+
     for i, argument in ipairs(command.arguments or {}) do
       local action = kind_of(argument, words_of(argument))[2]
       local bare, several = argument:gsub("%.%.%.$", "")
       parts[#parts + 1] = ("'%s:%s:%s'"):format(several == 1 and "*" or i, quoted(bare), action)
     end
+
     parts[#parts + 1] = "'--help[show the help]' ;;\n"
     cases[#cases + 1] = ("        '%s') _arguments \\\n            %s"):format(
       name,
       table.concat(parts, " \\\n            ")
     )
   end
+
   return ZSH:format(
     described(commands.first_words(), "", 8),
     table.concat(groups),

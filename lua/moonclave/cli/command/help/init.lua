@@ -69,19 +69,23 @@ This command can also print manual pages and completion scripts, in case they ar
     end
     if options.commands then return nil, table.concat(commands.names(), "\n") end
     if options.topics then return nil, table.concat(help.topic_names(), "\n") end
+
     local manual = options.man and require "moonclave.cli.command.help.manual"
     if not options[1] then return nil, manual and manual.page() or help.overview() end
     local words = table.concat(options, " ")
     if words == "settings" then
       return nil, manual and manual.settings() or paged(help.settings())
     end
+
     local is_topic = guide.has_topic((words:gsub("^guide/", "")))
     local name = commands.load(words) and words or not is_topic and commands.full_name(words)
     if name then return nil, manual and manual.page(name) or help.command(name) end
+
     local text = (manual and manual.topic or from_guide)(words)
     local setting = not manual and help.setting(words)
     if setting then text = text and setting .. "\n\n" .. text or setting end
     if text then return nil, manual and text or paged(text) end
+
     local nearest = require "moonclave.program".nearest
     local meant = nearest(words, commands.names())
       or nearest(words, { "settings", table.unpack(help.topic_names()) })

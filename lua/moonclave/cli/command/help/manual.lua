@@ -103,10 +103,12 @@ it runs the Raft protocol, keeps its log in SQLite and a journal, and loads the 
 API for clients from Lua scripts.
 .SH COMMANDS]],
   }
+
   for _, section in ipairs(commands.sections()) do
     lines[#lines + 1] = ".SS " .. section.heading
     add_commands(lines, section, "")
   end
+
   lines[#lines + 1] = ".SH GUIDE\n.TP\n.BR moonclave\\-settings (7)\nThe settings of a node."
   for _, topic in ipairs(guide.topics()) do
     lines[#lines + 1] = (".TP\n.BR moonclave\\-%s (7)\n%s"):format(
@@ -114,6 +116,7 @@ API for clients from Lua scripts.
       text(topic.title)
     )
   end
+
   add_exits(lines)
   lines[#lines + 1] = [[
 .SH ENVIRONMENT
@@ -144,6 +147,7 @@ end
 -- the program.
 function M.page(name)
   if not name then return program_page() end
+
   local command = commands.load(name)
   local lines = {
     head(page_name(name), command.summary),
@@ -152,6 +156,7 @@ function M.page(name)
     ".SH DESCRIPTION",
   }
   add_help(lines, command.help)
+
   if command.subcommands then
     lines[#lines + 1] = ".SH COMMANDS"
     add_commands(lines, command.subcommands, name .. " ")
@@ -164,6 +169,7 @@ function M.page(name)
     lines[#lines + 1] =
       ".SH SETTINGS\nEach setting is an option as well; see\n.BR moonclave\\-settings (7)."
   end
+
   add_exits(lines)
   lines[#lines + 1] = ".SH SEE ALSO\n.BR moonclave (1)"
   return table.concat(lines, "\n")
@@ -208,10 +214,12 @@ local function add_blocks(lines, blocks)
     if follows and (block.kind == "paragraph" or block.lines) then lines[#lines + 1] = ".PP" end
     if block.level then lines[#lines + 1] = block.level == 2 and ".SH" or ".SS" end
     if block.text then lines[#lines + 1] = markdown.inline(block.text, STYLE) end
+
     if block.lines then
       add_help(lines, (table.concat(block.lines, "\n"):gsub("[^\n]+", "  %0")) .. "\n")
     end
     if block.blocks then add_blocks(lines, block.blocks) end
+
     for n = 2, #(block.rows or {}) do
       add_row(lines, block.rows[n], block.rows[1])
     end

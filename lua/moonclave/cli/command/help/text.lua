@@ -62,6 +62,7 @@ function M.search(words, width, colours, how)
   for i = 1, math.min(#found, FOUND_MAX) do
     lines[#lines + 1] = "  " .. how(found[i].section)
   end
+
   for _, name in ipairs(commands.names()) do
     if #names < FOUND_MAX and guide.has_words(M.command(name), words) then
       names[#names + 1] = "  " .. how(name)
@@ -70,6 +71,7 @@ function M.search(words, width, colours, how)
   if names[1] then
     lines[#lines + 1] = (lines[1] and "\n" or "") .. "Commands whose help has these words:"
   end
+
   return lines[1] and table.concat(collections.append(lines, names), "\n")
 end
 
@@ -124,14 +126,17 @@ function M.command(name)
     ),
     (command.help:gsub("\n$", "")),
   }
+
   local topic = command.topic or name
   if guide.has_topic(topic) then
     lines[#lines + 1] = ("\nThe guide has more: `moonclave help guide/%s`."):format(topic)
   end
+
   if command.subcommands then
     add_commands(lines, "Commands", command.subcommands, name .. " ")
     lines[#lines + 1] = ("\n`%s help %s COMMAND` explains a command."):format(arg[0], name)
   end
+
   if command.flags and command.flags[1] then add_flags(lines, "Flags", command.flags) end
   if command.settings then
     lines[#lines + 1] = string.format(

@@ -117,6 +117,7 @@ local function text_of_payload(entry, all)
   if payload == nil then return "" end
   if entry.raw then return ("(%d bytes that are not a value)"):format(#payload) end
   if entry.servers then return text_of_servers(entry) end
+
   if entry.type == "command" and payload.command then
     return payload.command
       .. " "
@@ -124,6 +125,7 @@ local function text_of_payload(entry, all)
       .. (payload.user and " as " .. printer.line(payload.user, all) or "")
       .. text_of_caller(payload.caller)
   end
+
   if type(payload) ~= "table" or #payload > 0 then return printer.line(payload, all) end
   local app, parts = open_app(payload), printer.sorted_keys(payload)
   for i, key in ipairs(parts) do
@@ -247,10 +249,12 @@ The code of a one-off transaction follows its entry, with line numbers.
     then
       fail("usage", "--type %s: the types are %s", options.type:sub(1, 40), TYPES)
     end
+
     local is_archive = options.via or files.is_archive(options[1])
     local folder <close> = is_archive and files.open(options[1], options.via)
       or folders.open(options[1])
     local about, from, shown, damaged = folder:about(), options.from, 0, 0
+
     if options.last then
       folder:entries(from, options.to, function(entry)
         if is_wanted(entry, options) then
@@ -260,6 +264,7 @@ The code of a one-off transaction follows its entry, with line numbers.
       end, true)
       shown = 0
     end
+
     local all = options.all or not tty.isatty(1)
     if not options.json then print_head(about) end
     folder:entries(from, options.to, function(entry)
@@ -274,6 +279,7 @@ The code of a one-off transaction follows its entry, with line numbers.
       )
       return shown == options.first
     end)
+
     if damaged > 0 and is_archive then
       fail(
         "corrupt",

@@ -60,6 +60,7 @@ local function read_query(text)
       )
     )
   end
+
   local fine, body = pcall(function()
     if pcall(value, arguments) then return channel.pack { name, value(arguments) } end
     local given, user = arguments:match "^(.-)%s*as%s*(%b{})$"
@@ -97,6 +98,7 @@ local function read_backup(path, first, last)
     end
     return result, code, text
   end)
+
   if about.index < first - 1 or about.index >= last then
     fail(
       "usage",
@@ -109,6 +111,7 @@ local function read_backup(path, first, last)
       last - 1
     )
   end
+
   return {
     name = "the backup",
     index = about.index,
@@ -136,11 +139,13 @@ local function find_base(folder, about, options)
   if not first then
     fail("not_found", "the log of %s is empty: there is nothing to replay", options[1])
   end
+
   if options.backup then return read_backup(options.backup, first, about.last_entry) end
   local index = about.snapshot and about.snapshot.index
   if not index or first == 1 and (options.from or 1) <= index then
     return { name = "the start", index = 0 }
   end
+
   local early = (options.from or 1) <= index
   local meta, pieces
   index, meta, pieces = folder:snapshot(early)
@@ -184,6 +189,7 @@ local function open_history(options, cluster)
       cluster and "" or (", and %s is a backup"):format(options[1])
     )
   end
+
   local past, about
   if cluster then
     local node = backups.one_node(cluster)
@@ -192,11 +198,13 @@ local function open_history(options, cluster)
   else
     past, about = read_history(options[1], options)
   end
+
   if not past then
     return { entries = function() end },
       { last_entry = about.index, committed = about.index },
       read_backup(options[1], 1, math.maxinteger)
   end
+
   local index, meta, pieces = past:snapshot()
   return past,
     { last_entry = about.index, committed = about.index, snapshot = about },
@@ -387,6 +395,7 @@ function Run:write_entry(entry, outcome, changes, other)
     rows_of(outcome), other and other.rows_differ and rows_of(other) or nil
   self.shown = self.shown + 1
   log.open_import(entry)
+
   if self.options.json then
     local payload = command and type(entry.payload) == "table" and entry.payload or {}
     return self:write(
@@ -423,6 +432,7 @@ function Run:write_entry(entry, outcome, changes, other)
       "\n"
     )
   end
+
   if not committed and not self.warned then
     self.warned = true
     self:note(
@@ -430,6 +440,7 @@ function Run:write_entry(entry, outcome, changes, other)
       self.committed
     )
   end
+
   local took = self.debugger and "" or ("  [%.3f ms]"):format(outcome.took_us / 1000)
   self:write(
     log.line_of(entry, 0, self.options.all),
@@ -437,6 +448,7 @@ function Run:write_entry(entry, outcome, changes, other)
     log.listing_of(entry, self.options.all),
     "\n"
   )
+
   for i, one in ipairs(outcome.timers) do
     if i > SHOWN and not self.options.all then
       self:write("    and ", #outcome.timers - SHOWN, " more timers (--all)\n")
@@ -452,6 +464,7 @@ function Run:write_entry(entry, outcome, changes, other)
       )
     )
   end
+
   self:print_logged(outcome, "log")
   if other then self:print_logged(other, "log of the next app") end
   if outcome.bytes ~= "" or outcome.code ~= "ok" then
@@ -463,6 +476,7 @@ function Run:write_entry(entry, outcome, changes, other)
       "\n"
     )
   end
+
   self:print_changes(changes, other and ", next app: " or " -> ")
   if next_rows or not other and not self.key then self:print_rows(rows, "sql") end
   if next_rows then self:print_rows(next_rows, "sql of the next app") end
@@ -515,11 +529,13 @@ function Run:compare(entry, outcome, changes, other)
       )
     end
   end
+
   -- A module may note which app has last run some work. That differs for any two apps.
   for i = #differences, 1, -1 do
     if differences[i].after == self.next_hash then table.remove(differences, i) end
   end
   differences = self:select(differences)
+
   other.differs = entry.type == "command"
     and (other.code ~= outcome.code or other.bytes ~= outcome.bytes)
   other.rows_differ = channel.pack(rows_of(outcome)) ~= channel.pack(rows_of(other))
@@ -549,6 +565,7 @@ function Run:step(entry)
     self.copy = not self.profile and mirror.new(self.real)
     if self.next then self:migrate(entry.index - 1) end
   end
+
   self.listener.exec_code = log.open_exec(entry)
   local outcome = self:call(self.real, "apply", entry.bytes, entry.index)
   local other = self.next and self:call(self.next, "apply", entry.bytes, entry.index)
@@ -556,6 +573,7 @@ function Run:step(entry)
     if other and other.loaded and entry.index >= self.from then self:migrate(entry.index) end
     return
   end
+
   local changes = self.copy:update(not outcome.loaded and outcome.written or nil)
   if not other then
     changes = self:select(changes)
@@ -634,12 +652,14 @@ end
 
 -- Applies the entries of `source` that follow the base, up to `self.to`.
 function Run:apply(source, base, snapshot)
+  -- A SKIP comes after the entry that it names, so the replicas must be told of it in advance.
   local skips = base.skips or {}
   if not base.skips then
     source:entries(base.index + 1, math.maxinteger, function(entry)
       if entry.type == "skip" then skips[#skips + 1] = entry.bytes end
     end, false, true)
   end
+
   for _, replica in ipairs { self.real, self.next } do
     replica:restore(base)
     if self.debugger then replica:prepare() end
@@ -649,6 +669,7 @@ function Run:apply(source, base, snapshot)
   end
   base.pieces = nil
   if self.copy then self:print_gap(base.index) end
+
   local applied, problem = base.index, nil
   source:entries(base.index + 1, self.to, function(entry)
     problem = entry.damaged
@@ -662,11 +683,13 @@ function Run:apply(source, base, snapshot)
         self.options[1]
       )
     end
+
     self:step(entry)
     applied = entry.index
     if entry.index == snapshot.index then self:check(snapshot) end
     io.flush() -- the next entry may kill the process
   end, false, true)
+
   if source.storage and applied < self.to then
     return self:apply(source, self:cross_gap(source, applied + 1, problem), snapshot)
   end
@@ -706,6 +729,7 @@ local function check(options)
     options.debug = options.debug:find "^[1-9]%d*$" and math.tointeger(tonumber(options.debug))
       or fail("usage", "--debug takes the index of an entry, or `last`")
   end
+
   for flag, others in pairs {
     debug = "from to key json profile flame folded",
     last = "from query",
@@ -727,6 +751,7 @@ local function replay(options, cluster)
   if math.type(options.debug) then
     options.from, options.to = options.debug, options.debug
   end
+
   local run = setmetatable({
     options = options,
     shown = 0,
@@ -739,6 +764,7 @@ local function replay(options, cluster)
     profile = (options.profile or options.flame or options.folded) and profiles.new(),
   }, Run)
   run.next_hash = run.bundle and select(2, fsm.files(run.bundle))
+
   local kept <close> = options[1]
     and (options.via or files.is_archive(options[1]))
     and files.open(options[1], options.via)
@@ -747,6 +773,7 @@ local function replay(options, cluster)
     and not kept
     and not (file and file:read(1))
     and open_folder(options[1])
+
   local source, about = folder, folder and folder:about()
   local base, range
   if kept then
@@ -757,10 +784,12 @@ local function replay(options, cluster)
     source, about, base = open_history(options, cluster)
   end
   if not kept then select_last(source, base.index + 1, about.last_entry, options) end
+
   local later = folder and { path = about.folder .. "/tables.db" } or source.later or {}
   local real <close> = replayers.new(later)
   local other <close> = options.app and replayers.new(later)
   run.real, run.next = real, other
+
   local snapshot = about.snapshot or { index = 0 }
   run.from, run.to, range = find_range(base, about.last_entry, options)
   run.committed, run.listener =
@@ -769,11 +798,13 @@ local function replay(options, cluster)
   if about.damaged_end and not options.to then
     run:note("the log ends early: %s", about.damaged_end)
   end
+
   if run.debugger or run.profile then
     calls.observe(run.listener, function() run:apply(source, base, snapshot) end)
   else
     run:apply(source, base, snapshot)
   end
+
   if run.held then run:print_held() end
   if run.profile then
     run:print_profile()

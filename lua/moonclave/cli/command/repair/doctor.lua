@@ -65,6 +65,7 @@ local function examine(folder, quiet)
   case.tables = view.tables(folder)
   if shown then io.stderr:write "\r\27[K" end
   case.lacks_rows = case.tables and case.tables.damage
+
   local others = false
   for _, finding in ipairs(case.findings) do
     local tolerated = view.TOLERATED[finding.part]
@@ -76,6 +77,7 @@ local function examine(folder, quiet)
       case.damaged = true
     end
     if finding.code == "version" then case.newer = true end
+
     if finding.part == "stray_wal" then
       case.stray = finding.file
     elseif not tolerated then
@@ -83,6 +85,7 @@ local function examine(folder, quiet)
     end
   end
   if others then case.stray = nil end
+
   case.about = folder:about() -- the description is complete only after the check
   case.id = case.about.id or "ID"
   return case
@@ -121,6 +124,7 @@ local function ask_all(case, list)
         ask(case.about, { id = server.id, address = server.address })
     end
   end
+
   for _, peer in ipairs(case.peers) do
     case.rejected = case.rejected or peer.rejection
     if peer.status and not peer.foreign then
@@ -190,6 +194,7 @@ local function explain(case)
       "this program does not start on this folder, and cannot judge its data",
     }
   end
+
   local lines, found = {}, {}
   local function add_line(text, ...) lines[#lines + 1] = text:format(...) end
   for _, finding in ipairs(case.findings) do
@@ -198,6 +203,7 @@ local function explain(case)
   for _, row in ipairs(MEANINGS) do
     if found[row[1]] then add_line(row[2]) end
   end
+
   if case.unsure and not case.damaged then
     add_line("until a leader has brought its log up to date, an election may need all voters")
   end
@@ -209,6 +215,7 @@ local function explain(case)
           .. "no row is lost while one of them has it"
     )
   end
+
   if case.newer then
     add_line "part of the data is damaged or from a later release: this program cannot tell which"
   end
@@ -219,6 +226,7 @@ local function explain(case)
       case.id
     )
   end
+
   if case.lost_from then
     add_line(
       "entries %d to %d are committed here, and %s leads without them: "
@@ -234,6 +242,7 @@ local function explain(case)
       case.leader.id
     )
   end
+
   if not case.damaged or case.stray then return lines end
   if case.about.id then
     add_line("%s may not vote any more: it does not start on this folder", case.id)
@@ -255,6 +264,7 @@ local function advise(case)
       ("if no other release has used this folder: see `%s help guide/failures`"):format(arg[0]),
     }
   end
+
   local steps, program, about, id, leader = {}, arg[0], case.about, case.id, case.leader
   local folder = about.folder
   local function step(text, ...) steps[#steps + 1] = text:format(...) end
@@ -266,6 +276,7 @@ local function advise(case)
       folder
     )
   end
+
   if case.lost_from then -- there are two histories, and people must decide which one to keep
     step(
       "%s inspect log %s --from %d   (what the others have lost)",
@@ -281,6 +292,7 @@ local function advise(case)
       leader.id
     )
     if case.damaged then salvage_to_backup() end
+
     local recover =
       "stop the other nodes, then `%s repair recover %s --id %s`, and follow its steps"
     step(
@@ -315,11 +327,14 @@ local function advise(case)
     end
     return steps
   end
+
   if case.newer then
     step "if a later release of Moonclave wrote this folder: use that release, and stop here"
   end
   if leader then
     local own = view.own(about)
+
+    -- The damaged folder may have rows that the others lack, so those are saved first.
     if not case.has_rows then
       step(
         "stop the other nodes, run `%s repair salvage OTHER_DATA --from %s` on one of them, and "
@@ -328,6 +343,7 @@ local function advise(case)
         folder
       )
     end
+
     step("%s member remove %s --yes --addr %s", program, id, leader.address)
     step("mv %s %s.damaged", folder, folder)
     step(
@@ -435,6 +451,7 @@ local function text_of(case, meaning, steps)
       lines[#lines + 1] = "  " .. line_of(one, i)
     end
   end
+
   if not case.findings[1] and not case.lacks_rows then
     lines[2] = "sound: every checksum is right, and every entry continues the one before"
   end
@@ -446,6 +463,7 @@ local function text_of(case, meaning, steps)
         case.tables.hash
       )
   end
+
   if case.about.exposed then
     lines[#lines + 1] = "warning: other users of this machine can read the data: chmod 700 "
       .. case.about.folder
@@ -457,6 +475,7 @@ local function text_of(case, meaning, steps)
   end
   local small = disk_warning(case.about)
   if small then lines[#lines + 1] = "warning: " .. small end
+
   add(case.damaged and "damaged" or "found", case.findings, line_of_finding)
   add("what it means", meaning, function(line) return line end)
   add("the others", case.peers, line_of_peer)
@@ -479,6 +498,7 @@ local function answer_of(case, meaning, steps)
       applied_index = status.applied_index or 0,
     }
   end
+
   local snapshot = about.snapshot or { index = 0, size = 0 }
   return {
     findings = case.findings,

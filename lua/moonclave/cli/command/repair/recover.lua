@@ -27,6 +27,7 @@ local function check(folder, about, id)
       )
     end
   end
+
   if id and id ~= about.id then
     fail("usage", "%s: this folder belongs to %s, not to %s", path, about.id, id)
   end
@@ -38,6 +39,7 @@ local function check(folder, about, id)
       about.id
     )
   end
+
   if view.diverged(about) then
     fail(
       "conflict",
@@ -48,6 +50,7 @@ local function check(folder, about, id)
       path
     )
   end
+
   local own = view.own(about)
   if not own then
     fail(
@@ -122,6 +125,7 @@ local function compare(about, path)
       its.folder
     )
   end
+
   check_not_ahead(its.folder, its, about)
   print(
     ("%s: %s ends with entry %d of term %d: not later than %s"):format(
@@ -180,6 +184,7 @@ local function print_next_steps(about, others, done)
     number = number + 1
     print(("  %d. %s "):format(number, program) .. text:format(...))
   end
+
   local address = own.address or "HOST:PORT"
   print(
     (
@@ -187,6 +192,7 @@ local function print_next_steps(about, others, done)
       .. "%s\nwhat to do:"
     ):format(about.id, done.index, done.term, done.cluster)
   )
+
   step(
     "start --id %s --addr %s --data %s   (and its other flags)",
     about.id,
@@ -204,6 +210,7 @@ local function print_next_steps(about, others, done)
       )
     end
   end
+
   print(
     ("To undo it, as long as %s was not started: rm -r %s && mv %s %s"):format(
       about.id,

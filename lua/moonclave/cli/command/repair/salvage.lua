@@ -72,6 +72,7 @@ local function make_plan(sources, notes, first)
   local plan = { sources = sources, files = {}, old_files = {}, outdated = {}, records = {} }
   function plan.note(text) notes[text] = true end
   plan.reach, plan.base = sources:reach(first)
+
   local opened = {}
   for _, source in ipairs(sources.files) do
     local file, why = databases.open(source.path)
@@ -84,6 +85,7 @@ local function make_plan(sources, notes, first)
       plan.note(("%s is not used: %s"):format(source.name, why))
     end
   end
+
   table.sort(plan.files, function(a, b)
     if a.at ~= b.at then return a.at < b.at end
     return b.is_suspect and not a.is_suspect
@@ -92,6 +94,7 @@ local function make_plan(sources, notes, first)
     plan.old_files,
     function(a, b) return (a.at or plan.reach) > (b.at or plan.reach) end
   )
+
   for _, source in ipairs(sources.foreign) do
     place_foreign(plan, source, opened)
   end
@@ -150,16 +153,19 @@ local function describe_table(plan, result, add)
     )
     add "  if another program or damage has changed rows in it, those changes are kept"
   end
+
   for i = 1, math.min(#result.lost, KEYS_SHOWN) do
     add("  lost: %s", printer.json(result.lost[i]))
   end
   if #result.lost > KEYS_SHOWN then add("  and %d more", #result.lost - KEYS_SHOWN) end
+
   if not result.incomplete then return end
   local ranges = result.lost_ranges
   for i = 1, math.min(#ranges, KEYS_SHOWN) do
     add("  further rows may be lost %s", describe_range(ranges[i]))
   end
   if #ranges > KEYS_SHOWN then add("  and in %d more ranges", #ranges - KEYS_SHOWN) end
+
   if result.outdated then
     add("  rows from %s may have been changed or deleted since", result.outdated)
   elseif plan.old_files[1] then
@@ -173,6 +179,7 @@ end
 local function describe(plan, tables, notes)
   local lines, last = {}, 0
   local function add(text, ...) lines[#lines + 1] = text:format(...) end
+
   local uncertain = plan.uncertain
   add("state: intact up to entry %d", uncertain and uncertain.index - 1 or plan.reach)
   if uncertain then
@@ -187,6 +194,7 @@ local function describe(plan, tables, notes)
       plan.reach
     )
   end
+
   for _, about in ipairs(plan.sources.folders) do
     last = math.max(last, about.last_index, about.committed)
     if about.damaged then
@@ -194,6 +202,7 @@ local function describe(plan, tables, notes)
     end
   end
   if last > plan.reach then add("  lost: entries %d to %d", plan.reach + 1, last) end
+
   if plan.ahead then
     add(
       "  the rows of %s are of entry %d, so they are newer than the state",
@@ -201,6 +210,7 @@ local function describe(plan, tables, notes)
       plan.ahead.index
     )
   end
+
   for _, result in ipairs(tables) do
     describe_table(plan, result, add)
   end
@@ -296,6 +306,7 @@ local function install(path, scratch)
     present[name] = true
     number = math.max(number, (tonumber(name:match "^tables%.salvaged%-(%d+)%.") or 0) + 1)
   end
+
   local prefix = ("%s/tables.salvaged-%d"):format(path, number)
   for _, ending in ipairs { ".damaged", ".damaged-wal", ".db", ".db-wal", ".db-shm" } do
     if present["tables" .. ending] then
@@ -305,6 +316,7 @@ local function install(path, scratch)
       )
     end
   end
+
   local own = path .. "/tables.db"
   storages.written(path, program.sync_parent(own))
   storages.written(own, os.rename(scratch .. "/tables.db", own))
@@ -323,6 +335,7 @@ local function replace_tables(plan, tables, options, terminal, scratch)
       table.concat(absent, ", ")
     )
   end
+
   if has_loss(plan, tables) and absent[1] then
     check_running(plan.sources)
     terminal:print(
@@ -335,6 +348,7 @@ local function replace_tables(plan, tables, options, terminal, scratch)
   if has_loss(plan, tables) then
     terminal:confirm "the cluster continues with the saved rows"
   end
+
   local prefix = install(path, scratch)
   if has_loss(plan, tables) then
     os.remove(path .. "/last-hash") -- Without the lost rows, the replay may give another hash.
@@ -343,6 +357,7 @@ local function replace_tables(plan, tables, options, terminal, scratch)
         .. "--experimental --compare-states=0, and take a snapshot on each"
     )
   end
+
   return {
     ("%s has new SQL tables. Start this node and the others, which fetch a copy from it"):format(
       path
@@ -370,6 +385,7 @@ local function note_broken_rules(plan, schema, tables)
   for _, result in ipairs(tables) do
     is_damaged[result.name] = has_loss(plan, { result })
   end
+
   for _, result in ipairs(tables) do
     local name = result.name
     local may_be_old = result.outdated or result.unverified or plan.uncertain
@@ -381,6 +397,7 @@ local function note_broken_rules(plan, schema, tables)
         plan.note((ORPHANS:gsub("%$(%l+)", names)))
       end
     end
+
     for column in pairs(plan.unfilled[name]) do
       plan.note((UNFILLED:gsub("%$(%l+)", { table = name, column = column })))
     end
@@ -413,6 +430,7 @@ local function salvage(sources, notes, options, scratch, first)
       first
     )
   end
+
   local index = options.output and plan.reach or index_in_folder(plan, about)
   plan.index = index
   local done, replica, tables = pcall(build, plan, options, scratch)
@@ -420,6 +438,7 @@ local function salvage(sources, notes, options, scratch, first)
     return salvage(sources, notes, options, scratch, replica.needs_base)
   end
   if not done then error(replica, 0) end
+
   if index < plan.reach and has_loss(plan, tables) then
     plan.note(
       ("the node applies the entries after %d itself, without the lost rows"):format(index)
@@ -471,6 +490,7 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
     terminal.yes = options.yes
     if options.output == "-" then flags.usage "--output needs the name of a file" end
     if options.output then backups.check_is_new("output", options.output) end
+
     for path in (options.from or ""):gmatch "[^,]+" do
       if files.is_archive(path) then
         flags.usage(
@@ -482,6 +502,7 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
       end
       paths[#paths + 1] = path
     end
+
     if not options.output then check_folder(options[1]) end
     local scratch <close> = make_scratch(options)
     local sources = sources_of.read(terminal, paths, scratch.path)
@@ -492,10 +513,12 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
         options[1]
       )
     end
+
     local draft = scratch.path .. "/tables.db"
     program.protect_output(draft, draft .. "-wal", draft .. "-shm", scratch.path)
     local plan, replica, tables = salvage(sources, notes, options, scratch.path, 0)
     terminal:print(describe(plan, tables, notes))
+
     local lines = options.output
         and write_backup(plan, replica, tables, options.output, scratch.path)
       or replace_tables(plan, tables, options, terminal, scratch.path)

@@ -23,6 +23,7 @@ local function ask_members(cluster, index, force)
       )
     end
   end
+
   if unknown == 0 or force then return end
   fail(
     "unavailable",

@@ -63,6 +63,7 @@ local function forward_consequence(cluster)
       error(result, 0)
     end
   end
+
   return string.format(
     "a held time moves forward to the clocks of a majority (%s has %s). %s. Data that was "
       .. "written during the hold is included, because it ages by the whole jump too",
