@@ -38,6 +38,7 @@ function M.try_fills(old, new, entry, cache, sampled)
     entry = after(entry)
     check_outcome(new:try_fill(entry, name))
     rows.note_writes(written, new, entry.index, rows.schema(new))
+
     local changed, left = rows.between(written, cache, old, new)[1], new:fills()[name]
     list[#list + 1] = {
       column = name,
@@ -112,6 +113,7 @@ function M.warnings(old, new, sampled, is_rollback)
   local texts, unfinished, passes = {}, old:fills(), new:fills()
   local before = schema.with_names_of(rows.schema(old), rows.schema(new))
   local declared = dormant.declared(rows.schema(new))
+
   for _, name in ipairs(printer.sorted_keys(before)) do
     local columns = by_name(before[name].columns)
     for _, column in ipairs(declared[name] and declared[name].columns or {}) do
@@ -120,11 +122,14 @@ function M.warnings(old, new, sampled, is_rollback)
       local pass = passes[path]
       local text = was and warning_of(was, column, is_unfinished, pass, sampled[path])
       if text then texts[#texts + 1] = text:format(path) end
+
+      -- No pass tries a finished fill, so a lost input would go unnoticed until an insert fails.
       if was and column.fill and not (column.fill_from or is_rollback) then
         add_lost_inputs(texts, LOST_INPUT, path, before[name], declared[name])
       elseif was and column.computed and not is_rollback and is_empty(new, name) then
         add_lost_inputs(texts, UNTRIED_INPUT, path, before[name], declared[name])
       end
+
       if pass and pass.computed ~= "again" and not pass.needs_consent then
         if was and column.fill and not was.fill then texts[#texts + 1] = ADDED:format(path) end
         add_indexes(texts, name, declared[name], column.name)

@@ -24,10 +24,12 @@ local function attempt(replay, call, variant)
     replay.check_outcome(code)
     return code, reply, error_code
   end
+
   local code, reply, error_code = try(replay.new_sample, replay.new)
   local outcome =
     { code = code, reply = reply, error_code = error_code, is_varied = next(variant) ~= nil }
   if code == "skipped" then return outcome end
+
   local old_code, old_reply, old_error_code = try(replay.old_sample, replay.old)
   outcome.old_code = old_code
   if old_code == "ok" then
@@ -35,6 +37,7 @@ local function attempt(replay, call, variant)
   elseif old_error_code == "duplicate" and replay.is_always_duplicate[call.name] == nil then
     replay.is_always_duplicate[call.name] = true
   end
+
   if code == "ok" or old_code == "ok" then
     -- An id that differs between the versions would lead later calls to different data.
     local is_shared = code == old_code and collections.equal(reply, old_reply)
@@ -151,6 +154,7 @@ local function summarize(calls)
     else
       result.commands, tried[name] = result.commands + 1, (tried[name] or 0) + 1
     end
+
     if verdict == "succeeds" then
       result.succeeded = result.succeeded + 1
     elseif verdict ~= "skipped" and verdict ~= "is_rejected" then
@@ -169,6 +173,7 @@ local function summarize(calls)
       findings[key].has_users = findings[key].has_users and call.user ~= nil
     end
   end
+
   for i, key in ipairs(collections.keys(findings)) do
     result.findings[i], findings[key].tried = findings[key], tried[findings[key].name]
   end
@@ -196,11 +201,13 @@ function M.try(calls, job)
     job
   )
   replay.new_sample, replay.old_sample = samples.pair(job.cache)
+
   local names = job.new:names().commands
   local is_removed = collections.set(job.old:names().commands)
   for _, name in ipairs(names) do
     is_removed[name] = nil
   end
+
   for _, call in ipairs(calls) do
     if is_removed[call.name] then
       call.outcome = { verdict = "skipped", reply = "the new version has no such command" }
@@ -209,6 +216,7 @@ function M.try(calls, job)
     end
   end
   try_unused(replay, calls)
+
   local result = summarize(calls)
   result.rejections, result.untested = rejections(calls), names
   M.note_tested(result, replay.succeeded)

@@ -80,6 +80,7 @@ function M.compare(before, after)
       all[path] = true
     end
   end
+
   for _, path in ipairs(sorted_keys(all)) do
     local old, new = before[path], after[path]
     if old ~= new then

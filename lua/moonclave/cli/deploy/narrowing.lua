@@ -77,12 +77,14 @@ end
 
 function compare_input(job, path, old, new)
   if new.type == "any" then return end
+
   -- A name that a query string or a form gives once is also a list of one item.
   if job.is_text and new.items and not old.items then
     return compare_input(job, path, old, new.items)
   end
   if not accepts_all(job, old, new) then return note(job, path, "must now be %s", new.text) end
   if old.items then return compare_input(job, path .. "[]", old.items, new.items) end
+
   for _, name in ipairs(collections.keys(old.fields or {})) do
     if new.items then
       compare_input(job, path .. "." .. name, old.fields[name], new.items)
@@ -94,6 +96,7 @@ function compare_input(job, path, old, new)
       )
     end
   end
+
   for _, name in ipairs(collections.keys(new.fields or {})) do
     compare_field(job, path .. "." .. name, old, old.fields[name], new, new.fields[name])
   end
@@ -127,6 +130,7 @@ local function compare_result(job, path, old, new)
     if new.fields then return note(job, path, "now has only its declared fields") end
     return new.items and compare_result(job, path .. "[]", nil, new.items)
   end
+
   if not has_type_of(new, old) and not has_type_of(old, new) then
     return note(job, path, "is now %s", new.text)
   end
@@ -134,6 +138,7 @@ local function compare_result(job, path, old, new)
     return compare_result(job, path .. "[]", old.items, new.items)
   end
   if new.fields and not old.fields then return compare_result(job, path, nil, new) end
+
   for _, name in ipairs(collections.keys(new.fields and old.fields or {})) do
     local was, field, inner = old.fields[name], new.fields[name], path .. "." .. name
     if not field then
@@ -165,6 +170,7 @@ local function changes_of_route(pattern, old, new)
       ignored_unknown = (old.unknown or default) == "ignore",
       ignores_unknown = is_path or (new.unknown or default) == "ignore",
     }
+
     local was = old[part.name]
     if is_path and new.params and not was then
       was = { type = "record", fields = {} }
@@ -174,6 +180,7 @@ local function changes_of_route(pattern, old, new)
     end
     compare_part(job, part.name, was, new[part.name])
   end
+
   compare_result({ changes = changes }, "result", old.result, new.result)
   return changes
 end

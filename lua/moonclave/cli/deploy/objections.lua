@@ -18,10 +18,12 @@ local function add(list, text, ...) list[#list + 1] = text:format(...) end
 
 -- The previous app is expected to fail on commands and timers that use the newer one's features.
 local function add_trial(list, found, is_rollback)
+  -- The recent calls have the users of the old api.authenticate, which may have changed.
   local trial, may_change_users = found.trial, false
   for _, file in ipairs(found.report.files or {}) do
     may_change_users = may_change_users or file.path ~= "fsm.lua"
   end
+
   for _, one in ipairs(is_rollback and {} or commands.blocking(trial.commands)) do
     add(
       list,
@@ -35,6 +37,7 @@ local function add_trial(list, found, is_rollback)
       one.has_users and may_change_users and OLD_USERS .. CORRECT or CORRECT
     )
   end
+
   for _, timers in ipairs(is_rollback and {} or trial.timers.failing) do
     if not timers.is_allowed then
       add(
@@ -48,6 +51,7 @@ local function add_trial(list, found, is_rollback)
       )
     end
   end
+
   collections.append(list, trial.pass_risks.objections)
 end
 
@@ -76,6 +80,7 @@ function M.list(found)
   if not found.is_from_cluster and not found.is_pinned then
     list[1] = modules.objection(running, found.contents, channel.version, found.status.version)
   end
+
   -- An older app has run before, and the cluster still rejects it if it cannot run now.
   local is_rollback = found.is_rollback
     or found.trial and found.trial.round_trip
@@ -89,6 +94,7 @@ function M.list(found)
       found.doubt
     )
   end
+
   if found.shortage then add(list, "%s: free some space", found.shortage) end
   for _, problem in ipairs(report.problems) do
     add(doubts, "%s: the file does not load on this machine", problem)
@@ -99,6 +105,7 @@ function M.list(found)
   if report.policy and report.policy.error then
     add(doubts, "the membership policy fails: %s", report.policy.error)
   end
+
   if report.rollback_damages then
     add(
       list,
@@ -110,6 +117,7 @@ function M.list(found)
   end
   collections.append(list, found.repeats_inexact or {})
   collections.append(list, M.to_kinds(found))
+
   -- A rollback is deliberate, and the report still shows these problems.
   for _, problem in ipairs(not is_rollback and report.critical or {}) do
     list[#list + 1] = reviews.summary(problem)

@@ -87,11 +87,13 @@ local function take_sample(job, cache)
   local low = row_formats.key(name, {})
   local high, deadline = low .. ABOVE, channel.clock() + samples.TOTAL_S
   local bytes_max = cache.bytes + BYTES_MAX
+
   repeat
     local is_from_end = sample.rows % 2 == 1
     local key, row = job.new.machine:first_row(low, high, is_from_end)
     sample.is_whole = not key
     if not key or sample.rows == ROWS_MAX then break end
+
     sample.rows = sample.rows + 1
     if is_from_end then
       high = key

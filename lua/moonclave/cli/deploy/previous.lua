@@ -24,6 +24,7 @@ local function check_errors(cluster, found)
     if type(report) ~= "table" then error(report, 0) end
     return warn(found, "it is unknown whether this app had errors before: %s", report.message)
   end
+
   local count, latest = 0, nil
   for _, group in ipairs(report.errors) do -- The newest comes first.
     if group.app_hash == found.report.hash then
@@ -31,6 +32,7 @@ local function check_errors(cluster, found)
     end
   end
   if not latest then return end
+
   warn(
     found,
     HAD_ERRORS,
@@ -60,6 +62,7 @@ local function needs_of(machine, running, dormant)
   local function add(text, effect, is_stored)
     needs[#needs + 1] = { text = text, effect = effect, is_stored = is_stored }
   end
+
   for _, name in ipairs(printer.sorted_keys(declared)) do
     local old = stored[name]
     add("the table " .. (old and old.old_name or name), "it will be empty", old ~= nil)
@@ -70,6 +73,7 @@ local function needs_of(machine, running, dormant)
       if not column.computed then add("the column " .. path, effect_on(column), was ~= nil) end
     end
   end
+
   for _, module in ipairs((machine:names().modules or {}).list or {}) do
     local is_stored = (running.modules or {})[module.name]
       or dormant and dormant.modules[module.name]

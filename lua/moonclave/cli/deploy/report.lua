@@ -66,6 +66,7 @@ local function summary(compared, timers)
         cut(first.after or "nil")
       )
   end
+
   for _, name in ipairs(printer.sorted_keys(timers or {})) do
     texts[#texts + 1] = ("timers of %s, %d -> %d"):format(
       name,
@@ -80,6 +81,7 @@ local function add_round_trip(report, trip)
   local function warn(text, detail)
     if detail then table.insert(report.warnings, text:format(detail)) end
   end
+
   report.rollback_damages = summary(trip.damaged)
   report.round_trip_changes = summary(trip.differs, trip.added_timers)
   warn(
@@ -87,11 +89,13 @@ local function add_round_trip(report, trip)
     report.round_trip_changes
   )
   if trip.is_inexact then table.insert(report.warnings, RECORDS_INEXACT) end
+
   warn(
     "the migration may be unfinished, because timers of %s are pending, and the rollback changes "
       .. "data: make sure that it converts only the data that those timers have reached",
     trip.suspects and table.concat(trip.suspects, ", ")
   )
+
   warn("the running version could not be deployed again: %s", trip.rejected)
   warn(
     "the dry run cannot check that the rollback undoes the migration, because %s",
@@ -172,17 +176,20 @@ function M.complete(found)
   report.rejected, report.traceback = trial.rejected, trial.traceback
   if trial.had_app then report.version = { from = trial.from, to = trial.to } end
   if trial.rejected then return end
+
   for _, kind in ipairs { "commands", "queries" } do
     report[kind] = {
       added = missing(trial.after[kind], trial.before[kind]),
       removed = missing(trial.before[kind], trial.after[kind]),
     }
   end
+
   for _, name in ipairs(trial.unchecked or {}) do
     local text =
       "the SELECT `%s` no longer has a check: all callers that its access allows can run it"
     table.insert(report.warnings, text:format(name))
   end
+
   for _, name in ipairs(printer.sorted_keys(trial.builds or {})) do
     local is_usable = trial.builds[name].stage ~= "building"
     local text = name:find "%(" and "the reference %s will be checked after the deploy"
@@ -195,6 +202,7 @@ function M.complete(found)
     end
     table.insert(report.warnings, text:format(name, trial.builds[name].offenders))
   end
+
   collections.append(report.warnings, trial.dormant_warnings)
   local sql = trial.sql
   report.revived = sql.revived[1] and sql.revived
@@ -207,6 +215,7 @@ function M.complete(found)
     report.sql =
       { added = sql.adds, renamed = sql.renames, changed = sql.changes, removed = sql.drops }
   end
+
   local changes = trial.changes
   report.state = {
     added = changes.added,
@@ -218,6 +227,7 @@ function M.complete(found)
     first = differences.texts(changes),
     more = changes.more or false,
   }
+
   if changes.expiries_after < changes.expiries_before then
     table.insert(
       report.warnings,
@@ -227,19 +237,23 @@ function M.complete(found)
       ):format(changes.expiries_before, changes.expiries_after)
     )
   end
+
   for _, one in ipairs(trial.rows) do
     one.first = differences.texts(one)
   end
   report.rows = trial.rows[1] and trial.rows
   add_backfills(report, trial)
+
   if trial.round_trip then add_round_trip(report, trial.round_trip) end
   if trial.repeated then add_repeated_migration(report, trial.repeated) end
+
   if trial.timers.before + trial.timers.after > 0 then report.timers = trial.timers end
   for _, one in ipairs(trial.retryable) do
     local text = "the deploy does not retry the failed work of %s (%d). If this version can do it, "
       .. "run `moonclave failures %s --retry --all` afterwards"
     table.insert(report.warnings, text:format(one.kind, one.count, one.kind))
   end
+
   add_reviews(report, trial)
   report.takes_ms = trial.took_ms
   report.tried = trial.commands
@@ -317,6 +331,7 @@ local function add_state(lines, found)
       state.index
     )
   end
+
   add(
     lines,
     "state     items: %d added, %d removed, %d changed; %s -> %s (as of index %d)",
@@ -329,6 +344,7 @@ local function add_state(lines, found)
   )
   differences.add_lines(lines, state.first)
   if state.more then add(lines, "            ... and more") end
+
   if state.added + state.changed == 0 and state.bytes_after > state.bytes_before then
     add(
       lines,
@@ -336,6 +352,7 @@ local function add_state(lines, found)
     )
     add(lines, "          dormant data and rollbacks")
   end
+
   local were_dormant = (found.status.dormant or {}).modules or {}
   for _, name in ipairs(printer.sorted_keys((found.trial.dormant or {}).modules or {})) do
     if not were_dormant[name] then
@@ -407,11 +424,13 @@ local function add_commands(lines, tried)
       rejected > 0 and (", %d rejected"):format(rejected) or ""
     )
   end
+
   for _, one in ipairs(tried.findings) do
     add(lines, "          ! %s  %d of %d: %s", one.name, one.count, one.tried, one.error)
     local varied = one.is_varied and " (some arguments were replaced by made-up values)" or ""
     add(lines, "            %s%s", COMPARISONS[one.kind], varied)
   end
+
   local texts = {}
   for i, one in ipairs(tried.rejections) do
     local why = one.error == one.code and one.code or one.code .. ": " .. one.error
@@ -474,6 +493,7 @@ local function add_fills(lines, fills)
       format.plural(sample.rows, "sampled row"),
       rest
     )
+
     differences.add_lines(lines, fill.first)
     if fill.computed == "again" and not (sample.is_whole or sample.error) then
       add(lines, "          %s", SAMPLE_MAY_MISS)
@@ -518,6 +538,7 @@ function M.text(found)
       or report.replaces == report.hash and ""
       or (" follows %s"):format(report.replaces)
   )
+
   -- Version 0 may mean that the app failed before its version was known.
   if version and not (report.rejected and version.to == 0) then
     add(
@@ -531,6 +552,7 @@ function M.text(found)
         )
     )
   end
+
   if report.files then add_files(lines, report) end
   if report.modules then
     local source = found.is_from_cluster and "the previous app's"
@@ -542,6 +564,7 @@ function M.text(found)
     add(lines, "tzdata    %s -> %s", report.tzdata.from, report.tzdata.to)
   end
   if report.left_out then add(lines, "left out  %s", report.left_out) end
+
   if report.access then add_access(lines, report) end
   if report.state then
     add_names(lines, "commands", report.commands)
@@ -552,6 +575,7 @@ function M.text(found)
       add(lines, "rows      %s", M.row_counts(one))
       differences.add_lines(lines, one.first)
     end
+
     add(
       lines,
       "takes     %.1f ms here to switch versions%s",
@@ -560,6 +584,7 @@ function M.text(found)
         or ""
     )
     if report.takes_ms >= LONG_MS then add(lines, "          %s", NOT_MEASURED) end
+
     if version then add_commands(lines, report.tried) end
     add_untested(lines, report.tried.untested, report.untested)
     if report.timers then add_timers(lines, report.timers) end
@@ -567,12 +592,14 @@ function M.text(found)
       add(lines, "critical  %s", reviews.text(problem))
     end
   end
+
   if report.dormant then add_all(lines, "dormant", report.dormant) end
   if report.drops_dormant then add_all(lines, "drops", report.drops_dormant) end
   if report.rollback then add_rollback(lines, report) end
   if report.builds then add_builds(lines, report.builds) end
   if report.fills then add_fills(lines, report.fills) end
   if report.policy then add_policy(lines, report.policy) end
+
   for _, line in ipairs(report.logged or {}) do
     add(lines, "it logs   %s", line)
   end

@@ -66,6 +66,7 @@ function M.worse_health(old, new, time_ms, reviewed)
   for _, one in ipairs(reviewed) do
     if one.severity == "critical" then unexpected[code_of(one)] = -one.count end
   end
+
   for _, one in ipairs(health_of(new, time_ms)) do
     local increase = one.count - (before[code_of(one) .. one.message] or 0)
     if one.severity ~= "note" and increase > 0 then
@@ -73,6 +74,7 @@ function M.worse_health(old, new, time_ms, reviewed)
       table.insert(increased, one)
     end
   end
+
   for _, one in ipairs(increased) do
     if unexpected[code_of(one)] > 0 then table.insert(worse, one) end
   end

@@ -78,6 +78,7 @@ local function run_timers(trip, run)
   run.is_cut = false
   local rows_max, deadline = trip.cache.rows + rows.ROWS_MAX, channel.clock() + RUNS_S
   local runs, busiest = {}, nil
+
   for count, timer in ipairs(queue) do
     runs[timer.command] = (runs[timer.command] or 0) + 1
     if runs[timer.command] > (runs[busiest] or 0) then busiest = timer.command end
@@ -86,10 +87,12 @@ local function run_timers(trip, run)
       trip.unfinished, run.is_cut = busiest, true
       return
     end
+
     local last_id = system_root.last_id(machine)
     entry.index, entry.time = entry.index + 1, math.max(entry.time, timer.time)
     check_outcome(machine:try_timer(entry, timer.key))
     rows.note_writes(trip.written, machine, entry.index, tables)
+
     for _, later in ipairs(system_root.timers_since(machine, last_id, timer.id)) do
       if follow(trip, entry, later) then
         local at = #queue
@@ -263,6 +266,7 @@ local function run_test(trip, test)
   for name, version in pairs(modules.versions(trip.new)) do
     trip.steady_modules[name] = version == before[name]
   end
+
   local found = attempt(trip, test)
   -- Timers that end neither here nor in the cluster are a recurring job.
   while trip.unfinished and not (trip.is_large or found.damaged) do
@@ -270,6 +274,7 @@ local function run_test(trip, test)
     trip.recurring[trip.unfinished] = true
     found = attempt(trip, test)
   end
+
   local too_many = ("more than %d rows or %d MiB"):format(rows.ROWS_MAX, rows.BYTES_MAX >> 20)
   if trip.unfinished then
     local limit = trip.is_large and "read " .. too_many

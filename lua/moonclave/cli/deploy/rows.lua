@@ -71,6 +71,7 @@ local function each_pair(ranges, old, new, visit)
     local from, high = low > reached and low or reached, ranges[low]
     local old_key, old_row = first_row(old, from, high)
     local new_key, new_row = first_row(new, from, high)
+
     while old_key or new_key do
       local key = old_key and old_key <= (new_key or old_key) and old_key or new_key
       if visit(key, old_key == key and old_row, new_key == key and new_row) then return true end
@@ -82,6 +83,7 @@ local function each_pair(ranges, old, new, visit)
         new_key, new_row = first_row(new, from, high)
       end
     end
+
     if high > reached then reached = high end
   end
 end
@@ -115,11 +117,13 @@ local function describe(job, change, column, before, after)
     end
     return fields
   end
+
   local one = { change = change, path = { job.new.name } }
   one.before, one.after = record(job.old, before), record(job.new, after)
   for i, name in ipairs(job.declared.key) do
     one.path[i + 1] = (one.before or one.after)[name]
   end
+
   if column then
     table.insert(one.path, column.name)
     one.before, one.after = value_of(job.old, before, column), value_of(job.new, after, column)

@@ -16,6 +16,7 @@ local RESPONSE_S = 2
 -- Adds to report.problems each secret that a node lacks, because that node could not load api.lua.
 function M.check_secrets(report, cluster, secrets)
   if not secrets[1] then return end
+
   local members = cluster:members()
   local addresses = collections.pluck(members, "address")
   for _, name in ipairs(secrets) do
@@ -25,6 +26,7 @@ function M.check_secrets(report, cluster, secrets)
         table.insert(response.err and silent or lacking, members[i].id)
       end
     end
+
     if lacking[1] then
       table.insert(
         report.problems,
@@ -34,6 +36,7 @@ function M.check_secrets(report, cluster, secrets)
         ):format(name, table.concat(lacking, ", "))
       )
     end
+
     if silent[1] then
       table.insert(
         report.warnings,
@@ -94,10 +97,12 @@ function M.check(found, cluster, config, machine, list)
   local function problem(_, why) list[#list + 1] = why end
   local secrets, rules, api =
     source.load_scripts(found.bundle, channel.pack(config), machine:names(), ports, problem)
+
   local missing = {}
   M.check_secrets({ problems = missing, warnings = found.report.warnings }, cluster, secrets)
   if missing[1] then found.report.rejected = table.concat(missing, ";\n") end
   if not rules then return end
+
   local app = cluster.client:rpc("app", nil, { again = true })
   local running = access.running(app)
   if app and app.token_header and app.token_header ~= api.token_header then
@@ -106,9 +111,11 @@ function M.check(found, cluster, config, machine, list)
     table.insert(found.report.warnings, text:format(app.token_header))
   end
   warn_of_hidden_routes(found.report.warnings, running.routes, rules.routes)
+
   found.report.access, found.api = rules, api
   found.report.opens = access.opened(running, rules)
   found.report.closes = access.closed(running, rules)
+
   local before = M.running_declarations(
     cluster,
     app,

@@ -70,10 +70,12 @@ local function bytes_per_row(table_name, old, new)
     add(old.key, INDEX_COPIES)
     rows, passes = rows + INDEX_COPIES, passes + count
   end
+
   for _, columns in ipairs(new_indexes(old, new)) do
     add_index(columns, 1)
   end
   if builds_search(table_name, old, new) then add_index(new.search, SEARCH_PASSES) end
+
   local rewrites = 0 -- Dropping columns writes the whole table to the WAL.
   local nulls = {} -- A default that returns is written to the rows that lack a value.
   for _, column in ipairs(new.columns) do
@@ -86,6 +88,7 @@ local function bytes_per_row(table_name, old, new)
       nulls[#nulls + 1], passes = ('"%s" IS NULL'):format(column.old_name), passes + 1
     end
   end
+
   local terms = { (rows + rewrites) * ROW_BYTES + (copies._index or 0) * POSITION_BYTES }
   local whole = { ROW_BYTES }
   for _, column in ipairs(old.columns) do
@@ -96,6 +99,7 @@ local function bytes_per_row(table_name, old, new)
     whole[#whole + 1] = bytes
     if count > 0 then terms[#terms + 1] = ("%d * %s"):format(count, bytes) end
   end
+
   if nulls[1] then
     terms[#terms + 1] = ("(%s) * (%s)"):format(
       table.concat(nulls, " OR "),
@@ -119,6 +123,7 @@ local function measure(cluster, tables, timeout)
       local began = channel.clock()
       local found = sql.select(cluster, statement, nil, { timeout = timeout })[1]
       local reading_s = passes * SCANS_PER_PASS * (channel.clock() - began)
+
       if found.count > 0 then
         builds[#builds + 1] = {
           table = name,
@@ -129,6 +134,7 @@ local function measure(cluster, tables, timeout)
       end
     end
   end
+
   table.sort(builds, function(a, b) return a.table < b.table end)
   return builds
 end

@@ -70,6 +70,7 @@ local function check_modules(terminal, job, machine)
     stored[name] = version
     if not declared[name] then add(differences, "it lacks the module %s", name) end
   end
+
   for _, name in ipairs(collections.keys(declared)) do
     local from, to = stored[name], declared[name]
     if not from then
@@ -81,10 +82,12 @@ local function check_modules(terminal, job, machine)
   for _, one in ipairs(modules.changed_kinds(kinds, machine)) do
     add(differences, "its module %s has the kind %s instead of %s", one.name, one.to, one.from)
   end
+
   if differences[1] then
     local list = table.concat(differences, ", ")
     fail("conflict", "the app of --app has other modules than the backup: %s. %s", list, CURE)
   end
+
   local unknown = {}
   for _, name in ipairs(collections.keys(modules.kinds(machine))) do
     unknown[#unknown + 1] = not kinds[name] and name or nil
@@ -222,6 +225,7 @@ local function check_open_work(terminal, job, path, objections)
   cache.schema = rows.schema(machine)
   create_wal(job.folder)
   machine:follow_rows(cache.read, about.index)
+
   for _, problem in ipairs(reviews.run(machine, "deploy")) do
     if problem.severity == "critical" then
       terminal:print("critical: " .. reviews.text(problem))
@@ -230,6 +234,7 @@ local function check_open_work(terminal, job, path, objections)
       terminal:print("warning:  " .. reviews.text(problem))
     end
   end
+
   local last = {
     index = about.index + 1,
     term = about.term,
@@ -260,15 +265,18 @@ function M.make_backup(terminal, backup, bundle, level, folder)
         .. "it, and back up that cluster"
     )
   end
+
   local machine = load_app(job)
   check_version(job, machine:version())
   check_modules(terminal, job, machine)
   local objections = check_inexact(job, machine)
   job.reader:close()
+
   local path = folder .. "/backup"
   program.protect_output(table.unpack(backups.temporary_paths(folder)))
   write_backup(terminal, job, path)
   collectgarbage()
+
   local text = "app:      %016x, version %d, takes the place of the backup's app %s"
   terminal:print(text:format(select(2, fsm.files(bundle)), machine:version(), job.about.app))
   check_open_work(terminal, job, path, objections)

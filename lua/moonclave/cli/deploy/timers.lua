@@ -127,6 +127,7 @@ function M.try(old, new, last, cache, chosen)
   chosen = chosen or M.choose(old, new)
   local found = { before = chosen.before, after = chosen.after, tried = 0, failing = {} }
   local commands, succeeded, new_sample, old_sample = {}, {}, samples.pair(cache)
+
   for i, timer in ipairs(remaining(old, new, chosen, found)) do
     local entry = {
       index = last.index + i,
@@ -141,12 +142,16 @@ function M.try(old, new, last, cache, chosen)
         function() return machine:try_timer(entry, timer.key) end
       )
     end
+
     -- A machine lacks a timer that an earlier timer has cancelled, or that migrate has set.
     local code, text = try(new_sample, new)
     local old_code = old and code ~= "skipped" and try(old_sample, old)
+
+    -- A failed read ends the dry run, because it is no failure of the command.
     if code == "timeout" or old_code == "timeout" then
       fail("timeout", "a timer cannot read a row")
     end
+
     local one = commands[timer.command] or { name = timer.command, tried = 0, failed = 0 }
     commands[timer.command] = one
     if code == "skipped" then
@@ -155,6 +160,7 @@ function M.try(old, new, last, cache, chosen)
       found.tried, one.tried = found.tried + 1, one.tried + 1
     end
     if code == "ok" then succeeded[timer.command] = true end
+
     if is_failure(code) and (code ~= "rejected" or old and not is_failure(old_code)) then
       local is_allowed = code == "no_such_command"
         or code == "bad_request"
@@ -166,6 +172,7 @@ function M.try(old, new, last, cache, chosen)
       one.failed = one.failed + 1
     end
   end
+
   return found, succeeded
 end
 

@@ -85,12 +85,14 @@ local function calls_of(log, last)
       time = time,
       seed = integer(seed),
     }
+
     local is_readable, call = pcall(channel.unpack, command)
     local name, arguments, user, caller = table.unpack(is_readable and call or {}, 1, 4)
     if arguments == nil then arguments = channel.null end
     if type(user) == "string" then
       user, caller = nil, user
     end
+
     if name and not REPAIRS[name] then
       calls[#calls + 1] =
         { name = name, entry = entry, arguments = arguments, user = user, caller = caller }
@@ -129,6 +131,7 @@ local function run(reader, about, bundle, log, options, cache)
     copy:follow_rows(cache.read, about.index)
     return copy
   end
+
   -- If the old app does not load, the new app starts with its initial state.
   trial.had_app = not app.error
   if trial.had_app then
@@ -139,6 +142,7 @@ local function run(reader, about, bundle, log, options, cache)
     new = copy_old()
     new:logged()
   end
+
   -- The real index, time and seed of the deploy's entry are not known yet.
   local now_ms, began = os.time() * 1000, channel.clock()
   local entry = {
@@ -153,6 +157,7 @@ local function run(reader, about, bundle, log, options, cache)
     drops_dormant = options.drop_dormant,
     dropped_names = options.dropped_names,
   }
+
   local code, text
   if trial.had_app then
     code, text, trial.from, trial.to = new:upgrade(bundle, entry)
@@ -162,12 +167,14 @@ local function run(reader, about, bundle, log, options, cache)
   trial.took_ms, trial.logged =
     math.floor((channel.clock() - began - cache.seconds) * 1e6) / 1000, lines_of(new:logged())
   check_outcome(code)
+
   if code ~= "ok" then
     -- A traceback helps only if it has a line of the app, and moonclave.fsm only calls the app.
     local frames = (new:traceback() or ""):gsub("\n[^\n]*/moonclave/fsm%.lua:[^\n]*", "")
     trial.rejected, trial.traceback = text, has_own_line(frames) and lines_of(frames) or nil
     return trial
   end
+
   trial.before, trial.after, trial.changes = old:names(), new:names(), changes.between(old, new)
   trial.sql = schema.compare(rows.schema(old), rows.schema(new))
   trial.unchecked, trial.builds = rows.unchecked(old, new), new:builds()
@@ -176,6 +183,7 @@ local function run(reader, about, bundle, log, options, cache)
   rows.note_writes(written, new, entry.index, rows.schema(old))
   trial.rows = rows.between(written, cache, old, new)
   trial.dormant = new:dormant()
+
   function trial.try_rollback() return trial.had_app and try_rollback(new, app, entry) or nil end
   trial.machine, trial.old_machine = new, trial.had_app and old or nil
   trial.reviews = reviews.run(new, "deploy")
@@ -183,6 +191,7 @@ local function run(reader, about, bundle, log, options, cache)
     collections.append(trial.reviews, reviews.run(old, "remove", modules.versions(new)))
   end
   trial.bytes_after = new:state_bytes()
+
   local trip = {
     running = app.bundle,
     bundle = bundle,
@@ -197,6 +206,7 @@ local function run(reader, about, bundle, log, options, cache)
   elseif trial.had_app then
     trial.repeated = round_trip.repeated_migration(trip)
   end
+
   local sampled = pass_risks.sample(
     { machine = old, files = trial.had_app and fsm.files(app.bundle) or {} },
     { machine = new, files = fsm.files(bundle) },
@@ -206,8 +216,10 @@ local function run(reader, about, bundle, log, options, cache)
   trial.fills = backfills.try_fills(old, new, entry, cache, sampled)
   trial.pass_risks = pass_risks.list(sampled, trial.fills, options.rollback or trial.round_trip)
   trial.retryable = timers.retryable(new)
+
   -- Clients may have inserted rows under the next ids and indexes since the state was copied.
   entry.fence_offset = math.max(entry.fence_offset, system_root.last_id(new)) + CLIENT_IDS_MAX
+
   -- The commands come first, because a timer that is due tomorrow may close what they work on.
   local calls, chosen = trial.had_app and calls_of(log, entry) or {}, timers.choose(old, new)
   trial.commands =
@@ -215,6 +227,7 @@ local function run(reader, about, bundle, log, options, cache)
   local succeeded
   trial.timers, succeeded = timers.try(old, new, entry, cache, chosen)
   commands.note_tested(trial.commands, succeeded)
+
   trial.worse_health = trial.had_app
       and reviews.worse_health(old, new, entry.time, trial.reviews)
     or {}

@@ -40,6 +40,7 @@ local function values_of(data)
     end
     level = inner
   end
+
   return values
 end
 
