@@ -63,6 +63,7 @@ local function note_coverage(list, names, files, succeeded)
       table.concat(others, ", ")
     )
   end
+
   if names.queries[1] then
     add(list, "queries", "the answers of queries, which are not in the log")
   end
@@ -76,18 +77,21 @@ return function(report, node, app, succeeded)
   local files, hash = fsm.files(app.bundle)
   local uses, is_reported = missing.uses(files), {}
   report.app = { hash = ("%016x"):format(hash), levels = {} }
+
   for level = report.level, report.level_max do
     local function problem(kind, text)
       local when = level > report.level and ("at level %d, "):format(level) or ""
       if not is_reported[text] then add(report.problems, kind, "%s%s", when, text) end
       is_reported[text] = true
     end
+
     for _, use in ipairs(missing.select(uses, level)) do
       problem(
         "missing",
         ("%s:%d uses %s, which this program lacks"):format(use.file, use.line, use.name)
       )
     end
+
     local names = load_machine(app, files, level, problem)
     if names then table.insert(report.app.levels, level) end
     if names and level == report.level then
@@ -95,6 +99,7 @@ return function(report, node, app, succeeded)
       note_coverage(report.not_covered, names, files, succeeded)
     end
   end
+
   check_arguments(report, files)
   if report.level_max > report.level then
     add(

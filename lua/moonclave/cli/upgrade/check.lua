@@ -82,6 +82,8 @@ return function(cluster)
   if status.app.index == 0 then
     fail("unavailable", "%s has no state yet: wait, or ask another node with --addr", status.id)
   end
+
+  -- The check of a node that lags could pass for an app that is no longer deployed.
   local current, is_confirmed = cluster:current_status()
   if not is_confirmed then
     fail("unavailable", "no node can confirm the cluster's app: see `moonclave health`")
@@ -91,6 +93,7 @@ return function(cluster)
       "%s does not have the leader's app and level: wait, or ask another node with --addr"
     fail("unavailable", text, status.id)
   end
+
   local report = {
     release = channel.version,
     level = status.level,
@@ -100,6 +103,7 @@ return function(cluster)
     warnings = {},
     not_covered = {},
   }
+
   check_members(report, cluster:ask_leader "status", cluster:ask_leader "health")
   if check_level(report, status) then
     local app, succeeded = replay(report, node, status)
@@ -109,6 +113,7 @@ return function(cluster)
       add(report.not_covered, "app", "the deployed app, which the replay has not reached")
     end
   end
+
   report.passed = not report.problems[1]
   return report
 end

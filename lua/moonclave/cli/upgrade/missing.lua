@@ -94,6 +94,7 @@ function M.uses(bundled)
     local short = path:sub(1, #ROCKS) == ROCKS and path:sub(#ROCKS + 1) or path
     files[short] = own[short] or text
   end
+
   for path in pairs(source.reached(files, "fsm.lua")) do
     local text = files[path]
     local file = read(load(text, "=", "t") and text or "", files, defined)
@@ -101,6 +102,7 @@ function M.uses(bundled)
     file.is_rock = not file.is_shipped and (not own[path] or text:find "check: ignore file")
     parsed[path] = file
   end
+
   local uses, seen = {}, {}
   for _, path in ipairs(sorted_keys(parsed)) do
     for _, node in ipairs(parsed[path].nodes) do

@@ -79,6 +79,7 @@ return function(report, node, status)
   local run = { index = past.index, commands = 0, timers = 0, succeeded = {} }
   local done, hash, chain = pcall(apply, run, past, node)
   if not done then return report_stop(report, node, past, run, hash) end
+
   local range = past:range(past.last)
   if hash ~= past.state_hash then
     local text = "the replay of %s gives a different state: its hash is %s here, and %s on %s"

@@ -28,6 +28,7 @@ function M.text(report)
   local function line(label, format, ...)
     lines[#lines + 1] = ("%-13s"):format(label .. ":") .. format:format(...)
   end
+
   local levels = range_of(report.level_min, report.level_max)
   line("program", "release %s, which runs %s", report.release, levels)
   line("cluster", "level %d", report.level)
@@ -45,11 +46,13 @@ function M.text(report)
   if app and app.levels[1] then
     line("app", "fsm.lua of %s loads at level %s", app.hash, table.concat(app.levels, " and "))
   end
+
   for _, list in ipairs(LISTS) do
     for _, finding in ipairs(report[list[1]]) do
       line(list[2], "%s", finding.text)
     end
   end
+
   lines[#lines + 1] = report.passed and "passed: you can upgrade the nodes, one at a time"
     or ("failed with %s: do not upgrade the nodes to this program"):format(
       plural(#report.problems, "problem")
