@@ -17,6 +17,7 @@ local function value_of(declared)
   if declared.one_of then return declared.one_of[1] end
   if kind == "boolean" then return true end
   if kind == "integer" or kind == "number" then return within(declared, 1) end
+
   if kind == "list" or kind == "map" then
     local items = kind == "map" and object {} or {}
     for i = 1, math.min(within(declared, 1), LENGTH_MAX) do
@@ -30,6 +31,7 @@ local function value_of(declared)
     end
     return fields
   end
+
   return (WORD .. ("x"):rep(LENGTH_MAX)):sub(1, within(declared, #WORD))
 end
 

@@ -56,9 +56,11 @@ return function(bundle, app_config, options, address, http_ports)
   local app = app_at(address)
   local lines = {}
   local function add(text, ...) lines[#lines + 1] = text:format(...) end
+
   local secret = credentials.secret_file and " --secret-file " .. credentials.secret_file
   local curl = secret and 'curl --oauth2-bearer "$token"' or "curl"
   if secret then add("  token=$(%s token --name me --role admin%s)", arg[0], secret) end
+
   if is_kv then
     add("  %s -X PUT --data-binary hello http://127.0.0.1:%d/kv/greeting", curl, http_ports[1])
     add("  %s http://127.0.0.1:%d/kv/greeting", curl, http_ports[#http_ports])
@@ -67,6 +69,7 @@ return function(bundle, app_config, options, address, http_ports)
       add("  %s %s", curl, request_of(call, http_ports[1]))
     end
   end
+
   add("  %s status --addr %s%s", arg[0], address, secret or "")
   lines[#lines + 1] = app and describe_routes(app)
   if app and not secret and has_restriction(app) then

@@ -50,6 +50,7 @@ local function summary(report)
     files[i] = file.change == "changed" and file.path
       or ("%s (%s)"):format(file.path, file.change)
   end
+
   local rows = ""
   for _, text in ipairs(report.revived or {}) do
     rows = ("%s; %s returns with its dormant data"):format(rows, text)
@@ -57,6 +58,7 @@ local function summary(report)
   for _, one in ipairs(report.rows or {}) do
     rows = rows .. "; rows of " .. require "moonclave.cli.deploy.report".row_counts(one)
   end
+
   return ("%s; %s%s%s"):format(
     table.concat(files, ", "),
     version.from ~= version.to and ("version %d -> %d, "):format(version.from, version.to) or "",
@@ -88,6 +90,7 @@ function reload:work(addresses, send)
   if not done and result.code == "conflict" then
     done, result = pcall(self.deploy, options)
   end
+
   if not done then
     local why = (result.message or result)
       :gsub("^.-nothing was sent: ", "")
@@ -98,8 +101,10 @@ function reload:work(addresses, send)
     local must_force = why:find(inexact.REMEDY, 1, true)
     return send("rejected " .. why .. (must_force and force_advice(self.app, addresses) or ""))
   end
+
   send(result.same and "same " or "reloaded " .. summary(result))
   if result.left_out then send("omitted " .. result.left_out) end
+
   local flags = { app = self.app, app_config = self.app_config, entries = ENTRIES, seed = 1 }
   for _, one in ipairs((require "moonclave.cli.check.command".find(self.bundle, flags))) do
     local position = one.line > 0 and one.file .. ":" .. one.line or one.file
@@ -144,14 +149,17 @@ end
 function reload:listen()
   local child = self.child
   if not child then return end
+
   process.wait({ child }, 0)
   for message in child.take, child do
     self:handle_message(message:match "^(%l+) (.*)$")
   end
+
   if self.deploying and channel.clock() > self.slow_at then
     self.slow_at = math.huge
     self.show:say("waiting", "the new version is still loading: save another one to cancel it")
   end
+
   local ending = child:ended()
   if not ending then return end
   if self.deploying or ending.status ~= 0 then

@@ -65,6 +65,7 @@ function show:problem(label, text, bundle, traceback)
       POSITIONS_MAX
     )),
   }
+
   local has_own_line = false
   for file, number in (text .. " " .. (traceback or ""):gsub("%b<>", "")):gmatch(POSITION) do
     local source = files[file] and line_of(files[file], tonumber(number))
@@ -75,6 +76,7 @@ function show:problem(label, text, bundle, traceback)
       lines[#lines + 1], seen[line] = line, true
     end
   end
+
   self:say(label, table.concat(lines, "\n"))
 end
 
@@ -114,6 +116,7 @@ function show:log(node, line, bundle, now, replays)
   if not level then
     level, component, text = "INFO", "app", line
   end
+
   if replays and (component == "fsm" or component == "check") then return end
   local label = self:label_of(node, level, component)
   if label == "n" .. node then return self:say(label, component .. ": " .. text) end
@@ -121,9 +124,12 @@ function show:log(node, line, bundle, now, replays)
     return
   end
   if label == "log" then return self:say(label, (text:gsub(REQUEST_ID, ""))) end
+
+  -- A comment in the app can suppress a warning.
   if component == "check" and bundle and not warnings.finding(text, fsm.files(bundle)) then
     return
   end
+
   if component == "host" or component == "raft" or component == "timer" then
     text = ("n%d: %s"):format(node, text)
   end

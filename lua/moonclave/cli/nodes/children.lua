@@ -80,6 +80,7 @@ end
 function children:explain(node, ending)
   -- the node was asked to stop
   if self.kill_at and (ending.status == 0 or ending.signal == SIGTERM) then return end
+
   local how = ending.signal and "by signal " .. ending.signal
     or "with exit code " .. ending.status
   if self.kill_at then
@@ -261,6 +262,7 @@ function children:step()
     self:stop()
   end
   if self.repl and not self.kill_at then self:serve_all() end
+
   for _, node in ipairs(self.nodes) do
     if not node.over then
       all[#all + 1] = node.child
@@ -269,6 +271,7 @@ function children:step()
       self:listen(node)
     end
   end
+
   local ending = self.repl and self.repl:ended()
   if ending and ending.signal == SIGINT and not self.kill_at then
     self:open_repl() -- Ctrl-C has come before the REPL could handle it.
@@ -277,8 +280,10 @@ function children:step()
     if ending.status ~= 0 and not self.kill_at then self.status = 1 end
     self:stop()
   end
+
   if not self.all_ready and not self.kill_at then self:await() end
   if self.all_ready and not self.kill_at then self:tick() end
+
   if self.running == 0 and not self.kill_at and not self.repl then
     self.status, self.kill_at = complain "all nodes have ended", math.huge
   elseif self.running > 0 and self.kill_at and channel.clock() > self.kill_at then
@@ -286,6 +291,7 @@ function children:step()
       complain "killing the nodes that did not stop in time", math.huge
     self:each "kill"
   end
+
   process.wait(all, POLL_S)
 end
 

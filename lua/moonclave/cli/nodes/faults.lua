@@ -56,11 +56,13 @@ function M.start(cluster, nodes)
       return nil, node.id .. " is running already"
     end
   end
+
   local started = {}
   for i, node in ipairs(nodes) do
     started[i] = node.id .. "=" .. node.address
     resume(node)
     if node.over then
+      -- The relays accept no connection until they know the new process, which may be the caller.
       node.is_starting, node.replays = true, true
       publish(cluster)
       cluster:launch(node)
@@ -85,11 +87,14 @@ function M.partition(cluster, nodes)
   if #nodes == #cluster.nodes then
     return nil, "these are all nodes: name those to cut off from the others"
   end
+
+  -- A relay learns from /proc which node has opened a connection.
   local can_tell, sides, texts = false, {}, {}
   for _, node in ipairs(cluster.nodes) do
     can_tell = can_tell or node.over or next(relay.inodes_of(node.child:pid(), {})) ~= nil
   end
   if not can_tell then return nil, "a partition needs /proc, and Linux 5.14 or later" end
+
   cluster.sides = (cluster.sides or 0) + 1
   for _, node in ipairs(nodes) do
     node.side = cluster.sides
@@ -103,6 +108,7 @@ function M.partition(cluster, nodes)
     table.insert(sides[node.side], node)
   end
   publish(cluster)
+
   for i, side in ipairs(texts) do
     texts[i] = ids_of(side)
   end

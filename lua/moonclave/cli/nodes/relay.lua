@@ -138,11 +138,13 @@ function relay:step()
     wanted[socket] = events ~= 0 and events or nil
   end
   local ready = sockets.wait(wanted, IDLE_S)
+
   self:read_partition()
   for socket, events in pairs(ready) do
     if events & READ ~= 0 and self.ends[socket] then self:forward(self.ends[socket]) end
     if events & WRITE ~= 0 and self.ends[socket] then self:flush(self.ends[socket]) end
   end
+
   if ready[self.listener] and self.partition:find " 0\n" then
     -- Wait before accepting, because the caller may be the node whose pid is not known yet.
     sockets.wait({}, HOLD_S)

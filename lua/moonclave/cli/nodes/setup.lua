@@ -49,6 +49,7 @@ function M.choose_ports(options, first, last)
       given = options.http_port,
     }
   end
+
   local held = {} -- until the last port is chosen, so that none is chosen twice
   for i, one in ipairs(wanted) do
     local node, socket, port = first + (i - 1) // 2, sockets.listen("127.0.0.1", one.port)
@@ -57,6 +58,7 @@ function M.choose_ports(options, first, last)
       socket, port = assert(sockets.listen("127.0.0.1", 0))
     end
     held[i] = socket
+
     if why and (one.given or options.data) then
       close_all(held)
       fail(
@@ -73,6 +75,7 @@ function M.choose_ports(options, first, last)
     chosen[i] = port
   end
   close_all(held)
+
   local ports, http_ports = {}, {}
   for i = 0, last - first do
     ports[first + i], http_ports[first + i] = chosen[2 * i + 1], chosen[2 * i + 2]
@@ -121,6 +124,7 @@ function M.make_folder(path)
     end
     return setmetatable({ path = path }, { __close = function() end })
   end
+
   local parent = (os.getenv "TMPDIR" or ""):match ".+" or "/tmp"
   local made, why = program.temporary_folder(parent .. "/moonclave-cluster-XXXXXX")
   if not made then
@@ -147,10 +151,12 @@ local function plan_node(options, folder, i, port, http_port, has_relays)
     "--log-level=debug", -- this level logs the failures of commands and queries
     "--stop-with-stdin",
   }
+
   if has_relays then words[#words + 1] = "--advertise=" .. address end
   if not options.data then words[#words + 1] = "--temporary-data" end
   if options.config then words[#words + 1] = "--config=" .. options.config end
   if options.experimental then words[#words + 1] = "--experimental" end
+
   for name, value in pairs(options.settings) do
     words[#words + 1] = ("--%s=%d"):format(name, value)
   end
