@@ -188,6 +188,7 @@ local function check_majority(self)
     if not report or report.state == "healthy" or report.state == "app_degraded" then return end
     local silent = missing_majority(self, report)
     if not silent then return end
+
     if report.leader == "" then
       fail(
         "unavailable",
@@ -354,6 +355,7 @@ function cluster:revoke(name)
   check_majority(self)
   local members = self:members()
   local result = self:admin("revoke", { name = name })
+
   local own = (credentials.token or ""):match "^mct1%.%a+%.([^.]+)" == name
   local deadline = channel.clock() + math.min(self:left(), APPLY_S)
   repeat
@@ -361,6 +363,7 @@ function cluster:revoke(name)
     if #members == 0 then return result end
     sleep(POLL_S)
   until channel.clock() > deadline
+
   fail(
     "timeout",
     "tokens of %s are revoked, but %s did not confirm it. A node accepts them until it "
@@ -378,6 +381,7 @@ end
 function cluster:await_applied(index)
   local waited = self.client:rpc("members", nil, self:where(LEADER_S))
   if not waited then return { "the other nodes" }, {} end
+
   local unconfirmed, statuses, applied = {}, {}, {}
   local deadline, patience = channel.clock() + self:left(), channel.clock() + APPLY_S
   while waited[1] do
@@ -390,6 +394,7 @@ function cluster:await_applied(index)
       then
         applied[member.id], patience = status.applied_index, channel.clock() + APPLY_S
       end
+
       local may_come = (status or response.err.code == "timeout")
         and channel.clock() < math.min(deadline, patience)
       local has_applied = status and status.id == member.id and status.applied_index >= index
@@ -401,9 +406,11 @@ function cluster:await_applied(index)
         unconfirmed[#unconfirmed + 1] = member.id
       end
     end
+
     waited = rest
     if waited[1] then sleep(POLL_S / 10) end
   end
+
   return unconfirmed, statuses
 end
 

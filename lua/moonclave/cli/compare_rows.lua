@@ -23,6 +23,7 @@ local function compare_range(cluster, members, cursor, limit)
     local ranges, err =
       cluster.client:admin("compare_rows", arguments, cluster:where(PATIENCE_S))
     if err then cluster.explain_call(err, "admin/compare_rows") end
+
     local first, is_same, absent = ranges[members[1].id], true, {}
     for _, member in ipairs(members) do
       local range = ranges[member.id]
@@ -30,6 +31,7 @@ local function compare_range(cluster, members, cursor, limit)
       is_same = is_same and range and range.hash == first.hash
     end
     if not absent[1] then return ranges, is_same end
+
     if os.time() >= deadline then
       local ids = table.concat(absent, ", ")
       fail("unavailable", "the rows of %s cannot be compared now: see `moonclave health`", ids)
@@ -73,11 +75,13 @@ local function compare_tables(cluster, members)
     local ranges, is_same = compare_range(cluster, members, cursor, limit)
     local range, found = ranges[members[1].id], list[#list]
     if range.table == "" then return list end
+
     if not found or found.table ~= range.table then
       found = { table = range.table, same_rows = 0 }
       list[#list + 1] = found
     end
     cluster:wait_text(("comparing %s: %d rows"):format(found.table, found.same_rows))
+
     if is_same or found.difference then
       if not found.difference then found.same_rows = found.same_rows + range.count end
       if range.next == "" then return list end
@@ -95,6 +99,7 @@ return function(cluster)
   cluster.deadline = nil -- large tables take hours
   local members, lines = cluster:members(), {}
   local response = { sound = true, tables = compare_tables(cluster, members) }
+
   for _, found in ipairs(response.tables) do
     lines[#lines + 1] = found.difference and found.table .. ": the first row that differs is"
       or ("%s: %d rows, the same on %d members"):format(found.table, found.same_rows, #members)
@@ -107,6 +112,7 @@ return function(cluster)
       )
     end
   end
+
   cluster:wait_text(nil)
   if not response.sound then lines[#lines + 1] = ADVICE end
   return response, table.concat(lines, "\n"), response.sound and 0 or 70

@@ -23,6 +23,7 @@ local function list(members) return table.concat(collections.pluck(members, "id"
 local function check_policy_follows(forecast, target)
   local function suppose(member) member.drained = member.drained or is_in(target, member) end
   if not forecast:update(suppose) or forecast.idle then return end
+
   local kept, spares, voters, remaining = {}, {}, 0, 0
   for _, member in ipairs(forecast.members) do
     local stays = member.healthy and not (member.drained or member.leaving)
@@ -34,6 +35,7 @@ local function check_policy_follows(forecast, target)
     end
   end
   if remaining > voters // 2 or not (kept[1] and spares[1]) then return end
+
   local text = (
     "nothing was changed: only %d of %d voters would remain, because the policy would keep the "
     .. "vote of %s, and give none to %s"
@@ -99,6 +101,7 @@ function M.run(cluster, target)
   local forecast = forecasts.new(cluster)
   check_policy_follows(forecast, target)
   local response = cluster:admin("drain", target)
+
   local deadline = channel.clock() + cluster:left()
   local _ <close> = setmetatable({}, { __close = function() cluster:wait_text(nil) end })
   while true do
@@ -108,10 +111,12 @@ function M.run(cluster, target)
     else
       obstacle = obstacle or "there is no leader"
     end
+
     if not (obstacle or moves) then
       table.insert(lines, 1, name_of(target) .. " is drained, and may be stopped")
       return response, table.concat(collections.append(lines, forecast:changes {}), "\n")
     end
+
     if channel.clock() > deadline then fail_in_time(forecast, target, obstacle, lines) end
     cluster:wait_text(obstacle or "waiting for the policy to move the votes")
     cluster.sleep(POLL_S)

@@ -110,6 +110,7 @@ local function send(cluster, request, seconds)
   local how = { timeout = seconds, session = not request.dry_run }
   local report, err = cluster.client:command("$exec", request, how)
   if report then return report end
+
   if type(err.output) == "string" then
     cluster:print(table.concat(lines_of_code { output = err.output }, "\n"))
   end
@@ -117,6 +118,7 @@ local function send(cluster, request, seconds)
   if request.each and type(err.stopped_at) == "table" then
     err.message = ("at %s: %s"):format(place_text(request.each, err.stopped_at), err.message)
   end
+
   if err.code == "too_many_changes" and not request.dry_run then
     err.message = err.message
       .. (request.each and ". Allow" or ". Run it again for a new preview, or allow")
@@ -220,6 +222,7 @@ local function choose_batch(request, progress, options)
   if is_unfinished and not progress.each then
     fail("unfinished_run", FROM_RC1, describe(progress))
   end
+
   request.batch_size = options.batch_size or BATCH_SIZE
   if options.resume then
     require_unfinished(progress)
@@ -270,6 +273,7 @@ end
 local function lines_of_progress(preview, options)
   local lines, progress = {}, preview.progress
   local is_unfinished = progress and not progress.finished
+
   if options.resume then
     add(lines, "resumes", describe(progress))
     if not progress.same_code then add(lines, "warning", "its last batch ran other code") end
@@ -421,18 +425,21 @@ function M.run(cluster, code, options)
   check_options(code, options)
   local seconds = cluster:left()
   if options.abandon then return abandon(cluster, options, seconds) end
+
   local request = { code = code, dry_run = true, differences = DIFFERENCES_SHOWN }
   request.max_rows, request.max_keys = options.max_rows, options.max_keys
   if options.each or options.resume then
     choose_batch(request, latest_run(cluster, seconds), options)
   end
   local preview = must(send(cluster, request, seconds))
+
   if request.batch == 1 and not options.restart then
     check_not_repeated(preview.progress, options)
   end
   if request.batch == 1 and not options.stable_keys then
     check_not_positions(cluster, request.each, seconds)
   end
+
   local shown = lines_of_progress(preview, options)
   table.insert(shown, preview_text(preview))
   if request.each and preview.total_rows + preview.total_keys == 0 then
@@ -440,19 +447,24 @@ function M.run(cluster, code, options)
   end
   if options.dry_run then return preview, table.concat(shown, "\n") end
   cluster:print(table.concat(shown, "\n"))
+
+  -- Equal counts would still allow changes to other rows, so the entry compares a fingerprint.
   request.run, request.version, request.differences = preview.run, preview.version, nil
   if not options.skip_compare then request.fingerprint = preview.fingerprint end
   request.dry_run, request.reason, request.epoch = nil, options.reason, preview.epoch
+
   if request.each then
     local text = "this is one batch of %s, and later ones are neither previewed nor compared"
     cluster:confirm(text:format(request.each))
     return run_batches(cluster, request, preview, seconds)
   end
+
   request.max_rows = options.max_rows or preview.total_rows
   request.max_keys = options.max_keys or preview.total_keys
   local limits = totals_text { total_rows = request.max_rows, total_keys = request.max_keys }
   cluster:confirm("the transaction may change up to " .. limits)
   local report = must(send(cluster, request, seconds))
+
   local lines = lines_of_code(report)
   if table.concat(lines) == table.concat(lines_of_code(preview)) then lines = {} end
   lines[#lines + 1] = ("applied at index %d: %s"):format(report.index, totals_text(report))

@@ -82,12 +82,14 @@ local function note_obstacles(view)
     then
       member.obstacle = "it has not been silent for policy_dead_ms"
     end
+
     if member.wanted == "voter" then wanted = wanted + 1 end
     if member.role == "voter" and not is_replaced then
       voters = voters + 1
       if member.wanted ~= "voter" then table.insert(losers, member) end
     end
   end
+
   local kept = math.min(voters, settings.voters_min)
   for _, member in ipairs(wanted < kept and losers or {}) do
     member.keeps_vote = true
@@ -105,10 +107,12 @@ function Forecast:update(suppose)
   local asked, leader = pcall(ask, self)
   if not asked and type(leader) ~= "table" then error(leader, 0) end
   if not (asked and leader.view) then return false end
+
   for _, member in ipairs(suppose and leader.view.members or {}) do
     suppose(member)
   end
   settle(leader.view)
+
   local plan
   plan, self.idle = plan_of(self, leader)
   self.members, self.leader = leader.view.members, leader.view.leader
@@ -185,6 +189,7 @@ function M.admin(cluster, action, arguments)
   local before, forecast = cluster:members(), M.new(cluster)
   local response = cluster:admin(action, arguments)
   local roles, leader = effect_of(before, action, arguments or {}, response)
+
   local is_known = forecast:update()
   for _ = 1, leader and 0 or ELECTION_POLLS do -- The action has deposed the leader.
     if is_known then break end
@@ -194,6 +199,7 @@ function M.admin(cluster, action, arguments)
   if not is_known then
     return response, { "the policy's next changes are not known: see `moonclave member list`" }
   end
+
   local lines = {}
   for _, member in ipairs(forecast.members) do
     if action == "add" and member.id == arguments.id then

@@ -41,6 +41,7 @@ function M.decode(bytes)
   if not valid or size < 0 or size > #bytes then
     fail("corrupt", "the head of the history is damaged")
   end
+
   return setmetatable({
     bytes = bytes,
     index = index,
@@ -143,12 +144,14 @@ end
 function M:state(wanted)
   local replica <close> = replayers.new(self.later)
   self:restore(replica)
+
   local state = wanted == self.index and replica:get {}
   for index, bytes in self:each() do
     if state and self.checked then break end
     replica:apply(bytes)
     if index == wanted then state = replica:get {} end
   end
+
   if not self.checked and replica:hash() ~= self.state_hash then
     fail(
       "corrupt",

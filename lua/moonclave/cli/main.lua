@@ -36,6 +36,7 @@ local function take_name(words)
   local command = not first:find " " and commands.load(first)
   if not command then reject_unknown(first) end
   if not command.subcommands or not words[1] then return first end
+
   if words[1]:find "^%-" then
     for _, word in ipairs(words) do
       if commands.load(first .. " " .. word) then
@@ -47,6 +48,7 @@ local function take_name(words)
     words[1] = first
     return "help"
   end
+
   local second = table.remove(words, 1)
   if not commands.load(first .. " " .. second) then reject_unknown(second, first) end
   return first .. " " .. second
@@ -100,10 +102,12 @@ local function run(name, command, words)
       )
     end
   end
+
   local options = flags.parse(name, command, words)
   if options.secret_file then credentials.use(options.secret_file) end
   local response, text, status, next = answer_of(command, options)
   if next and next.repl then return require "moonclave.cli.repl.main".main(next.repl) end
+
   if options.json and response ~= nil then
     write(require "moonclave.base.printer".json(response))
   elseif text and text ~= "" then
@@ -120,17 +124,20 @@ function M.main(options)
     io.stderr:write(help().overview(), "\n")
     return EXIT_CODES.usage
   end
+
   local known, name = pcall(take_name, words)
   if not known then return report(name) end
   if asks_for_help(words) then
     write(help().command(name))
     return 0
   end
+
   local command = commands.load(name)
   if command.subcommands then
     io.stderr:write(help().command(name), "\n")
     return EXIT_CODES.usage
   end
+
   local done, result, next = pcall(run, name, command, words)
   if not done then return report(result, name) end
   return result, next and channel.pack(next)

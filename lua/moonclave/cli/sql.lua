@@ -29,6 +29,7 @@ function M.describe(schema)
         columns[i] = columns[i] .. " references " .. one.references .. action
       end
     end
+
     for i, index in ipairs(declared.indexes) do
       indexes[i] = table.concat(index, ", ")
     end
@@ -37,6 +38,7 @@ function M.describe(schema)
       indexes[#indexes + 1] = ("%s: %s%s"):format(index.name, unique, contents_of(index))
     end
     if declared.search then indexes[#indexes + 1] = "search " .. describe_search(declared) end
+
     list[#list + 1] = {
       table = name,
       key = table.concat(declared.key, ", "),
@@ -44,6 +46,7 @@ function M.describe(schema)
       indexes = indexes[1] and table.concat(indexes, "; "),
     }
   end
+
   if not list[1] then
     errors.fail(
       "not_found",

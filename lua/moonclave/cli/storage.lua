@@ -126,6 +126,7 @@ local function run(self, bytes, verb, ...)
   local script, printed = SCRIPT:format(self.via), {}
   local child, began =
     process.run("/bin/sh", { "sh", "-c", script, "sh", verb, ... }), channel.clock()
+
   local limit_s, ended = self.timeout_s + bytes / BYTES_PER_S_MIN
   repeat
     process.wait({ child }, 1)
@@ -134,6 +135,7 @@ local function run(self, bytes, verb, ...)
   child:kill()
   if ended and ended.status == 0 then return table.concat(printed) end
   if ended and verb == "lsf" and ended.status == NO_SUCH_FOLDER then return "" end
+
   local why = not ended
       and "it did not end in time, and was killed. If it is only slow, raise --timeout"
     or table.concat(printed):match "([^\n]+)%s*$"

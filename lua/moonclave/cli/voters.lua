@@ -86,6 +86,7 @@ function M.consequence(doing, id, members, voters_min)
   if not member then
     fail("not_found", "there is no node %s: the members are %s", id, table.concat(ids, ", "))
   end
+
   if member.role ~= "voter" then
     return ("%s %s, a %s, leaves the same %s"):format(
       doing,
@@ -98,6 +99,7 @@ function M.consequence(doing, id, members, voters_min)
   if voters == 1 then
     return ("%s %s leaves no voter: the cluster will reject"):format(doing, id), false
   end
+
   local leads = member.state == "leader" and "; " .. id .. " leads, and steps down first" or ""
   local text, loses_quorum = describe_tolerance(remaining, members)
   text = text .. zone_warning(remaining, members) .. below_minimum(#remaining, voters_min)
