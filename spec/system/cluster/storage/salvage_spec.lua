@@ -604,6 +604,24 @@ describe("a node that has the only intact SQL tables, and a damaged log", functi
   end)
 end)
 
+describe("a damaged node whose peer knows no leader", function()
+  cluster.it("is not told by doctor that nothing is lost", function()
+    local c <close> = cluster.started { nodes = 2 }
+    c:catch_up "n1"
+    c:catch_up "n2"
+    c:stop("n1", "n2")
+    lose_vote(c.nodes.n2.data)
+    c:launch "n1"
+
+    local advice = cluster.eventually("n1 answers", function()
+      local _, text = moonclave("repair", "doctor", c.nodes.n2.data)
+      return text:find ": runs, " and text, text
+    end)
+    assert.matches("there is no leader now.*knows no leader.*start the other members", advice)
+    assert.not_matches("member remove", advice)
+  end)
+end)
+
 describe("a cluster whose logs are damaged at different entries", function()
   cluster.it("has a backup of all its entries salvaged #extra", function()
     local c <close> = cluster.started { nodes = 2 }

@@ -107,7 +107,7 @@ local function ask(about, peer)
   peer.id, peer.status = status.id, status
   peer.foreign = about.cluster and status.cluster ~= about.cluster
   peer.leads = status.role == "leader"
-  peer.follows = status.leader and status.leader ~= about.id
+  peer.follows = status.leader ~= "" and status.leader ~= about.id
   return peer
 end
 
