@@ -49,6 +49,30 @@ describe("moonclave dev --no-repl", function()
       end
     )
   end
+
+  cluster.it("quotes the paths in the commands that it suggests", function()
+    cluster.in_folder(function(folder)
+      local secret, config = folder .. "/Ann's secret", folder .. "/Ann's node.lua"
+      cluster.write_file(secret, select(2, cluster.moonclave "secret"))
+      uv.fs_chmod(secret, tonumber("600", 8))
+      cluster.write_file(config, ("return { secret_file = %q }"):format(secret))
+      local screen <close> = screens.open(
+        { cluster.program, "dev", "--no-open", "examples/kv", "--no-repl", "--config", config },
+        { columns = 1000, rows = 100, environment = { TMPDIR = folder } }
+      )
+      screen:expect("Ctrl%-C to stop%.", 60000)
+
+      uv.kill(next(processes_with("\0--data=" .. folder .. "/")), "sigkill")
+      local text = screen:expect "%-%-peers="
+      local function value_of(pattern)
+        return (select(2, cluster.execute("sh", { "-c", "printf %s " .. text:match(pattern) })))
+      end
+      assert.same(
+        { secret, "--config=" .. config },
+        { value_of "%-%-secret%-file (.-)%)", value_of "(%S*%-%-config=.-) %-%-peers" }
+      )
+    end)
+  end)
 end)
 
 describe("moonclave dev", function()

@@ -5,6 +5,7 @@ local find_calls = require "moonclave.cli.dev.calls"
 local fsm = require "moonclave.fsmcore"
 local moonclave = require "moonclave"
 local printer = require "moonclave.base.printer"
+local shell_word = require "moonclave.base.format".shell_word
 local sleep = require "moonclave.cli.cluster".sleep
 
 local ROUTES_SHOWN = 4
@@ -57,7 +58,8 @@ return function(bundle, app_config, options, address, http_ports)
   local lines = {}
   local function add(text, ...) lines[#lines + 1] = text:format(...) end
 
-  local secret = credentials.secret_file and " --secret-file " .. credentials.secret_file
+  local secret = credentials.secret_file
+    and " --secret-file " .. shell_word(credentials.secret_file)
   local curl = secret and 'curl --oauth2-bearer "$token"' or "curl"
   if secret then add("  token=$(%s token --name me --role admin%s)", arg[0], secret) end
 

@@ -9,6 +9,7 @@ local mailboxes = require "moonclave.cli.nodes.mailbox"
 local probe = require "moonclave.cli.cluster".probe
 local program = require "moonclave.program"
 local setup = require "moonclave.cli.nodes.setup"
+local shell_word = require "moonclave.base.format".shell_word
 local process = require "moonclave.process"
 
 local M = {}
@@ -71,7 +72,7 @@ local function command_line(node)
     local word = node.words[i]
     local plain = not word:find "[^%w_./,:=@%%+-]"
     if word ~= "--stop-with-stdin" then
-      words[#words + 1] = plain and word or "'" .. word .. "'"
+      words[#words + 1] = plain and word or shell_word(word)
     end
   end
   return table.concat(words, " ")
