@@ -64,11 +64,13 @@ function M:list()
   local lists = { backup = {}, log = {}, skip = {}, rewind = {}, gap = {}, level = {} }
   self.snapshots, self.logs, self.skips, self.rewinds, self.gaps, self.levels =
     lists.backup, lists.log, lists.skip, lists.rewind, lists.gap, lists.level
+
   for _, name in ipairs(names) do
     local cluster, index, time, kind =
       cluster_of(name), name:match("^(" .. ("%d"):rep(16) .. ")%-?(.-)%.(%l+)$")
     local has_time = kind == "backup" or kind == "rewind"
     local time_ms = has_time and iso8601.parse(time) or nil
+
     if cluster and cluster ~= (self.cluster or cluster) then
       fail(
         "conflict",
@@ -79,10 +81,12 @@ function M:list()
       )
     end
     self.cluster = cluster or self.cluster
+
     if time_ms or time == "" and not has_time and lists[kind] then
       table.insert(lists[kind], { name = name, index = tonumber(index), time_ms = time_ms })
     end
   end
+
   mark_held(self.snapshots, self.rewinds)
 end
 
@@ -142,8 +146,10 @@ function M:claim(cluster)
       cluster
     )
   end
+
   self.storage:take_over()
   if self.cluster then return self:list() end -- An earlier archiver may have written until now.
+
   write(
     self,
     "cluster-" .. cluster,
@@ -167,6 +173,7 @@ function M:write_log(log)
     recorded.index,
     recorded.hash
   )
+
   self.storage:check_owner()
   write(
     self,
@@ -222,6 +229,7 @@ function M:read_log(file, index, chain)
   local has_head = bytes:sub(#head + 1, HEAD_BYTES) == ("<i8"):pack(archive.checksum(head))
   local magic, cluster, first, last, last_chain, due, hash_index, hash =
     HEAD:unpack(has_head and head or ("\0"):rep(HEAD_BYTES))
+
   if magic == OLD_MAGIC then
     fail(
       "version",
@@ -235,6 +243,8 @@ function M:read_log(file, index, chain)
   elseif cluster ~= (self.cluster or cluster) then
     problem = "is of another cluster, " .. cluster
   end
+
+  -- Log files may overlap, so this one may begin before the first wanted entry.
   for _ = file.index, problem and 0 or math.min(index, last) do
     at = at + (entry_size(bytes, at) or #bytes)
   end
@@ -244,6 +254,7 @@ function M:read_log(file, index, chain)
     problem = log.foreign and "is of another history"
       or "is damaged: " .. (log.problem or "it is cut short")
   end
+
   log.bytes, log.due = log.size == #bytes and bytes or bytes:sub(1, log.size), due
   log.recorded = index < hash_index
       and hash_index <= log.index
@@ -279,17 +290,20 @@ function M:walk(index, chain, take, passed)
     from = from - 1 -- A stray file may have hidden the one that has the entry.
     log = read_from(from)
   end
+
   for at = from, #self.logs do
     local file = self.logs[at]
     if file.index > index + 1 then
       if problem then break end
       return { code = "not_found", message = M.gap(index + 1, file.index - 1) }
     end
+
     log = at == from and log or read_from(at)
     if problem and passed then passed(problem) end
     if log.size > 0 and take(log) then return end
     index, chain, problem = log.index, log.chain or chain, log.problem
   end
+
   return problem and { code = "corrupt", message = problem } or nil
 end
 
@@ -346,6 +360,7 @@ function M:read_snapshot(terminal, file, reader, take_data, take_rows)
     if type(result) == "table" then level = result.level end
     return true
   end)
+
   local origin = reader:origin()
   local hex = ("%016x"):format(origin.cluster)
   if hex ~= (self.cluster or hex) then
@@ -358,6 +373,7 @@ function M:read_snapshot(terminal, file, reader, take_data, take_rows)
   if time_ms ~= file.time_ms then
     fail("corrupt", "%s is of the time %s", name, iso8601.format(time_ms))
   end
+
   origin.level = level
   return origin
 end

@@ -153,6 +153,7 @@ end
 function Archiver:collect_snapshot()
   local child = self.child
   if not child then return end
+
   process.wait({ child }, 0)
   local message, ended = child:take(), child:ended()
   if message then
@@ -160,10 +161,12 @@ function Archiver:collect_snapshot()
     self.snapshot.index, self.snapshot.size, self.snapshot.chain = TAKEN:unpack(message)
     say("snapshot at index %d, %s", self.snapshot.index, format.bytes(self.snapshot.size))
   end
+
   if not ended then return end
   self.child = nil
   if ended.status == 0 and self.gap > 0 then self:find_gap() end
   if ended.status == 0 then return end
+
   self.retry_at, self.failures =
     channel.clock() + math.min(2 ^ self.failures, RETRY_S_MAX), self.failures + 1
   say(
@@ -225,6 +228,7 @@ function Archiver:report()
   local nodes, reasons, goal = {}, {}, nil
   local addresses = collections.pluck(self.client:nodes(), "address")
   local age_ms = self.complete_at and math.ceil((channel.clock() - self.complete_at) * 1000)
+
   -- An interrupted upload can destroy the file that it replaces, so the nodes keep its entries.
   local keep_after = self.options.via and self:may_rewrite() and self.open.first - 1
     or self.last
@@ -237,6 +241,7 @@ function Archiver:report()
       keep_after = keep_after,
     },
   }
+
   local responses = retry.ask_each(
     self.client,
     addresses,
@@ -245,6 +250,8 @@ function Archiver:report()
     params
   )
   self:check_cluster(responses)
+
+  -- The timeout doubles on a slow network, and any quick response lowers it again.
   self.answer_s = math.min(self.answer_s * 2, ANSWER_S_MAX)
   for i, response in ipairs(responses) do
     local node = response.result
@@ -256,6 +263,7 @@ function Archiver:report()
       goal = node.leads and math.max(node.committed, goal or 0) or goal
     end
   end
+
   if nodes[1] and channel.clock() > self.members_at then
     self.members_at = channel.clock() + MEMBERS_S
     self.client:members { address = nodes[#nodes].address, timeout = self.answer_s }
@@ -276,6 +284,7 @@ function Archiver:read(node, batch)
       self.read_s = math.min(self.read_s * 2, RETRY_S_MAX)
     end
     if err then return err end
+
     local log = archive.check_log(bytes, batch.last, batch.chain)
     if log.foreign then
       fail(
@@ -291,6 +300,7 @@ function Archiver:read(node, batch)
     if log.problem then
       return { message = ("what %s sent is damaged: %s"):format(node.address, log.problem) }
     end
+
     for _, unusual in ipairs(log.unusual) do
       local entry = folders.entry(unusual)
       if entry.type == "skip" then self.archive:write_skip(entry) end
@@ -301,6 +311,7 @@ function Archiver:read(node, batch)
         self.level_index = entry.index
       end
     end
+
     batch[#batch + 1], batch.size, batch.last, batch.chain =
       bytes, batch.size + #bytes, log.index, log.chain
   until #bytes == 0
@@ -387,6 +398,7 @@ function Archiver:round()
   local began = channel.clock()
   self:collect_snapshot()
   local nodes, goal, reasons = self:report()
+
   if goal and goal < math.max(self.last or 1, self.snapshot.index) then
     fail(
       "unavailable",
@@ -394,10 +406,12 @@ function Archiver:round()
         .. "to older data, give it a new archive"
     )
   end
+
   if goal and not self.last then
     self:begin(goal)
     return true -- The next report makes the nodes keep their entries.
   end
+
   local batch = {
     first = (self.last or 0) + 1,
     last = self.last,
@@ -418,6 +432,7 @@ function Archiver:round()
       problem = err
     end
   end
+
   if not batch.chain and batch.last == self.snapshot.index then
     batch.chain = self.snapshot.chain
   end
@@ -427,15 +442,18 @@ function Archiver:round()
   -- Store the batch even without entries, so that the chain hash is known after a restart.
   if batch.chain ~= self.chain or has_last_hash then self:store(batch) end
   if has_entries then self.lacking_since = nil end
+
   if not goal then
     fail("unavailable", "no leader answers%s", reasons ~= "" and ": " .. reasons or "")
   end
   if has_entries or self.last >= goal then self:start_snapshot(nodes) end
   if self.last >= goal then
+    -- Failing snapshots let the archive's age grow, so that health and alerts show them.
     local is_failing = self.failures > 0 and self:snapshot_is_due()
     if self.snapshot.index >= self.due and not is_failing then self.complete_at = began end
     return false
   end
+
   if not has_entries and (problem or lacking == 0) then
     fail("unavailable", "%s", problem and problem.message or "the nodes send no entries")
   elseif not has_entries then
@@ -503,11 +521,13 @@ end
 return function(options)
   process.take_signal()
   program.protect_output()
+
   local kept <close> = persist(
     options,
     function() return files.open(options.follow, options.via, options) end
   )
   local cluster <close> = persist(options, function() return connect(options) end)
+
   local self <close> = setmetatable({
     options = options,
     archive = kept,
@@ -519,6 +539,7 @@ return function(options)
     answer_s = RESPONSE_S,
     read_s = READ_S,
   }, Archiver)
+
   persist(options, function()
     kept:claim(cluster.client.cluster)
     self:resume()
@@ -529,6 +550,7 @@ return function(options)
     options.follow,
     self.last and ", after index " .. self.last or ""
   )
+
   repeat
     local next_at = channel.clock() + (options.via and ROUND_S_VIA or ROUND_S)
     local stops, hurries = process.take_signal(), false
@@ -538,6 +560,7 @@ return function(options)
     self:free_space(err)
     if not hurries and not stops then pause(next_at - channel.clock()) end
   until stops
+
   if self.snapshot.index < self.due then
     say(
       "the entries from %d on cannot be restored: stopped before their snapshot was complete",

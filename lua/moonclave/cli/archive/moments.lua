@@ -88,6 +88,7 @@ local function load_base(terminal, kept, to, tables_path)
       damage = damage or { why = why, after = kept.snapshots[at + 1] }
     end
   end
+
   if not damage then
     fail(
       "not_found",
@@ -168,10 +169,12 @@ local function replay(terminal, kept, base, from, to, folder)
     terminal:wait_text("replaying: " .. text_of(moment))
     return moment.stopped or moment.restored or moment.index == to.index
   end
+
   if base.index == to.index then return base end
   for _, bytes in ipairs(from == base and kept:skips_after(base.index) or {}) do
     base.replica:skip(bytes)
   end
+
   local err = kept:walk(from.index, from.chain, function(log)
     announce_skips(kept, base, log, moment.index)
     batch[#batch + 1], size = log.bytes, size + log.size
@@ -180,6 +183,7 @@ local function replay(terminal, kept, base, from, to, folder)
   end)
   local arrived, later = apply(), snapshot_after(kept, moment.index)
   terminal:wait_text(nil)
+
   if moment.restored then
     return { index = moment.index - 1 }, {
       code = "not_found",
@@ -188,6 +192,7 @@ local function replay(terminal, kept, base, from, to, folder)
       ),
     }
   end
+
   if arrived or not err and not later and to.index == LAST and to.before_ms == LAST then
     return moment
   end
@@ -239,11 +244,13 @@ function M.make_backup(terminal, kept, to, folder, verifies)
     kept.storage.via and kept.storage.scratch,
     table.unpack(backups.temporary_paths(folder))
   )
+
   local ignores_hashes = to.ignores_hashes
   to = { index = to.index, before_ms = to.before_ms, rewind = last_rewind(kept, to.before_ms) }
   local base = load_base(terminal, kept, to, tables)
   collectgarbage()
   if ignores_hashes then base.replica:ignore_hashes() end
+
   local moment, err = replay(terminal, kept, base, base, to, folder)
   if err then
     local later = snapshot_after(kept, moment.index)
@@ -256,8 +263,10 @@ function M.make_backup(terminal, kept, to, folder, verifies)
       later and (". The next snapshot is at %s"):format(text_of(later)) or ""
     )
   end
+
   writer.write(path, base.replica, base.cluster, folder)
   if verifies and has_bytes(tables) then backups.check_tables(kept.storage.place, folder) end
+
   if base.checked < moment.index and not ignores_hashes then
     unless_damaged(replay_to_next_hash, terminal, kept, base, moment, folder)
   end
@@ -269,6 +278,7 @@ function M.make_backup(terminal, kept, to, folder, verifies)
       ):format(base.checked + 1, moment.index)
     )
   end
+
   os.remove(tables)
   base.replica = nil
   collectgarbage()
@@ -338,12 +348,14 @@ local function check_range(kept, base, findings)
       end
     end
   end
+
   local err = kept:walk(
     base.index,
     base.chain,
     check_piece,
     function(problem) findings:add("corrupt", problem) end
   )
+
   local from, final = { index = base.index, time_ms = base.time_ms }, nil
   if not last then return { from = from, to = from }, err end
   for bytes in files.each(last) do
@@ -363,6 +375,7 @@ local function check_ranges(terminal, kept, findings)
     local base, damage = unless_damaged(check_snapshot, terminal, kept, file)
     local last = ranges[1] and ranges[#ranges].to.index
     if base and base.level < channel.level_min then dropped = base end
+
     if not base then
       findings:add("corrupt", damage)
     elseif last and base.index <= last then
@@ -381,6 +394,7 @@ local function check_ranges(terminal, kept, findings)
       if err then findings:add(err.code, err.message) end
     end
   end
+
   if dropped then
     findings:note(
       "the snapshot at index %d has level %d, so this program cannot replay the log after it or "
@@ -398,10 +412,12 @@ function M.verify(terminal, kept)
   local findings = setmetatable({ problems = {}, notes = {}, status = 0 }, Findings)
   local ranges, problems, notes =
     check_ranges(terminal, kept, findings), findings.problems, findings.notes
+
   local skips, damage = unless_damaged(kept.skips_after, kept, 0)
   if not skips then findings:add("corrupt", damage) end
   if not kept.cluster then findings:add("corrupt", "the file cluster-ID is missing") end
   if not kept.logs[1] then findings:add("not_found", "the archive has no log file") end
+
   -- The first log file normally begins before the oldest snapshot, but does not end there.
   local oldest = kept.snapshots[1].index
   if kept.logs[2] and kept.logs[2].index <= oldest + 1 and kept.logs[1].index < oldest then
@@ -411,6 +427,7 @@ function M.verify(terminal, kept)
       oldest - 1
     )
   end
+
   local lines = {
     ("%s: an archive of cluster %s, with %s%s"):format(
       kept.storage.place,
@@ -428,6 +445,7 @@ function M.verify(terminal, kept)
   for _, problem in ipairs(problems) do
     lines[#lines + 1] = "problem   " .. problem
   end
+
   return {
     cluster = kept.cluster,
     snapshots = #kept.snapshots,

@@ -62,6 +62,7 @@ local function read(self, terminal, options, output)
     local kept <close> = files.open(path, options.via)
     path = moments.make_backup(terminal, kept, options.moment, temporary.path)
   end
+
   self.rows = temporary_rows.new(output, temporary and { path, temporary.path })
   self.reader, self.about = backups.read(
     terminal,
@@ -71,6 +72,7 @@ local function read(self, terminal, options, output)
   )
   self.machine = M.load_app(self.reader, self.about)
   self.sql_tables = (self.machine:sql() or {}).tables or {}
+
   terminal:print(
     ("%s: as of index %d, %s"):format(
       options.backup,

@@ -61,15 +61,18 @@ function M.make(reader, about, status, app, without_rows, api, running)
   local machine, revoked = offline.load_app(reader, about), fsm.array {}
   local sql_tables = not without_rows and (machine:sql() or {}).tables or {}
   local now_ms = math.max(status.wall_ms, status.time_ms, about.time_ms)
+
   local _, system, root = reader:roots()
   for name in tree.entries(machine, system, "revoked") do
     table.insert(revoked, name)
   end
+
   api = api or default_api(machine, reader:system().bundle) or {}
   local rules = api.rules
   for _, by_name in pairs(rules or {}) do
     fsm.object(by_name) -- a JSON object even if it is empty
   end
+
   running = running or { routes = {} }
   local declared = { declare = machine:names().declare, route_types = api.route_types }
   local preview = {
@@ -89,6 +92,8 @@ function M.make(reader, about, status, app, without_rows, api, running)
     revoked = revoked,
     tasks = api.has_tasks,
   }
+
+  -- The reviews come last, because they take the state from the reader.
   preview.reviews = review_modules(machine, reader, about)
   return preview
 end
@@ -126,6 +131,7 @@ function M.describe_overdue(overdue, note)
     end
   )
   if rest > 0 then note("overdue:  %s will run at once", plural(rest, "other timer")) end
+
   rest = each_largest(
     overdue.expiries,
     function(name, count)
@@ -133,6 +139,7 @@ function M.describe_overdue(overdue, note)
     end
   )
   if rest > 0 then note("overdue:  %s will expire at once", plural(rest, "other key")) end
+
   for _, name in ipairs(printer.sorted_keys(overdue.rows)) do
     local rows = overdue.rows[name]
     note(
@@ -152,6 +159,7 @@ end
 function M.lines(preview)
   local lines, code, overdue = {}, preview.code, preview.overdue
   local function note(text, ...) lines[#lines + 1] = text:format(...) end
+
   if preview.importing then
     note "warning:  the backup was made during an import: its data may be incomplete, and locked"
   end
@@ -164,6 +172,7 @@ function M.lines(preview)
       code.before.hash
     )
   end
+
   local function note_names(line) note("%s", (line:gsub("%c", "?"))) end -- from the backup's author
   for _, label in ipairs(preview.access and { "opens", "closes" } or {}) do
     local reveals = label == "opens" and preview.reveals or nil
@@ -176,6 +185,7 @@ function M.lines(preview)
   for _, text in ipairs(narrowing.texts(preview.narrows)) do
     note_names("narrows:  " .. text)
   end
+
   if preview.revoked[1] then
     note(
       "tokens:   those of %s are revoked, as in the backup",
@@ -185,6 +195,7 @@ function M.lines(preview)
   if preview.erased then
     note "erased:   the backup is older than a purge, so erased data comes back: erase it again"
   end
+
   M.describe_overdue(overdue, note)
   local is_overdue = next(overdue.timers) or next(overdue.expiries) or next(overdue.rows)
   if is_overdue and preview.old then
@@ -193,12 +204,14 @@ function M.lines(preview)
         .. "overdue work waits for `moonclave repair time --forward`"
     )
   end
+
   local has_warnings = false
   for _, problem in ipairs(preview.reviews) do
     local is_note = problem.severity == "note"
     note("%-9s %s", is_note and "note:" or "warning:", reviews.text(problem))
     has_warnings = has_warnings or not is_note
   end
+
   if preview.tasks then note "repeats:  the app's tasks will act on the restored state" end
   if not preview.access then
     note "warning:  the leader has not reported the backup's access rules and tasks"
