@@ -34,6 +34,7 @@ function M.progress(cluster, what, total, show)
       local now = channel.clock()
       if now - drawn < DRAWN_S then return end
       drawn = now
+
       local part = total > 0 and math.min(done / total, 1) or 0
       local bar = ("#"):rep(math.floor(part * BAR))
       bar = bar .. ("."):rep(BAR - #bar)
@@ -93,9 +94,11 @@ function M.create(path, others)
         or ""
     )
   end
+
   if partial then file = check(partial, program.open_private(partial, "w")) end
   program.protect_output(partial, table.unpack(others or {}))
   file:setvbuf "no"
+
   local function keep()
     if not partial then return end
     check(partial, program.sync(file))
@@ -105,12 +108,14 @@ function M.create(path, others)
     file:close()
     check(path, program.sync_parent(path))
   end
+
   local function discard()
     if not partial then return end
     program.protect_output(nil)
     file:close()
     os.remove(partial)
   end
+
   return setmetatable(
     { keep = keep, write = function(_, bytes) check(partial, file:write(bytes)) end },
     { __close = discard }
@@ -158,6 +163,7 @@ function M.fetch(cluster, options)
   local node = M.one_node(cluster)
   local status = node:rpc("status", nil, options.timeout or 60)
   node.require_app(status)
+
   local lacks_rows = status.tables == "lacking"
   if lacks_rows and options.tables then
     fail(
@@ -167,10 +173,12 @@ function M.fetch(cluster, options)
       arg[0]
     )
   end
+
   local scratch <close> = lacks_rows and storages.temporary()
   local opened, read = open_backup(node, options, scratch)
   local reader, done = readers.new(options.stream), 0
   if options.begin then options.begin(opened.index) end
+
   local progress <close> = M.progress(cluster, options.what, opened.bytes)
   while true do
     local received, bytes = pcall(read)
@@ -178,6 +186,7 @@ function M.fetch(cluster, options)
       fail("corrupt", "the node cannot read its data (%s): use another node", bytes.message)
     end
     if not received then error(bytes, 0) end
+
     local valid, code, text = reader:feed(bytes, options.rows)
     if valid and bytes == "" then
       valid, code, text = reader:finish(not options.tables)
@@ -185,6 +194,7 @@ function M.fetch(cluster, options)
     if code == "version" then fail(code, "the node's backup cannot be read: %s", text) end
     if not valid then fail(code, "what the node sent is damaged: %s", text) end
     if bytes == "" then return reader, options.stream and opened or valid, done end
+
     if options.stream then options.stream(valid) end
     if options.keep then options.keep(bytes) end
     done = done + #bytes
@@ -203,10 +213,13 @@ function M.each_piece(cluster, what, path, take)
     file, problem, number = io.open(path, "rb")
   end
   if not file then fail(number == 2 and "not_found" or "io_error", "%s", problem) end
+
+  -- Standard input is not rewound, because a script may have skipped its first lines.
   if path == "-" then stdin_start = stdin_start or file:seek() end
   local done = path == "-" and stdin_start or 0
   local progress <close> = M.progress(cluster, what, file:seek "end" or 0)
   file:seek("set", done)
+
   repeat
     local bytes, why = file:read(PIECE_BYTES)
     if why then fail("io_error", "%s: cannot read: %s", path, why) end
@@ -220,9 +233,11 @@ function M.each_piece(cluster, what, path, take)
         text
       )
     end
+
     done = done + #(bytes or "")
     progress(done)
   until not bytes
+
   if path ~= "-" then file:close() end
 end
 
@@ -276,6 +291,7 @@ function M.describe(cluster, path, take_rows, without_rows)
   if about.tables and not reader:has_rows() then
     kind, about.tables = "a backup without the rows of its SQL tables", nil
   end
+
   local app, files, members = reader:system(), 0, {}
   for _ in pairs((fsm.files(app.bundle))) do
     files = files + 1
@@ -287,6 +303,7 @@ function M.describe(cluster, path, take_rows, without_rows)
       member.role == "learner" and " (learner)" or ""
     )
   end
+
   local past = reader.history
   about.history = past and history.decode(past):range(about.index)
   return about,
@@ -338,10 +355,13 @@ function M.verify(cluster, path, tables_path, without_rows)
     function(bytes) copy:feed(bytes) end,
     without_rows
   )
+
   if tables and not about.tables then
     fail("not_found", "%s: %s has no SQL tables", path, without_rows and "it" or "its app")
   end
   if not about.tables then return about, text end
+
+  -- The tables are written even if they are damaged, so the error is raised afterwards.
   local sound, err = pcall(M.check_tables, path, copy.folder)
   if tables then
     if sound then copy:complete { portable = true } end

@@ -71,12 +71,14 @@ local function parse_head(self)
   if block_bytes ~= BLOCK_BYTES or meta_bytes > META_BYTES_MAX then
     damaged(start, "its head is damaged")
   end
+
   local encoded = take(self, meta_bytes)
   if
     checksum ~= archive.checksum(encoded, archive.checksum(fixed:sub(1, -CHECKSUM_BYTES - 1)))
   then
     damaged(start, "its head is damaged: the checksum does not match")
   end
+
   local meta, code, text = archive.meta(encoded)
   if not meta then check(nil, code, ("at byte %d: %s"):format(start + #fixed, text)) end
   -- The size is unsigned in the file, so 2^63 and more appear negative here.

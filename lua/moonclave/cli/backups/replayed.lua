@@ -69,10 +69,12 @@ return function(node, consistency, timeout, scratch)
   local past, replica = history.fetch(node), replicas.new()
   local entries, index, meta, pieces =
     fetch_entries(node, past, status.commit_index), past:snapshot()
+
   if meta then replica:restore(meta, pieces) end
   for _, bytes in ipairs(entries) do
     if history.is_skip(bytes) then replica:skip(bytes) end
   end
+
   local rows = {}
   local read = lookups.reader(
     rows,
@@ -86,6 +88,7 @@ return function(node, consistency, timeout, scratch)
       )
     end
   )
+
   while index < past.index + #entries do -- `advance` stops after the restore of a backup.
     os.remove(scratch .. "/tables.db")
     local schema, rest = replica:schema(), table.concat(entries, "", index - past.index + 1)
@@ -94,6 +97,7 @@ return function(node, consistency, timeout, scratch)
     if not done then error(rows.failure or moment, 0) end
     index = moment.index
   end
+
   local path = scratch .. "/backup"
   writer.write(path, replica, tonumber(status.cluster, 16))
   return path, index

@@ -45,6 +45,7 @@ end
 function M:feed(bytes, take)
   if not self.file_bytes then bytes = read_head(self, bytes) end
   if not (bytes and take) then return bytes ~= nil end
+
   local at, pieces, size = 1, {}, 0
   -- Runs may be short, and `take` may send each piece to a node.
   local function add(piece)
@@ -53,17 +54,20 @@ function M:feed(bytes, take)
     take(table.concat(pieces))
     pieces, size = {}, 0
   end
+
   while at <= #bytes do
     local present, omitted, next_run_at = RUN:unpack(self.head, self.run_at)
     local piece = bytes:sub(at, at + present * PAGE_BYTES - self.run_done - 1)
     add(piece)
     at, self.run_done = at + #piece, self.run_done + #piece
     if self.run_done < present * PAGE_BYTES then break end
+
     for number = 1, omitted do
       add(archive.empty_page(self.pages + present + number))
     end
     self.pages, self.run_at, self.run_done = self.pages + present + omitted, next_run_at, 0
   end
+
   if size > 0 then take(table.concat(pieces)) end
   return true
 end

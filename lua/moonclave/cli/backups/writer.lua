@@ -25,12 +25,14 @@ local function write_section(write, snapshot, cluster, meta, read)
     :sub(1, -#integer(0) - 1)
   local sum = archive.checksum(meta.bytes, archive.checksum(fixed))
   write(fixed, integer(sum), meta.bytes)
+
   for offset = 0, meta.size - 1, format.block_bytes do
     local block = read(offset, math.min(format.block_bytes, meta.size - offset))
     local checksum = integer(archive.checksum(block, offset))
     write(checksum, block)
     sum = archive.checksum(integer(sum) .. checksum)
   end
+
   write(format.trailer:pack(format.trailer_magic, 0, sum))
 end
 
