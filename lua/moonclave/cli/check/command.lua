@@ -74,6 +74,7 @@ local function check_loading(bundle, options, files, findings, unhealthy)
       text:gsub("^fsm%.lua: ", "") .. apps.config_advice(bundle, config)
     )
   end
+
   local _, rules, report = source.load_scripts(
     bundle,
     core.pack(config or core.object {}),
@@ -83,8 +84,10 @@ local function check_loading(bundle, options, files, findings, unhealthy)
       findings[#findings + 1] = finding_of(file, "loading", (why:gsub("^api%.lua: ", "")))
     end
   )
+
   local mistake = files["policy.lua"] and policy.find_mistake(bundle)
   if mistake then findings[#findings + 1] = finding_of("policy.lua", "raises", mistake) end
+
   for _, warning in ipairs(rules and access.undeclared(rules, machine:names().declare) or {}) do
     findings[#findings + 1] =
       { file = "fsm.lua", line = 0, rule = "undeclared", note = true, text = warning }
@@ -93,6 +96,7 @@ local function check_loading(bundle, options, files, findings, unhealthy)
     source.check_background(files, rules, machine:names().access or {}, findings)
     size.check_bodies(report, files, options, findings)
   end
+
   local served, routes = code == "ok" and machine:names() or {}, report and report.route_types
   collections.append(findings, misspellings(files, served, routes or {}))
   source.check_action_names(files, served, report and report.actions, findings)
@@ -158,6 +162,7 @@ local function check_done(app, files, rules, entries, tally, findings)
       end
     end
   end
+
   if excused[1] then findings[#findings + 1] = untested(excused) end
 end
 
@@ -187,6 +192,7 @@ local function check_json_types(results, findings)
         { file = "fsm.lua", line = 0, rule = "json type", note = true, text = text }
     end
   end
+
   note(
     results.unstable,
     "%s: %s is a JSON array in one call and an object in another: "
@@ -209,6 +215,7 @@ local function check_replay(path, files, rules, options, findings, unhealthy)
     findings[#findings + 1] = finding_of(file, "sim.lua", problem)
     return 0
   end
+
   local results = json_types.new(app.names.declare)
   local function inspect(machine, time_ms)
     health.run(unhealthy, machine, time_ms, not app.scenario_path)
@@ -219,6 +226,7 @@ local function check_replay(path, files, rules, options, findings, unhealthy)
     findings[#findings + 1] = finding_of("fsm.lua", "replay", differs)
     return 0
   end
+
   if differs then
     findings[#findings + 1] = { file = "fsm.lua", line = 0, rule = "diverges", text = differs }
   end
@@ -229,6 +237,7 @@ local function check_replay(path, files, rules, options, findings, unhealthy)
       findings[#findings + 1] = finding_of("fsm.lua", "raises", failures[name])
     end
   end
+
   check_done(app, files, rules, options.entries, tally, findings)
   check_statuses(tally, findings)
   check_json_types(results, findings)
@@ -251,6 +260,7 @@ local function report(path, options, findings, files, entries, rules)
   for _, one in ipairs(findings) do
     found = found + (one.note and 0 or 1)
   end
+
   if options.json then
     local list = {}
     for i, one in ipairs(findings) do
@@ -281,6 +291,7 @@ local function report(path, options, findings, files, entries, rules)
         )
       )
     end
+
     local applied = entries > 0
         and ("; %d entries applied alike by three machines"):format(entries)
       or ""
@@ -289,6 +300,7 @@ local function report(path, options, findings, files, entries, rules)
     end
     print(("check: %s, %s%s"):format(plural(count, "file"), plural(found, "finding"), applied))
   end
+
   return found == 0 and DONE or FOUND
 end
 

@@ -43,15 +43,18 @@ local function visit(self, name, path, t, form)
   local keys = collections.keys(t, function(a, b) return tostring(a) < tostring(b) end)
   local seen = self.seen[name .. " " .. path] or {}
   self.seen[name .. " " .. path] = seen
+
   local json_type, ambiguous = type_of(t, #keys)
   seen[json_type], seen.ambiguous = true, seen.ambiguous or ambiguous
   if seen.array and seen.object and seen.ambiguous then
     self.unstable[name] = self.unstable[name] or path
   end
+
   form = form or { type = "any" }
   if keys[1] and seen.numbered ~= false then
     seen.numbered = json_type == "object" and form.type == "any" and is_numbered(t, #keys)
   end
+
   for _, key in ipairs(keys) do
     local is_field = type(key) == "string" and #keys <= FIELDS_MAX
     if type(t[key]) == "table" then

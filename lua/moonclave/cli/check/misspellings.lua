@@ -48,6 +48,7 @@ local function read(text)
   local file, listener = { indexes = {}, calls = {}, defined = {}, keys = {}, changed = {} }, {}
   file.assigned = {}
   local function change(node) file.changed[path_of(node) or ""] = node end
+
   function listener.index(_, node) table.insert(file.indexes, node) end
   function listener.call(_, node)
     table.insert(file.calls, node)
@@ -55,10 +56,12 @@ local function read(text)
       change(argument)
     end
   end
+
   function listener.field(_, key, _, item)
     file.keys[item] = key
     table.insert(file.defined, { key = key, value = item })
   end
+
   function listener.assign(_, target, value)
     change(target)
     if target.variable then target.variable.is_assigned = true end
@@ -68,6 +71,7 @@ local function read(text)
     file.changed[(path_of(target.base) or "") .. "{}"] = true
     table.insert(file.defined, { key = target.key, value = value, base = target.base })
   end
+
   file.comments = reader.read(text, listener)
   return file
 end
@@ -338,6 +342,7 @@ local function add_timer_names(app, parsed)
   for _, name in ipairs(app.commands or {}) do
     valid[name:match "%.(.*)" or name] = true
   end
+
   for _, file in pairs(parsed) do
     for _, one in ipairs(file.is_api and {} or file.defined) do
       if one.value and value_of(one.value).kind == "function" then
@@ -345,6 +350,7 @@ local function add_timer_names(app, parsed)
         if not one.base or one.base.name == "ctx" then app.own_fields[one.key] = true end
       end
     end
+
     for _, node in ipairs(file.is_api and {} or file.indexes) do
       if node.key and node.base.key == "commands" then app.tested[node.key] = true end
     end
@@ -354,6 +360,7 @@ local function add_timer_names(app, parsed)
       end
     end
   end
+
   app.timer_commands = app.commands and names.of(valid)
 end
 
@@ -407,6 +414,7 @@ end
 return function(files, served, routes)
   local app = { declare = served.declare or {}, routes = routes }
   app.commands, app.queries = served.commands, served.queries
+
   local own, parsed, findings = source.own_files(files), {}, {}
   for _, first in ipairs { "fsm.lua", "api.lua" } do
     for path in pairs(source.reached(own, first)) do
@@ -416,6 +424,7 @@ return function(files, served, routes)
       end
     end
   end
+
   add_timer_names(app, parsed)
   local waits = waits_of(parsed)
   for _, path in ipairs(names.of(parsed)) do
@@ -426,6 +435,7 @@ return function(files, served, routes)
       local finding = { file = path, line = node.line, rule = rule or "name", text = text }
       findings[#findings + 1] = collections.merge(finding, more)
     end
+
     check_fields(file, app, report)
     check_calls(file, app, report)
     check_arguments(file, app, report)

@@ -32,6 +32,7 @@ local function situations(view)
   local ready = with(new, { healthy = true, stable_ms = view.settings.stable_ms })
   local dead = { healthy = false, stable_ms = 0, silent_ms = view.settings.dead_ms }
   dead.unhealthy_ms = dead.silent_ms
+
   local list = { { view = view, when = "with the present members" } }
   for at, member in ipairs(view.members) do
     local function add(what, changed)
@@ -74,6 +75,7 @@ local function made_up_view()
       labels = { zone = zone },
     }
   end
+
   return {
     members = members,
     leader = "n1",
@@ -151,10 +153,12 @@ function M.try(bundle, running, leader)
       outcome = { plan = rows_of(answer, leader.view) }
     end
   end
+
   -- A small cluster does not reach every line.
   local mistake = M.find_mistake(bundle)
   if mistake and not M.find_mistake(running) then return { error = mistake } end
   old_error = old_error or mistake
+
   if old_error then
     return outcome, "the membership policy fails, as does the running one: " .. old_error
   elseif not leader.view then
@@ -174,8 +178,10 @@ function M.change_of_voters(bundle, leader)
     local stable_ms = member.healthy and math.max(member.stable_ms, view.settings.stable_ms)
     view.members[i] = with(member, { stable_ms = stable_ms or nil })
   end
+
   local plan, why = decide(bundle, view, leader.default)
   if not plan then return nil, why end
+
   local from, to = {}, {}
   for _, row in ipairs(rows_of(plan, view)) do
     local votes = row.role ~= "learner"

@@ -41,6 +41,7 @@ local function tokens_of(text)
     line = line + select(2, text:sub(at, last):gsub("\n", ""))
     at = last + 1
   end
+
   if text:find "^#" then at = (text:find("\n", 1, true) or #text + 1) end
   while at <= #text do
     local space = text:match("^%s+", at)
@@ -81,6 +82,7 @@ local function tokens_of(text)
       add(symbol, at + #symbol - 1)
     end
   end
+
   list[#list + 1] = { type = "end of file", text = "", line = line }
   return list, comments
 end
@@ -181,6 +183,7 @@ local function body(self, line, name, is_method)
   local node = { kind = "function", line = line, scope = scope }
   self.scope = scope
   open(self)
+
   if is_method then scope.parameters[1] = declare(self, "self", line) end
   take(self, "(")
   while peek(self) ~= ")" do
@@ -191,6 +194,7 @@ local function body(self, line, name, is_method)
     if not accept(self, ",") then break end
   end
   take(self, ")")
+
   say(self, "enter", scope)
   statements(self)
   take(self, "end")
@@ -213,6 +217,7 @@ local function constructor(self)
       take(self, "]")
       take(self, "=")
     end
+
     local line = self.tokens[self.at].line
     self.naming = key
     local item = expression(self)
@@ -221,6 +226,7 @@ local function constructor(self)
     if key then say(self, "field", key, line, item) end
     if not (accept(self, ",") or accept(self, ";")) then break end
   end
+
   take(self, "}")
   return node
 end
@@ -250,6 +256,7 @@ local function suffixed(self)
   else
     node = name_expression(self, take(self, "name"))
   end
+
   while true do
     local kind, line = peek(self), self.tokens[self.at].line
     if kind == "." then
@@ -321,6 +328,7 @@ function expression(self, limit)
   else
     node = simple(self)
   end
+
   local operator = self.tokens[self.at]
   while BINARY[operator.type] and BINARY[operator.type][1] > limit do
     take(self)
@@ -432,6 +440,7 @@ statement["local"] = function(self)
     variable.value = body(self, line, name.text)
     return
   end
+
   local names = {}
   repeat
     names[#names + 1] = take(self, "name")
@@ -440,6 +449,7 @@ statement["local"] = function(self)
       take(self, ">")
     end
   until not accept(self, ",")
+
   local values = accept(self, "=") and expressions(self) or {}
   say(self, "results", #names, values)
   for i, token in ipairs(names) do

@@ -116,6 +116,7 @@ function M.run(app, entries, seed, results, inspect)
   local scenario = app:scenario()
   local plain, asked, moved = loaded(app), loaded(app), loaded(app)
   local selects = (asked:sql() or {}).queries or {}
+
   local function answered(operation, code, reply)
     note(tally, operation.kind, operation.name, code, reply)
     -- A machine does not run a SELECT. It only checks the call, and returns the arguments.
@@ -124,10 +125,12 @@ function M.run(app, entries, seed, results, inspect)
     operation[code == "ok" and "result" or "error"] = reply
     if scenario.answered then scenario.answered(operation) end
   end
+
   for _, one in ipairs(scenario.list) do
     table.insert(list[one.kind], one)
   end
   if #list.command == 0 then return nil, failures, tally end
+
   local random = randoms.new(seed)
   local function draw(kind, index)
     local chosen = random:weighted(list[kind])
@@ -139,12 +142,14 @@ function M.run(app, entries, seed, results, inspect)
       arguments = arguments,
     }, caller)
   end
+
   local restore_at = RESTORE_EVERY_MIN
   for index = 2, entries + 1 do
     local command = draw("command", index)
     local time, entry_seed =
       INIT.time + index * 7 + random(5) + index // PAUSE_EVERY * PAUSE_MS, random(1 << 40)
     local entry = { index = index, term = 1 + index // 500, time = time, seed = entry_seed }
+
     local first = apply(plain, entry, command)
     answered(command, first.code, first.reply)
     if type(first.reply) == "table" and first.reply.traceback then
@@ -156,6 +161,7 @@ function M.run(app, entries, seed, results, inspect)
       end
       note(tally, "command", timer.command, timer.code, timer.reply)
     end
+
     local why = difference(first, apply(asked, entry, command))
     if why then
       return found(
@@ -167,6 +173,7 @@ function M.run(app, entries, seed, results, inspect)
         failures,
         tally
     end
+
     -- A snapshot has no rows. So they come from the read record, as on a node that has restarted.
     moved:follow_rows(
       function(lookup) return lookups.with_record(lookup, plain:reads(index)) end,
@@ -184,6 +191,7 @@ function M.run(app, entries, seed, results, inspect)
         failures,
         tally
     end
+
     for _ = 1, math.min(#list.query, 2) do
       local query = draw("query", index)
       answered(
@@ -192,11 +200,13 @@ function M.run(app, entries, seed, results, inspect)
       )
     end
     if inspect then inspect(asked, time) end
+
     if index >= restore_at then
       moved = restored(app, moved, entry)
       restore_at = index + random(RESTORE_EVERY_MIN, RESTORE_EVERY_MAX)
     end
   end
+
   if plain:encode() ~= asked:encode() or plain:encode() ~= moved:encode() then
     return "after all entries the states differ", failures, tally
   end

@@ -62,10 +62,12 @@ end
 return function(file, text)
   local listener, field_names, found = {}, {}, {}
   function listener.field(_, name, _, item) field_names[item] = name end
+
   function listener:call(node)
     if name_of(node.target) ~= "cluster.command" or not node.arguments[2] then return end
     if is_in_background(reader.scope(self)) then return end
     if is_considered(node.arguments[3], field_names) then return end
+
     for _, item in ipairs(value_of(node.arguments[2]).items or {}) do
       local name, source = field_names[item], source_of(item)
       if name and source then
@@ -77,6 +79,7 @@ return function(file, text)
       end
     end
   end
+
   local comments, findings = reader.read(text, listener), {}
   for _, one in ipairs(text:find "check: ignore file" and {} or found) do
     if not (comments[one.line] or ""):find "check: ignore" then table.insert(findings, one) end

@@ -274,6 +274,7 @@ function listener:assign(target, value)
     end
     return
   end
+
   note_update(self, target, value)
   local root = root_of(target)
   if not root then return end
@@ -326,17 +327,20 @@ end
 function listener:call(node)
   local target = node.target
   note_call(self, node)
+
   local note = pcalls.note_on_call(node, reader.scope(self))
   if note then
     find(self, node.line, "pcall", "%s", note)
     self.findings[#self.findings].note = true
   end
+
   local callee = (target.name == "pcall" or target.name == "xpcall") and node.arguments[1]
     or target
   callee.is_function = not node.method
   if (target.name == "expire" or target.name == "expires") and not target.variable then
     note_expiry(self, node)
   end
+
   if
     node.method
     or target.kind ~= "index"
@@ -346,6 +350,7 @@ function listener:call(node)
     return
   end
   if target.base.name == "os" then check_clock(self, node) end
+
   if target.base.name ~= "table" or not WRITERS[target.key or ""] then return end
   local changed = node.arguments[target.key == "move" and #node.arguments or 1]
   local root = changed and root_of(changed)
@@ -403,6 +408,7 @@ local function check_globals(self, sandbox)
       )
     end
   end
+
   for _, one in ipairs(self.globals) do
     -- A library's member is checked only if the library exists.
     local name = one.node.name
@@ -417,6 +423,7 @@ local function check_globals(self, sandbox)
     if problem then
       find_unknown(self, one.node.line, sandbox(name) and name or one.path, "%s", problem)
     end
+
     if
       NOUNS[name]
       and one.nested
@@ -525,6 +532,7 @@ function M.check_api(file, text, shared, assigned)
     assigned = assigned,
   }, api_listener)
   local comments = reader.read(text, self)
+
   note_missing_globals(self)
   for _, one in ipairs(self.written) do
     if not (shared[one.name] or only_loads(one.scope, {})) then

@@ -72,6 +72,7 @@ local function scanned(plan, statement)
       first = first or name
     end
   end
+
   local words = statement:upper()
   local stops = #plan == 1
     and not sorts
@@ -99,6 +100,7 @@ function M.check(machine, files)
         text = ("sql.queries.%s: %s"):format(name, text),
       }
     end
+
     local plan, _, wrong = machine:check_select(queries[name])
     local scan = not wrong and scanned(plan, queries[name])
     local lacking = not wrong and lacking_index(queries[name], machine:sql().tables)
@@ -108,6 +110,7 @@ function M.check(machine, files)
     elseif scan then
       add("scan", SCANS:format(scans.advise(queries[name], scan, machine:sql().tables)))
     end
+
     if searches_raw_text(queries[name]) then add("search", RAW_SEARCH) end
     if dependencies.reads_clock(queries[name]) then add("clock", READS_CLOCK) end
     if unites_star(queries[name]) then add("union", UNITES_STAR) end

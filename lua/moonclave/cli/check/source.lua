@@ -29,6 +29,7 @@ local function sandbox()
     { index = 1, term = 1 }
   )
   assert(code == "ok", text)
+
   local responses = {}
   return function(path)
     if responses[path] == nil then
@@ -296,10 +297,12 @@ function M.check(files, findings)
   files = M.own_files(files)
   local ask, of_fsm, of_api, compiles =
     sandbox(), reached(files, "fsm.lua"), reached(files, "api.lua"), true
+
   local shared, assigned = {}, {} -- the globals of all API files, which each file needs first
   for path in pairs(of_api) do
     if load(files[path], "=", "t") then rules.check_api("", files[path], shared, assigned) end
   end
+
   for _, path in ipairs(names.of(files)) do
     local chunk, problem = load(path:find "%.lua$" and files[path] or "", "@" .. path, "t")
     if not chunk then
@@ -313,6 +316,7 @@ function M.check(files, findings)
       if not of_fsm[path] then collections.append(findings, retries_in(path, text)) end
     end
   end
+
   check_actions(files, of_fsm, of_api, findings)
   check_compensations(files, of_fsm, of_api, findings)
   return compiles
@@ -352,12 +356,14 @@ function M.left_out(path)
       table.insert(groups[top], file)
     end
   end
+
   for i, top in ipairs(names.of(groups)) do
     table.sort(groups[top])
     list[i] = #groups[top] > NAMED_MAX and ("%d files in %s/"):format(#groups[top], top)
       or table.concat(groups[top], ", ")
   end
   table.sort(in_c)
+
   texts[1] = list[1] and table.concat(list, ", ") .. ": only Lua files and public/ are deployed"
   texts[#texts + 1] = in_c[1]
     and table.concat(in_c, ", "):gsub("/", ".")
@@ -406,8 +412,10 @@ function M.load_scripts(bundle, config, served, ports, problem)
     local of_fsm = why:match "^fsm%.lua: (.*)" -- The access in fsm.declare is checked here too.
     problem(of_fsm and "fsm.lua" or "api.lua", of_fsm or why)
   end
+
   local fine, _, reason = scripts.check_policy(bundle)
   if not fine then problem("policy.lua", reason) end
+
   if not outline or not served then return secrets end
   local report = outline == "" and {} or channel.unpack(outline)[1]
   local effective = report.rules or access.resolve({}, served)
