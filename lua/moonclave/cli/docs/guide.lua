@@ -157,6 +157,7 @@ function M.search(words)
           or is_task and 2
           or titled and (heading.text:lower():sub(-#words) == words:lower() and 1.5 or 1)
           or 0
+
         for _, block in ipairs(titled and {} or blocks) do
           narrow(block, patterns)
         end
@@ -165,6 +166,7 @@ function M.search(words)
       end
     end
   end
+
   table.sort(found, function(a, b) return a.score > b.score end)
   return found
 end

@@ -110,6 +110,7 @@ local function menu(topics, name, blocks)
         and tag("li", anchor(escape(markdown.plain(block.text)), "#" .. block.anchor))
     end
   )
+
   return tag(
     "ul",
     each(topics, function(topic, i)
@@ -118,6 +119,7 @@ local function menu(topics, name, blocks)
       if topic.group ~= previous.group and topic.group ~= topic.part then
         labels = labels .. tag("li", tag("small", escape(topic.group)))
       end
+
       local entry = topic.name == name
           and anchor(escape(topic.title), name, ' aria-current="page"') .. tag("ul", sections)
         or anchor(escape(topic.title), topic.name)

@@ -13,10 +13,12 @@ local M = {}
 function M.inline(source, style)
   local parts, at = {}, 1
   local function add(kind, ...) parts[#parts + 1] = (style[kind] or tostring)(...) end
+
   -- Markup characters do not count within code, or when they are escaped.
   local bare = source
     :gsub("(`+)(.-)%1", function(ticks, code) return ticks .. ("x"):rep(#code) .. ticks end)
     :gsub("\\%p", "\\x")
+
   local function take(kind, pattern)
     local _, last, from, to, target = bare:find(pattern, at)
     if not last then return false end
@@ -29,6 +31,7 @@ function M.inline(source, style)
     at = last + 1
     return true
   end
+
   while at <= #source do
     assert(
       take("text", "^()[^`*<[!\\]+()")
@@ -70,6 +73,7 @@ end
 
 local function blocks_of(lines)
   local blocks, at = {}, 1
+
   -- Skips a line. Returns a list of `first` and the results of `keep` for the following lines, up
   -- to the first line that `keep` rejects.
   local function take(first, keep)
@@ -81,11 +85,13 @@ local function blocks_of(lines)
     until not line
     return kept
   end
+
   local function indented(width)
     return function(line)
       return (line == "" or line:find("^" .. (" "):rep(width))) and line:sub(width + 1)
     end
   end
+
   while lines[at] do
     local first, block = lines[at], nil
     if first == "" then

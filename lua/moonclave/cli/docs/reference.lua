@@ -93,6 +93,7 @@ function M.entries(source)
         entry.name = entry.name or line:match "^([%w_.]+) = "
       end
     end
+
     local is_public = entry.name and not entry.name:find "[.:]_"
     if is_public and (entry.signature or entry.parts[1] or entry.text ~= "") then
       entries[#entries + 1] = entry

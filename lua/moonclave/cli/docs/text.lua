@@ -55,6 +55,7 @@ local function widths_of(rows, width)
     end
     total = total + widths[i] + 2
   end
+
   for _ = width + 1, total do
     local widest
     for i, its in ipairs(widths) do
@@ -98,6 +99,7 @@ function show.table(block, width, colours)
       rows[n][i] = inline(row[i] or "", colours)
     end
   end
+
   local widths = widths_of(rows, width)
   if widths then
     for i, its in ipairs(widths) do
