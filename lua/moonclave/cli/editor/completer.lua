@@ -172,6 +172,7 @@ local function offer_fields(context, word)
   if context.keys_of and (path .. "."):find "^state%." and separator == "." then
     return prefix, matching(context.keys_of(path, prefix), prefix), function() return "" end
   end
+
   keys_into(found, value_of(context.environment, path), separator == ":")
   local list = matching(names_in(found), prefix)
   local callable = path == "command" or path == "query"
@@ -241,10 +242,12 @@ local function offer(context, text, after)
     if prefix then return prefix, list, ending end
     text = text:gsub("^%s*\\%a*%s*%d*%.?%d*", "")
   end
+
   if context.sql_names and text:find "%S%s" then
     local word, names = context.sql_names(text, after)
     if word then return word, matching(names, word) end
   end
+
   local stack, within, quoted, callee = scan(text)
   local inner = stack[#stack]
   if within == "string" then
@@ -270,10 +273,12 @@ local function offer(context, text, after)
   elseif within then
     return "", {}
   end
+
   local word = text:match "[%a_][%w_%.:]*$" or ""
   local separator, field = text:match "[%)%]\"'%}]%s*([%.:])([%w_]*)$"
   if separator then return offer_methods(separator, field) end
   if word:find "[%.:]" then return offer_fields(context, word) end
+
   if
     inner
     and inner.open == "{"
@@ -284,6 +289,7 @@ local function offer(context, text, after)
     local prefix, list, ending = offer_arguments(context, inner, word)
     if #list > 0 then return prefix, list, ending end
   end
+
   if word == "" and not text:find "[%s%(%{%[,=%.:]$" and text ~= "" then return "", {} end
   return offer_globals(context, word)
 end

@@ -52,22 +52,26 @@ function editor:layout(columns)
     table.insert(rows, 1, "")
     column = column - columns
   end
+
   local function put(text, width)
     if column + width > columns then
       rows[#rows + 1], column = "", 0
     end
     rows[#rows], column = rows[#rows] .. text, column + width
   end
+
   local function break_line()
     rows[#rows] = rows[#rows] .. "\r\n"
     rows[#rows + 1], column = "", 0
   end
+
   local text, continuation = self.text .. (self.below or ""), self.handlers.continuation or ""
   for at, code in utf8.codes(text .. "\0") do
     if at == self.at + 1 then
       if column == columns and code ~= 10 then break_line() end
       cursor_row, cursor_column = #rows, math.min(column, columns - 1)
     end
+
     local instead = shown(code, column)
     if code == 10 then
       break_line()
@@ -351,10 +355,12 @@ local function search(self, step)
       end
     end
   end
+
   while true do
     self.below = (step < 0 and "\nbck:" or "\nfwd:") .. wanted
     self:draw()
     local key, why = self:key()
+
     if key == "\18" or key == "\19" then
       step = key == "\18" and -1 or 1
       find(self.recalled + step)
@@ -382,11 +388,13 @@ local restored = setmetatable({}, { __close = return_terminal })
 function editor:read(draft)
   take_terminal()
   local _ <close> = restored
+
   -- Earlier output may have ended in the middle of a line. A full row of spaces then wraps to the
   -- next line, and otherwise stays on the same line.
   io.stdout:write((" "):rep((tty.size())), "\r")
   self.text, self.at, self.row, self.recalled, self.prompt = "", 0, 0, #self.history + 1, nil
   self:insert(draft or "")
+
   while true do
     local key, why = self:key()
     self.below = nil
@@ -397,6 +405,7 @@ function editor:read(draft)
       self:leave()
       return nil, why == "interrupted" and "cancelled" or why, self.text == ""
     end
+
     local text, ending
     if keys[key] then
       text, ending = keys[key](self)
