@@ -40,6 +40,7 @@ local function sort_tables(selected)
     by_name[each.name] =
       { name = each.name, declared = each.declared, visited = {}, references = {} }
   end
+
   local function add(child)
     if is_begun[child] then return end
     is_begun[child] = true
@@ -54,6 +55,7 @@ local function sort_tables(selected)
     end
     sorted[#sorted + 1], is_sorted[child] = child, true
   end
+
   for _, each in ipairs(selected) do
     add(by_name[each.name])
   end
@@ -68,11 +70,13 @@ local function write_with_parents(job, first_table, first_row)
     local frame = { source = source, row = row, key = row[source.declared.key[1]], next = 1 }
     stack[#stack + 1], source.visited[frame.key] = frame, frame
   end
+
   push(first_table, first_row)
   while stack[1] do
     local frame = stack[#stack]
     local reference = frame.source.references[frame.next]
     frame.next = frame.next + 1
+
     local key = reference and frame.row[reference.column]
     if not reference then
       stack[#stack], frame.source.visited[frame.key] = nil, true

@@ -6,12 +6,14 @@ local flags = require "moonclave.cli.shell.flags"
 return function(text)
   local keys, recorder = {}, {}
   if not text then return keys end
+
   setmetatable(recorder, {
     __index = function(_, key)
       keys[#keys + 1] = assert((type(key) == "string" or math.type(key) == "integer") and key)
       return recorder
     end,
   })
+
   local expression = load(
     "return state" .. (text:find "^%[" and "" or ".") .. text,
     "=path",

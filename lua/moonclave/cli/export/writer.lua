@@ -84,17 +84,21 @@ local function convert(bytes, at, levels)
   if kind == "undecided" then return UNDECIDED, after end
   if kind ~= "map" and kind ~= "array" then return to_json(bytes, at, math.maxinteger) end
   if levels == 0 then return nil end
+
   local parts, is_plain = {}, true
   for i = 1, kind == "map" and 2 * count or count do
     parts[i], after = convert(bytes, after, levels - 1)
     if not after then return nil end
   end
   if kind == "array" then return "[" .. concat(parts, ",") .. "]", after end
+
+  -- A map is written as pairs if a key would not be read back from a JSON object unchanged.
   for i = 1, 2 * count, 2 do
     if byte(parts[i]) ~= QUOTE or find(parts[i], "\\u0000", 1, true) then is_plain = false end
     if find(parts[i], '^"%$bytes:') then is_plain = false end
   end
   if count == 1 and byte(parts[1], 2) == DOLLAR then is_plain = false end
+
   local between = is_plain and ":" or ","
   for i = 1, count do
     parts[i] = parts[2 * i - 1] .. between .. parts[2 * i]
@@ -185,11 +189,13 @@ function writer:value(path, split_levels)
       return self:line(path, "value", text)
     end
   end
+
   local kind, count, after = head(self.bytes, self.at)
   if kind ~= "map" and kind ~= "array" then
     local text = self:scalar()
     return path ~= "" and self:line(path, "value", text)
   end
+
   self.at = after
   if path ~= "" then self:line(path, "value", kind == "map" and "{}" or "[]") end
   for i = 1, count do
@@ -219,11 +225,13 @@ function writer:system_root()
   end
   local held <close>, counts = check(io.tmpfile()), self.counts
   local prefix = concat(self.wanted, ",") .. (self.wanted[1] and "," or "")
+
   local function count_timers(command, count)
     local module, by_module = command:match "^([%w_]+)%.", counts.module_timers
     counts.timers = counts.timers + count
     if module then by_module[module] = (by_module[module] or 0) + count end
   end
+
   local function hold_expiry(keys, time)
     local path, at = "", 1
     while at <= #keys do
@@ -234,8 +242,10 @@ function writer:system_root()
       check(held:write(time, " ", sub(path, 1, -2), "\n"))
     end
   end
+
   local shift, imports = system_root.read(self, count_timers, hold_expiry)
   counts.imports = imports
+
   check(held:flush())
   held:seek "set"
   for line in held:lines() do
@@ -292,6 +302,7 @@ function M.new(keys, write)
   for i, key in ipairs(keys) do
     self.wanted[i] = to_json(pack(key), 1, math.maxinteger)
   end
+
   local thread = coroutine.create(writer.run)
   local function feed(piece)
     if coroutine.status(thread) == "dead" then return end
