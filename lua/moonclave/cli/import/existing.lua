@@ -122,6 +122,7 @@ function M:find_rows(name, key, rows)
       arguments[#arguments + 1] = row[column]
     end
   end
+
   for i, column in ipairs(key) do
     conditions[i] = ('kept."%s" = wanted.column%d'):format(column, i + 1)
   end
@@ -129,6 +130,7 @@ function M:find_rows(name, key, rows)
     "SELECT wanted.column1 AS position FROM (VALUES %s) AS wanted "
     .. 'WHERE EXISTS (SELECT 1 FROM "%s" AS kept WHERE %s)'
   ):format(table.concat(tuples, ", "), name, table.concat(conditions, " AND "))
+
   for _, row in ipairs((sql.select(self.cluster, statement, arguments, {}))) do
     found[row.position] = true
   end

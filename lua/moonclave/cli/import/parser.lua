@@ -112,6 +112,7 @@ function M.read(cluster, path, plan)
       cluster:wait_text(nil)
     end,
   })
+
   for message in receive, child do
     if message.lines then
       local fine, why = pcall(add_lines, plan, message)

@@ -82,6 +82,7 @@ function M.new(cluster, options, file_name)
   level.check_supported(status)
   cluster = node or cluster.fail_unconfirmed()
   local app, settings = cluster:rpc "app", cluster:rpc "config".settings
+
   local self = setmetatable({
     cluster = cluster,
     keys = options.keys,
@@ -144,6 +145,7 @@ function M.new(cluster, options, file_name)
     kept_keys = 0,
     kept_rows = 0,
   }, M)
+
   for _, name in ipairs(self.existing:keys { MODULES }) do
     self.modules[name] = true
   end
@@ -151,6 +153,7 @@ function M.new(cluster, options, file_name)
   for name, declared in pairs(self.sql_tables) do
     self.checkers[name] = line_formats.checker { [name] = declared }
   end
+
   self.shape = shapes.new(self.existing)
   self.rules = rules.new {
     name = file_name,
@@ -256,11 +259,13 @@ local function check_rows(self)
   local unchecked, rows = self.unchecked, {}
   if not unchecked[1] then return end
   self.unchecked = {}
+
   for i, line in ipairs(unchecked) do
     rows[i] = line.row
   end
   local name = unchecked[1].table
   local found = self.existing:find_rows(name, self.sql_tables[name].key, rows)
+
   for i, line in ipairs(unchecked) do
     if self.mode ~= "missing" then
       if found[i] then
@@ -375,12 +380,14 @@ local function add_if_missing(self, line, writes, count)
   if self.kept_record and #path > #self.kept_record and is_within(path, self.kept_record) then
     return
   end
+
   -- A record that began before --from was added by the import that has stopped.
   if self.resumed and is_within(path, self.resumed) then
     local id = id_of(self.resumed)
     self.added[id], self.opened[id] = self.number, true
   end
   self.resumed = nil
+
   local outer, depth = find_added(self, path)
   if outer and (depth == #path or not self.opened[outer]) then return end -- an earlier line wins
   if not outer and self.existing:find(path) then
@@ -395,12 +402,14 @@ local function add_if_missing(self, line, writes, count)
     self.kept_record, self.kept_keys = is_opening(line) and path, self.kept_keys + 1
     return
   end
+
   self.shape:assign(path, line.value)
   if not outer or depth <= self.root_depth then count_addition(self, path) end
   for i = 1, depth or 0 do
     local id = id_of(path, i)
     self.added[id] = self.added[id] and self.number
   end
+
   local id = id_of(path)
   self.added[id], self.opened[id] = self.number, is_opening(line) or nil
   self.opening_lines[self.number] = self.opened[id]
@@ -469,12 +478,15 @@ end
 local function add_first_line(self, about)
   if self.is_open then error("an export begins before the previous one has ended", 0) end
   self.exported = type(about) == "table" and about or {}
+
   local fence = reader.fence(about)
   self.fence, self.is_fenced = math.max(fence or 0, self.fence), fence ~= nil
   -- An export that comes through a pipe may be newer than self.status.
   if fence and not has_passed(self.cluster:current_status(), about, fence) then
     self.is_ahead = true
   end
+
+  -- An export from before a purge may bring erased data back.
   if
     fence
     and about.cluster == self.status.cluster
@@ -482,6 +494,7 @@ local function add_first_line(self, about)
   then
     self.precedes_purge = true
   end
+
   local exported = type(about) == "table" and type(about.table) == "table" and about.table
   self.is_open, self.root_depth = true, math.max(#self.keys, exported and #exported or 1)
   self.is_whole = self.is_whole or not exported and not self.keys[1]
@@ -505,6 +518,7 @@ local function check_version(self, module)
     exported = type(self.exported.modules) == "table" and self.exported.modules[module] or nil
     running = self.module_versions[module]
   end
+
   if exported == nil or exported == running then return end
   error(
     (
@@ -553,6 +567,7 @@ function M:add(number, value, bytes, may_have_tags)
     reader.read(value, bytes, may_have_tags, self.keys, drops_expiry(self, value))
   local group = self.open_group or line.with_next and { bytes = 0 }
   self.open_group = line.with_next and group
+
   if line.export then return add_first_line(self, line.export) end
   if not writes then return add_last_line(self, line["end"]) end
   if not is_within(line.path or { line.table }, self.keys) then return end
@@ -561,11 +576,13 @@ function M:add(number, value, bytes, may_have_tags)
     self.last_passed = self.number
     return pass_over(self, line)
   end
+
   self.matched = self.matched + 1
   check_size(self, writes, group)
   self.groups[number] = not line.path and group or nil
   local module = module_of(self, line)
   local skips_module = module and self.skips_modules
+
   if not line.path then
     if skips_module then
       self.skipped_tables[line.table] = module
@@ -582,18 +599,21 @@ function M:add(number, value, bytes, may_have_tags)
     end
     return add_sql_line(self, line, writes)
   end
+
   check_rows(self) -- keeps the writes in the order of their lines
   if module then self.module_lines[module] = true end
   if line.dropped_expiry then self.dropped_expiries = self.dropped_expiries + 1 end
   if count == 0 then return end
   if skips_module then return end
   if line.path[1] == MODULES and (self.skips_modules or self.mode == "missing") then return end
+
   check_version(self, module or nil)
   if module then check_module(self, module) end
   if module and #line.path == 1 then
     -- The module had no timers in the export, and its present ones refer to the replaced data.
     writes, count = writes .. channel.pack { cancel = module .. "." }, count + 1
   end
+
   if line.value ~= nil and not self.is_fenced then
     self.key_check:add_value(number, line, self.mode == "missing")
   end
@@ -611,9 +631,11 @@ local function write_run(self, lines, first, last, name)
     count, bytes = count + 1, bytes + size
     sizes[count] = size
   end
+
   for i = 1, name and self.rules:concern(name) and count or 0 do
     self.rules:add(self.number + i, name, lines[first + i - 1])
   end
+
   local batch, i = self.batch, #self.batch.numbers + 1
   batch.numbers[i], batch.ends[i], batch.counts[i] = self.number + 1, self.number + count, count
   batch.writes[i], batch.runs[i] = table.concat(lines, "", first, first + count - 1), sizes
@@ -627,6 +649,7 @@ end
 -- line is at the position `first`. Returns the number of lines in the run, which may be 0.
 function M:add_run(lines, first)
   if not self.model then return 0 end
+
   local name, path, bytes_max =
     self.model.table, self.model.path, self.bytes_max - COMMAND_BYTES
   local ids, numbers, keys, value_shapes
@@ -636,6 +659,7 @@ function M:add_run(lines, first)
     ids, numbers, keys, value_shapes = line_formats.scan_records(path, lines, first, bytes_max)
   end
   if not ids[1] then return 0 end
+
   local count = self.is_fenced and #ids or self.key_check:add_run(self.number + 1, ids, numbers)
   if name then
     self.rows[name] = self.rows[name] + count
@@ -649,6 +673,7 @@ end
 -- Ends the plan after the last line. Raises an error if it would delete the table of a module.
 function M:finish()
   check_rows(self)
+
   self.later_keys = {}
   for _, key in ipairs(self.is_whole and self.mode ~= "missing" and self.existing:keys {} or {}) do
     local is_skipped = self.skips_modules and (self.modules[key] or key == MODULES)
@@ -667,6 +692,7 @@ function M:finish()
       spool(self, self.last_line, channel.pack { expires = 0, path = { key } }, 1)
     end
   end
+
   end_batch(self)
   spooled(self.spool:flush())
   if not needs_jump(self) then self.fence = 0 end

@@ -83,6 +83,7 @@ local function check(line)
       )
     end
   end
+
   local path, expires = line.path, line.expires
   if type(path) ~= "table" or path[1] == nil then
     reject '"path" must be a list of keys, as in ["items", "a"]'
@@ -91,6 +92,7 @@ local function check(line)
     if not is_key(path[i]) then reject('key %d of "path" must be a string or an integer', i) end
   end
   if #path > PATH_MAX then reject('"path" has more than %d keys', PATH_MAX) end
+
   if line.value == nil and expires == nil then reject '"value" or "expires" is missing' end
   if
     expires ~= nil and (math.type(expires) ~= "integer" or expires < 0 or expires > TIME_MAX)
@@ -127,6 +129,7 @@ function M.check_columns(line, bytes, checkers)
   local id, column, wanted = checker:check(bytes)
   if id then return id end
   if not wanted then reject("%s has no column %s", line.table, printer.line(column)) end
+
   local value = line.row[column]
   local is_missing = value == nil or value == channel.null
   local may_be_rounded = wanted == "an integer"
@@ -165,6 +168,7 @@ function M.read(line, bytes, may_have_tags, keys, without_expiries)
     reject 'a line must be an object: {"path": [...], "value": ...}'
   end
   if (line.export or line["end"]) and next(line, (next(line))) == nil then return line end
+
   if line.table ~= nil or line.row ~= nil then
     local with_next = line.with_next
     if with_next ~= nil and with_next ~= true then reject '"with_next" must be true' end
@@ -175,10 +179,12 @@ function M.read(line, bytes, may_have_tags, keys, without_expiries)
     end
     return line, bytes, 1
   end
+
   check(line)
   local inner = #line.path < #keys and inner_line(line, keys)
   local drops = without_expiries and not inner and line.expires ~= nil
   if not (inner or drops or may_have_tags) then return line, bytes, 1 end
+
   line = inner or line
   local undecided, expires = {}, not drops and line.expires or nil
   line.value, line.expires = untagged(line.value, line.path, undecided), nil
@@ -187,6 +193,7 @@ function M.read(line, bytes, may_have_tags, keys, without_expiries)
     writes[#writes + 1] = channel.pack { path = path }
   end
   writes[#writes + 1] = expires and channel.pack { path = line.path, expires = expires }
+
   line.expires, line.dropped_expiry = expires, drops
   return line, table.concat(writes), #writes
 end

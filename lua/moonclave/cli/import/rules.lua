@@ -41,6 +41,7 @@ function M.new(options)
     lines = {}, -- of the batch, as { target, number, keys }; see checker:rule_keys
     unchecked = {},
   }, M)
+
   for name, declared in pairs(options.schema) do
     -- `emptied` is the last line that has emptied the table.
     local target = { name = name, declared = declared, unique = {}, emptied = 0 }
@@ -50,6 +51,7 @@ function M.new(options)
     end
     self.tables[name], target.has_rules = target, target.unique[1] ~= nil
   end
+
   for _, name in ipairs(printer.sorted_keys(options.schema)) do
     local position = 1 + #self.tables[name].unique
     for _, column in ipairs(options.schema[name].columns) do
@@ -145,6 +147,7 @@ local function check_reference(self, reference)
     local text, what = "%s refers to a missing row of %s", describe_child(reference, orphan)
     reject(self, "missing_parent", orphan.number, text, what, parent.name)
   end
+
   if parent.emptied < self.lines[1].number then return end
   if reference.child.emptied == 0 then self.unchecked[reference.child.name] = true end
   for _, child in ipairs(reference.sample) do

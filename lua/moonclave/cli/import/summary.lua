@@ -28,6 +28,7 @@ local function describe_additions(plan, note)
       )
     end
   end
+
   for _, name in ipairs(printer.sorted_keys(plan.rows)) do
     note("adds: %s to the SQL table %s", plural(plan.rows[name], "row"), name)
   end
@@ -70,6 +71,7 @@ local function describe_replacements(plan, note, needs_mode)
   if plan.not_shown > 0 then
     note("may replace: %d more at the top of the state", plan.not_shown)
   end
+
   for _, key in ipairs(printer.sorted_keys(plan.overwritten)) do
     note(
       "overwrites: any present values of %s in %s. --mode missing keeps them",
@@ -80,6 +82,7 @@ local function describe_replacements(plan, note, needs_mode)
   for _, key in ipairs(plan.later_keys) do
     needs_mode("deletes: %s, which the export does not have", name_of { key })
   end
+
   for _, name in ipairs(printer.sorted_keys(plan.sql_tables)) do
     local is_emptied, written = plan.emptied[name], plan.rows[name]
     local is_left_out = plan.is_whole and is_emptied == nil and not plan.skipped_tables[name]
@@ -107,6 +110,7 @@ local function describe_replacements(plan, note, needs_mode)
       needs_mode("keeps: the SQL table %s with %s, which the export does not have", name, rows)
     end
   end
+
   if plan.is_whole and plan.cluster_timers > 0 then
     needs_mode(
       "keeps: the cluster's %s, which will run on the imported state, except for those of "
@@ -170,6 +174,7 @@ function M.describe(plan)
     is_ambiguous = true
     note(...)
   end
+
   if plan.mode == "missing" then
     describe_additions(plan, note)
   else
@@ -178,12 +183,14 @@ function M.describe(plan)
   end
   describe_modules(plan, note, needs_mode)
   describe_rules(plan, note)
+
   if plan.omitted_timers > 0 then
     note(
       "omits: the %s of the app in the export, so the imported data has none",
       plural(plan.omitted_timers, "pending timer")
     )
   end
+
   if plan.fence > 0 or plan.key_check.largest > ID_LEAD_MAX then
     note "may revoke: all leases and feed cursors, if ids have to jump ahead as after a restore"
   end
@@ -194,6 +201,7 @@ function M.describe(plan)
       plan.key_check.too_large
     )
   end
+
   if plan.precedes_purge then
     note "erased: the export is older than a purge, so erased data may come back: erase it again"
   end
@@ -203,6 +211,7 @@ function M.describe(plan)
       note("renews: the rows of %s count as written now, and are kept for %d ms", name, keep_ms)
     end
   end
+
   if plan.dropped_expiries > 0 then
     note("drops: the expiries, so the imported keys stay until the app deletes them")
   end
@@ -214,6 +223,7 @@ function M.describe(plan)
       plan.first_expired
     )
   end
+
   if plan.may_be_partial then
     note "warning: the export was made during an unfinished import, so its data may be incomplete"
   end

@@ -9,6 +9,7 @@ local M = {}
 -- the app's own timers, and how many of those are known to belong to the imported data.
 function M.count_lost(plan, ending)
   if type(ending) ~= "table" then return 0, 0 end
+
   local own, related = ending.timers or 0, 0
   for _, name in ipairs(printer.sorted_keys(ending.modules or {})) do
     local count = ending.modules[name]
@@ -27,6 +28,7 @@ function M.count_lost(plan, ending)
       related = related + count
     end
   end
+
   if not plan.is_whole then return own, related end
   return own, plan.mode == "missing" and 0 or own
 end
