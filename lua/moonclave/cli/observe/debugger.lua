@@ -69,6 +69,7 @@ local function find_function(files, name)
       if fn.name == name or fn.name:match "[.:]([%w_]+)$" == name then found[fn.place] = fn end
     end
   end
+
   local places = printer.sorted_keys(found)
   if not places[1] then
     fail("usage", "the app has no function %s: give a line, as in `break fsm.lua:12`", name)
@@ -212,6 +213,7 @@ local function list(self, text)
     local fn = find_function(self.files, text)
     file, middle = fn.file, fn.defined + AROUND
   end
+
   for line = math.max(middle - AROUND, 1), math.min(middle + AROUND, #file.lines) do
     local is_current = file == self.selected.fn.file and line == self.selected.line
     say(
@@ -366,6 +368,7 @@ function M:read()
     if text then say("%s%s", PROMPT, text) end
     return text
   end
+
   local text, why = editors
     .new({
       prompt = function() return PROMPT end,
@@ -374,6 +377,7 @@ function M:read()
       complete = function(...) return self:complete(...) end,
     }, self.inputs)
     :read()
+
   local last = self.inputs[#self.inputs]
   if not text then return why == "cancelled" and "" or say "" end
   if not text:find "%S" then return last and parse(last).repeats and last or "" end

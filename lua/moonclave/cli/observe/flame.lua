@@ -62,6 +62,7 @@ function M.svg(stacks, title)
   local function draw(name, node, x, y)
     local width, shade = node.steps * scale, 0
     if width < WIDTH_MIN then return end
+
     for i = 1, #name do
       shade = (shade * 31 + name:byte(i)) % 101
     end
@@ -79,11 +80,13 @@ function M.svg(stacks, title)
       y + ROW - 5,
       escape(shortened(name, width))
     )
+
     for _, callee in ipairs(printer.sorted_keys(node.above)) do
       draw(callee, node.above[callee], x, y - ROW)
       x = x + node.above[callee].steps * scale
     end
   end
+
   draw("all", root, MARGIN, HEADING + height * ROW)
   return PAGE:format(
     WIDTH,

@@ -40,10 +40,12 @@ local function inside(request, debug, state, ctx)
     end
     if value == nil then return { text = "nil" } end
     if type(value) ~= "table" then return value end
+
     if rawequal(value, ctx) then
       value = { index = ctx.index, term = ctx.term, time = ctx.time }
     end
     if not pcall(pairs, value) then return { text = "{ keys without an order }" } end
+
     local made = { keys = {}, values = {}, more = 0 }
     for key, item in pairs(value) do
       if depth == 0 or copies_left <= 0 and #made.keys == 0 then return { text = "{ ... }" } end

@@ -130,6 +130,7 @@ function M:report()
   for _, row in pairs(rows) do
     lines[#lines + 1] = row
   end
+
   for fn, counts in pairs(self.functions) do
     functions[#functions + 1] = {
       name = fn.name,
@@ -139,6 +140,7 @@ function M:report()
       total = counts.total,
     }
   end
+
   return {
     steps = self.steps,
     calls = most_first(calls),
