@@ -57,16 +57,19 @@ function M.run(console, text)
   local session = console.session
   if reader.is_empty(text) then return true end
   console.inputs[#console.inputs + 1] = text
+
   local name, rest = reader.command(text)
   if name then
     local ok, err = pcall(commands.run, console, name, rest)
     if not ok then M.report_error(session, { err = err }) end
     return ok and not console.failed
   end
+
   if hints.ends(session.environment, text) then
     console.over = true
     return true
   end
+
   if session.every and not reader.transaction(text) then
     text = "all(" .. require "moonclave.base.printer".quote(text) .. ")"
   end
@@ -76,6 +79,7 @@ function M.run(console, text)
     ok, problem = pcall(show, session, results)
   end
   if ok then return true end
+
   M.report_error(
     session,
     type(problem) == "table" and problem.err ~= nil and problem or { err = problem }

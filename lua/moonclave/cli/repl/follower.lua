@@ -159,9 +159,11 @@ function follower:tick()
     connect(self, now)
     if not self.channel then return AGAIN_S end
   end
+
   self.set:wait(0)
   take(self, now)
   if not self.channel then return 0 end
+
   local state = self.channel:state()
   local late = now - (self.asked_at or self.connected_at) > ANSWER_S
     and (self.asked_at or state ~= "open")
@@ -171,10 +173,12 @@ function follower:tick()
     self.next_at = now + (self.target and AGAIN_S or 0.02)
     return self.next_at - now
   end
+
   if state == "open" and not self.asked_at and now >= self.next_at then
     ask(self, now)
     self.channel:flush()
   end
+
   if self.asked_at or state ~= "open" then return ANSWER_S / 4 end
   return math.max(self.next_at - now, 0)
 end

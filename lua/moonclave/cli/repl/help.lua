@@ -145,6 +145,7 @@ function M.overview(app, width)
     end
     lines[#lines + 1] = ""
   end
+
   lines[#lines + 1] = "You can type any Lua expression or statement, and:"
   for _, name in ipairs(BASICS) do
     rows[#rows + 1] = M.row(M.functions, name)
@@ -154,6 +155,7 @@ function M.overview(app, width)
   end
   rows[#rows + 1] = { "repl", 'help "repl"', "list all functions of the REPL" }
   list(lines, rows, width)
+
   lines[#lines + 1] = "\nTab completes names, Ctrl-C cancels, and Ctrl-D exits."
   return table.concat(lines, "\n")
 end

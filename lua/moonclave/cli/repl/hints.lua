@@ -44,12 +44,14 @@ end
 function M.meant(session, text)
   local environment, asked = session.environment, text:match "^%s*%?%s*(.-)%s*$"
   if asked then return asked == "" and "help()" or ("help(%q)"):format(asked) end
+
   local body, reason = reader.transaction(text)
   if body and (body ~= "" or not lookup(environment, "transaction")) then
     local code = body:match "^(.*)%f[%w_]end[%s;]*$"
     if not code then usage "the last word of a transaction must be `end`" end
     return ("repl.exec(%q, { reason = %q })"):format(code, reason)
   end
+
   if sql.is_select(text) then return calls_of(text) end
   local word = text:lower():match "^%s*(%a+)%s*;%s*$"
   if word == "begin" or word == "commit" or word == "rollback" then
@@ -63,6 +65,7 @@ function M.meant(session, text)
       sql.transaction_for(text, schema_of(session, written)[written])
     )
   end
+
   local name, rest = text:match "^%s*([%a_][%w_.]*)%s*(.-)%s*$"
   if not name or session.is_inside then return text end
   local row = help.row(help.functions, name)
@@ -74,6 +77,7 @@ function M.meant(session, text)
   if rest == "" and known and session.shell[name] == lookup(environment, name) then
     return ("help(%q)"):format(name)
   end
+
   if not rest:find "^[%w%?]" or reader.compile(text, environment) then return text end
   local query, arguments = rest:match "^([%a_][%w_.]*)%s*(.*)$"
   if name == "live" and query then
@@ -81,6 +85,7 @@ function M.meant(session, text)
     return ("live(%q, %s)"):format(query, arguments == "" and "nil" or arguments)
   end
   if name == "help" then return ("help(%q)"):format(rest) end
+
   local command = help.row(help.commands, name)
   if command and not known then
     usage("%s is a command that begins with a backslash: %s", name, command[2])

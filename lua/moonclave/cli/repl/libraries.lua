@@ -63,12 +63,14 @@ function M.install(env, folder)
       encode = function(value) return json.encode(state.plain(value)) end,
     },
   }
+
   function env.require(name)
     if not has_paths then
       has_paths = true
       package.path = PATH:gsub("@", { ["@"] = folder }) .. package.path
       package.cpath = CPATH:gsub("@", { ["@"] = folder }) .. package.cpath
     end
+
     local module = require(name)
     proxies[module] = proxies[module] or has_functions(module) and proxy_of(module) or module
     return proxies[module]

@@ -54,6 +54,7 @@ local function connect(where)
     end
     return nil, err
   end
+
   return {
     client = client,
     addresses = addresses,

@@ -65,6 +65,7 @@ local function advice(name, known)
   if name == "expires" then
     return "`export` shows expiry times, and a query of the app can return them"
   end
+
   local meant, swapped = program.nearest(name, known), {}
   for i = 1, #name - 1 do
     swapped[name:sub(1, i - 1) .. name:sub(i, i + 1):reverse() .. name:sub(i + 2)] = true
@@ -73,6 +74,7 @@ local function advice(name, known)
   for _, other in ipairs(known) do
     meant = swapped[other] and other or meant
   end
+
   return meant and ("did you mean %s?"):format(meant)
     or ('assign it first, or write "%s" if it is a text. '):format(name)
       .. "Only a transaction can call internal commands and queries"
@@ -90,6 +92,7 @@ local function close_environment(self, fallbacks)
       if not (app and next(app.commands)) then
         cluster.require_app(self.client:rpc("status", nil, { timeout = 1.0 }) or {})
       end
+
       local known = names.of(env)
       for other in pairs(fallbacks) do
         known[#known + 1] = other
@@ -97,6 +100,7 @@ local function close_environment(self, fallbacks)
       error(("there is no name %s: %s"):format(name, advice(name, known)), 2)
     end,
   })
+
   setmetatable(env, {
     __index = fallbacks,
     __newindex = function(_, name, value)
@@ -131,11 +135,13 @@ function session.new(options)
     installed = setmetatable({}, { __mode = "k" }),
     table_styles = setmetatable({}, { __mode = "k" }),
   }, session)
+
   self.tag = ("repl-%08x%08x-"):format(
     math.floor(channel.random() * 2 ^ 32),
     math.floor(channel.random() * 2 ^ 32)
   )
   self.commands_sent = 0
+
   local env = new_environment()
   self.environment = env
   env.print = function(...)
@@ -145,18 +151,21 @@ function session.new(options)
     end
     self.print_line(table.concat(parts, "\t"))
   end
+
   local fallbacks
   self.shell, fallbacks = shell.functions(self)
   functions.install(self, env, options.nodes)
   env.next = state.next
   libraries.install(env, options.app or ".")
   collections.merge(fallbacks, state.ranges)
+
   -- The globals of Lua and of the REPL, before the app's names replace any.
   self.reserved = collections.merge({}, env)
   env.repl = setmetatable({}, { __index = self.reserved })
   for name, value in pairs(fallbacks) do
     if self.reserved[name] == nil then env.repl[name] = value end
   end
+
   close_environment(self, fallbacks)
   return self
 end
@@ -327,6 +336,7 @@ function session:inside(text)
       message = "no control socket is attached: \\attach DATA_FOLDER, on the node's own machine",
     }
   end
+
   local result, err = self:eval_on_node(text, INSIDE_S)
   if err and err.code == "command_failed" then
     -- Raise the error as if it had happened in this process.
@@ -343,11 +353,15 @@ function session:inside(text)
     )
   end
   if err then raise(err) end
+
   self.saved_globals = result.saved
   if result.output ~= "" then self.print_line((result.output:gsub("\n$", ""))) end
+
+  -- Output for a program must not look complete if the node has shortened it.
   local must_be_whole = self.style.whole or self.style.format == "json"
   if result.cut and must_be_whole then raise { code = "too_large", message = CUT } end
   if result.cut then self.was_cut = true end
+
   for i = 1, result.count do
     if result.nils[i] then result.values[i] = nil end -- msgpack has one value for nil and null
   end
@@ -391,6 +405,7 @@ function session:evaluate(text)
   self.inputs = self.inputs + 1
   local number = self.inputs
   self.sources[number], self.sources[number - SOURCES_KEPT] = text, nil
+
   local f, inside = self.inside, self.is_inside and not is_always_local(text)
   if not inside then
     self:app()
@@ -399,8 +414,10 @@ function session:evaluate(text)
     f, problem = reader.compile(problem, self.environment, number)
     if not f then return false, { err = problem } end
   end
+
   local results = table.pack(xpcall(f, handler, inside and self or nil, inside and text or nil))
   if not results[1] then return false, results[2] end
+
   -- A command without a result shows nothing, except in JSON, where scripts expect a line for it.
   local is_nil = results.n == 2 and results[2] == nil
   if is_nil and self.lacks_result and self.style.format ~= "json" then results.n = 1 end

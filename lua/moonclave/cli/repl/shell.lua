@@ -56,6 +56,7 @@ local function words_of(session, name, ...)
     words[#words + 1] = (prefix or "")
       .. tostring(math.type(value) and math.tointeger(value) or value)
   end
+
   for i = 1, select("#", ...) do
     local given = select(i, ...)
     for _, key in ipairs(type(given) == "table" and printer.sorted_keys(given) or {}) do
@@ -71,6 +72,7 @@ local function words_of(session, name, ...)
       add(given)
     end
   end
+
   for _, flag in ipairs(printer.sorted_keys(options)) do
     local value = options[flag]
     for _, one in ipairs(type(value) == "table" and value or { value }) do

@@ -114,11 +114,13 @@ function M.columns_of(statement, rows)
       present[name] = true
     end
   end
+
   local outer = masked(statement)
     :lower()
     :gsub("%b()", function(part) return ("?"):rep(#part) end)
   local start = outer:match "%f[%w_]select%f[^%w_]()" or 1
   local stop = outer:find("%f[%w_]from%f[^%w_]", start) or #outer + 1
+
   for first, after in outer:sub(1, stop - 1):gmatch("()[^,]*[^,%s]()", start) do
     local item = statement:sub(first, after - 1):gsub("^%s+", "")
     local name = present[item] and item or item:match '"([^"]*)"$' or item:match "[%w_]*$"
@@ -135,8 +137,10 @@ function M.candidates(schema, text, cursor)
   local before, is_open = masked(text:sub(1, cursor))
   local head, word = before:lower():match "^(.-)([%w_]*)$"
   if is_open then return "", {} end
+
   local tables = printer.sorted_keys(schema)
   if head:find "%sfrom%s+$" or head:find "%sjoin%s+$" then return word, tables end
+
   local statement = masked(text):lower():gsub("%sas%s", " ")
   local qualifier, mentioned = head:match "([%w_]+)%.$", {}
   for _, name in ipairs(tables) do
@@ -145,6 +149,7 @@ function M.candidates(schema, text, cursor)
       mentioned[#mentioned + 1] = name
     end
   end
+
   local names = {}
   for _, name in ipairs(mentioned[1] and mentioned or tables) do
     if not qualifier then names[#names + 1] = name end
@@ -180,6 +185,7 @@ function M.describe(schema, name)
       default = column.default ~= nil and printer.line(column.default) or nil,
     }
   end
+
   local lines = {
     printer.columns(rows, { columns = { "column", "type", "nullable", "default" } }),
     ("key: (%s)"):format(table.concat(declared.key, ", ")),

@@ -64,6 +64,7 @@ local function scan(about, range)
     reverse = not not range.reverse,
     whole = true,
   }
+
   local left, after, items, at, more = range.limit or math.maxinteger, range.after, {}, 0, true
   if after and range.reverse and range.to and printer.key_before(range.to, after) then
     after = nil
@@ -71,6 +72,7 @@ local function scan(about, range)
   if after and not range.reverse and range.from and printer.key_before(after, range.from) then
     after = nil
   end
+
   return function()
     if left <= 0 then return nil end
     if at == #items and more then
@@ -79,6 +81,7 @@ local function scan(about, range)
       items, at, more = response.items, 0, response.more
     end
     if at == #items then return nil end
+
     at, left = at + 1, left - 1
     local item = items[at]
     after = item.key
@@ -124,6 +127,7 @@ end
 local function replace_handles(value, convert, seen)
   if type(value) ~= "table" or seen[value] then return seen[value] or value end
   if is_handle(value) then return convert(value) end
+
   local result = value
   seen[value] = value
   for key, inner in next, value do
@@ -138,6 +142,7 @@ local function replace_handles(value, convert, seen)
       rawset(result, key, copy)
     end
   end
+
   seen[value] = result
   return result
 end
@@ -174,6 +179,7 @@ local cut_string = { __tostring = function(self) return self.text end }
 -- `after` is the last key of the previous page, and `before` the number of keys up to it.
 function M.render(value, style, after, before)
   if not is_handle(value) then return nil end
+
   local about, shown = value[ABOUT], {}
   local response = page(about, { after = after, limit = PAGE_SHOWN })
   for _, item in ipairs(response.items) do
@@ -187,6 +193,7 @@ function M.render(value, style, after, before)
     if item.value == nil then item.value = child(about, item.key, item.count) end
     shown[item.key], after = item.value, item.key
   end
+
   local last = (before or 0) + #response.items
   about.session.next_page = response.more and { value, after, last } or nil
   if not response.more and not before then return printer.show(shown, style) end

@@ -83,11 +83,13 @@ local function show(console, results, seconds)
     texts[i] = session:render(results[i])
   end
   local text = table.concat(texts, "\n")
+
   if not console.shows_time then
     if results.n > 0 then page(text) end
     if session.was_cut then write "-- cut" end
     return
   end
+
   local plain = text:gsub("\27%[[%d;]*m", "")
   local padding = math.min(session.style.width - 14, TIME_COLUMN) - (utf8.len(plain) or #plain)
   if results.n == 1 and not text:find "\n" and padding >= 2 then
@@ -166,10 +168,12 @@ local function watch(console, seconds, text)
   if not sql.is_select(text) and not reader.compile(text, session.environment) then
     return run_lua(console, text)
   end
+
   repeat
     local columns, rows = tty.size()
     session.style.width = columns
     local ok, results = session:evaluate(text)
+
     local head = ("every %s s (Enter or Ctrl-C ends it): %s"):format(
       seconds,
       (text:gsub("%s+", " "))
@@ -185,6 +189,7 @@ local function watch(console, seconds, text)
     for i = #lines, rows, -1 do
       lines[i] = nil
     end
+
     -- Erases each line before writing it: after a line as wide as the window, some terminals erase
     -- its last character.
     io.stdout:write("\27[H\27[K", table.concat(lines, "\n\27[K"), "\n\27[J")
@@ -213,6 +218,7 @@ local function inside_context(session)
     environment[name] = _G[name] or function() end
   end
   environment.state, environment.os = {}, { time = os.time, date = os.date }
+
   return {
     environment = environment,
     arguments = {},
@@ -242,6 +248,7 @@ end
 local function context_of(console)
   local session = console.session
   if session.is_inside then return inside_context(session) end
+
   local app = session:app()
   local arguments, takes_table = {}, { config = true }
   arguments["member.set_voters"] = {}
@@ -253,6 +260,7 @@ local function context_of(console)
       arguments[name] = help.fields(app, kind, name)
     end
   end
+
   return {
     environment = session.environment,
     arguments = arguments,

@@ -74,6 +74,7 @@ local function list_text(module, app, query, page, style)
       rows[#rows]["waits at"] = position(app, wait)
     end
   end
+
   local is_by_age = query.order
     or query.name
     or query.failing
@@ -87,6 +88,7 @@ local function list_text(module, app, query, page, style)
     width = style.width,
   }) or "no workflows"
   if not page.after then return text end
+
   local rest = collections.merge({}, query)
   rest.after = page.after
   return ("%s\nnext page: %s.list%s"):format(
@@ -110,6 +112,7 @@ local function steps_text(run, style)
   for _, wait in ipairs(run.waits) do
     waits[wait.place] = true
   end
+
   for i, step in ipairs(run.steps) do
     local value = step.error or step.result
     if value == nil then value = step.input end
@@ -123,6 +126,7 @@ local function steps_text(run, style)
       value = value,
     }
   end
+
   return printer.columns(rows, {
     columns = { "step", "kind", "name", "state", "value" },
     colours = style.colours,
@@ -135,6 +139,7 @@ local function run_text(module, app, _, run, style)
     ("%s: %s, version %d, %s"):format(safe(run.id), safe(run.name), run.version, status(run)),
   }
   local function add(label, text) lines[#lines + 1] = ("%-9s %s"):format(label, text) end
+
   if run.parent then add("parent", safe(run.parent)) end
   add("started", date(run.started))
   if run.ended then add("ended", date(run.ended)) end
@@ -146,6 +151,7 @@ local function run_text(module, app, _, run, style)
   for _, signal in ipairs(run.signals) do
     add("unread", safe(signal.name) .. ": " .. printer.line(signal.value))
   end
+
   for _, wait in ipairs(run.waits) do
     add("waits at", position(app, wait))
     if wait.due then add("", "until " .. date(wait.due)) end
@@ -159,6 +165,7 @@ local function run_text(module, app, _, run, style)
     end
     if wait.failure then add("", "last failure: " .. safe(wait.failure)) end
   end
+
   if run.child_count then
     add(
       "children",
@@ -171,6 +178,7 @@ local function run_text(module, app, _, run, style)
   for frame in (run.traceback or ""):gmatch "[^\n]+" do
     add("", safe(frame))
   end
+
   lines[#lines + 1] = steps_text(run, style)
   return table.concat(lines, "\n")
 end

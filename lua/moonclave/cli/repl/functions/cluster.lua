@@ -30,6 +30,7 @@ local function health_rows(session, members)
   local addresses = collections.pluck(members, "address")
   local responses = session.client:ask_each(addresses, "status", RESPONSE_S)
   local healths = session.client:ask_each(addresses, "health", RESPONSE_S)
+
   for i, member in ipairs(members) do
     local row = { id = member.id, address = member.address, role = member.role, ready = false }
     local status, health = responses[i].result, healths[i].result
@@ -45,6 +46,7 @@ local function health_rows(session, members)
     if status and health then add_problems(says, health) end
     rows[i] = row
   end
+
   for _, row in ipairs(rows) do
     row.behind = row.applied and furthest - row.applied
     row.says = says[row.id] and table.concat(says[row.id], "; ") or nil
@@ -70,6 +72,7 @@ local function config_rows(response)
       stability = setting.experimental and "experimental" or "stable",
     }
   end
+
   table.sort(rows, function(a, b)
     if a.scope ~= b.scope then return a.scope < b.scope end
     return a.name < b.name

@@ -52,6 +52,7 @@ local function state_at(session, index)
   then
     past = history.fetch(node):fetch_records(node)
   end
+
   local first = math.max(past.index, 1)
   if index < first or index > past.last then
     fail(
@@ -63,6 +64,7 @@ local function state_at(session, index)
       past.last
     )
   end
+
   collectgarbage() -- Lua does not see how large the last call's replica is
   local copy = past:state(index)
   session.past, past.origin = past, origin
@@ -117,11 +119,13 @@ return {
         )
       end
       check_options("sql", options, { "consistency", "timeout" }, 0)
+
       local rows, columns = nil, sql.TABLE_COLUMNS
       if statement then
         rows, columns = sql.select(session, statement, state.plain(arguments), options or {})
       end
       rows = rows or sql.tables(session)
+
       local count = statement and not session.style.whole and sql.count(rows) or nil
       session:hint(
         rows,
@@ -182,10 +186,12 @@ return {
         { "dry_run", "force", "shorten_retention", "keep_data" },
         0
       )
+
       local dry = options and options.dry_run
       if not dry and not session.ask_person then
         session:confirm("all nodes will switch to the app in " .. app)
       end
+
       local json = session.style.format == "json" and (dry or session.yes)
       local response = run_command(session, "deploy", {
         app,
@@ -196,6 +202,7 @@ return {
         shorten_retention = options and options.shorten_retention,
         keep_data = options and options.keep_data,
       })
+
       if not dry then session:ask_app { timeout = 2.0 } end
       if response then return response end
     end,
