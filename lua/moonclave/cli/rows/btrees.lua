@@ -56,8 +56,10 @@ local function read_record(file, page, at, has_rowid)
   if has_rowid then
     rowid, at = read_varint(page, at)
   end
+
   local local_max = has_rowid and usable - 35 or (usable - 12) * 64 // 255 - 23
   if size <= local_max then return decode_record(page:sub(at, at + size - 1)), rowid end
+
   local local_min = (usable - 12) * 32 // 255 - 23
   local in_page = local_min + (size - local_min) % (usable - 4)
   if in_page > local_max then in_page = local_min end
@@ -103,6 +105,7 @@ function M.walk(file, root, take, lose)
     if record then return take(record, rowid) end
     lose(rowid and rowid > math.mininteger and rowid - 1 or nil, rowid)
   end
+
   local ancestors = {} -- A stale page can lead back to one of them.
   local function descend(number, after, last)
     if ancestors[number] then return lose(after, last) end
@@ -114,6 +117,7 @@ function M.walk(file, root, take, lose)
     if not visit(file, number, child, cell) then lose(after, last) end
     ancestors[number] = nil
   end
+
   descend(root)
 end
 
@@ -181,12 +185,14 @@ end
 function M.orphans(file)
   local accounted = file:page(1) and free_pages(file)
   if not accounted then return { roots = {} } end
+
   local page_count = (">I4"):unpack(file:page(1), 29)
   local orphans, owners, pages, has_parent = { roots = {}, is_whole = true }, {}, {}, {}
   for _, root in ipairs(file.roots) do
     if account_tree(file, root, accounted) then owners[#owners + 1] = root end
   end
   local only_owner = file.has_all_roots and #owners == 1 and owners[1] or nil
+
   local function note_child(number) has_parent[number] = true end
   for number = 1, page_count do
     if not accounted[number] and number ~= map_page_of(file, number) then
@@ -194,6 +200,7 @@ function M.orphans(file)
       if not file:page(number) then orphans.is_whole = false end
     end
   end
+
   for _, number in ipairs(pages) do
     if not has_parent[number] then
       orphans[#orphans + 1], orphans.roots[number] = number, only_owner or root_of(file, number)

@@ -104,6 +104,7 @@ local function fetch(self, lookup, low, high)
     self.schema,
     { low = low, high = high, reverse = reverse, limit = limit }
   )
+
   local page, bytes = { low = low, high = high, keys = {}, rows = {} }, 0
   for i = 1, #rows do
     local row = rows[reverse and #rows + 1 - i or i]
@@ -111,17 +112,21 @@ local function fetch(self, lookup, low, high)
     page.rows[i] = row_formats.lookup_answer { row }
     bytes = bytes + #page.keys[i] + #page.rows[i]
   end
+
   local primary_keys = page.keys
   if lookup.index then
     page.keys = row_formats.index_keys(self.schema, lookup, table.concat(page.rows))
   end
   if has_more and reverse then page.low = page.keys[1] end
   if has_more and not reverse then page.high = page.keys[#rows] .. ABOVE end
+
+  -- A row keeps its first version, so that a client's write cannot look like a difference.
   if lookup.index then
     keep_first_versions(self, lookup, page, primary_keys)
   else
     add_indexed_rows(self, page)
   end
+
   if rows[1] then self.page_rows[name] = PAGE_BYTES * #rows // bytes end
   self.rows, self.bytes = self.rows + #rows, self.bytes + bytes
   self.seconds = self.seconds + channel.clock() - began

@@ -159,6 +159,7 @@ end
 local function read_frames(wal)
   local head, frames, open = wal and read_at(wal, 0, WAL_HEAD_BYTES), {}, {}
   if not head then return frames end
+
   local order, salts = head:byte(4) & 1 == 1 and ">" or "<", head:sub(17, 24)
   local first, second = add_to_sums(order, head:sub(1, 24), 0, 0)
   for offset = WAL_HEAD_BYTES, math.maxinteger, FRAME_HEAD_BYTES + PAGE_BYTES do
@@ -167,6 +168,7 @@ local function read_frames(wal)
     first, second =
       add_to_sums(order, frame:sub(1, 8) .. frame:sub(FRAME_HEAD_BYTES + 1), first, second)
     if frame:sub(17, 24) ~= (">I4I4"):pack(first, second) then break end
+
     local number, pages_after_commit = (">I4I4"):unpack(frame)
     open[number] = offset + FRAME_HEAD_BYTES
     if pages_after_commit > 0 then
@@ -322,9 +324,12 @@ function M.open(path)
     setmetatable({ file = file, wal = io.open(path .. "-wal", "rb"), frames = {} }, M)
   self.attempts, self.stamp_max = 0, math.maxinteger
   self.usable_bytes, self.unverified = USABLE_BYTES, 0
+
   local checkpointed = read_schema(self)
   self.frames = read_frames(self.wal)
   local committed = read_schema(self)
+
+  -- After another program's VACUUM, every page has a wrong checksum, although the file is sound.
   if not self:page(1) and file:seek "end" > 0 and row_formats.is_well_formed(path) then
     local page_bytes, reserved = (">I2xxB"):unpack(read_at(file, 16, 5))
     if page_bytes ~= PAGE_BYTES then
@@ -339,11 +344,13 @@ function M.open(path)
     self.is_rewritten, self.usable_bytes = true, PAGE_BYTES - reserved
     committed = read_schema(self)
   end
+
   if checkpointed and committed and checkpointed > committed then
     -- The WAL is damaged, but a checkpoint had already copied it to the database file.
     self.frames = {}
     committed = read_schema(self)
   end
+
   if committed then self.stamp_max = committed + (self.unfinished and 1 or 0) end
   self.has_pointer_map = (">I4"):unpack(self:page(1) or EMPTY, 53) ~= 0
   if self.roots[2] then return self end

@@ -49,6 +49,7 @@ function M:fetch(select, after, last)
   local is_listed, last_id = {}, 0
   local source = { table = row_formats.RECORDS, key = "_index", value = "record" }
   each_row(select, source, after, last, function(index, record) self.whole[index] = record end)
+
   source.value = "pieces"
   each_row(select, source, after, last, function(index, list)
     self.lists[index] = list
@@ -56,6 +57,7 @@ function M:fetch(select, after, last)
       is_listed[tonumber(id)], last_id = true, math.max(last_id, tonumber(id))
     end
   end)
+
   source = { table = row_formats.PIECES, key = "id", value = "bytes" }
   each_row(
     select,

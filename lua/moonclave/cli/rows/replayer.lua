@@ -172,12 +172,15 @@ function M:look_up(lookup)
   if self.has_tables then
     return lookups.with_rows(lookup, lookups.find(select_of(self), self.schema, lookup))
   end
+
+  -- Only read records remain, and they suit only the code that made them.
   if self.method == "query" then
     fail("not_found", NEEDS_TABLES, "the query", self.index, ", or run the query on a backup")
   end
   if self.is_upgraded or self.method == "upgrade" then
     fail("not_found", NEEDS_TABLES, "the app of --app", self.index, "")
   end
+
   if M.is_inspecting then return end
   local record = record_of(self, self.index + 1)
   if record then return lookups.with_record(lookup, record) end
