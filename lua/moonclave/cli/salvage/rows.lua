@@ -68,11 +68,13 @@ local function begin(job)
   for _, ending in ipairs { "", "-wal", "-shm" } do
     os.remove(job.path .. ending)
   end
+
   job.incomplete, job.outdated, job.unverified, job.has_placeholders = {}, {}, {}, {}
   job.schema = schema_of(job)
   for name in pairs(schema_of(job)) do
     job.incomplete[name] = { ranges.between() }
   end
+
   if next(job.incomplete) then
     add_change(job, row_formats.schema_change(job.replica:schema()))
   end
@@ -146,6 +148,7 @@ local function copy_rows(job, file, name, declared, within)
   local function end_gap(before)
     gaps[#gaps + 1] = ranges.between(previous and key_of(declared, previous), before)
   end
+
   file:rows(name, function(row, after, last)
     if row then
       if not within or ranges.find(within, key_of(declared, row)) then
@@ -160,6 +163,7 @@ local function copy_rows(job, file, name, declared, within)
       is_in_gap = true
     end
   end)
+
   if is_in_gap then end_gap(nil) end
   if file.is_stale or file.unverified > unverified then job.unverified[name] = file.name end
   return gaps
@@ -170,6 +174,7 @@ end
 local function adopt_orphans(job, file, name, declared, gaps)
   local layout, orphans = file.tables[name], file:orphans()
   if file.is_suspect or not layout then return gaps end
+
   local runs, has_orphans, remaining = {}, {}, {}
   for _, top in ipairs(orphans) do
     local run
@@ -184,6 +189,7 @@ local function adopt_orphans(job, file, name, declared, gaps)
     end
     if orphans.roots[top] == layout.root then file:rows(name, take, top) end
   end
+
   -- With rowids, an interior page has no rows of its own.
   for _, gap in ipairs(gaps) do
     local is_filled = has_orphans[gap] and layout.has_rowid and orphans.is_whole
@@ -214,14 +220,19 @@ local function search(job, file, name, declared, missing)
     missing[found] = nil
     put(job, name, declared, row)
   end
+
   flush(job)
   do
     local new <close> = assert(databases.open(job.path))
     new:rows(name, function(row) missing[identity(declared, row)] = nil end)
   end
+
   for _, top in ipairs(next(missing) and file:orphans() or {}) do
     file:rows(name, take, top)
   end
+
+  -- A row with the same key and numbers is the same row, even in a file that the log does not
+  -- continue.
   for _, old in ipairs(job.old_files) do
     if next(missing) and not old.is_suspect then
       with_present_names(job, old):rows(name, function(row)
@@ -241,12 +252,16 @@ local function add_table(job, file, name, declared)
       end
     end)
   end
+
   if not knows_all then gaps = adopt_orphans(job, file, name, declared, gaps) end
   if next(missing) then search(job, file, name, declared, missing) end
+
+  -- A row that is found nowhere gets a placeholder, which later entries may replace or delete.
   for _, row in pairs(missing) do
     row._number = -row._number
     put(job, name, declared, row)
   end
+
   if knows_all then
     job.incomplete[name], job.has_placeholders[name] = nil, next(missing) ~= nil
   else
@@ -306,9 +321,12 @@ local function may_miss(job, lookup, rows)
   local name = lookup.table
   -- A lost row could be anywhere in an index.
   if lookup.index then return job.incomplete[name] ~= nil or job.has_placeholders[name] end
+
+  -- A negative `_number` marks the placeholder of a lost row.
   for _, row in ipairs(rows) do
     if row[2] < 0 then return true end
   end
+
   local low, high = lookup.low:sub(#name + 1), lookup.high:sub(#name + 1)
   if rows[lookup.limit] and not job.outdated[name] then -- The lookup has ended at this row.
     local declared, row = job.schema[name], {}
@@ -398,6 +416,7 @@ local function finish_table(job, name, declared)
       before = range.before and by_column(declared, range.before),
     }, { __jsontype = "object" })
   end
+
   result.unverified = job.unverified[name]
   result.outdated = job.outdated[name] and job.outdated[name].name
   local doubted = (result.outdated or result.unverified) and declared.columns or {}
@@ -416,6 +435,7 @@ local function finish_table(job, name, declared)
       end
     end)
   end
+
   for _, key in ipairs(result.lost) do
     add_change(job, row_formats.delete_change(name, declared, key))
   end
@@ -456,6 +476,7 @@ function M.build(plan, scratch)
     unfilled = {},
   }
   collections.merge(job.records, plan.records)
+
   local function replay(to)
     local done, err = pcall(
       plan.sources.replay,
@@ -474,6 +495,7 @@ function M.build(plan, scratch)
     job.index = to
     follow_renames(job)
   end
+
   begin(job)
   add_outdated(job, plan)
   for _, file in ipairs(plan.files) do
@@ -490,12 +512,14 @@ function M.build(plan, scratch)
     end
   end
   replay(plan.index)
+
   local schema, tables = schema_of(job), {}
   for i, name in ipairs(printer.sorted_keys(schema)) do
     tables[i] = finish_table(job, name, schema[name])
     if schema[name].keep_ms or job.has_expired[name] then mark_expired(job, name) end
   end
   flush(job)
+
   plan.lost_ranges, plan.unfilled = job.incomplete, job.unfilled
   return job.replica, tables
 end

@@ -60,6 +60,7 @@ local function add_folder(self, path)
   for _, finding in ipairs(folder:check()) do
     damaged = damaged or not view.TOLERATED[finding.part]
   end
+
   local about = folder:about()
   check_cluster(self, path, about.cluster)
   if view.diverged(about) then
@@ -70,11 +71,13 @@ local function add_folder(self, path)
       path
     )
   end
+
   about.damaged, about.snapshot_index = damaged, about.snapshot and about.snapshot.index or 0
   self.folders[#self.folders + 1] = about
   add_snapshot(self, folder, path, true)
   add_snapshot(self, folder, path, false)
   add_log(self, folder, about)
+
   for _, name in ipairs(program.folder(path)) do
     if name == "tables.damaged" or name == "tables.db" then
       local file = about.folder .. "/" .. name
@@ -89,11 +92,15 @@ local function add_backup(self, terminal, path, scratch)
   local function keep(rows) storages.written(tables_path, tables:write(rows)) end
   local _ <close>, about = backups.read(terminal, path, keep, true)
   storages.written(tables_path, tables:flush())
+
+  -- After a recovery, or a restore into a new cluster, all earlier backups have another cluster id.
+  -- Their unchanged rows are still of use.
   local has_rows = (about.tables or 0) > 0
   if has_rows and self.cluster and about.cluster ~= self.cluster then
     table.insert(self.foreign, { name = path, path = tables_path, cluster = about.cluster })
     return
   end
+
   check_cluster(self, path, about.cluster)
   if has_rows then table.insert(self.files, { name = path, path = tables_path }) end
   table.insert(self.bases, {
