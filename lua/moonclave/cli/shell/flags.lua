@@ -105,12 +105,14 @@ local function value_of(row, text)
     if text == "false" then return false end
     usage("--%s=%s: must be true or false, or have no value", row[1], text)
   end
+
   if text == "" and PATHS[row.value] then usage("--%s is empty: give a path", row[1]) end
   if collections.contains(row.one_of, text) then return text end
   if row.one_of then
     usage("--%s %s: must be %s", row[1], text:sub(1, 32), table.concat(row.one_of, " or "))
   end
   if not row.min then return text end
+
   local number = text:find "^%d+$" and math.tointeger(tonumber(text))
   if not number and row.value == "SECONDS" then
     number = M.seconds(text)
@@ -121,6 +123,7 @@ local function value_of(row, text)
       )
   end
   if not number then usage("--%s %s: not a whole number", row[1], text) end
+
   local max = row.max or math.maxinteger
   if number < row.min or number > max then
     usage("--%s %s: must be %d to %d", row[1], text, row.min, max)
@@ -147,6 +150,7 @@ function M.set(name, command, options, flag, text)
   if text == nil and (setting or row.value) then
     usage("--%s needs a value: --%s %s", flag, flag, setting and "VALUE" or row.value)
   end
+
   if setting then
     local value, problem = program.setting(flag, text)
     if not value then usage("%s", problem) end
@@ -159,6 +163,7 @@ function M.set(name, command, options, flag, text)
       text ~= "default" and value or nil, text == "default" or nil
     return
   end
+
   local key, value = row[1]:gsub("-", "_"), value_of(row, text)
   if row.list then
     options[key] = options[key] or {}
@@ -255,6 +260,7 @@ function M.parse(name, command, words)
   local at, count, arguments = 1, 0, command.arguments or {}
   local count_max = arguments[#arguments] and arguments[#arguments]:find "%.%.%.$" and math.huge
     or #arguments
+
   while at <= #words do
     local word = words[at]
     if not flags_ended and word == "--" then
@@ -268,6 +274,7 @@ function M.parse(name, command, words)
         unknown(name, command, word)
       end
       if row or not word:find("=", 1, true) then value = nil end
+
       row = find(command, flag)
       local takes = row and row.value
       if not row then takes = is_setting(command, flag) end
@@ -284,12 +291,14 @@ function M.parse(name, command, words)
     end
     at = at + 1
   end
+
   check_combinations(command, options)
   if options.config and find(command, "config") == M.CONFIG then read_config(options) end
   for _, row in ipairs(command.flags or {}) do
     local key = row[1]:gsub("-", "_")
     if options[key] == nil then options[key] = row.default end
   end
+
   for i = count + 1, command.needs or 0 do
     usage(
       "%s is missing: %s %s %s",

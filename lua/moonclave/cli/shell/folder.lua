@@ -19,6 +19,7 @@ local function check_levels(folder, about, findings)
     if not level or level >= channel.level_min and level <= channel.level_max then
       return false
     end
+
     local text = ("it sets level %d, which this program does not support"):format(level)
     if level < channel.level_min then text = text .. ": " .. channel.upgrade_steps(level) end
     table.insert(findings, {
@@ -75,6 +76,7 @@ end
 function M.describe(about)
   local lines = { ("%s: %s"):format(about.folder, owner(about)) }
   local function add(text, ...) lines[#lines + 1] = "  " .. text:format(...) end
+
   if about.term then
     add(
       "term %d, %s",
@@ -94,6 +96,7 @@ function M.describe(about)
   if snapshot then
     add("snapshot: at %d of term %d, %d bytes", snapshot.index, snapshot.term, snapshot.size)
   end
+
   local members = {}
   for i, server in ipairs(about.servers) do
     members[i] = ("%s %s%s"):format(

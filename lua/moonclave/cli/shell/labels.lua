@@ -33,6 +33,7 @@ function M.read(flag, text)
         LABELS_MAX
       )
     end
+
     if #name > BYTES_MAX or #value > BYTES_MAX then
       fail("usage", "%s %s: a name or a text has at most %d bytes", flag, pair, BYTES_MAX)
     elseif name:find(RESERVED) then

@@ -64,9 +64,11 @@ local function open_any(addresses)
     end
     failures[i] = ("%s (%s)"):format(address, why)
   end
+
   if rejection and fallback then fallback:close() end
   if rejection then error(rejection, 0) end
   if fallback then return fallback, fallback_address end
+
   local all = table.concat(failures, ", ")
   local nobody = failures[2] and ("none of %d addresses answers: %s"):format(#failures, all)
     or all:gsub(" %(", ": no node responds (", 1)
