@@ -79,6 +79,7 @@ function M:update(written)
     writes,
     function(a, b) return #a.keys < #b.keys or #a.keys == #b.keys and a.order < b.order end
   )
+
   for _, write in ipairs(writes) do
     local keys, count = write.keys, #changes
     local before, after = self:get(keys), self.replica:get(keys)

@@ -91,17 +91,20 @@ function M.is_importing(machine, root) return tree.count(machine, root, IMPORTS)
 function M.overdue(machine, root, sql_tables, now_ms)
   local timers, expiries, rows = {}, {}, {}
   local shift_ms = tree.get(machine, root, SHIFT) or 0
+
   for key, stored in tree.entries(machine, root, QUEUE) do
     if stored == true or TIMER_KEY:unpack(key) - shift_ms > now_ms then break end
     local command = command_of(stored)
     timers[command] = (timers[command] or 0) + 1
   end
+
   for path, time_ms in tree.entries(machine, root, EXPIRIES) do
     if time_ms - shift_ms <= now_ms then
       local top = channel.unpack(path)[1]
       expiries[top] = (expiries[top] or 0) + 1
     end
   end
+
   for name, declared in pairs(sql_tables) do
     for time_ms, index in tree.entries(machine, root, MARKS, name) do
       if time_ms - shift_ms + declared.keep_ms > now_ms then
@@ -111,6 +114,7 @@ function M.overdue(machine, root, sql_tables, now_ms)
       rows[name] = { written_before_ms = time_ms - shift_ms, index = index, all = true }
     end
   end
+
   return { timers = timers, expiries = expiries, rows = rows }
 end
 
