@@ -79,6 +79,7 @@ local function draw_head(self, top)
       if node.id == top.leader then latency = view.latency(node.status) end
     end
   end
+
   line(
     self,
     "1",
@@ -116,6 +117,7 @@ local function draw_node(self, top, node, chosen, width, last, window)
       member.address
     )
   end
+
   line(
     self,
     chosen and "7" or node.id == top.leader and "32" or "0",
@@ -142,6 +144,7 @@ local function draw_nodes(self, top)
   end
   local window = math.max((last - lowest) * 5 // 4, ENTRIES_MIN)
   local space = math.max(self.columns - 68, BAR_MIN)
+
   line(
     self,
     "4",
@@ -155,6 +158,7 @@ local function draw_nodes(self, top)
     "disk/s",
     "answer"
   )
+
   for i, node in ipairs(top.nodes) do
     draw_node(self, top, node, i == top.selected, math.min(space, BAR_MAX), last, window)
   end
@@ -168,6 +172,7 @@ local function draw_chosen(self, node)
   if (status.app or {}).waiting then
     line(self, "33", "  waiting for the cluster's first app: see `moonclave health`")
   end
+
   local snapshot = status.snapshot
   line(
     self,
@@ -190,6 +195,7 @@ local function draw_chosen(self, node)
   else
     line(self, "0", "  no snapshot yet")
   end
+
   line(
     self,
     "0",
@@ -205,11 +211,13 @@ end
 local function draw_app(self, top, spared)
   local space, sizes = self.limit - #self.lines - spared - 2, {}
   if space < 1 then return end
+
   for i, one in ipairs(top.tables) do
     sizes[i] = one.name .. " " .. bytes(one.bytes)
   end
   line(self, "0", "%s", sizes[1] and "  tables: " .. table.concat(sizes, "   ") or "")
   if not top.calls[1] then return end
+
   local width = math.max(math.min(self.columns - 58, 60), 12)
   local row = ("%%-%d.%ds %%6s %%7s %%6s %%8s %%8s %%8s %%5s"):format(width + 3, width + 3)
   line(self, "0", "")
@@ -226,6 +234,7 @@ local function draw_app(self, top, spared)
     "longest",
     "busy"
   )
+
   for i = 1, math.min(#top.calls, space - 1) do
     local call = top.calls[i]
     line(
@@ -260,12 +269,14 @@ end
 function screen:draw(top, question)
   self.columns, self.rows = tty.size()
   self.lines, self.limit = {}, self.rows - 1
+
   draw_head(self, top)
   draw_nodes(self, top)
   if top.nodes[top.selected] then draw_chosen(self, top.nodes[top.selected]) end
   local message = collections.matches(top.message or "", "[^\n]+")
   draw_app(self, top, EVENT_ROWS + #message)
   draw_events(self, top, message)
+
   while #self.lines < self.limit do
     line(self, "0", "")
   end
@@ -276,6 +287,7 @@ function screen:draw(top, question)
     "%s",
     question or self.columns > #KEYS + 1 and KEYS or KEYS_SHORT
   )
+
   io.stdout:write("\27[H", table.concat(self.lines, "\r\n")):flush()
 end
 
