@@ -83,6 +83,7 @@ function M.of(path, config)
     {},
     reject
   )
+
   local declare, selects = machine:names().declare or {}, (machine:sql() or {}).queries or {}
   local routes = routes_of(api.route_types or {}, rules.routes)
   local calls = { commands = {}, queries = {}, feeds = {}, routes = routes }
@@ -95,6 +96,7 @@ function M.of(path, config)
       end
     end
   end
+
   for _, query in ipairs(calls.queries) do
     calls.feeds[#calls.feeds + 1] = selects[query.name] and feed_of(query)
   end

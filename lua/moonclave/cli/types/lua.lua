@@ -91,6 +91,7 @@ local function add_functions(out, machine)
     end
     add_class(out, "moonclave." .. kind, handlers)
   end
+
   add_class(out, "moonclave.fsm", { "local fsm = {}" })
   for _, name in ipairs(names.of(modules)) do
     local class = class_of("app.modules", name)

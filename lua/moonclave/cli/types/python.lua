@@ -112,6 +112,7 @@ local function add_class(module, words, record, texts)
     local lines = is_there(record, record.fields[key]) and required or optional
     table.insert(lines, ("    %s: %s,\n"):format(json.encode(key), text))
   end
+
   local classes = module.classes
   if required[1] and optional[1] then -- NotRequired would need Python 3.11.
     table.insert(classes, typed_dict("_Required" .. name, required, true))

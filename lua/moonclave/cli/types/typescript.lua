@@ -63,6 +63,7 @@ local function type_of(declared, texts)
     end
     text = parts[1] and block(parts) or "Record<string, never>" -- {} would allow any field.
   end
+
   local may_be_null = texts == RECEIVED and declared.optional and declared.default == nil
     or texts ~= RECEIVED and types.accepts_null(declared)
   return may_be_null and declared.type ~= "any" and text .. " | null" or text
