@@ -75,6 +75,12 @@ describe("moonclave help", function()
     end
   end)
 
+  it("shows a how-to guide whose title has the word with all rows of its tables", function()
+    local whole = expect.exit(0, shell.moonclave { "help", "guide/upgrade" })
+    local found = expect.exit(0, shell.moonclave { "help", "upgrading" })
+    assert.equal(whole, found:sub(1, #whole))
+  end)
+
   it("finds words of the guide, of the annotations and of the commands #extra", function()
     for words, wanted in pairs {
       cookie = "cookie",

@@ -151,7 +151,8 @@ function M.search(words)
         local titled = hits(heading, patterns) > 0
         local is_task = titled and i == 1 and topic.path:find "^howto/"
         if is_task then
-          blocks, path = all, topic.name
+          -- Parsed again, because the later sections narrow the tables in `all`.
+          blocks, path = M.blocks(topic.name), topic.name
         end
         local rank = heading.text:lower() == words:lower() and 3
           or is_task and 2
