@@ -753,6 +753,13 @@ describe("moonclave check", function()
       "local cache = {}\n",
     },
     {
+      "table.move(cache, 1, 1, 2)",
+      2,
+      "kept outside",
+      "`table.move` changes cache",
+      "local cache = { 1 }\n",
+    },
+    {
       "local c = cache c.n = 1",
       2,
       "kept outside",

@@ -352,11 +352,10 @@ function listener:call(node)
   if target.base.name == "os" then check_clock(self, node) end
 
   if target.base.name ~= "table" or not WRITERS[target.key or ""] then return end
-  local changed = node.arguments[target.key == "move" and #node.arguments or 1]
+  local changed = node.arguments[target.key == "move" and node.arguments[5] and 5 or 1]
   local root = changed and root_of(changed)
   if not root then return end
   if root.variable and is_of_state(root.variable) then return end
-  if target.key == "move" and #node.arguments < 5 then return end
   changes(self, node, root, ("`table.%s`"):format(target.key))
 end
 
