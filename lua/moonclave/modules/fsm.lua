@@ -97,11 +97,13 @@ local function calls_of(host)
       and ("the query `%s` is a SELECT, which fsm.lua cannot run: "):format(name)
         .. "use flow:select in a workflow, or cluster.query in an action or a route"
   end
+
   -- These work like `run`, for a function that declares its result.
   local checking = {
     command = function(name, ...) return host.check_result(false, name, (run(name, ...))) end,
     query = function(name, ...) return host.check_result(true, name, (run(name, ...))) end,
   }
+
   -- Returns the result; or nil, the error, whether the function has failed, and whether the caller
   -- has used a name that does not exist.
   local function attempt(kind, name, arguments, surplus)
@@ -114,22 +116,26 @@ local function calls_of(host)
     if moonclave._pure() then
       fail("the %s `%s` would run again in each replay: use flow:%s", kind, name, kind)
     end
+
     local body = host.bodies[kind][name]
     if not body then
       local message = select_objection(name)
         or ("the app has no %s '%s'"):format(kind, tostring(name))
       return nil, { code = "no_such_command", message = message }, false, true
     end
+
     local state, checked, fields = host.prepare(kind == "query", name, arguments)
     if not state then
       local err = { code = "bad_request", message = checked, fields = fields or {} }
       return nil, err, false, names_unknown(fields)
     end
+
     local protect = kind == "query" and host.read_only or moonclave._savepoint
     local entry = host.declare[name]
     local call = entry and entry.result and checking[kind] or run
     local fine, result = protect(call, caught, name, body, state, checked, host.ctx)
     if fine then return result end
+
     -- The error handler itself has raised an error.
     if type(result) ~= "table" then result = { failure = result } end
     if not result.code then
@@ -141,11 +147,13 @@ local function calls_of(host)
         },
         true
     end
+
     result.from_module = result.from_module or host.owners[name]
     result.message = result.message
       or ("the %s `%s` has rejected with `%s`"):format(kind, name, result.code)
     return nil, result
   end
+
   -- The shipped modules record whatever goes wrong in background work, including bugs. Returns the
   -- result; or nil, the error, and true if the function has failed.
   local function attempt_work(kind, name, arguments)
@@ -156,6 +164,7 @@ local function calls_of(host)
     end
     return result, err, has_failed
   end
+
   local calls = {
     command = function(...) return result_or_raise(attempt("command", ...)) end,
     query = function(...) return result_or_raise(attempt("query", ...)) end,
@@ -171,15 +180,18 @@ local function calls_of(host)
       if not host.bodies.command[name] then
         error { code = "no_such_command", message = ("the app has no command '%s'"):format(name) }
       end
+
       local state, checked, fields = host.prepare(false, name, arguments)
       if not state then
         error { code = "bad_request", message = checked, fields = fields or {} }
       end
+
       local objection = host.checks[name] and host.checks[name](checked)
       if objection then error { code = "bad_request", message = objection } end
       return true
     end,
   }
+
   return calls, attempt_work
 end
 
@@ -330,11 +342,13 @@ local function start(app, mounts, state, from, ctx, config)
       migrate_module(state, mount)
     end
   end
+
   if from then
     migrate_app(app, mounts, state, from, ctx)
   else
     init_app(app, mounts, state, config, ctx)
   end
+
   for _, mount in ipairs(mounts) do
     if state[mount.name] == nil then init_module(state, mount) end
     if not state[VERSIONS][mount.name] then
@@ -347,6 +361,7 @@ local function start(app, mounts, state, from, ctx, config)
       )
     end
   end
+
   return state
 end
 
@@ -366,6 +381,7 @@ local function finish(app, mounts, state, ctx, skips_hooks)
     if not mounts[name] then state[VERSIONS][name] = nil end
   end
   if not mounts[1] then state[VERSIONS] = nil end
+
   if skips_hooks then return state end
   for _, mount in ipairs(mounts) do
     local hook = mount.module.on_deploy
@@ -418,6 +434,7 @@ local function check_module(name, module)
       fail("the module %s: `%s` must be of the type %s", name, field, FIELDS[field])
     end
   end
+
   for command in pairs(module.commands or {}) do
     if (module.queries or {})[command] then
       fail("the module %s has both a command and a query `%s`", name, command)
@@ -428,6 +445,7 @@ local function check_module(name, module)
       fail("the module %s: `checks` names `%s`, which is not its command", name, own)
     end
   end
+
   for _, callback in pairs(module.callbacks or {}) do
     if type(callback) ~= "string" then
       fail("the module %s: `callbacks` must list names of the app's commands", name)
@@ -438,11 +456,13 @@ local function check_module(name, module)
       fail("the module %s: `failures` needs the function `%s`", name, field)
     end
   end
+
   for field in pairs(module.sql or {}) do
     if field ~= "tables" and field ~= "queries" then
       fail("the module %s: `sql` has no option `%s`: it has tables and queries", name, field)
     end
   end
+
   for own, entry in pairs(module.declare or {}) do
     if type(own) ~= "string" or type(entry) ~= "table" then
       fail("the module %s: `declare` must hold tables by name and nothing else", name)
@@ -481,6 +501,7 @@ end
 local function with_prefix(prefix, declared)
   if type(declared) ~= "table" then return declared end
   local prefixed, names, columns = copy(declared), declared.renamed_from, declared.columns
+
   if type(names) == "string" then names = { names } end
   if type(names) == "table" then
     prefixed.renamed_from = {}
@@ -488,6 +509,7 @@ local function with_prefix(prefix, declared)
       prefixed.renamed_from[i] = type(former) == "string" and prefix .. former
     end
   end
+
   if type(columns) ~= "table" then return prefixed end
   prefixed.columns = copy(columns)
   for name, column in pairs(columns) do
@@ -541,15 +563,18 @@ local function add_module(app, mount, wrapped, owners)
       wrapped[wrapper], owners[name .. "." .. own] = body, name
     end
   end
+
   if module.review then
     local function review(state, occasion) return module.review(state[name], occasion, ctx) end
     claim(app, "queries", name .. "." .. REVIEW, review)
   end
+
   for own, entry in pairs(module.declare or {}) do
     local types = copy(entry)
     types.access = nil -- A module's access only restricts, so it is a part of `describe`.
     app.declare[name .. "." .. own] = types
   end
+
   if module.sql then add_sql(app, mount) end
 end
 
@@ -939,10 +964,12 @@ return function(app)
     if not is_empty_sql(inherited.sql) then app.sql = inherited.sql end
     app.declare, inherited.declare, inherited.sql = declarations, nil, nil
     check_own_declarations(app.declare, mounts)
+
     local expected = expected_errors_of(app, mounts)
     local function error_kind(err) return failures.kind_of(err, expected) end
     local function is_expected(err) return select(2, error_kind(err)) == true end
     local function owner_of(name) return host.owners[name] end
+
     for _, mount in ipairs(mounts) do
       check_level(mount, level)
       check_handle(mount)
@@ -955,17 +982,21 @@ return function(app)
         host.checks[mount.name .. "." .. own] = check
       end
     end
+
     for name, options in pairs(feeds) do
       add_feed(app, name, options)
     end
+
     host.ctx, host.prepare, host.read_only = ctx, prepare, read_only
     host.declare, host.check_result = app.declare, check_result
     host.bodies = { command = app.commands, query = app.queries or {} }
     host.selects = type(app.sql) == "table" and app.sql.queries or {}
+
     function assembly.on_deploy(state, skips) return finish(app, mounts, state, ctx, skips) end
     function assembly.init(config, _, state)
       finish(app, mounts, start(app, mounts, state, nil, ctx, config), ctx)
     end
+
     if not mounts[1] then return end
     assembly.modules = describe(mounts)
     assembly.health = health_of(mounts)

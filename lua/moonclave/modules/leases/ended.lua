@@ -60,10 +60,12 @@ function M.run(state, id, ctx)
     state.failing[id] = "this version of the app lacks the option `on_end`"
     return
   end
+
   local _, err = ctx._attempt("command", ctx.options.on_end, arguments_of(id, ended))
   if not state.ended[id] then return end -- The command has dismissed its own lease.
   if not err then return forget(state, id, ctx) end
   timers.wait_if_temporary(err)
+
   failures.report(ctx, "on_end", ctx.options.on_end, err)
   if not state.failing[id] then
     log(

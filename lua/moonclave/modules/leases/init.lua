@@ -133,10 +133,12 @@ local function attach(state, lease, name, value, ctx)
   elseif holder then
     freed_bytes = detach(state, name)
     if holder.id ~= lease.id then
+      -- The old lease's program must find out if the name ends with the newer lease.
       holder.successors = holder.successors or {}
       holder.successors[lease.id] = true
     end
   end
+
   local bytes = usage.bytes_of(name, text)
   lease.bytes = lease.bytes + bytes
   if lease.bytes > LEASE_BYTES_MAX then
@@ -144,6 +146,7 @@ local function attach(state, lease, name, value, ctx)
       "the values of a lease are limited to %d bytes: store less, or use more leases"
     reject("exhausted", message, LEASE_BYTES_MAX)
   end
+
   usage.add(state, lease.identity, 0, bytes - freed_bytes, ctx)
   state.values[name], lease.names[name] = { lease = lease.id, text = text }, true
 end
@@ -275,12 +278,14 @@ return function(name, options)
     if options[option] == nil or is_valid then return end
     error(("the module %s: the option `%s` must be %s"):format(name, option, what), 4)
   end
+
   expect("on_end", type(options.on_end) == "string", "the name of a command")
   expect("may_put", type(options.may_put) == "function", "a function")
   for option in pairs(usage.DEFAULTS) do
     local limit = options[option]
     expect(option, math.type(limit) == "integer" and limit >= 1, "an integer from 1")
   end
+
   return {
     kind = "leases",
     version = 1,

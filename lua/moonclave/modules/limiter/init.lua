@@ -47,6 +47,7 @@ return function(name, options)
     limit = { type = "integer", min = 1 },
     window_ms = { type = "integer", default = 60000, min = 1, max = DAY_MS },
   }
+
   for _, option in ipairs { "limit", "window_ms" } do
     local value = options[option]
     if value ~= nil and (math.type(value) ~= "integer" or value < 1) then
@@ -57,9 +58,11 @@ return function(name, options)
     end
     if value then take[option] = nil end
   end
+
   if options.refund ~= nil and type(options.refund) ~= "boolean" then
     error(("the module %s: the option `refund` must be true or false"):format(name), 3)
   end
+
   return {
     kind = "limiter",
     version = 1,

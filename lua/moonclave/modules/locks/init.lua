@@ -76,6 +76,7 @@ function M.commands.acquire(state, command, ctx)
       left_ms = leasing.end_of(lease, ctx) - ctx.time,
     }
   end
+
   local ttl_ms = command.ttl_ms or lease and lease.ttl_ms or leasing.TTL_MS.default
   if lease and not leasing.is_stale(lease, ctx) then
     lease.ttl_ms = ttl_ms
@@ -85,6 +86,7 @@ function M.commands.acquire(state, command, ctx)
     state.leases[name] = leasing.new({ owner = owner, since = ctx.time, ttl_ms = ttl_ms }, ctx)
     leasing.extend(state.leases[name], name, ctx.time + ttl_ms, ctx)
   end
+
   return show(state.leases[name], ctx)
 end
 

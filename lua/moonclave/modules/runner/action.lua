@@ -51,6 +51,7 @@ return function(action, call)
     if result == "not enough memory" then error(result, 0) end
     result, err = nil, result or "nil was raised"
   end
+
   local field = "result"
   if not result and err ~= nil then
     local class, is_select = classify_error(err), call.action:find "^select:"
@@ -61,6 +62,7 @@ return function(action, call)
       if is_select then mark_select(answer, kind, class) end
       return answer, #answer.failure, class == "failed_call"
     end
+
     field, result = "error", rejection_of(err)
     -- The action may have had its effect before it sent the rejected command, query or request.
     if class == "rejection" and not is_select then
@@ -69,6 +71,7 @@ return function(action, call)
       result.outcome_unknown = true
     end
   end
+
   local text, wrong = values.encode(result)
   answer[field] = values.decode(text)
   if wrong then

@@ -318,9 +318,12 @@ end
 -- worker receives it.
 local function begin_attempt(world, batch, action, call_key, is_first)
   local call, limits = world.state.calls[call_key], options.of_action(world.options, action)
+
+  -- An input that the operator has accepted applies from this attempt on.
   if call.next_attempt then
     call.input, call.has_new_input, call.next_attempt = call.next_attempt.input, true, nil
   end
+
   local worker, attempt, input = batch.worker, call.attempt + 1, call.input
   local lease_ms = worker.lease_ms or call.lease_ms or limits.lease_ms
   call.ticket, call.attempt, call.began, call.supervised =
@@ -328,6 +331,7 @@ local function begin_attempt(world, batch, action, call_key, is_first)
   lease(world, call_key, call, lease_ms)
   local token = call.timer -- The ids of timers increase, even across a restore.
   claims.grant(world, call, token)
+
   if batch.bytes then batch.bytes = batch.bytes + size_of(input) end
   if world.decode then input = world.decode(input) end
   batch.calls[#batch.calls + 1] = {
@@ -361,10 +365,12 @@ local function take_turn(world, batch, action, wanted, free)
   local lanes = range(state.ready, { prefix = key(action) })
   local position, name = lanes()
   if not name then return 0 end
+
   local lane, limits, taken = state.lanes[name], options.of_action(world.options, action), 0
   wanted = math.min(wanted, fair_share(batch.worker, lane, free))
   if wanted == 0 then return 0 end -- The following lanes hold at least as many slots.
   wanted = wanted > 1 and not lanes() and math.min(wanted, available(world, lane)) or 1
+
   for queued, call_key in range(state.queue, { prefix = name }) do
     state.queue[queued], taken = nil, taken + 1
     if limits.rate then
@@ -374,6 +380,7 @@ local function take_turn(world, batch, action, wanted, free)
     begin_attempt(world, batch, action, call_key, taken == 1 and lane.leased == 0)
     if taken >= wanted or batch.bytes >= BATCH_BYTES then break end
   end
+
   state.ready[position], state.served[action] = nil, ctx.time
   lane.position, lane.queued, lane.leased = nil, lane.queued - taken, lane.leased + taken
   review(world, name, lane)
@@ -394,12 +401,14 @@ end
 function M.take(world, worker)
   local batch, left = { worker = worker, calls = {}, bytes = 0 }, worker.take
   local turns, counts, capacity = copy(worker.actions or {}), {}, worker.capacity or {}
+
   -- The first action may fill the batch, so the order is random. Only starting at a random action
   -- would favour an action that follows idle ones.
   for i = 2, #turns do
     local other = math.random(i)
     turns[i], turns[other] = turns[other], turns[i]
   end
+
   local turn, share, turns_left = 0, 0, 0
   while turns[1] and left > 0 and batch.bytes < BATCH_BYTES do
     if turns_left == 0 then
@@ -407,6 +416,7 @@ function M.take(world, worker)
     end
     turn, turns_left = turn % #turns + 1, turns_left - 1
     local action = turns[turn]
+
     local before, taken = counts[action] or 0, 0
     local free = (tonumber(capacity[action]) or worker.take) - before
     local wanted = math.min(share, free)
@@ -415,12 +425,14 @@ function M.take(world, worker)
       if more == 0 then break end
       taken = taken + more
     end
+
     counts[action], left = before + taken, left - taken
     if taken < share and batch.bytes < BATCH_BYTES then
       table.remove(turns, turn)
       turn = turn - 1
     end
   end
+
   return batch.calls, turns[1] ~= nil
 end
 
@@ -470,12 +482,14 @@ local function fail(world, call_key, call, failure, answer)
     or answer.status and not failures.means_try_again(answer.status, true)
   unlease(world, call_key, call)
   call.failures, call.postponed, failure = failed, nil, values.cut(failure)
+
   if is_bug and not answer.reported then
     moonclave._report_bug("action", world.ctx.name .. "." .. M.action_of(call), failure)
   end
   if is_bug and call.dropped and world.on_dropped_bug then
     world.on_dropped_bug(world.state, call, failure)
   end
+
   if
     answer.final
     or call.dropped
@@ -486,6 +500,7 @@ local function fail(world, call_key, call, failure, answer)
     if ending then ending.is_bug = is_bug end
     return ending
   end
+
   note_failure(world, call_key, call, failure)
   if is_bug and world.on_bug then world.on_bug(world.state, call) end
   local first_ms = option(world, call, "retry_ms")
@@ -646,18 +661,23 @@ function M.answer(world, answer, lease_ms)
   if answer.error then answer = classified(world, answer) end
   local call_key = answer.key
   local call = world.state.calls[call_key]
+
   -- Another worker may have been given the call in the history that a restore has discarded.
   if answer.renew and call and call.term and call.term < world.ctx.epoch then
     return nil, "lease_ended", "the lease is from before a restore, recovery or import"
   end
+
   local is_newest = call and claims.is_newest(world, call, answer.token)
   if is_newest and call.expired == answer.token then
     restore_lease(world, call_key, call, answer)
   end
   local is_current = is_newest and call.leased
+
+  -- A late success also completes a dead letter, which an operator would otherwise run again.
   if not call and world.on_late_success and is_success(answer) then
     if world.on_late_success(world, call_key, answer.token) then return nil end
   end
+
   local must_stop = call and answer.renew and (call.dropped or call.stopping)
   if not call or must_stop or call.dropped and not is_current then
     return nil, "call_ended", "the call was answered before, or nobody waits for it any more"
@@ -668,18 +688,21 @@ function M.answer(world, answer, lease_ms)
       "the attempt was answered before, its lease has ended, or another caller has taken it: "
         .. "the call continues with the same key"
   end
+
   if not is_well_formed(answer) then
     return nil,
       "bad_request",
       "an answer has at most one of result, error (with a code), failure, renew and release, "
         .. "and has waits only with a failure that is not final"
   end
+
   if answer.renew then return renew(world, call_key, call, lease_ms, answer.waiting_for) end
   if answer.release then return release(world, call_key, call) end
   if answer.waits and not (call.dropped or call.stopping) then
     return postpone(world, call_key, call, answer)
   end
   if answer.failure then return fail(world, call_key, call, answer.failure, answer) end
+
   local field = answer.error and "error" or "result"
   local text, wrong, code = values.encode(answer[field])
   if wrong then -- The action has had its effect, and would probably return the same again.
@@ -688,6 +711,7 @@ function M.answer(world, answer, lease_ms)
       code,
       wrong
   end
+
   if call.leased and not is_current then -- A later attempt holds the lease until it has stopped.
     local ending = { call = shallow_copy(call), [field] = text }
     M.drop(world, call_key)
@@ -797,6 +821,7 @@ function M.summary(state, before_ms)
     }
     add_ready(state, list[i])
   end
+
   return list, is_incomplete
 end
 

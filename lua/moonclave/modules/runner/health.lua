@@ -55,6 +55,7 @@ local function waiting_problem(one, subject, now_ms, words)
       words.not_taken
     ),
   }
+
   if one.is_busy or one.taken_at and now_ms - one.taken_at < WAITING_MS then
     problem.code, problem.severity = "workers_busy", "note"
     problem.message = ("%s have waited %s for a free worker"):format(
@@ -109,6 +110,7 @@ end
 ---  not_taken  the remedy for calls that no worker takes
 function M.add_problems(problems, state, ctx, words)
   add_waiting(problems, state)
+
   local summary, is_incomplete = calls.summary(state, ctx.time - FAILING_MS)
   for _, one in ipairs(summary) do
     local subject = words.subject(one.action)
@@ -122,9 +124,11 @@ function M.add_problems(problems, state, ctx, words)
         detail = M.detail(one.ids, one.failing, one.failure),
       }
     end
+
     if one.ready_since and ctx.time - one.ready_since >= WAITING_MS then
       problems[#problems + 1] = waiting_problem(one, subject, ctx.time, words)
     end
+
     if one.running > 0 then
       problems[#problems + 1] = {
         code = "slow",
@@ -138,6 +142,7 @@ function M.add_problems(problems, state, ctx, words)
       }
     end
   end
+
   if is_incomplete then
     problems[#problems + 1] = {
       code = "unchecked",

@@ -59,6 +59,7 @@ local function encode_nested(value)
   if type(value) ~= "table" then return json.encode(value) end
   local text = json.encode { { { { value } } } }:sub(5, -5)
   if not text:find('{"', 1, true) then return text end -- The rest concerns only keys.
+
   -- A search for one byte is many times faster than one for two.
   local is_doubtful = text:find("\\u0000", 1, true)
     or text:find("$", 1, true) and text:find('"$', 1, true)
@@ -75,6 +76,7 @@ local function encode_nested(value)
       0
     )
   end
+
   local needs_tags = text:find('"1":', 1, true) or has_integer_map(value)
   return needs_tags and json.encode(tag_keys(value, json.decode(text))) or text
 end

@@ -69,6 +69,7 @@ end
 function Worker:post(running, answer, bytes, is_of_fsm)
   local call = running.call
   answer.key, answer.token = call.key, call.token
+
   if answer.failure then
     warn(
       "attempt %d of %s.%s for %s failed: %s",
@@ -79,11 +80,13 @@ function Worker:post(running, answer, bytes, is_of_fsm)
       answer.failure
     )
   end
+
   -- A bug in this api.lua counts for its version. The state machine lists other bugs of actions.
   if (answer.final or answer.status == 500) and not is_of_fsm then
     attempts.report_error(answer.failure, ("action %s.%s"):format(self.name, call.action))
     answer.reported = true
   end
+
   table.insert(self.outcomes, { answer = answer, bytes = bytes, running = running })
   self:notify()
 end
@@ -107,11 +110,13 @@ function Worker:start(call, sent_ms)
   self.held[call.action] = self.held[call.action] + 1
   note_lease(running, sent_ms)
   self.running[name] = running
+
   self.tick_ms = math.min(self.tick_ms, call.lease_ms // (2 * RENEWALS_PER_LEASE) + 1)
   self:run_once "watch_leases"
   if must_stop(running, attempts.now_ms() + self.tick_ms) then
     return self:post(running, { release = true }, 0)
   end
+
   running.attempt = attempts.start {
     name = self.name .. "." .. call.action,
     argument = call,
@@ -171,6 +176,8 @@ function Worker:compose(now_ms)
     end
   end
   self.outcomes = open
+
+  -- The oldest leases come first, or slow commands would renew the same ones every time.
   local due = {}
   for _, running in pairs(self.running) do
     if now_ms >= running.renew_ms and not is_ending[running] then due[#due + 1] = running end
@@ -181,6 +188,7 @@ function Worker:compose(now_ms)
   for i = 1, math.min(#due, BATCH_MAX) do
     reports[#reports + 1] = renewal_of(due[i])
   end
+
   return reports, #due <= BATCH_MAX or now_ms < due[BATCH_MAX + 1].stop_ms
 end
 
@@ -203,6 +211,7 @@ function Worker:receive(reply, reports, sent_ms)
   for _, rejection in ipairs(reply.rejected) do
     rejections[name_of(rejection)] = rejection
   end
+
   for _, report in ipairs(reports) do
     local answer, running, name = report.answer, report.running, name_of(report.answer)
     local rejection, action = rejections[name], running.call.action
@@ -217,6 +226,7 @@ function Worker:receive(reply, reports, sent_ms)
       end
     end
   end
+
   for _, call in ipairs(reply.calls) do
     self:start(call, sent_ms)
   end
@@ -235,13 +245,16 @@ function Worker:send(reports, take, careful)
   for i, report in ipairs(reports) do
     command.answers[i] = report.answer
   end
+
   if take > 0 then
     command.actions, command.capacity = self.names, self:capacity(reports)
     command.reserve, self.has_news = M.held_max // 2, false
   end
+
   local sent_ms = attempts.now_ms()
   local is_done, reply = pcall(cluster.command, self.name .. ".work", command)
   if not is_done and type(reply) ~= "table" then error(reply, 0) end
+
   if take == 0 or not is_done or reply.more then self.has_news = true end
   if not is_done then return reply end
   self:receive(reply, reports, sent_ms)
@@ -375,6 +388,7 @@ function M.task(name, actions)
     active = {}, -- the methods that run_once is running
     tick_ms = LEASE_MS,
   }, Worker)
+
   for action, body in pairs(actions) do
     table.insert(worker.names, action)
     worker.held[action] = 0
@@ -388,11 +402,13 @@ function M.task(name, actions)
     end)
   end
   table.sort(worker.names)
+
   local function is_busy() return worker.active.exchange or next(worker.running) ~= nil end
   return function()
     local _ <close> = setmetatable({}, { __close = function() worker.is_leading = false end })
     worker.is_leading = true
     attempts.hold(is_busy)
+
     local next_ticket = cluster.live(
       name .. ".ready",
       { actions = worker.names },

@@ -106,12 +106,14 @@ local function parse(line)
     line = MACROS[macro:lower()]
       or reject("there is no @%s: use @yearly, @monthly, @weekly, @daily or @hourly", macro)
   end
+
   local words, cron = {}, {}
   for word in line:gmatch "%S+" do
     words[#words + 1] = word == "?" and "*" or word
   end
   if #words == 5 then table.insert(words, 1, "0") end
   if #words ~= 6 then reject "a cron line has five fields, or six with the second first" end
+
   for i, field in ipairs(FIELDS) do
     cron[field.name] = allowed(words[i], field)
   end
@@ -150,6 +152,7 @@ local function first_match(cron, start)
       local length = month == 2 and days + leap_years_until(year) - leap_years_until(year - 1)
         or days
       local last = has(cron.month, month) and before + length or before
+
       for day = math.max(before + 1, today), last do
         local by_date, by_weekday =
           has(cron.day, day - before), has(cron.weekday, (day + 4) % 7)
@@ -160,6 +163,7 @@ local function first_match(cron, start)
       before = before + length
     end
   end
+
   reject("%q names a date that does not exist", cron.line)
 end
 
@@ -173,6 +177,7 @@ return function(line, time_ms, offset_at)
   local cron, start = parse(line), time_ms // 1000 + 1
   if not offset_at then return first_match(cron, start) * 1000 end
   local runs_once = cron.hour ~= EVERY_HOUR
+
   -- Each iteration searches the period between two transitions. `unseen` is the first local time
   -- that the clocks had not reached before that period.
   local begins, unseen = start - SETBACK_MAX_S, math.mininteger
@@ -185,9 +190,11 @@ return function(line, time_ms, offset_at)
       if not match or from < searched or from > match then
         searched, match = from, first_match(cron, from)
       end
+
       local time = math.max(match - offset, begins)
       if not ends or time < ends then return time * 1000, runs_once and match or nil end
     end
+
     begins, unseen = ends, math.max(unseen, ends + offset)
   end
 end

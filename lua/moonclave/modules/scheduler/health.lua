@@ -65,12 +65,14 @@ local function late(state, ctx)
     state.waiting,
     function(_, since_ms) return ctx.time - since_ms >= LATE_MS end
   )
+
   local first = names[1] and state.schedules[names[1]]
   local reason = first
     and ("%s late, waiting for %s"):format(
       health.duration(ctx.time - first.time),
       first.workflow.id
     )
+
   return {
     code = "schedule_late",
     count = total,

@@ -345,6 +345,7 @@ local function show(state, name, ctx)
   local schedule, failed = find(state, name), copy(state.failed_runs[name])
   if failed then failed.task = nil end
   if failed and failures.are_hidden(ctx) then failed.failure = failures.HIDDEN end
+
   return {
     name = name,
     cron = schedule.cron,
@@ -442,6 +443,7 @@ return function(name, options)
   if options.timezones ~= nil and type(options.timezones) ~= "table" then
     error(("the module %s needs its option in the form %s"):format(name, TIMEZONES_OPTION), 3)
   end
+
   return {
     kind = "scheduler",
     version = 3,

@@ -56,6 +56,7 @@ end
 function M.type_at(zone, time)
   local transitions, yearly = zone.transitions, zone.yearly
   local total = #transitions // RECORD_BYTES
+
   local passed, upper = 0, total
   while passed < upper do
     local middle = (passed + upper + 1) // 2
@@ -65,9 +66,11 @@ function M.type_at(zone, time)
       upper = middle - 1
     end
   end
+
   local index = passed > 0 and transitions:byte(passed * RECORD_BYTES) - BEFORE_A or 1
   if passed < total then return zone.types[index], time_of(transitions, passed + 1) end
   if not yearly then return zone.types[index], nil end
+
   local ends, position = M.next_yearly(yearly, time)
   if total == 0 or M.next_yearly(yearly, time_of(transitions, total)) <= time then
     index = yearly[3 - position][1]

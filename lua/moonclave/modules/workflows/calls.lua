@@ -148,10 +148,12 @@ function M.event_of(ending)
         ending.failure
       ),
     }
+
   -- A rejection may still become a bug, if the workflow does not catch it.
   local is_bug = ending.is_bug
     or ending.error
       and failures.kind_of(values.decode(ending.error), NOTHING_EXPECTED) == "bug"
+
   return {
     call = is_bug and not call.is_compensation and call or nil,
     place = call.place,

@@ -95,6 +95,7 @@ function M.add(world, run, step, inputs, given)
     bytes = 0,
     held = moonclave.object(),
   }
+
   M.schedule(world, group_key, group)
   world.state.groups[group_key] = group
 end

@@ -46,6 +46,7 @@ function clients.start(world, command)
   if not world.define[name] then
     reject("bad_request", "the app defines no workflow %s", name)
   end
+
   local other = runs.find(world.state, id)
   if other then
     error {
@@ -57,6 +58,7 @@ function clients.start(world, command)
       ),
     }
   end
+
   local input = encode(command.input, "the input")
   local origin = calls.origin(world, id, name, input)
   local run = {
@@ -69,6 +71,7 @@ function clients.start(world, command)
     started = world.ctx.time,
     input = input,
   }
+
   runs.add(world.state, run)
   return reply(runs.wake(world, run))
 end
@@ -129,8 +132,11 @@ function clients.cancel(world, command)
       world.ctx.name
     )
   end
+
+  -- Cancelling is the way to free a state that is full of open workflows.
   world.ctx.exceed_limit(runs.EXCESS_PERCENT.cancel)
   runs.exceed_limit_if_ending(world, run)
+
   local how = command.force and "force" or "wait"
   local must_wake
   if world.ctx.timer or world.state.busy then
@@ -139,6 +145,7 @@ function clients.cancel(world, command)
   else
     must_wake = runs.note_cancel(run, how)
   end
+
   return reply(must_wake and runs.wake(world, run) or run)
 end
 
@@ -155,12 +162,14 @@ local function skip_compensation(world, run)
         run.id
       )
     end
+
     if compensations.is_open(step) and (run.error or step.urgent) then
       calls.drop(world, calls.key(run, step))
       step.dropped = true
       return runs.save(run, steps)
     end
   end
+
   reject(
     "conflict",
     "the workflow %s is not waiting for a compensation: leave out skip",
@@ -205,6 +214,7 @@ end
 
 function clients.retry(world, command)
   if command.name or not command.id then return retry_all(world, command) end
+
   local run = runs.get(world.state, command.id)
   if run.status == "done" then
     reject("ended", "the workflow %s is done: start another", run.id)
@@ -217,11 +227,13 @@ function clients.retry(world, command)
       run.parent
     )
   end
+
   runs.exceed_limit_if_ending(world, run)
   children.resume(world, run)
   if command.accept then accept_inputs(run, command.accept) end
   if command.skip then skip_compensation(world, run) end
   if run.ended then run = runs.begin_again(world, run, run.input) end
+
   end_pauses(world, run)
   runs.permit_repeats(world, run)
   return reply(runs.wake(world, run))
@@ -282,6 +294,7 @@ end
 function listed.describe(world, id)
   local run = runs.get(world.state, id)
   local item = { arguments = { name = run.name, input = values.decode(run.input) } }
+
   if is_only_overtaken(run) then
     item.error, item.failed = describe_given_up(run), run.ended
   elseif run.ended then
@@ -298,6 +311,7 @@ function listed.describe(world, id)
   else
     item.error, item.count = calls.describe_failing(world, run, history.decode(run.steps))
   end
+
   return item
 end
 
@@ -328,6 +342,7 @@ function listed.retry(world, id)
       world.ctx.name
     )
   end
+
   runs.exceed_limit_if_ending(world, run)
   children.resume(world, run)
   end_pauses(world, run)
@@ -369,6 +384,7 @@ function listed.dismiss(world, id)
     if run.ended then runs.expire(world, run) end
     return
   end
+
   if run.status ~= "suspended" then
     reject(
       "conflict",
@@ -394,6 +410,7 @@ function listed.dismiss(world, id)
       world.ctx.name
     )
   end
+
   kept.forget_bug(run)
   runs.note_cancel(run, "wait")
   runs.wake_later(world, run)
@@ -412,17 +429,20 @@ local function on_calls_ended(world, endings, careful)
     if ending.call.is_compensation and (ending.failure or ending.error) then
       calls.note_failure(runs.find(world.state, id), ending)
     end
+
     local event = calls.event_of(ending)
     local run = event.call and runs.find(world.state, id)
     if run and kept.lists_late_bugs(run) then
       kept.note_overtaken(world.state, run, values.text_of(values.decode(event.error)))
     end
+
     runs.post(world.state, id, event)
     if not wakes[id] then
       ids[#ids + 1], wakes[id] = id, runs.wake_for_batch
     end
     if careful or ending.call.attempt > 1 then wakes[id] = runs.wake_later end
   end
+
   for _, id in ipairs(ids) do
     notify(world, id, wakes[id])
   end

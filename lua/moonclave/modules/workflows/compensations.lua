@@ -209,6 +209,7 @@ end
 function M.run(world, run, step)
   local err = values.decode(step.error)
   if M.is_unserved(world.state, step) then follow_deploy(world, run, step) end
+
   if not step.done and not step.options then
     err = select(2, postponed.call(world.ctx, "command", step.name, values.decode(step.input)))
     if err and failures.kind_of(err) == "temporary" then
@@ -221,6 +222,7 @@ function M.run(world, run, step)
     calls.add(world, run, step, step.input, values.decode(step.options))
     step.calling = true
   end
+
   if err then
     step.done, step.calling, step.error = nil, nil, nil
   end

@@ -41,9 +41,11 @@ local function objection(world, run)
   local steps = history.decode_folded(run.steps)
   local why = compensations.objection(world, steps)
   if why then return why end
+
   if run.status == "compensating" and compensations.has_unserved(world.state, steps) then
     runs.wake_later(world, run)
   end
+
   -- There is nothing to replay if the workflow is running its compensations, or has not begun.
   if run.error or not steps[1] and world.define[run.name] then return nil end
   local fine, pass = moonclave._limited(
@@ -55,6 +57,7 @@ local function objection(world, run)
     steps
   )
   if not fine and type(pass) == "string" then return runs.TOO_LONG end
+
   local bug = pass.bug
   if pass.corrected and not bug and not run.is_exhausted then runs.wake_later(world, run) end
   local line = bug
@@ -75,6 +78,7 @@ local function check_held(world)
       if left > 0 or not seen[kind] then
         seen[kind], left = true, left - run.length - #run.steps // BYTES_PER_STEP
         local why = compensations.objection(world, history.decode(run.steps))
+
         while why and run and run.held do
           run = runs.find(state, run.parent)
         end
@@ -94,6 +98,7 @@ local function check(world)
   local state, still_suspended, skipped, seen, left =
     world.state, 0, 0, {}, world.options.deploy_check_max
   state.unfit = {}
+
   for _, status in ipairs { "compensating", "running", "suspended" } do
     for id, run in pairs(state.runs[status]) do
       local length = run.length or 0
@@ -109,6 +114,7 @@ local function check(world)
       end
     end
   end
+
   check_held(world)
   return still_suspended, skipped
 end
@@ -120,6 +126,7 @@ local function check_definitions(world)
       error(("%s.define.%s must be a function"):format(name, workflow), 0)
     end
   end
+
   for workflow, version in pairs(world.versions) do
     if not world.define[workflow] or math.type(version) ~= "integer" then
       error(
@@ -132,6 +139,7 @@ local function check_definitions(world)
       )
     end
   end
+
   for query in pairs(world.options.selects) do
     local _, is_select = world.ctx.has(query)
     if not is_select then
@@ -141,6 +149,7 @@ local function check_definitions(world)
       )
     end
   end
+
   if hook and world.ctx.has(hook) ~= "command" then
     error(
       ("%s: the option on_end names %s, and the app has no such command"):format(name, hook),

@@ -27,6 +27,7 @@ local function add_suspended(problems, state, ctx)
       ),
     }
   end
+
   problems[#problems + 1] = {
     code = "suspended",
     count = left,

@@ -61,6 +61,7 @@ local function encode_step(step, result)
     | (step.calling and CALLING or 0)
     | (step.stopping and STOPPING or 0)
     | (step.urgent and URGENT or 0)
+
   return pack(
     FORMAT,
     step.kind,
@@ -157,6 +158,7 @@ function M.decode_folded(bytes)
       done = flags & DONE ~= 0 or nil,
       result = result ~= "" and result or nil,
     }
+
     if flags > DONE then
       step.dropped, step.calling = flags & DROPPED ~= 0 or nil, flags & CALLING ~= 0 or nil
       step.stopping, step.urgent = flags & STOPPING ~= 0 or nil, flags & URGENT ~= 0 or nil
@@ -168,10 +170,12 @@ function M.decode_folded(bytes)
     if input ~= "" then step.input = input end
     if options ~= "" then step.options = options end
     if compensation ~= "" then step.compensation = compensation end
+
     if kind == "span" then steps.folded = steps.folded + due - 1 end
     length, from = length + 1, next_from
     steps[length] = step
   end
+
   return steps
 end
 
@@ -266,8 +270,10 @@ function M.index(steps)
         end
       end
     end
+
     local step = by_place[event.place]
     if step then return M.is_pending(step) and step or nil end
+
     local link = by_signal[event.signal]
     while link and not M.is_pending(link.step) do
       link = link.later

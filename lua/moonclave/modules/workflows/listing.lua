@@ -2,8 +2,7 @@
 --
 --   state.by_age[status][key(name, started, id)]   true for each workflow; expires with its record
 --   state.failing[status][key(name, started, id)]  the same for running and compensating workflows
---   with
---                                                  `failing_calls`
+--                                                  with `failing_calls`
 --
 -- A page merges one ordered range for each status, or for each status and name. Its cost therefore
 -- depends on its size and on the number of names, but not on the number of workflows.
@@ -173,6 +172,7 @@ function M.ids(world, statuses, query)
   if query.parent and (window or query.prefix) then
     error { code = "bad_request", message = "`parent` can only be combined with `status`" }
   end
+
   if query.parent then return children_of(state, query) end
   for _, status in ipairs(statuses) do
     local index = state.by_age[status]
@@ -185,6 +185,7 @@ function M.ids(world, statuses, query)
       sources[#sources + 1] = source_by_id(state.runs[status], query)
     end
   end
+
   return merge(sources, query.order == "newest")
 end
 

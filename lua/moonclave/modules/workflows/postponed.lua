@@ -87,17 +87,20 @@ end
 function M.settle(world, run, is_rolled_back)
   local state, time, new = world.state, world.ctx.time, world.postponed
   if run.ended or not next(new.steps) then return M.forget(state, run) end
+
   -- A workflow that has got past its steps begins a new wait, with the shortest pause.
   if not (new.old and (is_rolled_back or waits_for_old_step(new))) then
     M.forget(state, run)
     state.postponed, run.postponed_at = state.postponed or {}, time
     state.postponed[position_of(run)] = { count = 0, due = time, steps = {} }
   end
+
   local record = M.of(state, run)
   if not is_rolled_back then record.steps = {} end
   for place, step in pairs(new.steps) do
     record.steps[place] = step
   end
+
   if new.has_tried and record.due <= time then
     record.count = record.count + 1
     record.due = time + runner.postponed_pause_ms(record.count)

@@ -30,6 +30,7 @@ end
 local function waits_of(world, run, steps)
   local waits, signals = {}, {}
   if run.ended then return waits, signals end
+
   local lines = lines_of(world, run, steps)
   local waiting_for = history.index(steps)
   for _, event in runs.events(world.state, run.id) do
@@ -40,6 +41,7 @@ local function waits_of(world, run, steps)
       signals[#signals + 1] = event
     end
   end
+
   for _, step in ipairs(steps) do
     local progress, ids
     if children.is_step(step) then
@@ -48,6 +50,7 @@ local function waits_of(world, run, steps)
     if progress or history.is_pending(step) then
       local wait, at = runs.show_step(step), lines[step.place]
       wait.progress, wait.children, wait.result = progress, ids, nil
+
       local call_key = (step.kind == "call" or step.calling) and calls.key(run, step)
       local call = call_key and world.state.calls[call_key]
       if at then
@@ -58,15 +61,18 @@ local function waits_of(world, run, steps)
           call_key, call.attempt, call.leased, call.failure
         wait.failures = call.failures > 0 and call.failures or nil
       end
+
       waits[#waits + 1], wait.input = wait, nil
     end
   end
+
   local record = postponed.of(world.state, run)
   for place, step in pairs(record and record.steps or {}) do
     local wait = copy(step)
     wait.place, wait.due = place, record.due
     waits[#waits + 1] = wait
   end
+
   return waits, signals
 end
 

@@ -220,6 +220,7 @@ local function next_step(flow, kind, name, input, surplus)
     or error(("write flow:%s(...), with a colon"):format(METHODS[kind] or kind), 0)
   if pass.stopped then stop(pass) end -- a to-be-closed variable is being closed
   if surplus ~= nil then bug(pass, "too many arguments: write flow:%s", SIGNATURES[kind]) end
+
   pass.position = pass.position + 1
   local place, trail = pass.branch .. pass.position, pass.trail
   local step = pass.recorded[place]
@@ -227,6 +228,7 @@ local function next_step(flow, kind, name, input, surplus)
     pass.recorded[place] = false
     if step.kind == "span" then return pass, enter_span(flow, pass, step), false end
     trail[#trail + 1] = step
+
     if step.name ~= name and correct_name(pass, step, kind, name, input) then
       return pass, step, kind == "compensation" or not pass.dry
     end
@@ -235,6 +237,7 @@ local function next_step(flow, kind, name, input, surplus)
       misfit(pass, "step %s was %s, and is now %s", place, history.title(step), now)
     end
     compare_input(pass, step, input)
+
     if pass.branch == "" and not pass.is_unsettled then step.is_settled = true end
     if kind == "all" or kind == "first" then
       if step.done then note_ended_branches(pass, step) end
@@ -243,12 +246,14 @@ local function next_step(flow, kind, name, input, surplus)
     if pass.lines then pass.lines[place] = pass.line end
     return pass, step, false
   end
+
   if not pass.draining and is_in_ended_branch(pass, place) then
     local now = history.title { kind = kind, name = name }
     misfit(pass, "step %s, %s, is new in a branch that had ended", place, now)
   end
   if pass.draining and not WHILE_DRAINING[kind] then stop(pass) end
   if pass.dry then hold_back(pass) end
+
   local length = history.length(pass.steps)
   if length >= pass.world.options.steps_max then
     bug(
@@ -258,6 +263,7 @@ local function next_step(flow, kind, name, input, surplus)
       length
     )
   end
+
   step = { kind = kind, name = name, place = place, fingerprint = history.fingerprint(input) }
   if LABELLED[kind] then step.label = next_label(trail, kind, name) end
   pass.steps[#pass.steps + 1], trail[#trail + 1], pass.is_unsettled = step, step, true
@@ -356,6 +362,7 @@ function M.drop(world, run, steps, prefix, force)
       end
     end
   end
+
   return kept
 end
 
@@ -468,14 +475,18 @@ local function app_step(flow, kind, name, arguments, given, surplus)
     local found, objection = pass.world.ctx.has(name)
     if objection then bug(pass, "%s", objection) end
     if found ~= kind then bug(pass, "the app has no %s %s", kind, name) end
+
     if step.compensation then
       step.label = next_label(pass.trail, kind, name)
       step.input = encode(pass, step, "input", arguments)
     end
+
+    -- A postponed step stops only its branch, so that a timeout beside it still works.
     local may_wait = pass.branch ~= "" and not pass.draining
     if may_wait and postponed.hold(pass.world, step) then postpone(pass) end
     perform(pass, step, postponed.call, pass.world.ctx, kind, name, arguments)
     if step.compensation then compensations.settle(pass.run, pass.steps, step, step) end
+
     if kind == "command" and not step.error then
       local why = step.compensation
         and compensations.objection_to(pass.world, pass.steps[#pass.steps])
@@ -483,6 +494,7 @@ local function app_step(flow, kind, name, arguments, given, surplus)
       keep(pass, true)
     end
   end
+
   return outcome(pass, step)
 end
 
@@ -550,6 +562,7 @@ function Flow:select(name, arguments, surplus)
   if type(name) ~= "string" or surplus ~= nil then
     bug(self._pass, "wrong arguments: write flow:select(name, arguments)")
   end
+
   local pass, step, is_new = named_step(self, "call", "select:" .. name, arguments)
   if history.is_pending(step) then
     local _, is_select = pass.world.ctx.has(name)
@@ -558,6 +571,7 @@ function Flow:select(name, arguments, surplus)
       bug(pass, 'flow:select needs the option selects = { "%s" } in fsm.use', name)
     end
   end
+
   if is_new then
     calls.add(pass.world, pass.run, step, encode(pass, step, "input", arguments), NO_OPTIONS)
     keep(pass)
@@ -603,6 +617,7 @@ function Flow:restart(input, given, surplus)
   if pass.branch ~= "" then
     bug(pass, "flow:restart cannot be called in a branch of flow:all or flow:first")
   end
+
   local choice = check_options(pass, step, given).compensations
   local carried = choice ~= "drop" and compensations.carry(pass.run, pass.steps) or {}
   if carried[1] and not choice then
@@ -613,6 +628,7 @@ function Flow:restart(input, given, surplus)
       history.title(carried[#carried])
     )
   end
+
   if choice ~= "drop" and children.has_held_children(pass.world.state, pass.run) then
     bug(
       pass,
@@ -620,6 +636,7 @@ function Flow:restart(input, given, surplus)
         .. '{ compensations = "drop" }'
     )
   end
+
   pass.restart = { input = encode(pass, step, "input", input), steps = carried }
   stop(pass)
 end
@@ -660,6 +677,7 @@ local function children_step(flow, kind, name, input, given, surplus)
   if history.is_pending(step) and not pass.world.define[name] then
     bug(pass, "the app defines no workflow %s", name)
   end
+
   if is_new then
     if pass.run.depth == children.DEPTH_MAX then
       bug(
@@ -668,11 +686,13 @@ local function children_step(flow, kind, name, input, given, surplus)
         children.DEPTH_MAX
       )
     end
+
     local inputs = kind == "map" and encode_items(pass, step, input)
       or { encode(pass, step, "input", input) or "null" }
     children.add(pass.world, pass.run, step, inputs, given or NO_OPTIONS)
     keep(pass)
   end
+
   return outcome(pass, step)
 end
 
@@ -703,6 +723,7 @@ local function run_branches(pass, step, branches, decides, force)
       step.kind
     )
   end
+
   local branch, position, draining, trail =
     pass.branch, pass.position, pass.draining, pass.trail
   local results, returned, decision = {}, 0, nil
@@ -713,6 +734,7 @@ local function run_branches(pass, step, branches, decides, force)
     local ended, result = attempt(pass, branches[i])
     if pass.bug then stop(pass) end
     results[i], returned = result, returned + (ended and 1 or 0)
+
     local is_deciding = not step.decided and decides(ended)
     local uncaught = is_deciding and ended == false and bug_of(pass, result)
     if is_deciding and pass.dry then
@@ -734,6 +756,7 @@ local function run_branches(pass, step, branches, decides, force)
     end
     if step.decided == i then decision = ended end
   end
+
   pass.branch, pass.position, pass.draining, pass.trail = branch, position, draining, trail
   if step.decided and not decides(decision) then
     misfit(
@@ -754,19 +777,24 @@ function Flow:all(branches, given, surplus)
   local pass, step = next_step(self, "all", nil, nil, surplus)
   check_options(pass, step, given)
   local results, returned = run_branches(pass, step, branches, is_rejected, false)
+
   if not step.decided then
     step.done = returned == #branches or stop(pass)
+
+    -- A nil would leave a gap in the list, and clients would receive an object.
     for i = 1, returned do
       results[i] = results[i] or false
     end
     return results
   end
+
   if not step.done and pass.dry then hold_back(pass) end
   if not step.done and M.drop(pass.world, pass.run, pass.steps, step.place .. ".") then
     -- After this wake-up, it would be too late to continue the branches that were dropped.
     pass.bug = bug_of(pass, results[step.decided])
     stop(pass)
   end
+
   step.done = true
   error(results[step.decided])
 end
@@ -843,6 +871,7 @@ local function run_pass(world, run, steps, dry)
   for i = 1, known do
     recorded[steps[i].place] = not history.is_detached(steps[i]) and steps[i]
   end
+
   local pass = {
     world = world,
     run = run,
@@ -857,17 +886,20 @@ local function run_pass(world, run, steps, dry)
     dry = dry,
     lines = dry == "lines" and {},
   }
+
   local body = world.define[run.name]
   if not body then
     pass.bug = { message = ("the app no longer defines %s"):format(run.name) }
     return pass
   end
+
   local flow = setmetatable(
     { id = run.id, version = pass.version, _pass = pass },
     pass.lines and NOTING or PLAIN
   )
   local returned, value = attempt(pass, body, flow, values.decode(run.input))
   if returned == false then pass.bug = pass.bug or bug_of(pass, value) end
+
   for i = 1, known do
     local step = recorded[steps[i].place]
     if step then
@@ -880,6 +912,7 @@ local function run_pass(world, run, steps, dry)
       break
     end
   end
+
   if returned == nil or pass.bug then return pass end
   local text, wrong = values.encode(value)
   if wrong then

@@ -96,6 +96,7 @@ function reviews.restore(state)
       open_calls = open_calls + 1
     end
   end
+
   return {
     counted("open_calls", open_calls, "call", "will be made, even if made since the backup"),
     counted(

@@ -179,10 +179,12 @@ function M.suspend(world, run, bug)
   run = move(world.state, run, "suspended")
   postponed.forget(world.state, run)
   run.repeated = nil
+
   run.problem, run.failed_step = values.cut(failures.message(bug.message)), bug.step
   run.awaits_worker, run.is_exhausted = bug.awaits_worker, bug.is_exhausted
   narrow_accepted(world, run)
   run.traceback = failures.positions(bug.traceback, true)
+
   if not bug.is_from_action then
     moonclave._report_bug("workflow", run.name, run.problem, run.traceback)
   end
@@ -439,12 +441,14 @@ function M.show(run, steps)
     cancelling = not run.ended and run.cancel and true or nil,
   }
   if not steps then return shown end
+
   shown.input, shown.result, shown.error =
     values.decode(run.input), values.decode(run.result), values.decode(run.error)
   shown.traceback, shown.unread, shown.steps = run.traceback, run.unread, {}
   for i, step in ipairs(steps) do
     shown.steps[i] = M.show_step(step)
   end
+
   if run.failed_step then
     shown.steps[#steps + 1] = M.show_step(run.failed_step)
     shown.steps[#steps + 1].failed = true
@@ -490,10 +494,12 @@ local function end_run(world, run, steps, status, result)
   if run.is_unattended or run.has_returned then
     run.is_unattended, run.has_returned = nil, nil
   end
+
   for position, event in M.events(state, run.id) do
     if event.signal then run.unread = (run.unread or 0) + 1 end
     state.events[position] = nil
   end
+
   local kept = children.report(world, run, steps) or status ~= "done" and steps
   if kept then
     M.save(run, kept)
@@ -501,13 +507,16 @@ local function end_run(world, run, steps, status, result)
     run.steps, run.length = nil, nil
     children.release(world, run)
   end
+
   if is_listed then kept_runs.add(state, run) end
   M.expire(world, run)
   -- The origin of a child contains its parent's round, so it is never used again.
   if not run.parent then rounds.remember(state, run, world.options.remembered_max) end
+
   if not hook then return run end
   local _, err = postponed.call(ctx, "command", hook, M.show(run, history.unfold(steps)))
   if not err then return run end
+
   if failures.kind_of(err) == "temporary" then
     postponed.note(world, { kind = "command", name = hook, place = "on_end" }, err)
     error { is_temporary = true }
@@ -584,6 +593,7 @@ local function run_compensations(world, run, steps)
     if runs_all and children.is_step(step) and children.compensate(world, run, step) then
       return false
     end
+
     if step.kind == "compensation" and (runs_all or step.urgent) and not step.dropped then
       local err = compensations.run(world, run, step)
       if err then
@@ -596,12 +606,14 @@ local function run_compensations(world, run, steps)
         }
         return false, bug
       end
+
       if compensations.is_unserved(world.state, step) then
         world.ctx.after(M.UNSERVED_MS, "suspend_unserved", { run.id, step.place })
       end
       if not step.done then return false end
     end
   end
+
   return true
 end
 
@@ -662,9 +674,11 @@ local function advance(world, run)
     end
     return compensate(world, run, steps)
   end
+
   local was_suspended, known = run.status == "suspended", history.length(steps)
   run = move(world.state, run, "running")
   if was_suspended and not cancel then calls.release(world, run, steps) end
+
   local goes_on = not cancel or replay.drop(world, run, steps, "", cancel == "force")
   if goes_on and replay.must_compare(run) then steps = history.unfold(steps) end
   local pass = goes_on and replay_event(world, run, steps) or {}
@@ -672,6 +686,7 @@ local function advance(world, run)
   if pass.ended and not pass.error then
     compensations.settle_child(world.state, run, steps, pass.result)
   end
+
   -- A step of this pass may have cancelled the workflow too.
   local is_cancelled = (pass.ended or pass.restart) and run.cancel
     or cancel and not replay.drop(world, run, steps, "")
@@ -679,6 +694,7 @@ local function advance(world, run)
     run.error = pass.error or CANCELLED
     return compensate(world, run, steps)
   end
+
   local may_end, bug = run_compensations(world, run, steps)
   if may_end and pass.restart then
     kept_runs.note_unreversed(world, run, steps)
@@ -690,12 +706,14 @@ local function advance(world, run)
     run, bug = finish(world, run, steps, "done", pass.result)
     return bug and interrupt(world, run, steps, pass, bug) or run
   end
+
   local unfit = was_suspended and not cancel and compensations.objection(world, steps)
   if unfit then return interrupt(world, run, steps, pass, { message = unfit }) end
   M.save(run, steps)
   -- A workflow that `has_returned` waits only for the compensation of an abandoned call.
   if run.has_returned ~= pass.ended then run.has_returned = pass.ended end
   if bug then return M.suspend(world, run, bug) end
+
   if next_event(world.state, run.id, history.index(steps)) then
     return M.wake_later(world, run)
   end
@@ -810,11 +828,13 @@ function M.wake_now(world, run)
     world.ctx.cancel(run.guard)
     run.guard = nil
   end
+
   -- A child may wake before supervisor.lua has told it that its parent has gone on.
   local group = run.group and not run.cancel and state.groups[run.group]
   if group and group.cancel then M.note_unattended_cancel(world, run, group.cancel) end
   if run.status == "suspended" then mark_retried(world, id) end
   if run.batch_size then close_batch(world, run) end
+
   -- A repeated pass may have needed its whole budget to reach the cut, and must still be stored.
   local is_repeated = run.repeated ~= nil
   local fine, outcome = try_to_advance(world, run, is_repeated and budget // 8 * 9 or budget)
@@ -825,6 +845,7 @@ function M.wake_now(world, run)
     end
     if not fine then return M.wake_later(world, M.find(state, id)) end
   end
+
   run = fine and outcome or M.find(state, id)
   if run.repeated then run.repeated = nil end
   if fine then
@@ -832,6 +853,7 @@ function M.wake_now(world, run)
     if run.accepted then run.accepted = nil end
     return pause_if_postponed(world, run)
   end
+
   if outcome.is_temporary then return pause_if_postponed(world, run, true) end
   if outcome.event then return take_back_call(world, run, outcome) end
   return M.suspend(world, run, outcome)

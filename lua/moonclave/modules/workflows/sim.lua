@@ -68,6 +68,7 @@ local function actions_of_api(http, config, missing)
       end,
     })
   end
+
   local path = package.path
   local loaded =
     { ["moonclave.http"] = http_module(http), ["moonclave.crypto"] = crypto_module(missing) }
@@ -76,6 +77,7 @@ local function actions_of_api(http, config, missing)
   end
   -- api.lua may call this function while it loads, so the call must succeed.
   loaded["moonclave.jwt"].verifier = function() return absent "api".authenticate end
+
   local function same(value) return value or {} end
   local globals = setmetatable(
     { null = json.decode "null", sleep = same, print = same, moonclave = absent "moonclave" },
@@ -83,6 +85,7 @@ local function actions_of_api(http, config, missing)
   )
   globals.log, globals.key, globals.unkey = same, ranges.key, ranges.unkey
   globals.moonclave.secret, globals.moonclave.object, globals.moonclave.array = same, same, same
+
   function globals.require(name)
     local file = not loaded[name]
       and not name:find "^moonclave%f[.\0]"
@@ -90,6 +93,7 @@ local function actions_of_api(http, config, missing)
     if file then loaded[name] = assert(loadfile(file, "t", globals))(name, file) or true end
     return loaded[name] or require(name)
   end
+
   local api = globals.require "api"
   if api.start then api.start(config) end
   return api.actions or {}
@@ -154,6 +158,7 @@ local function none_forgotten(state)
   for _, call in pairs(state.calls) do
     if not call.dropped then has_call[call.id] = true end
   end
+
   local has_children = {}
   for _, group in pairs(state.groups) do
     local is_awaited = not group.settled or group.blocks or group.is_awaited
@@ -161,6 +166,7 @@ local function none_forgotten(state)
       has_children[group.parent] = true
     end
   end
+
   for _, status in ipairs { "running", "compensating" } do
     for id, run in pairs(state.runs[status]) do
       local waits = run.guard or has_call[id] or has_children[id]
@@ -170,6 +176,7 @@ local function none_forgotten(state)
       if not waits then return false, ("the workflow %s waits for nothing"):format(id) end
     end
   end
+
   return true
 end
 
@@ -183,6 +190,7 @@ local function all_listed(state)
       failing_calls = failing_calls + (run.failing_calls or 0)
       if status == "suspended" or run.retries_bug then listed[run.id] = true end
     end
+
     if #names.of(runs) ~= #names.of(state.by_age[status]) then
       return false, ("the index of the %s workflows differs from them"):format(status)
     end
@@ -190,6 +198,7 @@ local function all_listed(state)
       return false, ("the index of the failing %s workflows differs from them"):format(status)
     end
   end
+
   local expected = table.concat(names.of(listed), " ")
   if state.listed and table.concat(names.of(state.listed), " ") ~= expected then
     return false, "the list of failures differs from the suspended, failing and kept workflows"
@@ -202,6 +211,7 @@ local function group_objection(runs, group)
   local function find_open(id)
     return runs.running[id] or runs.compensating[id] or runs.suspended[id]
   end
+
   local parent, open = find_open(group.parent), 0
   for _, id in pairs(group.open) do
     local child = find_open(id)
@@ -212,9 +222,11 @@ local function group_objection(runs, group)
       return "a child that nobody waits for, and that was not cancelled"
     end
   end
+
   for _, id in pairs(group.held) do
     if not (runs.done[id] or {}).held then return "a child that has lost its compensations" end
   end
+
   if not (parent or (runs.done[group.parent] or {}).held or group.for_held) then
     return "children that it has neither compensated nor released"
   end
@@ -245,12 +257,14 @@ local function all_compensated(state)
           owed["+" .. step.place] = step.stopping or step.done and may_count or nil
         end
       end
+
       local place = names.of(owed)[1]
       if place then
         return false, ("%s is %s without the compensation %s"):format(id, status, place)
       end
     end
   end
+
   return true
 end
 
@@ -272,6 +286,7 @@ local function ended_well(invariant)
           end
         end
       end
+
       return true
     end
 end
@@ -281,10 +296,12 @@ end
 return function(name, options, settings, files, config, tally)
   settings = settings or {}
   names.check(("modules.%s of sim.lua"):format(name), settings, SETTINGS, 0)
+
   local actions, raise_missing = actions_of(settings, config)
   for action, run in pairs(actions) do
     actions[action] = tallied(tally, name .. "." .. action, run)
   end
+
   local open, after = {}, nil -- the last page of running workflows that a client has seen
   local function some_id(random) return open[1] and random:choice(open).id or "none" end
   local function sender(makers, field, id_of)
@@ -294,6 +311,7 @@ return function(name, options, settings, files, config, tally)
         return { id = id_of(random), name = one, [field] = makers[one](random) }
       end
   end
+
   local part = {
     commands = {
       start = sender(settings.start, "input", function(random) return random:unique() end),
@@ -317,5 +335,6 @@ return function(name, options, settings, files, config, tally)
       ended = ended_well(settings.ended),
     },
   }
+
   return workers.add(part, name, actions, files, options.selects)
 end

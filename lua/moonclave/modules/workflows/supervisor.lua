@@ -21,12 +21,14 @@ local function free_slots(group) return group.concurrency - count(group.open) en
 local function start_child(world, group_key, group, item)
   local state, id = world.state, group.is_map and group.id .. "." .. item or group.id
   local other = runs.find(state, id)
+
   -- The parent may have used the id in an earlier step, or before it was restarted or retried.
   local is_sibling = other and other.parent == group.parent
   if is_sibling and other.ended and not other.held then
     kept_runs.pass_to_parent(state, other, runs.find(state, group.parent))
     runs.remove(state, other)
   elseif is_sibling and state.groups[other.group].for_held then
+    -- A cancelled child may still have the id, as after a timeout in a loop.
     group.awaits, state.groups[other.group].is_awaited = id, true
     return
   elseif other then
@@ -39,6 +41,7 @@ local function start_child(world, group_key, group, item)
       ),
     })
   end
+
   local input = group.inputs[item]
   local run = {
     id = id,
@@ -55,6 +58,7 @@ local function start_child(world, group_key, group, item)
     group = group_key,
     item = item,
   }
+
   runs.add(state, run)
   state.children[key(group.parent, id)] = true
   group.started, group.open[item], group.inputs[item] = item, id, nil
@@ -143,6 +147,7 @@ function timers.supervise(world, group_key)
   if group.cancel or group.for_held then
     world.ctx.exceed_limit(runs.EXCESS_PERCENT.children)
   end
+
   local has_more
   if group.cancel then
     has_more = cancel(world, group)
@@ -150,13 +155,16 @@ function timers.supervise(world, group_key)
     has_more = start(world, group_key, group)
   end
   if group.for_held == "compensate" then has_more = compensate(world, group) or has_more end
+
   if not group.settled and not next(group.open) and not has_more and not group.awaits then
     runs.post(world.state, group.parent, outcome_of(group))
     group.settled, group.results, group.inputs = true, nil, nil
     notify_parent(world, group)
   end
+
   if group.for_held == "release" then has_more = release(world, group) or has_more end
   if has_more then return children.schedule(world, group_key, group) end
+
   if not group.settled or next(group.open) or next(group.held) then return end
   if group.blocks then notify_parent(world, group) end
   if group.is_awaited then notify_siblings(world, group) end

@@ -90,6 +90,7 @@ function Checks:taken(call, request, operation)
   if known.succeeded_ms and known.succeeded_ms < operation.invoked_us / 1000 then
     self:fail("%s repeats a call whose success was reported", title(call))
   end
+
   for number = 1, call.attempt - 1 do
     local earlier = known.attempts[number]
     if earlier then self:check_overlap(earlier, call, operation) end
@@ -101,6 +102,7 @@ function Checks:taken(call, request, operation)
       title(call)
     )
   end
+
   local runner = request.runner
   if not runner or request.has_timed_out or runner.process.is_over then return end
   local attempt = {
@@ -232,6 +234,7 @@ function Checks:review(runner, has_exited)
       ) or nil
     end
   end
+
   self.problem = self.problem or names.of(problems)[1]
 end
 

@@ -79,6 +79,7 @@ function Workers:outside_command(random)
       if not random:boolean(UNANSWERED) then answers[#answers + 1] = answer end
     end
   end
+
   -- While an action hangs, this worker would hide that the runner neglects the other actions.
   local may_take = not (self.newest and self.newest.has_hanging_action)
   return {

@@ -117,6 +117,7 @@ function M.new(now_ms, files, loaded)
     { now_ms = now_ms, files = files, loaded = loaded, waiting = {}, wakes = 0 },
     Process
   )
+
   local native = {
     sleep = function(ms) self:sleep(ms) end,
     spawn = function(body) return self:spawn(body) end,
@@ -127,6 +128,7 @@ function M.new(now_ms, files, loaded)
     report_error = function() end,
     log = function(level, text) assert(level ~= "error", text) end,
   }
+
   local function same(value) return value end
   self.globals = setmetatable({
     require = function(name) return self:require(name) end,
@@ -135,6 +137,7 @@ function M.new(now_ms, files, loaded)
     null = json.decode "null",
     moonclave = { array = same, object = same },
   }, { __index = _G })
+
   local chunk = M.api_chunk "attempts"
   debug.setupvalue(chunk, 1, self.globals)
   local attempts, receive = chunk(native)

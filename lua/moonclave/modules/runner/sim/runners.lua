@@ -98,6 +98,7 @@ local function with_faults(runner, checks, action, always_hangs)
         message = "the simulator has made this attempt fail",
       }
     end
+
     if chance > 1 - SLOW then process:sleep(math.random(0, call.timeout_ms * 3 // 4)) end
     attempt.may_fail = true
     return action(input, call)
@@ -127,27 +128,32 @@ function M.start(shared, now_ms)
     busy_ms = {}, -- by action: the last time that it held an attempt
     waiting = {}, -- by action: the last result of the query `ready`
   }
+
   if math.random() < CUT_OFF then
     runner.ends_ms = math.random(now_ms, runner.ends_ms)
     runner.cut_off_ms = runner.ends_ms
   end
+
   local cluster = {
     command = function(_, arguments) return command(runner, shared.checks, arguments) end,
     live = function(_, arguments) return live(runner, arguments) end,
   }
   local process = processes.new(now_ms, shared.files, { ["moonclave.cluster"] = cluster })
   runner.process = process
+
   local actions = with_selects(
     shared.actions,
     shared.selects,
     function(...) return query(runner, ...) end
   )
+
   local list = names.of(actions)
   local hanging = math.random() < ACTION_HANGS and list[math.random(#list)]
   runner.actions, runner.has_hanging_action = list, hanging ~= false
   for _, name in ipairs(list) do
     actions[name] = with_faults(runner, shared.checks, actions[name], name == hanging)
   end
+
   local worker = process:require "moonclave.runner.worker"
   worker.held_max = HELD_MAX
   runner.task = process:spawn(worker.task(shared.name, actions))
