@@ -107,6 +107,7 @@ function M.list_of(place, list, columns)
       KEY_COLUMNS_MAX
     )
   end
+
   local seen = {}
   for i, name in ipairs(list) do
     if type(name) ~= "string" then M.fail(place, "[%d] must be the name of a column", i) end
@@ -117,6 +118,7 @@ function M.list_of(place, list, columns)
     if seen[name] then M.fail(place, " has the column `%s` twice", name) end
     seen[name] = true
   end
+
   return { table.unpack(list) }
 end
 

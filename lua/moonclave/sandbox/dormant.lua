@@ -130,6 +130,7 @@ local function add_references(stored, name, was, builds)
       sets_null[column.name] = column.on_delete == "set_null"
     end
   end
+
   for _, index in ipairs(kept.named_indexes or {}) do
     local copy = copy_of(index)
     -- The NULL could move a row into a unique index, and the duplicate would reject the delete.
@@ -138,6 +139,7 @@ local function add_references(stored, name, was, builds)
     end
     if not is_dormant(index.columns[1]) then named[#named + 1] = copy end
   end
+
   if #named > indexes.INDEXES_MAX then
     local text =
       ": with those of its dormant references, %s would have more than %d named indexes"
@@ -185,6 +187,7 @@ local function stored_schema(change)
     local name = column and table_name .. "." .. column.renamed_from[1] or table_name
     return not listed:find(" " .. name .. " ", 1, true)
   end
+
   if change.is_rollback then prepare_rollback(old, stored) end
   local renamed, declared = schema.with_names_of(old, stored), copy_of(stored)
   for _, name in ipairs(names_of(renamed)) do
@@ -197,10 +200,12 @@ local function stored_schema(change)
       if keeps(was.dormant, name) then stored[name] = dormant_table(name, was, keeps) end
     end
   end
+
   local before = schema.with_names_of(old, stored)
   for _, name in ipairs(names_of(stored)) do
     if before[name] then add_references(stored, name, before[name], change.builds) end
   end
+
   schema.check_stored(stored)
   return stored
 end

@@ -43,6 +43,7 @@ local function check_request()
   if ctx.caller.role ~= "admin" then
     reject("forbidden", "a transaction needs the role admin")
   end
+
   if type(request) ~= "table" or not request.code then
     reject("bad_request", "the argument `code` is missing")
   end
@@ -53,6 +54,7 @@ local function check_request()
       reject("bad_request", "the argument `%s` must have the type %s", name, wanted)
     end
   end
+
   if request.each or request.batch or request.batch_size or request.run then
     if not (request.each and request.batch and (request.batch_size or 0) > 0) then
       reject(
@@ -136,6 +138,7 @@ local function walk_map(place, last)
     names[#names + 1], map = name, type(map) == "table" and map[name]
   end
   if type(map) ~= "table" then reject("cannot_walk", "there is no map at %s", place) end
+
   -- A map with integer keys may come to look like a list during the run.
   if not last and host.is_list(table.unpack(names)) then
     reject(
@@ -144,6 +147,7 @@ local function walk_map(place, last)
       place
     )
   end
+
   local next_item = range(map, { after = last and last[#last], limit = request.batch_size })
   return function()
     local item_key, item = next_item()
@@ -356,6 +360,7 @@ end
 local function add_keys(report)
   report.keys, report.timers, report.expiries = new_effects(), new_effects(), new_effects()
   report.keys.first = new_list()
+
   local writes = {}
   host.each_written_key(function(is_in_app, path, old, new)
     local name, last =
@@ -366,6 +371,7 @@ local function add_keys(report)
     writes[#writes + 1] =
       { name = name, is_in_app = is_in_app, path = path, old = old, new = new }
   end)
+
   for _, write in ipairs(writes) do
     local effects = report[write.name]
     if write.path[#write.path] == ARRAY_MARK then -- Two empty tables differ only in their type.
@@ -374,12 +380,14 @@ local function add_keys(report)
     elseif needs_fingerprint() then
       fingerprint_key(write)
     end
+
     each_difference(write.path, write.old, write.new, function(old, new, becomes)
       local change = becomes and "changed" or change_of(old, new)
       effects[change] = effects[change] + math.max(count_values(old), count_values(new))
       list_difference(effects, change, write.path, old, new, becomes)
     end)
   end
+
   return total_of(report.keys) + total_of(report.timers) + total_of(report.expiries)
 end
 
@@ -391,12 +399,14 @@ local function add_rows(report)
   host.each_written_row(function(path, old, new)
     if not old and not new then return end
     if needs_fingerprint() then fingerprint_row(path, old, new) end
+
     local effects, change = report.rows[path[1]], change_of(old, new)
     if not effects then
       effects = new_effects()
       report.rows[path[1]], effects.first = effects, new_list()
     end
     effects[change], total = effects[change] + 1, total + 1
+
     if effects.first and not effects.more then
       each_difference(
         path,
@@ -406,6 +416,7 @@ local function add_rows(report)
       )
     end
   end)
+
   return total
 end
 

@@ -51,6 +51,7 @@ function M.declare(place, declared, result)
       end
     end
   end
+
   for _, name in ipairs(result.key) do
     if columns[name].fill then fail(place, ".key: the column `%s` cannot have a fill", name) end
     if columns[name].computed then

@@ -89,6 +89,7 @@ local function compare_named(name, old, new, note)
     local kind = index.unique and "unique index" or "index"
     return ("the %s %s.%s on %s"):format(kind, name, index.name, contents_of(index))
   end
+
   for _, index in ipairs(new.named_indexes or {}) do
     local was = M.counterpart(index, old)
     if is_retired(index) then
@@ -100,6 +101,7 @@ local function compare_named(name, old, new, note)
       note("adds", "%s", describe(index))
       was = nil
     end
+
     if was and was.name ~= index.name then
       note("renames", "the index %s.%s to %s", name, was.name, index.name)
     end
@@ -109,6 +111,7 @@ local function compare_named(name, old, new, note)
       note("changes", format, name, index.name)
     end
   end
+
   for _, index in ipairs(old.named_indexes or {}) do
     if not M.counterpart(index, new) then note("changes", "drops %s", describe(index)) end
   end

@@ -39,6 +39,7 @@ local function unnamed_indexes_of(place, declared, columns)
       INDEXES_MAX
     )
   end
+
   local indexes, seen = {}, {}
   for i, index in ipairs(declared) do
     if type(index) == "table" and (index.unique or index.ignore_case or index.where) then
@@ -48,12 +49,14 @@ local function unnamed_indexes_of(place, declared, columns)
         i
       )
     end
+
     indexes[i] = M.is_write_order(index) and { table.unpack(index) }
       or list_of(("%s[%d]"):format(place, i), index, columns)
     local text = table.concat(index, ", ")
     if seen[text] then fail(place, " has the index on %s twice", text) end
     seen[text] = true
   end
+
   return indexes
 end
 
@@ -74,10 +77,12 @@ local function values_of(place, declared, column)
     if not column.optional then fail(place, " is null, but the column is not optional") end
     return "null"
   end
+
   local given, values, seen = type(declared) == "table" and declared or { declared }, {}, {}
   if not is_list(given) or #given == 0 or #given > WHERE_VALUES_MAX then
     fail(place, " must be a value, or a list of 1 to %d values", WHERE_VALUES_MAX)
   end
+
   for _, item in ipairs(given) do
     if is_null(item) then
       fail(place, " has null in a list: write `%s = null`, or list only values", column.name)
@@ -89,6 +94,7 @@ local function values_of(place, declared, column)
     if not seen[value] then values[#values + 1] = value end
     seen[value] = true
   end
+
   table.sort(values, is_less)
   return values
 end
@@ -255,10 +261,12 @@ local function check_reference(place, column, parent)
       #parent.key
     )
   end
+
   local kind = by_name(parent.columns)[parent.key[1]].type
   if kind ~= column.type then
     fail(place, ': the key of `%s` is "%s", so the column must have that type too', name, kind)
   end
+
   if parent.keep_ms then
     fail(
       place,
@@ -312,11 +320,13 @@ local function check_search_names(place, name, tables)
       SEARCHED_NAME_BYTES_MAX
     )
   end
+
   for _, other in ipairs(names_of(tables)) do
     if (other .. "_"):sub(1, #index + 1) == index .. "_" then
       fail(place, " reserves the names %s and %s_*: rename the table `%s`", index, index, other)
     end
   end
+
   for _, columns in ipairs { tables[name].key, tables[name].search } do
     for _, column in ipairs(columns) do
       if UNSEARCHABLE[column] or column == index then

@@ -87,6 +87,7 @@ end
 local function check(place, statement, tables, declared)
   local shape, texts = shape_of(statement, tables)
   local doubtful = without_textual(shape)
+
   local with_bytes = shape:match("[A(]B=()P" .. ENDS)
   if with_bytes then
     fail(
@@ -95,6 +96,7 @@ local function check(place, statement, tables, declared)
       texts[with_bytes]
     )
   end
+
   for at in shape:gmatch "()P" do
     local name = texts[at]:match "^:(.*)"
       or fail(place, ": write the parameter %s with a name, as in :id", texts[at])

@@ -63,12 +63,14 @@ end
 -- as from fsm_write_builds.
 function M.add(old, new, builds)
   local function stage_of(index) return (builds[old.old_name .. "." .. index.name] or {}).stage end
+
   local columns, retired = by_name(new.columns), {}
   for _, index in ipairs(old.named_indexes or {}) do
     local is_usable = stage_of(index) ~= "building"
       and has_all(columns, index.columns)
       and has_all(columns, names_of(index.where) or {})
     local was_unique = is_usable and precedes_rule(index, old, new, stage_of) or nil
+
     local kept = counterpart(index, new)
     if kept then
       kept.was_unique = not kept.unique and was_unique or nil
@@ -82,6 +84,7 @@ function M.add(old, new, builds)
       }
     end
   end
+
   if not retired[1] then return end
   local named = new.named_indexes
   table.move(retired, 1, math.min(#retired, indexes.INDEXES_MAX - #named), #named + 1, named)

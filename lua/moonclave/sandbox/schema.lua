@@ -59,6 +59,7 @@ local function check_former_names(place, items)
           former
         )
       end
+
       if seen[former] then
         fail(
           place,
@@ -90,6 +91,7 @@ local function columns_of(place, declared)
     fail(place, ' must be a table of names and types: { id = "integer", memo = "string?" }')
   end
   if #names > COLUMNS_MAX then fail(place, ": a table has at most %d columns", COLUMNS_MAX) end
+
   for i, name in ipairs(names) do
     check_name(place .. "." .. name, name, name == "rowid" or name == "oid")
     local options = type(declared[name]) == "table" and declared[name]
@@ -100,6 +102,7 @@ local function columns_of(place, declared)
       options,
       "type, default, fill, fill_from, computed, references, on_delete and renamed_from"
     )
+
     columns[i] = { name = name, type = form.type, optional = form.optional == true }
     columns[i].renamed_from = former_names_of(place .. "." .. name, options.renamed_from)
     indexes.declare_reference(place .. "." .. name, options, columns[i])
@@ -107,6 +110,7 @@ local function columns_of(place, declared)
       columns[i].default = default_of(place .. "." .. name, options.type, options.default)
     end
   end
+
   check_former_names(place, by_name(columns))
   return columns
 end
@@ -123,6 +127,7 @@ local function table_of(place, declared)
   check_options(place, declared, "columns, key, indexes, search, keep_ms and renamed_from")
   local columns = columns_of(place .. ".columns", declared.columns)
   local named, keep_ms = by_name(columns), declared.keep_ms
+
   local key = list_of(place .. ".key", declared.key, named)
   for _, name in ipairs(key) do
     if
@@ -134,9 +139,11 @@ local function table_of(place, declared)
       fail(place, ".key: the column `%s` cannot have a default", name)
     end
   end
+
   local result = { columns = columns, key = key }
   fills.declare(place, declared, result)
   indexes.declare(place, declared, result)
+
   if keep_ms ~= nil then
     keep_ms = math.type(keep_ms) and math.tointeger(keep_ms) or 0
     if keep_ms < 1 or keep_ms > KEEP_MS_MAX then
@@ -146,6 +153,7 @@ local function table_of(place, declared)
       table.insert(result.indexes, 1, { "_index", "_number" })
     end
   end
+
   result.keep_ms, result.renamed_from = keep_ms, former_names_of(place, declared.renamed_from)
   return result
 end
@@ -173,6 +181,7 @@ function M.declare(declared)
   if #names > TABLES_MAX then
     fail("sql.tables", ": an app has at most %d tables", TABLES_MAX)
   end
+
   for _, name in ipairs(names) do
     check_name(
       "sql.tables." .. name,
@@ -181,9 +190,11 @@ function M.declare(declared)
     )
     tables[name] = table_of("sql.tables." .. name, declared.tables[name])
   end
+
   check_former_names("sql.tables", tables)
   indexes.check_references(tables)
   indexes.check_searches(tables)
+
   local given, queries =
     declared.queries == nil and {} or declared.queries, setmetatable({}, OBJECT)
   local checked = {}
@@ -193,6 +204,7 @@ function M.declare(declared)
     queries[name] = statement_of("sql.queries." .. name, given[name])
     if type(given[name]) == "table" then checked[#checked + 1] = name end
   end
+
   return { tables = tables, queries = queries, checked = checked[1] and checked }
 end
 
@@ -236,6 +248,7 @@ local function match(old, new, what, note)
       targets[name], sources[name] = name, name
     end
   end
+
   for _, shared in ipairs(names_of(old_owners)) do
     local from, to = old_owners[shared], new_owners[shared]
     if to and not new[from] and targets[from] ~= to then
@@ -268,6 +281,7 @@ local function match(old, new, what, note)
       end
     end
   end
+
   return targets
 end
 
@@ -286,6 +300,7 @@ local function renamed_table(old, old_name, names, table_names)
       on_delete = column.on_delete,
     }
   end
+
   local renamed = index_changes.with_names(old, names)
   renamed.old_name, renamed.columns, renamed.keep_ms = old_name, columns, old.keep_ms
   renamed.dormant = old.dormant
@@ -320,6 +335,7 @@ local function compare_columns(name, old, new, note)
       and M.is_dormant_column(was.old_name)
       and not M.is_dormant_column(column.name)
     if was then fills.compare(path, old, was, column, note) end
+
     if not was and (column.optional or column.default ~= nil) then
       note("adds", "the column %s", path)
     elseif not was then
@@ -362,11 +378,13 @@ local function compare_columns(name, old, new, note)
     elseif column.default ~= was.old_default then
       note("changes", "changes the default of the column %s, but not the existing rows", path)
     end
+
     local is_dormant = new.dormant or M.is_dormant_column(column.name)
     if was and was.fill ~= column.fill and not is_dormant then
       note("changes", "%s the fill of the column %s", was.fill and "removes" or "adds", path)
     end
   end
+
   for _, column in ipairs(old.columns) do
     if not after[column.name] and column.computed then
       note("changes", "discards the computed column %s.%s", name, column.name)
@@ -385,11 +403,13 @@ local function compare_tables(name, old, new, note)
       old.dormant and ", or first drop the dormant one" or ""
     )
   end
+
   if new.dormant ~= old.dormant then
     note(new.dormant and "dormant" or "revived", "the table %s", name)
   end
   compare_columns(name, old, new, note)
   index_changes.compare(name, old, new, note)
+
   if new.keep_ms and new.keep_ms < (old.keep_ms or math.huge) then
     note("shortens", "the rows of %s after %d ms", name, new.keep_ms)
   elseif new.keep_ms ~= old.keep_ms then
@@ -430,6 +450,7 @@ function M.admit(change)
   if found.rejected[1] then
     fail("sql", ": %s%s", found.rejected[1], change.is_rollback and M.ROLLBACK_ADVICE or "")
   end
+
   if found.drops[1] and not change.drop_dormant then
     local text = "the new version lacks %s, so it needs `moonclave deploy --keep-data`, which "
       .. "makes that data dormant%s"
@@ -437,6 +458,7 @@ function M.admit(change)
       ". To rename a column or a table instead, declare the new one with renamed_from"
     error(text:format(table.concat(found.drops, ", "), found.adds[1] and advice or ""), 0)
   end
+
   if found.shortens[1] and not change.shorten_retention then
     local text = "the %s version deletes %s, so it needs `moonclave %s --shorten-retention`"
     error(
@@ -448,6 +470,7 @@ function M.admit(change)
       0
     )
   end
+
   return true
 end
 

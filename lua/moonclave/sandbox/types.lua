@@ -70,6 +70,7 @@ local function check_names(place, kind, names, declared)
   for _, option in ipairs(options) do
     known[option] = true
   end
+
   for _, name in ipairs(names) do
     if FOREIGN_OPTIONS[name] then
       fail(place, ": remove `%s`: %s", name, FOREIGN_OPTIONS[name])
@@ -221,12 +222,15 @@ function normal(place, declared, depth)
   elseif type(declared.type) ~= "string" then
     return record_of(place, declared, depth)
   end
+
   local kind, mark = declared.type:match "^(%l*)(%??)$"
   local names = TYPES[kind] and names_of(declared) or fail_unknown(place, kind)
   check_names(place, kind, names, declared)
+
   local form = { type = kind, optional = mark == "?" or nil }
   read_bounds(place, form, declared)
   if declared.one_of ~= nil then form.one_of = choices_of(place, form, declared.one_of) end
+
   if kind == "list" or kind == "map" then
     form.items = items_of(place .. ".items", declared.items, depth)
   elseif kind == "record" then
@@ -236,6 +240,7 @@ function normal(place, declared, depth)
     form.patch = declared.patch or nil
     form.fields = fields_of(place .. ".fields", declared.fields, form.patch, depth)
   end
+
   form.default = default_of(place, declared.default, form, depth)
   form.text = text_of(form)
   return form
@@ -308,9 +313,11 @@ function M.rules(roots)
     rule.form, rule.items, rule.fields = nil, nil, nil
     rules[#rules + 1], forms[#rules + 1] = rule, form
   end
+
   for _, root in ipairs(roots) do
     add(root.form, root)
   end
+
   for i, rule in ipairs(rules) do
     local form = forms[i]
     rule.first = #rules
@@ -324,6 +331,7 @@ function M.rules(roots)
     end
     rule.count = #rules - rule.first
   end
+
   return rules
 end
 
