@@ -100,6 +100,7 @@ local function source_of(value, depth)
   local path, parts = path_of(value), {}
   saved_bytes = saved_bytes + (type(value) == "string" and #value or 0) + 4
   if saved_bytes > SAVED_BYTES_MAX then error(TOO_LARGE, 0) end
+
   if path then
     for i = #path, 1, -1 do
       parts[#parts + 1] = ("[%s]"):format(source_of(path[i]))
@@ -116,6 +117,7 @@ local function source_of(value, depth)
   elseif type(value) == "function" then
     error("a function is kept only if an input consists of its definition", 0)
   end
+
   return value == null and "null" or value ~= value and "0/0" or ("%q"):format(value)
 end
 
@@ -160,13 +162,16 @@ local function plain(value, depth)
     return "..."
   end
   if kind ~= "table" then return value end
+
   local is_state = path_of(value) ~= nil
   if not is_state and getmetatable(value) then
     local text = tostring(value)
     if text ~= "table" and not text:find ": 0x%x+$" then return text end
   end
+
   -- The copy stays a list or an object.
   if is_state and count(value) == 0 then return copy(value) end
+
   local result = {}
   is_open[value] = true
   for key, item in pairs(value) do
@@ -175,6 +180,7 @@ local function plain(value, depth)
       is_cut = true
       break
     end
+
     if is_state then state_keys = state_keys + 1 end
     if type(key) ~= "string" and math.type(key) ~= "integer" then key = tostring(key) end
     result_bytes = result_bytes + #tostring(key)

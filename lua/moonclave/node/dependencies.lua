@@ -63,6 +63,7 @@ local function candidates_of(statement)
     words[i] = (word == "is" or word == "==") and "=" or word
   end
   local text = table.concat(words, " "):gsub(" collate %S+", ""):gsub(" %S+ %.", "")
+
   for column, parameter in text:gmatch " (%S+) = (%S+)" do
     if column:find "^:" then
       column, parameter = parameter, column
@@ -75,6 +76,7 @@ local function candidates_of(statement)
       )
     end
   end
+
   return candidates
 end
 

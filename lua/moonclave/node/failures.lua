@@ -83,6 +83,7 @@ local function list_kinds()
     local first = describe(kind, kind.next(nil))
     kinds[#kinds + 1] = { kind = kind_name, count = kind.count, error = first.error }
   end
+
   for module_name in pairs(modules or {}) do
     local is_found, kind = pcall(work.find_kind, module_name)
     if is_found then
@@ -92,6 +93,7 @@ local function list_kinds()
       kinds[#kinds + 1] = { kind = module_name, count = 0, error = text }
     end
   end
+
   for kind_name, kind in pairs(broken_rules) do
     add(kind_name, kind)
   end
@@ -101,6 +103,7 @@ local function list_kinds()
   for column, row_id in pairs(fills.list()) do
     add("fill:" .. column, work.fill_kind(column, row_id))
   end
+
   return { kinds = kinds }
 end
 

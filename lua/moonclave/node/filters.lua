@@ -44,6 +44,7 @@ local function groups_of(statement)
     local word = word_of(token)
     if word == "FROM" and group[#group] == "DISTINCT" then word = "from" end
     if word == "WINDOW" and word_of(tokens[i + 2] or token) ~= "AS" then word = "window" end
+
     if word == "(" then
       local key, inner = ("(%d)"):format(#groups), { outer = group }
       table.insert(group, key)
@@ -57,6 +58,7 @@ local function groups_of(statement)
       table.insert(group, word)
     end
   end
+
   return groups
 end
 

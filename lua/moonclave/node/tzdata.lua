@@ -135,16 +135,19 @@ local function zone_source(bytes)
     table.remove(times, 1)
     first = table.remove(numbers, 1)
   end
+
   local known, indexes = { [first] = index_of(zone, table.unpack(types[first])) }, {}
   for i, number in ipairs(numbers) do
     known[number] = known[number] or index_of(zone, table.unpack(types[number]))
     indexes[i] = known[number]
   end
+
   local yearly, records = read_footer(zone, footer), {}
   for i = 1, count_needed(yearly, times, indexes) do
     if times[i] >= rules.END_S then fail "it has a transition after the year 3000" end
     records[i] = rules.record(times[i], indexes[i])
   end
+
   return ("{types=%s,transitions=%q,yearly=%s}"):format(
     list_source(zone.types),
     table.concat(records),
@@ -164,6 +167,7 @@ local function version_of(index) return index:match "^# version (%S+)" or "unkno
 local function database_source(folder)
   local index, why = read(folder .. "/tzdata.zi")
   if not index then fail("%s", why or folder .. "/tzdata.zi cannot be read") end
+
   local sources, links, lines = {}, {}, {}
   -- Some systems put old names into a separate package, so a zone's file may be absent.
   for name in index:gmatch "\nZ (%S+)" do
@@ -173,9 +177,11 @@ local function database_source(folder)
     sources[name] = bytes and source
   end
   if not next(sources) then fail("%s has no zones", folder) end
+
   for target, name in index:gmatch "\nL (%S+) (%S+)" do
     links[name] = target
   end
+
   for name, source in pairs(sources) do
     lines[#lines + 1] = ("[%q]=%s,\n"):format(name, source)
   end

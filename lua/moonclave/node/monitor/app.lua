@@ -75,11 +75,13 @@ end
 local function objection_to(problem)
   if type(problem) ~= "table" then return "is a " .. type(problem) .. ", not a table" end
   if problem.timezones ~= nil then return objection_to_zones(problem) end
+
   for field in pairs(problem) do
     if not FIELDS[field] then
       return "may have only the fields code, message, severity, count and detail"
     end
   end
+
   local code, count = problem.code, problem.count
   if type(code) ~= "string" or #code > CODE_BYTES_MAX or not code:find "^[a-z][a-z0-9_]*$" then
     return "needs a `code` of up to 40 lower-case letters, digits and _"
@@ -90,6 +92,7 @@ local function objection_to(problem)
   elseif problem.detail and type(problem.detail) ~= "string" then
     return "has a `detail` that is not a string"
   end
+
   count = count == nil and 1 or type(count) == "number" and math.tointeger(count)
   if not count or count < 0 or count > COUNT_MAX then
     return "has a `count` that is not a whole number from 0 to 2^53"
@@ -123,11 +126,13 @@ local function add_results(problems, zones, owner, outcome)
       "%s: the health function fails, so problems may be hidden: correct it, and deploy"
     return add(problems, "health_failed", "warning", 1, text:format(owner), failure)
   end
+
   for _, one in ipairs(result) do
     for _, name in pairs(one.timezones or {}) do
       zones[name] = true
     end
   end
+
   -- The most severe problems come first, so that the limit cannot hide them.
   local listed = 0
   for _, severity in ipairs { "critical", "warning", "note" } do
@@ -190,6 +195,7 @@ local function add_fills(problems, app_health)
         text = "the column %s cannot be computed for a row: `moonclave failures fill:%s` shows "
           .. "why. Correct the row or the function"
       end
+
       add(problems, "fill_failed", "warning", 1, text:format(name, name), "it is " .. fill.row)
     else
       local text = "the column %s is being %s: %d rows are done"
@@ -208,11 +214,13 @@ local function add_imports(problems, app_health)
     newest[import.name] = import
     has_locks[import.name] = has_locks[import.name] or import.keys or import.tables
   end
+
   for _, name in ipairs(sorted_keys(newest)) do
     local import = newest[name]
     local effect = has_locks[name] and ", and commands cannot use the tables that it replaces"
       or ""
     local detail = "its file is " .. name
+
     if
       import == imports[#imports]
       and math.abs(app_health.time_ms - import.time_ms) < IDLE_MS
@@ -256,6 +264,7 @@ local function add_failing_calls(problems, status)
     add(problems, "call_failing", "warning", call.failures, printable(text)).call =
       { kind = call.kind, name = call.name, since_ms = call.since_ms, nodes = call.nodes }
   end
+
   if #calls > PROBLEMS_MAX then
     local last = problems[#problems]
     last.text = ("%s. Further failing calls: %d"):format(last.text, #calls - PROBLEMS_MAX)

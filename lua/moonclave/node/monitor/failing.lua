@@ -75,9 +75,11 @@ function tracker:sample(sample)
       }
     end
   end
+
   for id, note in pairs(self.notes) do
     if sample.now_ms - note.received_ms > NOTE_LIFETIME_MS then self.notes[id] = nil end
   end
+
   table.sort(incidents, is_worse)
   local must_send = #incidents > 0 or #self.incidents > 0
   self.calls, self.incidents, self.now_ms = calls, incidents, sample.now_ms

@@ -76,12 +76,14 @@ local function find_problems(status)
       end
     end
   end
+
   for _, problem in ipairs(app.problems(status)) do
     if problem.detail and not status.shows_details then
       problem.detail = "(needs the role operate)"
     end
     problems[#problems + 1] = problem
   end
+
   return problems
 end
 
@@ -211,6 +213,7 @@ function M.evaluate(report, null)
     local spare = math.min(good - (voters // 2 + 1), count_serving(report) - 1)
     report.voters_good, report.survives = good, math.max(spare, 0)
   end
+
   local reason, unavailable = most_important(report.problems), why_unavailable(report)
   local has_margin = not report.leads or (good == voters and report.survives > 0)
   report.state = unavailable and "unavailable"
@@ -218,6 +221,7 @@ function M.evaluate(report, null)
     or has_margin and reason.severity and "app_degraded"
     or "degraded"
   report.why = reason and reason.code or ""
+
   remedies.assign(report, reason)
   report.text = ("%s: %s%s"):format(
     (report.state:gsub("_", " ")),

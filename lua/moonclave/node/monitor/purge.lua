@@ -22,6 +22,7 @@ function M.obstacle(status, index)
   elseif status.archive.expected and status.archive.index < status.first_index - 1 then
     return "it keeps its log for the archiver: start that, or run `moonclave backup --unfollow`"
   end
+
   local may_lack_space = (status.disk_free_bytes or math.huge) < 3 * status.tables_file.bytes
   return "it is rewriting its files, or a backup, a restore, a copy for another node or a long "
     .. "SQL read still uses them"

@@ -172,6 +172,7 @@ function M.merge(gathered, now_ms)
       if not known or is_earlier(deploy, known) then deploys[deploy.index] = deploy end
     end
   end
+
   for number in ipairs(RANGES) do
     report.ranges[number] = merge_range(gathered.nodes, number, now_ms)
   end

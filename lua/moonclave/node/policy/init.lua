@@ -91,6 +91,7 @@ local function fixed_role(member, view, options)
   if is_replaced(member, options) then
     return "learner", "it has lost its data, and joins again"
   end
+
   if member.pin == "learner" then return "learner", "an operator has pinned it as a learner" end
   if member.pin == "voter" and not member.drained then
     local responds = member.healthy or member.role == "voter" and not is_out(member, view)
@@ -98,6 +99,7 @@ local function fixed_role(member, view, options)
   elseif has_label(member, options.replicas) then
     return "learner", "it is a replica, which never votes"
   end
+
   if not options.fixed_role or member.drained then return nil end
   local role, reason = options.fixed_role(member, view)
   if role and role ~= "voter" and role ~= "learner" then
@@ -144,12 +146,14 @@ local function find_candidates(view, options)
         votes = member.role == "voter",
       }
       candidates[#candidates + 1] = candidate
+
       local is_home = options.leader_zone and member.zone == options.leader_zone
       if is_home and candidate.works and not has_label(member, options.tiebreakers) then
         if not home or candidate.order < home.order then home = candidate end
       end
     end
   end
+
   -- One member of the leader's zone comes early, so that it has a vote and can lead.
   if home then home.order = math.min(home.order, HOME * #view.members + 1) end
   table.sort(candidates, function(a, b) return a.order < b.order end)
@@ -194,6 +198,7 @@ local function rank(set, view, spans_three_zones, majority_works)
     if voter.retires then retiring = retiring + 1 end
     if voter.votes then kept = kept + 1 end
   end
+
   return {
     point(responding >= quorum),
     -- Drained members may be stopped at any time, so the majority must not come to depend on them.
@@ -260,6 +265,7 @@ local function choose_voters(view, options)
   local zones, has_zones = count_zones(view)
   local least, most = size_range(candidates, view, options, has_zones)
   local majority_works = has_working_majority(view)
+
   local best, best_rank = {}, nil
   local function try(set)
     local its_rank = set and rank(set, view, zones >= 3, majority_works)
@@ -267,11 +273,13 @@ local function choose_voters(view, options)
       best, best_rank = set, its_rank
     end
   end
+
   for size = most, least, -1 do
     try(take(candidates, size, (size - 1) // 2))
     if size % 2 == 0 then try(take(candidates, size, size // 2)) end
     try(take(candidates, size, size // 2, true))
   end
+
   local voters = {}
   for _, candidate in ipairs(best) do
     voters[candidate.member.id] = true
@@ -389,10 +397,13 @@ local function make_plan(view, options)
     end
     plan.reasons[member.id] = reason
   end
+
   local leader, reason = choose_leader(view, voters, options)
   if leader then
     plan.leader, plan.reasons[leader.id] = leader.id, reason
   end
+
+  -- A misspelt zone or label in the options must not pass silently.
   local warning, own = find_unmatched(view, options), plan.reasons[view.leader]
   if warning then plan.reasons[view.leader] = own and own .. "; " .. warning or warning end
   return plan

@@ -94,6 +94,7 @@ local function copy_ids(list, field, is_member, listed_in)
   if type(list) ~= "table" then
     misuse("plan", "the plan's `%s` must be a list of ids; it is %s", field, show(list))
   end
+
   local ids = {}
   for _ in pairs(list) do
     local id = list[#ids + 1]
@@ -112,6 +113,7 @@ local function copy_ids(list, field, is_member, listed_in)
     end
     ids[#ids + 1], listed_in[id] = id, field
   end
+
   return ids
 end
 
@@ -137,6 +139,7 @@ local function plan(view)
   for _, member in ipairs(view.members) do
     is_member[member.id] = true
   end
+
   local given = policy.plan(view)
   if type(given) ~= "table" then
     misuse("plan", "plan must return a table with `voters`; it returned %s", show(given))
@@ -150,15 +153,18 @@ local function plan(view)
       )
     end
   end
+
   local voters = copy_ids(given.voters, "voters", is_member, listed_in)
   local remove = copy_ids(given.remove or {}, "remove", is_member, listed_in)
   local replicas = copy_ids(given.replicas or {}, "replicas", is_member, listed_in)
   local leader = given.leader or nil
+
   if #voters == 0 then fail_in("plan", "the plan's `voters` is empty") end
   if leader then check_id(leader, "leader", is_member) end
   if leader and listed_in[leader] ~= "voters" then
     fail_in("plan", "the plan's `leader` is %s, which is not one of its `voters`", leader)
   end
+
   return {
     voters = voters,
     leader = leader,
