@@ -9,6 +9,7 @@ function M.parse(text)
   local year, month, day, hour, min, rest =
     text:match "^(%d%d%d%d)%-?(%d%d)%-?(%d%d)[T ](%d%d):?(%d%d)(.*)$"
   if not year then return nil end
+
   local sec, fraction, zone = rest:match "^:?(%d?%d?)(%.?%d*) ?(.*)$"
   local sign, hours, minutes = (
     (zone == "" or zone == "Z" or zone == "UTC") and "+0000" or zone
@@ -16,6 +17,7 @@ function M.parse(text)
   if not sign or #sec == 1 or fraction ~= "" and (#sec < 2 or not fraction:find "^%.%d") then
     return nil
   end
+
   local date = {
     year = tonumber(year),
     month = tonumber(month),
@@ -30,6 +32,7 @@ function M.parse(text)
   then
     return nil
   end
+
   local offset = tonumber(sign .. hours) * 3600 + tonumber(sign .. minutes) * 60
   return (seconds - offset) * 1000 + tonumber((fraction .. "0000"):sub(2, 4))
 end

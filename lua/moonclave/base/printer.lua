@@ -185,6 +185,7 @@ local function pretty(value, style, indent, depth, seen)
   if seen[value] then return "{ a cycle }", 11 end
   if next(value) == nil then return "{}", 2 end
   if depth > style.depth then return "{ ... }", 7 end
+
   seen[value] = true
   local parts, more = parts_of(value, style.items)
   local texts, width = {}, 4
@@ -195,6 +196,7 @@ local function pretty(value, style, indent, depth, seen)
     width = width and size and width + #key + size + 2
   end
   seen[value] = nil
+
   if more > 0 then
     texts[#texts + 1] = style.paint(("-- %d more"):format(more), "dim")
     width = nil
@@ -202,6 +204,7 @@ local function pretty(value, style, indent, depth, seen)
   if width and width - 2 + indent <= style.width then
     return "{ " .. table.concat(texts, ", ") .. " }", width - 2
   end
+
   local margin = (" "):rep(indent)
   for i, text in ipairs(texts) do
     texts[i] = margin .. "  " .. text .. ((i < #texts or more == 0) and "," or "")
@@ -266,6 +269,7 @@ local function columns_of(list)
   if type(list) ~= "table" or #list == 0 or not is_list(list) or shows_itself(list) then
     return nil
   end
+
   local known, columns = {}, {}
   for _, record in ipairs(list) do
     if
@@ -283,6 +287,7 @@ local function columns_of(list)
     end
   end
   if #columns > COLUMNS then return nil end
+
   table.sort(columns, function(a, b)
     local ra, rb = RANK[a] or 1000, RANK[b] or 1000
     if ra ~= rb then return ra < rb end
@@ -355,11 +360,13 @@ function M.columns(list, style)
   if not columns or type(list) ~= "table" or #list == 0 then return nil end
   local paint = M.painter(style.colours)
   if style.expanded then return expanded(list, columns, paint) end
+
   local head, rows, widths, right = {}, {}, {}, {}
   for c, name in ipairs(columns) do
     head[c] = cell(name)
     widths[c], right[c] = width_of(head[c]), true
   end
+
   for r, record in ipairs(list) do
     rows[r] = {}
     for c, name in ipairs(columns) do
@@ -371,6 +378,7 @@ function M.columns(list, style)
     end
   end
   if style.width then fit(widths, style.width) end
+
   local function line(cells, kind)
     local out = {}
     for c, text in ipairs(cells) do
@@ -381,6 +389,7 @@ function M.columns(list, style)
     local whole = table.concat(out, "  ")
     return kind and paint(whole, kind) or whole
   end
+
   local lines = { line(head, "head") }
   for r, cells in ipairs(rows) do
     lines[r + 1] = line(cells)
@@ -440,9 +449,11 @@ local function json(value, is_object, seen)
     end
     return M.number(value)
   end
+
   if kind ~= "table" then not_json("a " .. kind) end
   if seen[value] then not_json "a table that contains itself" end
   seen[value] = true
+
   local parts = {}
   local as_list = is_list(value) and not is_object(value)
   if as_list then
@@ -458,6 +469,7 @@ local function json(value, is_object, seen)
     end
   end
   seen[value] = nil
+
   local text = table.concat(parts, ",")
   if #parts == 1 and (text:find '^"%$bytes":"' or text:find '^"%$float":"') then
     text = '"\\u0024' .. text:sub(3) -- This map only looks like a tag.
