@@ -49,6 +49,7 @@ end
 function address_book:learn(members)
   self.learned_at = channel.clock()
   if #members == 0 then return {} end -- the node does not belong to a cluster yet
+
   local leader
   for _, node in ipairs(self.nodes) do
     node.id, node.role = nil, nil
@@ -64,6 +65,7 @@ function address_book:learn(members)
       if member.state == "leader" then leader = node end
     end
   end
+
   local gone = {}
   for i = #self.nodes, 1, -1 do
     local node = self.nodes[i]
@@ -71,6 +73,7 @@ function address_book:learn(members)
       gone[#gone + 1] = table.remove(self.nodes, i).address
     end
   end
+
   self.leader = leader
   return gone
 end

@@ -191,6 +191,7 @@ function M.connect(options)
   if not options.addresses then
     error('connect: addresses are missing, as in { "127.0.0.1:5001" }', LEVEL)
   end
+
   local uv = options.loop and M.luv("connect", LEVEL + 1)
   local session = options.session
   if session == nil then session = true end

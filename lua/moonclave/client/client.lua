@@ -53,19 +53,25 @@ end
 function client:connection(address, deadline)
   local open = open_connection(self, address)
   if open then return open end
+
   local resolved, unresolved = self.waiter:resolve(address, deadline)
   if not resolved then return nil, unresolved end
   if self.closed then return nil, "the client was closed" end
   open = open_connection(self, address) -- another coroutine may have opened it in the meantime
   if open then return open end
+
   local token, problem = credentials.get(self.credentials)
   if problem then return nil, problem end
+
+  -- A connection that is its own key was replaced by client:renew, and stays only while it is in
+  -- use.
   for key, previous in pairs(self.connections) do
     if key == previous and previous.count == 0 and not previous.dispatching then
       previous:close "its secret has changed"
       self.connections[key] = nil
     end
   end
+
   local connection, why = connections.new(address, resolved, self.waiter.set, token)
   self.connections[address] = connection
   self:renew_finalizer()
@@ -212,6 +218,7 @@ function client:command(name, arguments, options, extra)
   check.name("command", name)
   options = check.options("command", options, check.COMMAND)
   local packed = check.pack("command", arguments)
+
   local deadline = deadline_of(self, options)
   if options.key then
     return send_command(
@@ -223,6 +230,7 @@ function client:command(name, arguments, options, extra)
       { key = options.key }
     )
   end
+
   local use = options.session
   if use == nil then use = self.use_session end
   if use then return in_session(self, name, packed, options.user, deadline) end
@@ -274,6 +282,7 @@ function client:live(name, arguments, options, extra)
   check.name("live", name)
   options = check.options("live", options, check.QUERY)
   local packed = check.pack("live", arguments)
+
   return live(function(tag, seconds)
     local target, err = target_of(self, options)
     if err then return nil, err end
@@ -315,11 +324,14 @@ function client:rpc(method, params, options, extra)
   surplus.check("rpc", extra)
   check.name("rpc", method)
   options = check.options("rpc", options, check.RPC)
+
   local packed = params == nil and NO_PARAMS or check.pack("rpc", params)
   local first = packed:byte()
   local is_list = first & 0xf0 == 0x90 or first == 0xdc or first == 0xdd
+
   local target, err = target_of(self, options)
   if err then return nil, err end
+
   local read_only = READ_ONLY[method] or method:sub(1, 6) == "query/"
   return retry.ask(self, {
     name = method,
@@ -446,8 +458,10 @@ local function new(options)
     closed = false,
     cluster = options.cluster,
   }, client)
+
   self.waiter = options.uv and waiters.luv(self.connections, options.uv)
     or waiters.blocking(self.connections)
+
   self.session = sessions.new(
     function(method, arguments, deadline)
       return retry.ask(self, {
@@ -498,6 +512,7 @@ function client:contact_any(addresses, deadline)
   local reasons, reason, denied = {}, nil, nil
   local _, unreadable = credentials.get(self.credentials)
   if unreadable then return nil, errors.new("unauthorized", unreadable) end
+
   self.refreshed_at = channel.clock() -- this call asks for the members itself
   for i, address in ipairs(addresses) do
     local share = (deadline - channel.clock()) / (#addresses - i + 1)
@@ -515,6 +530,7 @@ function client:contact_any(addresses, deadline)
       self:learn(members)
       return true
     end
+
     reason = call.reasons[address] or tostring(err)
     reasons[i] = address .. ": " .. reason
     if err.code == "unauthorized" then denied = err end
@@ -522,6 +538,7 @@ function client:contact_any(addresses, deadline)
       denied = errors.new("unauthorized", reasons[i])
     end
   end
+
   if denied then return nil, denied end
   local err =
     errors.new("unavailable", ("no node responds (%s)"):format(table.concat(reasons, "; ")))

@@ -193,6 +193,7 @@ local function deliver_answers(self)
       if not KEEPS_NULLS[request.method:match "^%l*"] then without_nulls(result) end
       self.pending[id] = nil
       self.count = self.count - 1
+
       if is_from_another_cluster(err) then
         request.other_cluster = err.cluster
         finish(request, "unsent", err.message)
@@ -204,6 +205,7 @@ local function deliver_answers(self)
       self:close "the node has answered a request that was never sent"
       return
     end -- otherwise the request was dropped, because its time was up
+
     id, err, result = self.channel:next()
   end
 end

@@ -102,6 +102,7 @@ local function poll(self, address, deadline)
     or (self.last_address and {})
     or { after = options.after, boot_id = options.boot_id }
   self.cursors[address] = cursor
+
   local ask = {
     after = cursor.after,
     boot_id = cursor.boot_id,
@@ -117,11 +118,13 @@ local function poll(self, address, deadline)
     may_move = not (options.node or options.address),
     params = "\x91" .. channel.pack(channel.object(ask)),
   }, channel.clock() + wait + client.timeout)
+
   if type(answer) == "table" and type(answer.events) == "table" then
     self.address, self.tried, self.pause = address, nil, PAUSE_S
     take(self, address, answer)
     return true
   end
+
   self.address = nil
   local meaning = err and meaning_of(err)
   if meaning == "outcome" or meaning == "rejected" then return nil, err end
@@ -139,6 +142,7 @@ function stream:next()
     if channel.clock() >= deadline then
       return nil, errors.new("timeout", "nothing has happened in time")
     end
+
     self.queue, self.first = {}, 1
     local address, err = address_of(self)
     if address == nil then return nil, err end
@@ -146,11 +150,13 @@ function stream:next()
       local ok, problem = poll(self, address, deadline)
       if not ok then return nil, problem end
     end
+
     if not self.client.closed and (not address or (self.options.node and not self.address)) then
       self.client.waiter:wait({}, math.min(deadline, channel.clock() + self.pause))
       self.pause = math.min(self.pause * 2, PAUSE_S_MAX)
     end
   end
+
   local event = self.queue[self.first]
   self.queue[self.first] = nil
   self.first = self.first + 1

@@ -80,14 +80,17 @@ local function attempt(client, call, address, deadline)
   local first = now + call.attempt_s
   if call.target or call.long_poll or deadline - first < MARGIN_S then first = deadline end
   local last = call.safe and first or deadline
+
   local connection, why = client:connection(address, first)
   if not connection then return "unsent", why end
   client:refresh(connection)
+
   local request <close> = setmetatable(
     { method = call.method, params = params_of(call, last - now), connection = connection },
     abandoned
   )
   connection:submit(request)
+
   local may_move = call.safe
     and (call.may_move or not call.target)
     and client.address_book.nodes[2]
@@ -99,6 +102,8 @@ local function attempt(client, call, address, deadline)
     last + (call.wait or 0),
     may_move and call.silence_s
   )
+
+  -- A large response can delay that of a probe, so the next attempt tolerates a longer silence.
   if request.is_silent then call.silence_s = call.silence_s * 2 end
   return outcome, reason, request
 end
@@ -248,6 +253,7 @@ function M.ask_each(client, addresses, method, deadline, params)
     }
     if connection then connection:submit(requests[i]) end
   end
+
   for i, request in ipairs(requests) do
     if not client.waiter:wait(request, deadline) then abandoned.__close(request) end
     local err = request.err and errors.of(request.err)
@@ -258,6 +264,7 @@ function M.ask_each(client, addresses, method, deadline, params)
       err =
         errors.new(code, addresses[i] .. ": " .. (request.why or "it does not respond in time"))
     end
+
     answers[i] = {
       result = request.result,
       err = err,

@@ -97,6 +97,7 @@ function session:enter(deadline)
       if not self.wait(waiter, deadline) then break end
     end
   end
+
   return nil,
     errors.new(
       "overloaded",

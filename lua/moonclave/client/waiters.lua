@@ -141,6 +141,7 @@ function loop:resolve(address, deadline)
   local resolved, why, host, port = channel.resolve(address, true)
   if resolved or why then return resolved, why end
   if not coroutine.isyieldable() then return self.blocking:resolve(address) end
+
   local asked = {}
   local begun, problem = self.uv.getaddrinfo(
     host,
@@ -152,6 +153,7 @@ function loop:resolve(address, deadline)
     end
   )
   if not begun then return nil, "the host is not known: " .. tostring(problem) end
+
   if not self:wait(asked, deadline) then
     return nil, "the host's name was not resolved in time"
   end
