@@ -65,6 +65,7 @@ local function makers_of(ops, expected)
       table.insert(appends[op.value], op)
     end
   end
+
   for value in pairs(expected) do
     for length in pairs(value == NOTHING and {} or lengths) do
       local ending = length <= #value and appends[value:sub(#value - length + 1)]

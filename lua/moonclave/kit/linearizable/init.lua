@@ -173,6 +173,7 @@ local function partition(history)
       list[#list + 1] = plain
     end
   end
+
   table.sort(keys)
   for _, lists in pairs(by_key) do
     table.sort(lists.completed, by_invocation)

@@ -82,6 +82,7 @@ local function describe(model, op)
     )
     text = text .. values.sender(op)
   end
+
   local answer = op.unknown and "unknown"
     or op.error ~= nil and "error " .. values.show(op.error, 60)
     or values.show(op.result, 60)
@@ -150,6 +151,7 @@ local function partition(history, model)
         )
       end
     end
+
     if key then
       if not by_key[key] then
         by_key[key] = {}
@@ -256,6 +258,7 @@ local function memory(model)
       seen[text] = true
       return false
     end
+
     local text = done .. "|" .. (model.hash and values.text(model.hash(state)) or "")
     local bucket = seen[text] or {}
     seen[text] = bucket
@@ -294,6 +297,7 @@ local function search(model, key, completed, unknown, steps_max)
       return ok and not (guessed and equal(state, after)), after
     end,
   }, steps_max)
+
   if found == nil then
     return nil, ("%sundecided after %d steps"):format(heading(model, key), steps_max)
   end
@@ -369,6 +373,7 @@ function M.check(history, model, options)
   if objection then error(objection, 2) end
   names.check("check", options, { "steps_max" }, 2)
   local steps_max = options and options.steps_max or 10000000
+
   local keys, by_key = partition(history, model)
   for _, key in ipairs(keys) do
     local answer, text, misfit = in_order(model, key, by_key[key])

@@ -18,11 +18,13 @@ function M.new(completed)
     nodes[#nodes + 1], nodes[#nodes + 2] = begin, finish
     begin.order, finish.order = #nodes - 1, #nodes
   end
+
   table.sort(nodes, function(a, b)
     if a.time ~= b.time then return a.time < b.time end
     if a.is_end ~= b.is_end then return not a.is_end end
     return a.order < b.order
   end)
+
   local head = {}
   local last = head
   for _, node in ipairs(nodes) do

@@ -37,12 +37,14 @@ local function write(value, out, depth)
   if not KINDS[kind] then
     error("a model's state must be plain data, but it has a " .. kind, 0)
   end
+
   if kind ~= "table" then
     out[#out + 1] = kind == "string" and #value .. ":" .. value
       or kind == "null" and kind
       or tostring(value)
     return
   end
+
   if depth > 100 then error("a model's state must not be nested deeper than 100 tables", 0) end
   out[#out + 1] = "{"
   for _, key in ipairs(M.keys(value)) do
@@ -72,12 +74,14 @@ local function show(value, left)
     end)))
   end
   if kind ~= "table" then return kind == "null" and kind or tostring(value) end
+
   local parts, used, count = {}, 0, #value
   for _, key in ipairs(M.keys(value)) do
     if used > left then
       parts[#parts + 1] = "..."
       break
     end
+
     local inner = show(value[key], math.max(8, left - used))
     if math.type(key) == "integer" and key >= 1 and key <= count then
       parts[#parts + 1] = inner

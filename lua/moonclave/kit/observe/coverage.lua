@@ -38,6 +38,7 @@ function M:count(body)
     end,
     line = function(_, frame) frame.lines[frame.line] = (frame.lines[frame.line] or 0) + 1 end,
   }, body)
+
   for fn, counted in pairs(functions) do
     if self.paths[fn.file] then
       local key = self.paths[fn.file] .. ":" .. fn.defined
@@ -92,6 +93,7 @@ function M.lcov(files)
   for _, file in ipairs(files) do
     local called = 0
     add("TN:\nSF:%s", file.path)
+
     for _, fn in ipairs(file.functions) do
       add("FN:%d,%s:%d", fn.line, fn.name, fn.line)
     end
@@ -100,6 +102,7 @@ function M.lcov(files)
       called = called + math.min(fn.count, 1)
     end
     add("FNF:%d\nFNH:%d", #file.functions, called)
+
     for _, line in ipairs(file.lines) do
       add("DA:%d,%d", line.line, line.count)
     end

@@ -171,6 +171,7 @@ function M.load(path, config)
   if not bundle then return nil, problem end
   local served, why = served_by(bundle, config)
   if not served then return nil, path .. ": " .. why end
+
   local self = setmetatable({
     path = path,
     bundle = bundle,
@@ -178,6 +179,7 @@ function M.load(path, config)
     names = served,
     users = fields.users(fsm.files(bundle), served),
   }, app)
+
   self.scenario_path = scenario_path(path)
   if self.scenario_path then
     local file = assert(io.open(self.scenario_path, "rb"))
@@ -187,11 +189,13 @@ function M.load(path, config)
     if not chunk then return nil, bad end
     self.chunk = chunk
   end
+
   local fine, scenario = pcall(self.scenario, self)
   if not fine then return nil, scenario end
   if #scenario.list == 0 then
     return nil, path .. ": the app has no commands and no queries to call"
   end
+
   self.has_policy = scenario.membership ~= nil or policies.is_in(bundle)
   return self
 end
@@ -246,6 +250,7 @@ local function check_weights(where, weights, served)
       known[name], all[#all + 1] = true, name
     end
   end
+
   for name, weight in pairs(weights) do
     if not known[name] then
       error(
@@ -257,6 +262,7 @@ local function check_weights(where, weights, served)
         0
       )
     end
+
     check_type(where .. ".weights." .. name, weight, "number")
     if weight < 0 then error(("%s.weights.%s: must not be negative"):format(where, name), 0) end
   end
@@ -348,6 +354,7 @@ local function list_of(self, scenario, guesses)
       end
     end
   end
+
   table.sort(list, function(a, b)
     if a.kind ~= b.kind then return a.kind < b.kind end
     return a.name < b.name
@@ -385,6 +392,7 @@ function app:scenario()
       return not request.caller and self.users(random) or nil
     end
   end
+
   local given, used =
     scenario.commands or scenario.queries, self.names.modules and self.names.modules.list or {}
   run_beside(
@@ -397,12 +405,14 @@ function app:scenario()
     used[1] and fsm.files(self.bundle),
     self.config or {}
   )
+
   check(self.scenario_path or self.path, {
     commands = scenario.commands,
     queries = scenario.queries,
     weights = scenario.weights,
     invariants = scenario.invariants,
   }, self.names)
+
   scenario.list = list_of(
     self,
     scenario,

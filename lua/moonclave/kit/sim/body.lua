@@ -36,6 +36,7 @@ local CONSTANTS = { [0xc0] = "nil", [0xc2] = "false", [0xc3] = "true" }
 local function decode(bytes, at)
   local first = bytes:byte(at)
   at = at + 1
+
   if first < 0x80 or first >= 0xe0 then return string.unpack("i1", bytes, at - 1) end
   if first >= 0xa0 and first < 0xc0 then
     return string.unpack("c" .. first - 0xa0, bytes, at)
@@ -44,10 +45,12 @@ local function decode(bytes, at)
     return string.unpack(NUMBERS[first] or STRINGS[first], bytes, at)
   end
   if CONSTANTS[first] then return { constant = CONSTANTS[first] }, at end
+
   local count = first & 15
   if first >= 0xa0 then
     count, at = string.unpack(LISTS[first], bytes, at)
   end
+
   local list = { map = first < 0x90 or first >= 0xde }
   for i = 1, list.map and 2 * count or count do
     list[i], at = decode(bytes, at)

@@ -29,6 +29,7 @@ function M.run(path, options)
     app, problem = app:followed_by(options.deploy)
   end
   if not app then error(problem, 3) end
+
   local first, jobs = options.first or 1, options.jobs or process.cores()
   local run = { trim = { nodes = options.nodes } }
   if options.faults then run.trim.kinds = trims.kinds_left_out(options.faults) end
@@ -36,6 +37,7 @@ function M.run(path, options)
     { first = first, last = first + (options.seeds or 20) - 1, jobs = jobs, options = run }
   local state = pool.search(app, search)
   if state.problem then error(state.problem, 0) end
+
   local failing = state.violations[1]
   if not failing then return state.sums end
   local found = shrink.shrink(
@@ -43,6 +45,7 @@ function M.run(path, options)
     failing,
     { seconds = options.shrink_seconds or 10, jobs = jobs, run = run }
   )
+
   local lines = story.lines(
     failing,
     found,

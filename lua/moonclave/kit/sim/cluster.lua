@@ -93,6 +93,7 @@ local function check_options(options)
       )
     end
   end
+
   if not options.app then
     error("sim.cluster needs an app: a folder with an fsm.lua, or a .lua file", 3)
   end
@@ -129,6 +130,7 @@ local function ended(self, reported)
     }
     self.served[#self.served + 1] = op
   end
+
   op.done = true
   op.outcome, op.returned, op.result =
     reported.outcome, reported.returned_us / 1e6, reported.result
@@ -162,10 +164,12 @@ function M.create(bundle, nodes, options, observers)
   for _ = 1, nodes do
     add_name(self)
   end
+
   self.policy = policies.new(self, observers.view)
   self.policy.own = self.pods or policies.is_in(bundle)
   local front = options.api ~= false and fronts.new(self, options) or nil
   self.front = front
+
   self.box = core.new {
     front = front and function(...) return front:take(...) end,
     secret_file = front and front.secret_file,
@@ -356,9 +360,11 @@ local function start(self, kind, name, arguments, options)
     3
   )
   options = options or {}
+
   local node = options.node and node_number(self, options.node) or any_node(self)
   local timeout_ms = options.timeout and math.max(1, math.floor(options.timeout * 1000)) or 5000
   if arguments == nil then arguments = {} end
+
   local op = {
     kind = kind,
     name = name,
@@ -371,6 +377,7 @@ local function start(self, kind, name, arguments, options)
     user = options.user and core.unpack(core.pack(options.user)),
     caller = callers.of(options),
   }
+
   local number = node
     and self.box:ask(
       node,
@@ -382,6 +389,7 @@ local function start(self, kind, name, arguments, options)
       options.user,
       callers.encode(op.caller)
     )
+
   if number then
     op.number = number
     self.operations[number] = op
@@ -546,9 +554,11 @@ end
 function cluster:live(name, arguments, options)
   names.check("a live query", options, { "node", "timeout", "user", "caller" }, 2)
   options = options or {}
+
   local call = { name, arguments == nil and {} or arguments, options.user }
   call[options.user and 4 or 3] = callers.encode(callers.of(options))
   local query = core.pack(call)
+
   return live(function(tag, seconds)
     local box = open_box(self)
     local node = options.node and node_number(self, options.node) or any_node(self)
@@ -561,6 +571,7 @@ function cluster:live(name, arguments, options)
       local reply = box:live_reply()
       if reply then return reply.result, reply.error and new_error(reply.error) end
     end
+
     self:run(1)
     return nil, new_error { code = "unavailable", message = "the node is down or paused" }
   end, core.null, new_error, options.timeout or 5)
@@ -663,16 +674,19 @@ end
 function cluster:request_with_retries(request)
   local front = front_of(self)
   local _, name = fronts.request_text(request)
+
   local attempt = collections.merge({}, request)
   attempt.headers = { ["idempotency-key"] = ("retried-request-%d"):format(front.sent) }
   for header, value in pairs(request.headers or {}) do
     attempt.headers[tostring(header):lower()] = value
   end
   attempt.node = request.node or self.names[(any_node(self) or 0) + 1]
+
   for count = 1, math.maxinteger do
     local interruptions, conflicts = front.interruptions, #front.conflicts
     attempt.interrupt_after = count
     local response, err = self:request(attempt)
+
     local conflict = front.conflicts[conflicts + 1]
     if conflict then
       error(
@@ -680,6 +694,7 @@ function cluster:request_with_retries(request)
         2
       )
     end
+
     if front.interruptions == interruptions then return response, err end
     self:run(1)
     attempt.node = node_after(self, attempt.node)
@@ -859,16 +874,19 @@ function cluster:deploy(app, options)
   if type(app) ~= "table" and type(app) ~= "string" then
     error("deploy takes an app: a folder with an fsm.lua, a .lua file, or a table of files", 2)
   end
+
   local bundle, _, problem = fsm.bundle(app)
   if not bundle then error(problem, 2) end
   luacov.include(app, bundle)
   self.policy.own = self.policy.own or policies.is_in(bundle)
+
   local node = any_node(self)
   local asked = node
     and self.box:admin(node, bundle, options.shorten_retention, options.keep_data)
   if not asked then
     return nil, new_error { code = "unavailable", message = "no node is up" }
   end
+
   until_true(self, function() return self.box:admin_done() end, "the deploy was not answered")
   local reply = self.box:admin_done()
   if reply.result then return reply.result end
@@ -981,6 +999,7 @@ end
 function cluster:join(node, labels)
   local box = open_box(self)
   policies.check_labels("join", labels or {})
+
   if not self.numbers[node] then
     if #self.names == policies.NODES_MAX then
       error(("a cluster has at most %d nodes: reuse one that is down"):format(#self.names), 2)
@@ -991,6 +1010,7 @@ function cluster:join(node, labels)
   elseif self:up(node) then
     error(node .. " is up: crash or stop it first", 2)
   end
+
   local number, deadline_us = self.numbers[node], box:now() + JOIN_US
   box:join(number, core.object(labels or {}))
   repeat

@@ -42,12 +42,14 @@ local function progress_bar()
   if not tty.isatty(2) then
     return nil, function() end
   end
+
   local function clear() io.stderr:write "\r\27[K" end
   return function(state)
     local done, planned = state.sums.seeds, state.planned
     local share = math.min(1, done / planned)
     if state.limit then share = math.max(share, math.min(1, state.seconds / state.limit)) end
     local left = share > 0.01 and format.duration(state.seconds / share - state.seconds) or "?"
+
     local counts = ("%d%s seeds, %s, %.1f seeds/s, %s left"):format(
       done,
       state.limit and "" or "/" .. planned,
@@ -55,6 +57,7 @@ local function progress_bar()
       done / math.max(state.seconds, 0.001),
       left
     )
+
     local width = math.max(0, math.min(30, tty.size(2) - #counts - 8))
     local full = math.floor(width * share)
     clear()
@@ -135,12 +138,14 @@ local function write_page(options, app, seed, trim)
       schedule = not result.ok and words.steps(result) or nil,
     }))
   end)
+
   local html, ending = nil, nil
   while not ending do
     process.wait({ child }, 1)
     html, ending = html or child:take(), child:ended()
   end
   if not html then return fail(SCRIPT, "--trace: the run was aborted: " .. ending.output) end
+
   local failure = write_file("--trace", options.trace, html)
   if failure then return failure end
   if not options.json then print("the page is in " .. options.trace) end
@@ -163,11 +168,13 @@ local function json_of(state, jobs, options, story)
   }
   if options.situations then out.situations = core.object(state.sums.coverage) end
   out.coverage = state.files
+
   local never = tallies.never_done(state.sums.tally)
   for i, one in ipairs(never) do
     never[i] = core.object { what = one.what, tried = one.tried, error = one.text }
   end
   out.never_done = never
+
   local failing = state.violations[1]
   if failing then
     out.seed, out.invariant, out.detail =
@@ -179,11 +186,13 @@ local function json_of(state, jobs, options, story)
       end
     end
   end
+
   if story then
     out.schedule = words.schedule(story.result)
     out.replay, out.replay_text =
       stories.replay_command(options, failing.seed, story.trim), trims.text(story.trim)
   end
+
   return json.encode(out)
 end
 
@@ -230,6 +239,7 @@ local function report(options, app, run, jobs, state)
       end
       if #state.violations > 20 then print(("and %d more"):format(#state.violations - 20)) end
     end
+
     if app.has_policy and not failing and not options.replay then
       print(
         ("the membership policy has passed %s"):format(
@@ -243,12 +253,14 @@ local function report(options, app, run, jobs, state)
       print(coverages.summary(file))
     end
   end
+
   local status = failing and VIOLATION or DONE
   if options.trace then
     local seed, trim = failing and failing.seed or run.first, failing and story.trim or run.trim
     local written = write_page(options, app, seed, trim)
     if written ~= DONE then status = written end
   end
+
   if not options.json then
     print_rates(state, jobs)
     print(summary(state))
@@ -273,6 +285,7 @@ function M.main(options)
     end
     return DONE
   end
+
   if not options.app then
     return fail(
       USAGE,
@@ -281,6 +294,7 @@ function M.main(options)
       )
     )
   end
+
   local fine, trim = pcall(run_trim, options)
   if not fine then
     return fail(USAGE, (options.replay and "--replay: " or "--faults: ") .. trim)
@@ -288,14 +302,17 @@ function M.main(options)
   if options.replay and not options.seed then
     return fail(USAGE, "--replay needs the --seed that it belongs to")
   end
+
   local app, problem = apps.load(options.app, options.app_config)
   if app and options.deploy then
     app, problem = app:followed_by(options.deploy)
   end
   if not app then return fail(SCRIPT, problem) end
+
   -- Check that the file is writable before the long run begins.
   local unwritable = options.coverage and write_file("--coverage", options.coverage, "")
   if unwritable then return unwritable end
+
   local first, last = range(options)
   local jobs = math.max(1, math.min(options.jobs or process.cores(), last - first + 1, 256))
   local run = { trim = trim }
@@ -304,6 +321,7 @@ function M.main(options)
       app,
       app.next_bundle and { path = app.next_path, bundle = app.next_bundle },
     }
+
   local progress, clear = progress_bar()
   local state = pool.search(app, {
     first = first,
@@ -317,6 +335,7 @@ function M.main(options)
   }, progress)
   clear()
   if state.problem then return fail(SCRIPT, state.problem) end
+
   run.first, state.files = first, coverage and coverage:report(state.sums.lines)
   local status = report(options, app, run, jobs, state)
   return coverage and write_file("--coverage", options.coverage, coverages.lcov(state.files))

@@ -84,11 +84,13 @@ end
 function M.of(files)
   local found = { commands = {}, queries = {} }
   local all, every = {}, {}
+
   local paths = {}
   for path in pairs(files) do
     if path:find "%.lua$" and not path:find "^lua_modules/" then paths[#paths + 1] = path end
   end
   table.sort(paths)
+
   for _, path in ipairs(paths) do
     local text = files[path]:gsub("%-%-[^\n]*", "")
     local list = heads(text)
@@ -108,6 +110,7 @@ function M.of(files)
       found[head.kind][head.name] = fields
     end
   end
+
   for _, kind in pairs(found) do
     for name, fields in pairs(kind) do
       if fields.unknown then kind[name] = every end

@@ -116,6 +116,7 @@ function M.request_text(request)
   if count and (math.type(count) ~= "integer" or count < 1) then
     error("a request: interrupt_after is a number of commands, from 1", 3)
   end
+
   for _, name in ipairs(names.of(request.query or {})) do
     path = ("%s%s%s=%s"):format(
       path,
@@ -127,6 +128,7 @@ function M.request_text(request)
   local name = (request.method or (request.body or request.json ~= nil) and "POST" or "GET")
     .. " "
     .. path
+
   local head, body = encode(request, {
     host = "localhost",
     connection = "close",
@@ -230,11 +232,13 @@ function M.new(cluster, options)
     lines = {},
     task_rows = {},
   }, front)
+
   for name, value in pairs(self.secrets) do
     if type(value) ~= "string" then
       error(("sim.cluster: secrets.%s must be a string"):format(name), 4)
     end
   end
+
   if options.secret then
     self.secret_file = os.tmpname() -- readable only by its owner, as a node requires
     assert(io.open(self.secret_file, "w")):write(secret.make(), "\n"):close()
@@ -320,6 +324,7 @@ function told:closed(node, number)
   local exchange = self.exchanges[number]
   self.exchanges[number], exchange.is_closed = nil, true
   if exchange.done then return end
+
   local head, body = table.concat(exchange.parts):match "^(.-\r\n)\r\n(.*)"
   if not head then
     return fail(
@@ -330,8 +335,10 @@ function told:closed(node, number)
         .. " closed the connection: the request may or may not have been applied"
     )
   end
+
   exchange.done, exchange.response, exchange.parts = true, read_head(head), nil
   exchange.response.body = body
+
   if
     exchange.response.status == 404 and scripts.is_for_operators(exchange.name:match " ([^?]*)")
   then
@@ -406,18 +413,20 @@ local function fetched(answer, options)
 end
 
 ---Answers an outgoing HTTP call with the spec's function `http`. `options` are those that
----api/http.lua passes to its `fetch`. Returns the same values as `fetched`.
+---worker/http.lua passes to its `fetch`. Returns the same values as `fetched`.
 function M.fetch(http, options)
   local headers = {}
   for _, line in ipairs(options.headers) do -- "name:" is no header, and "name;" an empty one
     local name, value = line:match "^([^:;]+): (.*)"
     if name or line:find ";$" then add_header(headers, name or line:sub(1, -2), value or "") end
   end
+
   local body = options.json ~= nil and json.encode(options.json) or options.body or ""
   local call = setmetatable(
     { method = options.method, url = options.url, headers = headers, body = body },
     Call
   )
+
   local answer = http and http(call)
   if not answer then
     error(
@@ -429,6 +438,7 @@ function M.fetch(http, options)
       0
     )
   end
+
   check_fields("the answer of the option http", answer, ANSWER, 0)
   return fetched(answer, options)
 end

@@ -86,6 +86,7 @@ end
 local function observe(self, view, answer)
   local before, members = self.view or view, by_id(view)
   self.view = complete_view(view)
+
   for _, was in ipairs(before.members) do
     local member = members[was.id]
     if not member then
@@ -97,6 +98,7 @@ local function observe(self, view, answer)
   if view.leader ~= before.leader then
     note_change(self, view.leader .. " becomes the leader")
   end
+
   for _, id in ipairs(type(answer) == "table" and answer.remove or {}) do
     local member = members[id]
     if not member.wiped and member.silent_ms < view.settings.dead_ms then
@@ -401,6 +403,7 @@ end
 local function play(self, random, kept, next_bundle)
   local deploy_at = random(M.EVENTS)
   wait(self, 3)
+
   for number = 1, M.EVENTS do
     local own = randoms.new(random(1 << 52))
     self.changes = {}
@@ -413,6 +416,7 @@ local function play(self, random, kept, next_bundle)
     end
   end
   rest(self)
+
   if not (next(self.down) or self.orders[1]) then return end
   while next(self.down) or self.orders[1] do
     self.changes = {}
@@ -437,15 +441,18 @@ local function start(self, bundle, seed, random, record)
     settings = { election_timeout_ms = 1000, heartbeat_ms = 333 },
   }
   collections.merge(options.settings, self.scenario.settings)
+
   self.cluster = clusters.create(fsm.bundle(policy_only(bundle)), #options.labels, options, {
     view = function(view, answer) observe(self, view, answer) end,
     moment = record and function(...) record:moment(...) end,
   })
+
   local founders = {}
   for i, name in ipairs(self.cluster.names) do
     self.labels[name], founders[i] = options.labels[i], with_labels(name, options.labels[i])
   end
   tell(self, "the cluster starts at %s with %s", options.start, table.concat(founders, ", "))
+
   clusters.prepare(self.cluster, options.labels)
 end
 
@@ -486,11 +493,13 @@ function M.run(app, options)
     story = {},
     happened = {},
   }
+
   local record = options.record and records.new(options.record_rows)
   start(self, app.bundle, options.seed, random, record)
   local fine, problem = pcall(play, self, random, kept_events(trim.events), app.next_bundle)
   local violation = self.cluster:_violation()
   local result = self.cluster.box:finish()
+
   if violation then
     violation.step = violation.step or result.steps
     if self.view then
@@ -500,6 +509,7 @@ function M.run(app, options)
   elseif not fine then
     error(problem, 0)
   end
+
   result.safety_us = nil -- This run has no phases.
   result.story, result.happened = self.story, self.happened
   result.record = record and record:text(#self.cluster.names, self.cluster.names)

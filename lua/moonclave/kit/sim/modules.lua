@@ -38,6 +38,7 @@ local function add_module(scenario, module, settings, sends, files, config)
     error(module.sim .. " must return a function that returns a table", 0)
   end
   names.check(module.sim, part, FIELDS, 0)
+
   local invariants = {}
   for name, invariant in pairs(part.invariants or {}) do
     -- A deploy during the run may remove the module.
@@ -47,6 +48,7 @@ local function add_module(scenario, module, settings, sends, files, config)
     end
   end
   add_named(scenario, "invariants", module.name .. ".", invariants)
+
   if sends then add_requests(scenario, module.name .. ".", part) end
 end
 

@@ -94,6 +94,7 @@ local function about(result, options)
         and { text = format.utf8(item.text), step = item.step, time_us = item.time_us }
       or { text = format.utf8(item) }
   end
+
   return records.json {
     ok = result.ok,
     election_us = result.election_us,
@@ -117,11 +118,13 @@ function M.html(result, options)
   if type(result.record) ~= "string" then
     error("the result has no record: run it with sim.run { record = true }", 2)
   end
+
   local title = options.title or "simulated run"
   local scripts = {}
   for i, name in ipairs(SCRIPTS) do
     scripts[i] = read(name)
   end
+
   local parts = {
     TITLE = escape(title),
     NAME = escape(

@@ -85,6 +85,7 @@ function M.first(app, list, jobs, wanted, deadline)
   for i = 1, math.min(jobs, #list) do
     running[i] = start_list(app, list, i, jobs, wanted)
   end
+
   while #running > 0 do
     process.wait(collections.pluck(running, "child"), 0.2)
     for i = #running, 1, -1 do
@@ -92,6 +93,7 @@ function M.first(app, list, jobs, wanted, deadline)
       local before = job.at
       local over = hear(job)
       tried = tried + (job.at - before) // jobs
+
       if over then
         tried = tried + 1
         if job.result and wanted(job.result) and not (best and best.index < job.at) then
@@ -147,6 +149,7 @@ local function start_job(app, search, from)
           send(core.pack { problem = tostring(result) })
           return
         end
+
         if result.ok then result.strikes = nil end
         if not search.situations then result.coverage = nil end
         send(core.pack { result = result })
@@ -187,6 +190,7 @@ local function listen(state, job)
       if not what.result.ok then note_violation(state, job.seed, what.result) end
     end
   end
+
   local ending = job.child:ended()
   if not ending then return true end
   if not job.done and not state.problem and job.seed and job.finished ~= job.seed then
@@ -226,17 +230,21 @@ function M.search(app, search, progress)
     planned = search.last - search.first + 1,
     limit = search.seconds,
   }
+
   local jobs = {}
   for i = 1, math.min(search.jobs, state.planned) do
     jobs[i] = start_job(app, search, search.first + i - 1)
   end
+
   local function is_needed(seed)
     return search.all or #state.violations == 0 or seed < state.violations[1].seed
   end
+
   while #jobs > 0 do
     process.wait(collections.pluck(jobs, "child"), 0.2)
     state.seconds = channel.clock() - began
     local out_of_time = search.seconds and state.seconds >= search.seconds
+
     for i = #jobs, 1, -1 do
       local job = jobs[i]
       local runs = listen(state, job)
@@ -253,8 +261,10 @@ function M.search(app, search, progress)
       end
       if not runs then table.remove(jobs, i) end
     end
+
     if progress then progress(state) end
   end
+
   if not search.all then state.violations = { state.violations[1] } end
   state.seconds = channel.clock() - began
   return state

@@ -49,10 +49,12 @@ function M.new(rows_max)
   if rows_max < 2 or rows_max > ROWS_MAX then
     error(("record_rows: 2 to %d"):format(ROWS_MAX), 0)
   end
+
   local nodes = {}
   for node = 0, NODES - 1 do
     nodes[node] = { state = {}, faults = {}, order = {} }
   end
+
   return setmetatable({
     half_max = rows_max // 2,
     newer = new_half(0, 0),
@@ -107,12 +109,14 @@ remember[kind_of.impaired], remember[kind_of.recovered] = remember_fault, rememb
 function record:turn_over()
   self.dropped = self.dropped + (self.older and #self.older - self.older.preface or 0)
   self.older, self.newer = self.newer, new_half(self.time, self.step)
+
   local half = self.newer
   local function restate(row)
     if not row then return end
     row[1], row[2] = 0, 0
     half[#half + 1] = table.concat(row, ",")
   end
+
   restate(self.phase)
   for number = 0, NODES - 1 do
     local node, row = self.nodes[number], { 0, 0, kind_of.state, number }
@@ -123,10 +127,12 @@ function record:turn_over()
       end
     end
     if row[5] then restate(row) end
+
     for _, text in ipairs(node.order) do
       restate(node.faults[text])
     end
   end
+
   restate(self.cut)
   half.preface = #half
 end
@@ -154,6 +160,7 @@ function record:text(nodes, ids)
   for i, kind in ipairs(kinds) do
     heads[i] = ('["%s","%s"]'):format(kind[1], kind[2])
   end
+
   return ('{"version":1,"nodes":%d,%s"dropped":%d,"time":%d,"step":%d'):format(
     nodes,
     ids and ('"ids":["%s"],'):format(table.concat(ids, '","')) or "",

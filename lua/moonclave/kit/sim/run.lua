@@ -18,9 +18,11 @@ end
 function M.app(options)
   local app = assert(apps.load(options.app, options.config))
   if options.deploy then app = assert(app:followed_by(options.deploy)) end
+
   local trim = trims.parse(options.replay or "")
   trim.nodes = options.nodes or trim.nodes
   if options.duration then trim.us = math.floor(options.duration * 1000000) end
+
   local page = M.page_of(options)
   local result = seeds.run(app, {
     seed = options.seed or 1,
@@ -35,6 +37,7 @@ function M.app(options)
     record = options.record or page and true,
     record_rows = options.record_rows,
   })
+
   if page then
     local replay = stories.replay_command(options, result.seed, trim)
     local schedule = not result.ok and words.steps(result) or nil

@@ -58,11 +58,13 @@ end
 local function report_live(given, report)
   local struck, next_request, number = given.struck, given.next, 0
   local made = collections.set(given.asks)
+
   function given.struck(...)
     struck(...)
     local at, kind, time_us, what = ...
     report { strike = { number = at, kind = kind, time_us = time_us, what = what } }
   end
+
   function given.next(client, random)
     local kind, name, arguments, consistency, timeout_ms, user, caller =
       next_request(client, random)
@@ -100,15 +102,18 @@ local function run_clients(app, options)
     lost_writes = options.lost_writes,
     levels = options.levels,
   }
+
   local deployed = {}
   function given.deployed(time_us, index)
     deployed[1] =
       { time_us = time_us, text = ("the next version runs, at index %d"):format(index) }
   end
+
   trims.apply(options.trim or {}, given)
   workload:attach(given)
   if options.report then report_live(given, options.report) end
   local result = records.run(given, options)
+
   local violation = result.violation
   if violation and violation.invariant == "app_invariant" and workload.broken then
     violation.invariant = "app_invariant " .. workload.broken
@@ -118,6 +123,7 @@ local function run_clients(app, options)
     result.violation = workload:judge()
     result.ok = result.violation == nil
   end
+
   result.requests, result.strikes, result.tally =
     #workload.operations, workload.strikes, workload.tally
   result.deployed = deployed

@@ -78,12 +78,14 @@ local function shorter(self)
     local result = self.best.result
     local length = self.best.trim.us or result.safety_us
     if not length then return end
+
     local candidates, last = {}, nil
     local at = result.violation.time_us
     local wanted = { length // 8, length // 4, length // 2, length * 3 // 4 }
     if at and at > 0 and at < length then
       wanted = { at + 1000, at // 4, at // 2, at * 3 // 4 }
     end
+
     for _, us in ipairs(wanted) do
       if
         us < length
@@ -95,6 +97,7 @@ local function shorter(self)
         last = us
       end
     end
+
     if not try(self, candidates) then return end
   end
 end
@@ -150,6 +153,7 @@ local function minimize(self, field)
   local list = numbers_of(self, field)
   if #list == 0 and not self.best.trim[field] then return end
   if try(self, { with(self, field, {}) }) then return end
+
   local parts = 2
   while #list > 0 and not out_of_time(self) do
     local size = math.max(1, #list // parts)
@@ -158,6 +162,7 @@ local function minimize(self, field)
       local rest = without(list, from, from + size - 1)
       candidates[#candidates + 1] = with(self, field, rest)
     end
+
     if try(self, candidates) then
       list = numbers_of(self, field) -- only those that actually occurred in the new best run
       self.best.trim[field] = list
@@ -209,6 +214,7 @@ local function fewer_faults_and_requests(self)
   fewer(self, "clients", { 1, 2, 4, 8 }, words.client_count(self.best.result.asks or {}))
   shorter(self)
   if not no_faults then each_of(self, "kinds", trims.fault_names) end
+
   local before
   repeat
     before = measure(self)
@@ -217,6 +223,7 @@ local function fewer_faults_and_requests(self)
     minimize(self, "asks")
     shorter(self)
   until measure(self) >= before or out_of_time(self)
+
   if not is_undisturbed then each_of(self, "disabled", trims.disturbance_names) end
   local trim = with(self, "faults", numbers_of(self, "faults"))
   -- The faults are listed by number, so their kinds need not be named.
@@ -243,6 +250,7 @@ function M.shrink(app, failing, options)
     best = { trim = collections.merge({}, options.run.trim), result = failing.result },
     early = failing.result.safety_us and is_early(failing.result),
   }
+
   -- First repeat the run unchanged. This yields the faults and requests of an aborted process, and
   -- detects failures that are not reproducible because sim.lua uses another source of randomness.
   if not try(self, { self.best.trim }) then
@@ -255,6 +263,7 @@ function M.shrink(app, failing, options)
       not_again = not out_of_time(self),
     }
   end
+
   local whole = self.best.result
   local trim = fewer_events(self) and self.best.trim or fewer_faults_and_requests(self)
   return {

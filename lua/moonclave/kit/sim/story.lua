@@ -52,6 +52,7 @@ function M.lines(failing, found, options)
     lines[#lines + 1] = heading(failing.seed, also)
     lines[#lines + 1] = indent(also.detail)
   end
+
   local whole = found.whole or failing.result
   local strikes, asks = whole.strikes or {}, whole.asks or {}
   if found.not_again then
@@ -74,6 +75,7 @@ function M.lines(failing, found, options)
       #(found.result.asks or {})
     )
   end
+
   lines[#lines + 1] = "schedule:"
   collections.append(lines, words.schedule(found.result))
   if found.result.violation.detail ~= violation.detail then

@@ -21,9 +21,11 @@ local RAISED = { command_failed = true, bad_request = true }
 ---@param err? table  nil: it succeeded
 function M.note(tally, kind, name, err)
   if err and meaning_of(err) ~= "outcome" then return end
+
   local key = kind .. " " .. name
   local one = tally[key] or { tried = 0, done = 0 }
   tally[key] = one
+
   one.tried = one.tried + 1
   if not err then
     one.done = one.done + 1
@@ -32,6 +34,8 @@ function M.note(tally, kind, name, err)
   else
     one.rejected = one.rejected or ("%s (%s)"):format(err.message or "no message", err.code)
   end
+
+  -- A client would get 409 instead of an invalid status, so the app's author must be told.
   local status = err and err.status
   if
     status ~= nil and not (math.type(status) == "integer" and status >= 400 and status <= 599)

@@ -112,11 +112,13 @@ local function parse_numbers(text, field)
     if not first then
       error(("%s=%s: numbers and ranges, like 3,7-9, or none"):format(field, text), 0)
     end
+
     first = parse_integer(first, 1, NUMBERS_MAX, field)
     final = final ~= "" and parse_integer(final, 1, NUMBERS_MAX, field) or first
     if first <= last or final < first then
       error(("%s=%s: the numbers must ascend"):format(field, text), 0)
     end
+
     for number = first, final do
       list[#list + 1] = number
     end
@@ -183,6 +185,7 @@ function M.kinds_left_out(list)
     if name ~= "all" and name ~= "none" and not known[name] then
       error(("there is no fault %s%s"):format(name, names.hint(name, M.fault_names)), 0)
     end
+
     if minus == "-" then
       left_out[name] = true
     else
@@ -191,6 +194,7 @@ function M.kinds_left_out(list)
       if name == "all" then chosen = known end
     end
   end
+
   for _, name in ipairs(M.fault_names) do
     if positive and not chosen[name] then left_out[name] = true end
   end

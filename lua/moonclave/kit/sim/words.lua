@@ -146,6 +146,7 @@ function M.steps(result)
   local lines, waiting = {}, {}
   local until_us = violation.time_us and violation.time_us > 0 and violation.time_us
     or math.huge
+
   if result.nodes and not result.story then
     lines[1] = {
       0,
@@ -155,6 +156,7 @@ function M.steps(result)
       ),
     }
   end
+
   local events = {}
   for i, strike in ipairs(result.strikes or {}) do
     events[#events + 1] = { strike.time_us, i, strike = strike }
@@ -170,10 +172,12 @@ function M.steps(result)
     events[#events + 1] =
       { result.safety_us, 0, text = "no more faults: first a majority is healed, then all" }
   end
+
   table.sort(events, function(a, b)
     if a[1] ~= b[1] then return a[1] < b[1] end
     return a[2] < b[2]
   end)
+
   for _, event in ipairs(events) do
     if event[1] > until_us then break end
     if event.ask then
@@ -185,6 +189,7 @@ function M.steps(result)
     end
   end
   describe_asks(waiting, lines)
+
   local last = until_us < math.huge and until_us or nil
   lines[#lines + 1] = { last, violation.invariant .. " does not hold" .. culprit(result) }
   for i, line in ipairs(lines) do

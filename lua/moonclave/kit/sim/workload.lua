@@ -35,6 +35,7 @@ local function next_request(self, client, random, seed, stale)
     entry, consistency = { kind = "query", name = select }, nil
   end
   self.on_end[client] = type(on_end) == "function" and on_end or nil
+
   local request =
     { client = client, kind = entry.kind, name = entry.name, arguments = arguments }
   callers.choose(self.scenario, random, request, caller)
@@ -56,6 +57,7 @@ local function state_check(invariants)
       -- The simulator has injected this failure. The invariants would get incomplete problems.
       if outcome.reason == "no_memory" then return true end
     end
+
     local problems = app_health.reported(health)
     for _, problem in ipairs(problems) do
       if problem.code == "health_failed" then
@@ -63,6 +65,7 @@ local function state_check(invariants)
         return false, ("%s: %s"):format(problem.text, problem.detail)
       end
     end
+
     for _, name in ipairs(list) do
       local is_true, why = invariants[name](state, problems)
       if not is_true then
@@ -82,6 +85,7 @@ function M:attach(options)
   options.next = function(client, seed)
     return next_request(self, client + 1, random, seed, stale)
   end
+
   options.ended = function(operation)
     operation.invoked, operation.returned =
       operation.invoked_us / 1e6, operation.returned_us / 1e6
@@ -91,11 +95,13 @@ function M:attach(options)
       operation.time = operation.time or (self.took_effect[operation.number] or {}).time
       on_end(operation)
     end
+
     if operation.outcome ~= "unknown" then
       tallies.note(self.tally, operation.kind, operation.name, operation.error)
       if self.scenario.answered then self.scenario.answered(operation) end
     end
   end
+
   options.applied = function(number, index, time)
     self.took_effect[number] = { index = index, time = time }
   end
@@ -103,9 +109,11 @@ function M:attach(options)
     self.strikes[#self.strikes + 1] =
       { number = number, kind = kind, time_us = time_us, what = what }
   end
+
   local check = state_check(self.scenario.invariants or {})
   options.state = function(_, state, health) return check(self, state, health) end
   options.state_every = settings.state_every or STATE_EVERY
+
   options.nodes = options.nodes or settings.nodes
   options.clients = options.clients or settings.clients
   options.state_bytes_max = settings.state_bytes_max
