@@ -137,15 +137,18 @@ return function(names, declare, sql, api, version, watches)
     sql = sql,
     version = version,
   }
+
   if names.modules then add_modules(result, names.modules.list) end
   local has_api = files["api.lua"] or names.modules or names.access
   if has_api and not api then result.roles_unknown = true end
+
   for pattern, rule in pairs(rules.routes or {}) do
     if rule ~= "internal" then
       result.access.routes[pattern] = rule
       result.route_types[pattern] = (api.route_types or {})[pattern]
     end
   end
+
   for kind, list in pairs { command = "commands", query = "queries" } do
     local open, about, arguments = {}, object(), object()
     for _, name in ipairs(names[list]) do
@@ -159,6 +162,7 @@ return function(names, declare, sql, api, version, watches)
         open[#open + 1], result.access[list][name] = name, rule
       end
     end
+
     for _, name in ipairs(open) do
       local ok, comment, fields = pcall(function() return read(find(list, name)) end)
       if sql and sql.queries[name] then

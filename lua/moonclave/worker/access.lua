@@ -182,6 +182,7 @@ function M.check(api, names, distance)
       fail 'api.access has rules by name, as in { ["*"] = "user" }'
     end
   end
+
   for _, key in ipairs(sorted_keys(access)) do
     check_rule(api, "api.lua", key, access[key], valid and valid[key])
     if valid and not valid[key] then reject_unknown(key, valid, distance) end
@@ -194,6 +195,7 @@ function M.check(api, names, distance)
       )
     end
   end
+
   for _, name in ipairs(sorted_keys(declared)) do
     check_rule(api, "fsm.lua", name, declared[name], valid[name])
   end

@@ -148,6 +148,7 @@ function M.start(given)
     on_end = given.on_end,
   }, Attempt)
   open[started] = attempt
+
   if drain_until_ms then
     halt(attempt, 0, "released")
   elseif not isolated then
@@ -158,6 +159,7 @@ function M.start(given)
   else
     isolated.start(attempt)
   end
+
   if not is_watching then
     is_watching = true
     M.spawn(watch)
@@ -186,6 +188,7 @@ local function drain(ms)
   local was_draining = drain_until_ms
   drain_until_ms = math.min(drain_until_ms or math.huge, now_ms() + ms)
   if was_draining or not next(holders) then return end
+
   if isolated then isolated.drain() end
   while is_held() and now_ms() < drain_until_ms + ANSWERS_MS do
     local is_over = now_ms() >= drain_until_ms
@@ -196,6 +199,7 @@ local function drain(ms)
     end
     sleep(DRAIN_TICK_MS)
   end
+
   if is_held() then
     native.log(
       "warn",

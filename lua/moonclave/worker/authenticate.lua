@@ -59,6 +59,7 @@ local function watched(request)
       end,
     })
   end
+
   local copy = proxy(
     request,
     function(name) return name == "cookies" and note_header "cookie" end
@@ -73,6 +74,7 @@ local function packed(user)
   if type(user) ~= "table" then
     wrong('a %s: return a table like { id = "ann" }, or nil', type(user))
   end
+
   local plain = {}
   for key, value in pairs(user) do
     plain[key] = value
@@ -80,11 +82,13 @@ local function packed(user)
   if type(plain.id) ~= "string" or #plain.id == 0 or #plain.id > ID_BYTES_MAX then
     wrong("a user whose id is not a string of 1 to %d bytes", ID_BYTES_MAX)
   end
+
   if plain.expires ~= nil then
     local ms = type(plain.expires) == "number" and math.tointeger(plain.expires // 1)
     if not ms then wrong "a user whose `expires` is not a number of milliseconds since 1970" end
     plain.expires = math.max(ms, 1)
   end
+
   if plain.rate_per_node ~= nil then
     local rate = type(plain.rate_per_node) == "number" and math.tointeger(plain.rate_per_node)
     if not rate or rate < 1 or rate > RATE_MAX then
@@ -92,6 +96,7 @@ local function packed(user)
     end
     plain.rate_per_node = rate
   end
+
   local bytes = pack(plain)
   if #bytes > USER_BYTES_MAX then
     wrong(
@@ -134,6 +139,7 @@ local function rejection(err)
       message = tostring(err.message or "api.authenticate says: " .. err.code),
     }
   end
+
   if type(err) == "table" and err.code then
     err = ('%s: %s (to reject a client, use the code "unauthorized")'):format(
       err.code,
@@ -141,6 +147,7 @@ local function rejection(err)
     )
   end
   report_error(debug.traceback(tostring(err), 2))
+
   local trace = debug
     .traceback(tostring(err), 2)
     :gsub("\n[^\n]*api/authenticate%.lua.*", "")

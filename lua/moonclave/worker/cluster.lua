@@ -35,17 +35,21 @@ registry["moonclave.action_request"] = function(send, deadline_ms, name, argumen
   while true do
     local is_done, result = pcall(send, name, arguments, options)
     if is_done then return result end
+
+    -- The origin matters, because a module's rejection that an action does not catch is a bug.
     local err, now_ms = result, native.now_ms()
     if getmetatable(err) == REJECTION then
       err.from_module = err.from_module or modules.owner_of(name)
     end
     if type(err) ~= "table" or not may_repeat(err) or now_ms >= last_ms then error(err, 0) end
+
     if pause_ms == PAUSE_MS then
       native.log(
         "warn",
         ("an action waits, because %s has met a temporary error: %s"):format(name, err)
       )
     end
+
     local wanted_ms = math.max(pause_ms, tonumber(err.retry_after_ms) or 0)
     native.sleep(math.min(wanted_ms, last_ms - now_ms))
     pause_ms = math.min(2 * pause_ms, PAUSE_MS_MAX)

@@ -41,6 +41,7 @@ local function objection(name, value, options)
   if value ~= nil and type(value) ~= "string" then
     return "the value is a string, or nil to remove the cookie"
   end
+
   if type(options) ~= "table" then return "the options are a table" end
   for option, given in pairs(options) do
     if not OPTIONS[option] then
@@ -56,6 +57,7 @@ local function objection(name, value, options)
       return option .. " must be printable ASCII without a space or a semicolon"
     end
   end
+
   if not math.tointeger(options.max_age_s or 0) then
     return "max_age_s must be a whole number"
   end
@@ -63,6 +65,7 @@ local function objection(name, value, options)
   if not SAME_SITE[options.same_site or "Lax"] then
     return 'same_site is "Strict", "Lax" or "None"'
   end
+
   local for_host = name:lower():find "^__host%-"
   if
     options.secure == false
@@ -81,6 +84,7 @@ function M.format(name, value, options, extra)
   options = options or {}
   local wrong = objection(name, value, options)
   if wrong then error("moonclave.cookie: " .. wrong, 2) end
+
   local text = (value or ""):gsub(
     '[\0- "%%,;\\\127-\255]',
     function(byte) return ("%%%02X"):format(byte:byte()) end
@@ -88,6 +92,7 @@ function M.format(name, value, options, extra)
   if #name + #text > BYTES_MAX then
     error(("moonclave.cookie: %s has more than %d bytes"):format(name, BYTES_MAX), 2)
   end
+
   local max_age_s = value == nil and 0 or options.max_age_s
   local parts = {
     name .. "=" .. text,

@@ -47,6 +47,7 @@ return function(cors)
       fail(".%s must be a %s, not a %s", name, FIELDS[name], type(value))
     end
   end
+
   local origins = {}
   for _, origin in ipairs(list_of(cors, "origins")) do
     if origin == "*" and cors.credentials then
@@ -62,6 +63,7 @@ return function(cors)
     end
     origins[origin] = true
   end
+
   local exposed = header_names(cors, "expose")
   return {
     origins = origins,

@@ -85,6 +85,7 @@ local function scrypt(password, salt, log_n, r, p)
       message = ("a password may have at most %d bytes"):format(PASSWORD_BYTES_MAX),
     }
   end
+
   local client = native.client()
   local place <close> = client and enter(client)
   if place and not place:wait() then
@@ -94,6 +95,7 @@ local function scrypt(password, salt, log_n, r, p)
       message = "too many passwords wait to be checked: try again",
     }
   end
+
   local hash = native.scrypt { password = password, salt = salt, n = 1 << log_n, r = r, p = p }
   if hash == "" then
     error("scrypt has failed: its parameters are not valid, or api_memory_max is too low", 3)

@@ -127,6 +127,7 @@ local function read_part(text)
     reject("the headers of a part of the form must end within %d bytes", HEAD_BYTES_MAX)
   end
   local headers = read_headers(text:sub(1, head_end + 1))
+
   local disposition, parameters = read_parameters(headers["content-disposition"] or "")
   if disposition ~= "form-data" or not parameters.name then
     reject 'each part of the form needs the header Content-Disposition: form-data; name="..."'
@@ -134,6 +135,7 @@ local function read_part(text)
   if not UNENCODED[(headers["content-transfer-encoding"] or "binary"):lower()] then
     reject "a part of the form has a Content-Transfer-Encoding: send its bytes unencoded"
   end
+
   return {
     name = unescape(parameters.name),
     filename = filename_of(parameters),
@@ -161,15 +163,18 @@ local function read_multipart(request)
   local function next_delimiter(from)
     return body:find(delimiter, from, true) or reject "the form ends before its last boundary"
   end
+
   local at = next_delimiter(1)
   -- Otherwise a whole part would be skipped as the preamble.
   if body:find(delimiter:sub(3), 1, true) < at then
     reject "the first boundary of the form must begin the body, or follow CRLF"
   end
+
   while not body:find("^%-%-[ \t]*%f[\r\n\0]", at + #delimiter) do
     local start = body:match("^[ \t]*\r\n()", at + #delimiter)
     if not start then reject "a boundary of the form is not followed by a line break" end
     if #parts == FIELDS_MAX then reject("the form has more than %d parts", FIELDS_MAX) end
+
     at = next_delimiter(start)
     local part, head_bytes = read_part(body:sub(start, at + 1))
     parts[#parts + 1], heads_bytes = part, heads_bytes + head_bytes

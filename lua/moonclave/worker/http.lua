@@ -31,6 +31,7 @@ local function check(options)
   if type(options) ~= "table" or not options.url then
     misuse 'give a table with a url: { url = "https://..." }'
   end
+
   for name, value in pairs(options) do
     local kind = OPTIONS[name]
     if not kind then
@@ -47,6 +48,7 @@ local function check(options)
       misuse("%s must be from 1 to 2^31 - 1", name)
     end
   end
+
   if options.body and options.json ~= nil then misuse "give body or json, not both" end
   if options.ca_file and (#options.ca_file > 4096 or options.ca_file:find "\0") then
     misuse "ca_file must be the path of a file with certificates"
@@ -64,6 +66,7 @@ local function header_lines(options)
     ["user-agent"] = " moonclave",
     ["content-type"] = options.json ~= nil and " application/json" or "",
   }
+
   for name, value in pairs(options.headers or {}) do
     if type(value) == "number" then value = tostring(value) end
     if
@@ -80,9 +83,12 @@ local function header_lines(options)
     lines[#lines + 1] = value:find "%S" and name .. ": " .. value or name .. ";"
     defaults[name:lower()], given[name:lower()] = nil, true
   end
+
+  -- The trace context is passed on unchanged, because a node exports no spans of its own.
   for line, name in trace():gmatch "((%a+):[^\n]*)" do
     if not (given.traceparent or given[name]) then lines[#lines + 1] = line end
   end
+
   for name, value in pairs(defaults) do
     lines[#lines + 1] = name .. ":" .. value
   end
@@ -130,6 +136,7 @@ function M.request(options, extra)
       Mistake
     )
   end
+
   local method = options.method or (options.body or options.json ~= nil) and "POST" or "GET"
   local bytes_max = math.floor(options.bytes_max or 8 << 20)
   local answer, problem = fetch {
@@ -144,6 +151,7 @@ function M.request(options, extra)
     timeout_ms = math.ceil(options.timeout_ms or 10000),
   }
   if not answer then return failure("http_failed", problem) end
+
   if answer.code == "bad_url" then
     return failure("http_failed", answer.message, Mistake)
   elseif answer.code == "http_too_large" then
@@ -156,6 +164,7 @@ function M.request(options, extra)
     answer.message = "the URL's host has no public address, so the request was not sent"
   end
   if answer.code then return failure(answer.code, answer.message) end
+
   return setmetatable(
     { status = answer.status, headers = read_headers(answer.head), body = answer.body },
     Response

@@ -258,6 +258,7 @@ local function receive_report(process, report)
   local recalled = {}
   process.probed_id = nil
   if report.begun > 0 then note_loaded(process) end
+
   for _, attempt in ipairs(sorted(process.attempts)) do
     if attempt.id <= report.begun then
       attempt.began_ms = attempt.began_ms or now_ms()
@@ -266,15 +267,18 @@ local function receive_report(process, report)
       table.insert(recalled, attempt)
     end
   end
+
   if not report.ended then
     note_progress(process, report)
   elseif process.has_loaded then
     remove_process(process)
     blame(process, report)
   else
+    -- The process could not load api.lua. No attempt has run, so none counts as failed.
     remove_process(process)
     process.group.restart_ms = now_ms() + RESTART_MS
   end
+
   for i = #recalled, 1, -1 do
     local attempt = recalled[i]
     if attempt.halt or is_draining then

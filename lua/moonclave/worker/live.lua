@@ -39,16 +39,19 @@ function cluster.live(name, arguments, options, extra)
   options = options or {}
   check_options(options)
   if arguments == nil then arguments = {} end
+
   local timeout = options.timeout_ms and options.timeout_ms / 1000
   local deadline_ms = options.total_timeout_ms and native.now_ms() + options.total_timeout_ms
   local is_timed = timeout ~= nil or deadline_ms ~= nil
   local leader_timeout = options.leader_timeout_ms and options.leader_timeout_ms / 1000
   local reading = { consistency = options.consistency, timeout_ms = options.leader_timeout_ms }
+
   -- The first poll, which has no tag, is never cut short, so that a handler has a result to send.
   local function ask(tag, seconds)
     local wait_ms, interruptible = seconds * 1000, tag and options.interruptible
     if tag and deadline_ms then wait_ms = math.min(wait_ms, deadline_ms - native.now_ms()) end
     if wait_ms <= 0 then return INTERRUPTED end
+
     if tag then native.set_operation("", true) end -- Waiting for a change is not latency.
     local is_answered, answer = pcall(
       native.poll,
@@ -62,10 +65,12 @@ function cluster.live(name, arguments, options, extra)
       is_timed
     )
     if is_answered then return answer end
+
     if type(answer) ~= "table" then error(answer, 3) end
     if interruptible and answer.code == "shutting_down" then return INTERRUPTED end
     return nil, answer
   end
+
   local results = iterator(ask, null, raise, timeout, leader_timeout)
   local needs_loop = is_timed or leader_timeout ~= nil or options.consistency == "stale"
   live_queries[results] = { name = name, arguments = arguments, needs_loop = needs_loop }

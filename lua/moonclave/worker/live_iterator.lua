@@ -11,6 +11,7 @@ return function(poll, null, typed, timeout, leader_timeout)
   if leader_timeout then
     wait, attempts = math.min(WAIT_S, leader_timeout), 1
   end
+
   local tag
   return function()
     local left, failures = timeout or math.huge, 0

@@ -57,10 +57,12 @@ local function check_field(name, value, knows_modules)
       meant = field[1]
     end
   end
+
   if name == "arguments" then
     fail "api.lua: an api has no `arguments`: declare them in fsm.lua, with fsm.declare"
   end
   if meant then fail("api.lua: an api has no `%s`: it has `%s`", name, meant) end
+
   if not knows_modules then return end
   if name == "middleware" then
     fail(
@@ -96,10 +98,12 @@ local function keyed_of(api, commands)
     keyed[""] = true
     return keyed
   end
+
   local known = {}
   for _, name in ipairs(commands or {}) do
     known[name] = true
   end
+
   for position, name in pairs(type(listed) == "table" and listed or { false }) do
     if math.type(position) ~= "integer" or type(name) ~= "string" then
       fail(
@@ -138,6 +142,7 @@ local function objection(pattern)
   local path = pattern:match "^[A-Z]+ +(.*)$"
   if not path then return 'it begins with a method in capitals and a space: "GET /path"' end
   if path:sub(1, 1) ~= "/" then return 'its path begins with "/"' end
+
   local count, names, rest = 0, {}, false
   for kind, text in path:gmatch "/([:*]?)([^/]*)" do
     if count == SEGMENTS_MAX then
@@ -170,6 +175,7 @@ local function add_routes(routes, keyed, around)
     patterns[#patterns + 1] = pattern
   end
   table.sort(patterns)
+
   for _, pattern in ipairs(patterns) do
     local wrong = objection(pattern)
     local shape = pattern:gsub(" +", " "):gsub("/([:*])[^/]*", "/%1")
@@ -181,6 +187,7 @@ local function add_routes(routes, keyed, around)
   end
   table.sort(mistakes)
   if mistakes[1] then fail("api.lua: %s", mistakes[1]) end
+
   local types = {}
   for _, pattern in ipairs(patterns) do
     local handler, declared = with_checks(pattern, routes[pattern])
@@ -276,6 +283,7 @@ end
 return function(config, names)
   table.insert(package.searchers, 2, function(name) return globals.watch(search_app(name)) end)
   retries.set_declarations(names and names.declare)
+
   local api = {}
   if has_file "api" then api = globals.watch(search_app "api")("api", "api.lua") end
   if type(api) ~= "table" then fail("api.lua must return a table, not a %s", type(api)) end
@@ -285,21 +293,25 @@ return function(config, names)
       fail("api.%s must be a table, not a %s", name, kind)
     end
   end
+
   local modules = names and names.modules and names.modules.list or {}
   local read, owners = add_modules(api, modules, has_file)
   for name, value in pairs(api) do
     if type(name) == "string" and not read[name] then check_field(name, value, names ~= nil) end
   end
+
   local require_key, keyed = api.require_key, keyed_of(api, names and names.commands)
   local routes = declarations.read(api.routes or {})
   local around = middleware.read(api.route_middleware)
   local route_types = add_routes(routes, keyed or {}, around)
   add_tasks(api.tasks or {})
+
   for _, name in pairs { "stop", "on_event", "start", "authenticate", "format_error" } do
     if api[name] ~= nil and type(api[name]) ~= "function" then
       fail("api.%s is not a function", name)
     end
   end
+
   local report = access_report(api, routes, names, owners)
   local rules, declared = access_text(api.access or {}), access_text(routes)
   report.routes = definitions_of(routes)
@@ -312,12 +324,14 @@ return function(config, names)
   report.has_tasks = next(api.tasks or {}) ~= nil
   -- If one of the app's modules reads this field, the field belongs to that module.
   if not read.token_header then report.token_header = token_header_of(api.token_header) end
+
   declare_secrets(api.secrets or {})
   local stop, on_event = api.stop, api.on_event
   local authenticate, cache_ms = api.authenticate, api.authenticate_cache_ms
   if authenticate then
     add("authenticate", "function api.authenticate", authenticator(authenticate, cache_ms))
   end
+
   local format_error = api.format_error
   if api.start then api.start(config) end
   if api.format_error ~= format_error then
@@ -325,6 +339,7 @@ return function(config, names)
   end
   report.errors, report.formats_errors = errors.report(format_error), format_error ~= nil
   add("format_error", "function api.format_error", errors.handler(format_error))
+
   if api.authenticate ~= authenticate then
     fail "api.lua: start() changes api.authenticate: set it outside start()"
   end
@@ -346,6 +361,7 @@ return function(config, names)
   if access_text(api.route_middleware or {}) ~= access_text(around) then
     fail "api.lua: start() changes api.route_middleware: set it outside start()"
   end
+
   globals.restrict(api.globals or {})
   return report, stop, on_event
 end

@@ -31,11 +31,13 @@ local function part_of(api, module, has_file)
       module.name
     )
   end
+
   local make = require(module.api)
   local part = type(make) == "function" and make(module.name, module.options, api)
   if type(part) ~= "table" then
     fail("%s must return a function that returns a table", module.api)
   end
+
   for field, value in pairs(part) do
     if not PARTS[field] or type(value) ~= "table" then
       fail(

@@ -147,12 +147,15 @@ function schema_of(declared, how, place, is_in_patch)
   schema.type = kind ~= "any" and (JSON_TYPES[kind] or kind) or nil
   schema.format = kind == "integer" and "int64" or nil
   if not how.is_result then add_bounds(schema, declared) end
+
   local items = declared.items
     and schema_of(declared.items, how, place and place_in(place, "item"))
   schema[kind == "list" and "items" or "additionalProperties"] = items
+
   local default = nil
   if not (is_in_patch or how.is_result) then default = declared.default end
   if not how.is_text and (declared.optional or default ~= nil) then allow_null(schema) end
+
   if kind == "bytes" and how.is_text then
     schema.format = how.bytes_format
   elseif kind == "bytes" then
@@ -166,6 +169,7 @@ function schema_of(declared, how, place, is_in_patch)
     if not schema.nullable then return reference end
     schema = { anyOf = { reference, { enum = { null } } } }
   end
+
   schema.default = default
   -- An empty Lua table would be encoded as a list.
   if default and JSON_TYPES[kind] == "object" then object(default) end
@@ -261,6 +265,7 @@ local function add_call(kind, name, parameters)
       and schema_of(declared.result, RESULT, place_in(place, "result"))
     or kind == "query" and app.sql and app.sql.queries[name] and ROWS
     or ANY
+
   local fields = declared.arguments
   local arguments = fields and { type = "record", fields = fields, patch = declared.patch }
   operation.parameters = parameters
@@ -268,6 +273,7 @@ local function add_call(kind, name, parameters)
     content = json(arguments and schema_of(arguments, {}, place_in(place, "args")) or ANY),
     required = arguments and required_names(arguments) and true,
   }
+
   operation.responses = {
     ["200"] = { description = "The result.", content = json(result) },
     default = { ["$ref"] = "#/components/responses/Failure" },
@@ -309,6 +315,7 @@ local function route_body(route, place)
   local body, how =
     route.body or route.multipart, { ignores_unknown = route.unknown == "ignore" }
   if not body then return { content = ANY_CONTENT } end
+
   how.is_text = route.multipart or body.type == "string" or body.type == "bytes"
   how.bytes_format = "binary"
   local schema = schema_of(body, how, place_in(place, "body"))
@@ -316,6 +323,7 @@ local function route_body(route, place)
     or body.type == "string" and "text/plain"
     or body.type == "bytes" and "application/octet-stream"
     or "application/json"
+
   -- An empty body stands for an empty record or an empty string.
   local is_needed = body.type ~= "record" and not how.is_text
     or body.fields and required_names(body)
@@ -434,6 +442,7 @@ local function named_schemas()
       additionalProperties = false,
     },
   }
+
   make_distinct(records)
   for _, record in ipairs(records) do
     schemas[record.name], record.reference["$ref"] = record.schema, SCHEMAS .. record.name

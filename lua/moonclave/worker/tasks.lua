@@ -25,12 +25,14 @@ local function supervise(position, name, body, term)
     rows[position], row.state = row, state
     report(rows)
   end
+
   while true do
     become "running"
     local began = os.time()
     local fine, trace = xpcall(body, traced, { name = name, term = term })
     if fine then return become "done" end
     report_error(trace)
+
     if os.time() - began >= STEADY_S then
       pause_ms, row.failures_in_row = 0, 0
     end
@@ -38,6 +40,7 @@ local function supervise(position, name, body, term)
     pause_ms = math.min(math.max(2 * pause_ms, PAUSE_MS_MIN), PAUSE_MS_MAX)
     row.failures, row.failed_ms = row.failures + 1, os.time() * 1000
     row.error = trace:sub(1, 200):match "[^\n]*":gsub("[^ -~]", "?")
+
     trace = trace
       :gsub("\n\t%[C%]: in function 'xpcall'\n[^\n]*api/tasks%.lua.*", "")
       :gsub("\n\t?", " | ")
@@ -45,6 +48,7 @@ local function supervise(position, name, body, term)
       "error",
       ("task %s failed, and starts again in %d ms: %s"):format(name, pause_ms, trace)
     )
+
     become "failed"
     sleep(pause_ms)
   end
@@ -63,6 +67,7 @@ return function(tasks)
     end
     names[#names + 1] = name
   end
+
   table.sort(names)
   for position, name in ipairs(names) do
     add(

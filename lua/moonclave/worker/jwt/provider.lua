@@ -114,12 +114,16 @@ function Provider:with_keys(try)
   then
     self:fetch()
   end
+
   local result = self:usable() and try(self.list)
   if result then return true, result end
+
+  -- The pauses keep clients with unknown keys from making this worker flood the provider.
   if self.waiting[1] then self:fetch() end
   local paused = self.failed and is_within(FAILURE_PAUSE_S, self.tried_at)
     or is_within(UNKNOWN_PAUSE_S, self.missed_at)
   if self.list == before and not paused then self:fetch() end
+
   if self.list ~= before then
     result = try(self.list)
     if not result then self.missed_at = os.time() end

@@ -43,6 +43,7 @@ local function objection(options)
       return name .. " is out of range"
     end
   end
+
   for position, name in pairs(options.claims or {}) do
     if type(position) ~= "number" then
       return 'claims cannot require a value: list the names to copy, as in { "role" }, and test '
@@ -52,6 +53,7 @@ local function objection(options)
       return 'claims is a list of names other than id and expires: { "email" }'
     end
   end
+
   if options.algorithm and not keys.ALGORITHMS[options.algorithm] then
     return ("the algorithm %s is not supported"):format(options.algorithm)
   end
@@ -64,6 +66,7 @@ local function objection(options)
       SECRET_BYTES_MIN
     )
   end
+
   if own then return nil end
   if not (options.issuer and options.audience) then
     return "give an issuer and an audience, or a secret, or a key"
@@ -170,6 +173,7 @@ local function parse(text)
   then
     return nil, "is not a JSON Web Token"
   end
+
   if token.header.crit ~= nil then
     return nil, "needs an extension that is not supported (crit)"
   end
@@ -184,6 +188,7 @@ local function verify(text, options)
   local token, wrong = parse(text)
   wrong = wrong or objection_to_claims(token.claims, options)
   if wrong then return failure("unauthorized", "the token " .. wrong) end
+
   local key, known, verdict = own_key(options), true
   if
     options.algorithm and keys.ALGORITHMS[options.algorithm] ~= token.algorithm
@@ -198,6 +203,7 @@ local function verify(text, options)
       .of(options)
       :with_keys(function(list) return try_keys(list, token) end)
   end
+
   if verdict == true then return token.claims end
   if known then return failure("unauthorized", "the token " .. (verdict or OTHER_KEY)) end
   return failure("unavailable", "the keys of the token's issuer cannot be fetched: try again")
@@ -264,16 +270,19 @@ function M.sign(claims, options, extra)
   if type(claims) ~= "table" or claims.sub ~= nil and type(claims.sub) ~= "string" then
     error('jwt.sign: the claims are a table, in which sub is a string: { sub = "ada" }', 2)
   end
+
   local name, now = options.algorithm or keys.USUAL[key.kind], os.time()
   local algorithm, lifetime_s = keys.ALGORITHMS[name], options.lifetime_s or LIFETIME_S
   if not keys.fits(key, algorithm) then
     error(("jwt.sign: %s needs another kind of key"):format(name), 2)
   end
+
   local all =
     { iss = options.issuer, aud = options.audience, iat = now, exp = now + lifetime_s }
   for claim, value in pairs(claims) do
     all[claim] = value
   end
+
   local signed = base64.encode_url(
     json.encode_plain { alg = name, typ = "JWT", kid = options.key_id }
   ) .. "." .. base64.encode_url(json.encode_plain(all))

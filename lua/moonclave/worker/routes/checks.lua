@@ -128,11 +128,13 @@ local function input_of(part, form, place, ignores_unknown)
     is_record and form or { type = "record", fields = { body = form } },
     ignores_unknown
   )
+
   function input.read(request)
     local value = part.read(request, form)
     if is_record then return value end
     return { body = value }
   end
+
   function input.check(request, values)
     if type(values) ~= "table" then
       return "the body must be a JSON object", { { path = "", rule = "type" } }
@@ -141,6 +143,7 @@ local function input_of(part, form, place, ignores_unknown)
     for _, field in ipairs(not is_record and fields or {}) do
       field.path = field.path:gsub("^body%.?", "")
     end
+
     -- If request:json() parsed the body again, it would return the unconverted values.
     if part.is_body then
       request.data, request.json = values, data_of
@@ -203,16 +206,19 @@ local function checking_response(handler, pattern, declared_status, shape)
     local text = "the status is %d, but the route declares %d: change one of them"
     return body, text:format(status, declared_status)
   end
+
   local function respond(status, body, headers, ...)
     if not is_success(status, body, headers) then return status, body, headers, ... end
     local sent, wrong = check(status, body)
     if not wrong then return status, sent, headers, ... end
     if is_read(pattern) then error(wrong, 0) end
+
     -- The handler's commands have been applied. After an error, the client would repeat them.
     native.report_error(debug.traceback(wrong))
     native.log("error", ("%s succeeded with a wrong response: %s"):format(pattern, wrong))
     return status, sent, with_warning(headers), ...
   end
+
   return function(request) return respond(handler(request)) end
 end
 
@@ -248,6 +254,7 @@ return function(pattern, route)
   local handler, place = route.handler, ('api.routes["%s"]'):format(pattern)
   local declared, shape = { status = route.status, unknown = route.unknown }, nil
   check_options(place, pattern, route)
+
   if route.result ~= nil then
     declared.result = declare_result(place .. ".result", route.result)
     shape = types.result_checker(place .. ".result", declared.result)
@@ -255,11 +262,13 @@ return function(pattern, route)
   if shape or route.status then
     handler = checking_response(handler, pattern, route.status, shape)
   end
+
   local unknown, inputs = route.unknown or is_read(pattern) and "ignore", {}
   -- A client that sends its names in the wrong part must not be ignored either.
   local has_body = route.body or route.multipart
   local empty_part = unknown ~= "ignore"
     and (has_body and not route.query and "query" or route.query and not has_body and "body")
+
   for _, part in ipairs(PARTS) do
     local given, at = route[part.name], place .. "." .. part.name
     if given ~= nil then
@@ -270,6 +279,7 @@ return function(pattern, route)
       table.insert(inputs, input_of(part, types.read_record(at, {}), at, false))
     end
   end
+
   if inputs[1] then handler = checking_request(handler, inputs) end
   return handler, next(declared) and declared
 end

@@ -12,6 +12,7 @@ local function read(pattern, limits)
     error(('api.lua: the route "%s": %s'):format(pattern, format:format(...)), 0)
   end
   if type(limits) ~= "table" then fail "`limits` is a table, as in { body_bytes = 1024 }" end
+
   local result = {}
   for name, value in pairs(limits) do
     if name == "body_bytes" then
