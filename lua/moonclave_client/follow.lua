@@ -83,15 +83,20 @@ function M.feed(client, name, arguments, cursor, timeout)
   local function fetch(deadline)
     local page, err = M.poll(client, retry.call("query", name, at), tag, deadline)
     err = err or page.error and retry.error(page.error)
+
+    -- `checked` may show that no expired row was missed, so the request is repeated with it.
     if err and err.code == "cursor_expired" and at.checked ~= checked then
       tag, at.checked = nil, checked
       return
     end
+
     if err and (err.code ~= "too_large" or at.limit == 1) then raise(client, err) end
     if err then
       tag, at.limit = nil, math.ceil((at.limit or PAGE_ROWS) / 4)
       return
     end
+
+    -- A restore can undo the rows before the cursor, which then must not be used.
     local epoch = page.epoch or 0
     local current = ("%s-%.0f"):format(page.cluster, epoch)
     if at.index > 0 and (current ~= origin or page.index < at.index) then
@@ -105,10 +110,12 @@ function M.feed(client, name, arguments, cursor, timeout)
         }
       )
     end
+
     tag, rows, taken = page.tag, not page.changed and {} or page.result, 0
     if type(rows) ~= "table" or rows == json.null or next(rows) and not rows[1] then
       reject_query()
     end
+
     checked = not rows[1] and page.index or nil
     if rows[1] or current ~= origin then at.checked = checked end
     origin = current

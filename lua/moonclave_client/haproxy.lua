@@ -41,6 +41,7 @@ local function send(node, request, deadline)
   for name, value in request.headers:gmatch "([^:]+): ([^\r]*)\r\n" do
     headers[name] = { value }
   end
+
   local client = core.httpclient()
   local response = client[request.method:lower()](client, {
     url = node.url .. request.path,
@@ -48,6 +49,7 @@ local function send(node, request, deadline)
     body = request.body ~= "" and request.body or nil,
     timeout = math.max(math.ceil((deadline - M.now()) * 1000), 1),
   })
+
   local body, length = response.body or "", (response.headers or {})["content-length"]
   if (response.status or 0) == 0 or length and tonumber(length[0]) ~= #body then
     error("closed", 0)

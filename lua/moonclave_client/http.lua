@@ -89,6 +89,7 @@ end
 function M.request(connect, node, request, deadline)
   local connection, why = connect(node, deadline, request.watch)
   if not connection then return nil, why, false end
+
   local sent, problem = connection:send(
     ("%s %s%s HTTP/1.1\r\nhost: %s\r\ncontent-length: %d\r\n%s\r\n"):format(
       request.method,
@@ -101,6 +102,7 @@ function M.request(connect, node, request, deadline)
     deadline,
     request.watch
   )
+
   -- A node may reject a large request before it has read all of it, so there may be a response even
   -- if sending has failed.
   local fine, status, body, reusable = pcall(
@@ -110,11 +112,13 @@ function M.request(connect, node, request, deadline)
       reader
     )
   )
+
   if sent and fine and reusable then
     connection:keep()
   else
     connection:close()
   end
+
   if fine then return status, body end
   if type(status) ~= "table" then error(status, 0) end
   return nil, problem or status[1], true

@@ -123,11 +123,13 @@ local function site_at(address, ca_file)
     "^(https?)://([^/?#@]+)([^?#]-)/?$"
   )
   if not scheme or prefix:find "^[^/]" then return nil end
+
   local name, port = authority:match "^%[([%x:.]+)%]:?(%d*)$"
   if not name then
     name, port = authority:match "^([^:]+):?(%d*)$"
   end
   port = tonumber(port or "0") or scheme == "https" and 443 or 80
+
   return port > 0
       and port < 65536
       and {
@@ -187,11 +189,13 @@ function M.connect(options, surplus)
   local wrong = wrong_option(options, "addresses, token, timeout, ca_file, log", surplus)
     or not options.addresses and "the option addresses is missing"
   if wrong then error(wrong, 2) end
+
   local given = options.token or os.getenv "MOONCLAVE_TOKEN"
   local sign_in, credentials = is_function(given) and given, token.credentials(given)
   if not sign_in and not credentials then
     error("MOONCLAVE_TOKEN must be a token, without spaces or line ends", 2)
   end
+
   local list = {}
   for i, address in ipairs(options.addresses) do
     local site = site_at(address, options.ca_file)
@@ -205,6 +209,7 @@ function M.connect(options, surplus)
     if wrong then error(wrong, 2) end
     nodes.add(list, site)
   end
+
   return setmetatable({
     host = host,
     nodes = list,

@@ -89,6 +89,7 @@ local function number_text(number, path)
   if math.abs(number) == math.huge then
     return number > 0 and '{"$float":"inf"}' or '{"$float":"-inf"}'
   end
+
   if number_type then
     if number_type(number) == "integer" then return ("%d"):format(number) end
   elseif math.abs(number) >= EXACT and math.abs(number) <= 2 ^ 63 then
@@ -104,6 +105,7 @@ local function number_text(number, path)
   then
     return ("%.0f"):format(number)
   end
+
   -- The locale may use another decimal separator.
   local text = ("%.17g"):format(number):gsub("[^%de+-]+", ".")
   return text:find "[.e]" and text or text .. ".0"
@@ -120,10 +122,12 @@ local function encode(value, path, depth)
   if kind == "cdata" and ffi.istype(int64, value) then
     return (tostring(value):gsub("LL$", ""))
   end
+
   if kind ~= "table" then reject(path, "is a " .. kind .. ", which cannot be sent") end
   if depth == DEPTH_MAX then
     reject(path, ("is within %d tables, or contains itself"):format(DEPTH_MAX))
   end
+
   local parts, count = {}, 0
   for _ in pairs(value) do
     count = count + 1
@@ -132,6 +136,7 @@ local function encode(value, path, depth)
     parts[#parts + 1] = encode(value[#parts + 1], path .. "[" .. #parts + 1 .. "]", depth + 1)
   end
   if #parts == count then return "[" .. table.concat(parts, ",") .. "]" end
+
   for key, inner in pairs(value) do
     if
       type(key) ~= "string"
@@ -209,6 +214,7 @@ local function read_table(text, at, close)
   -- A node escapes the $ in the key of an ordinary table that would look like a tag.
   local may_be_tag = text:find('^%s*"%$', at)
   local mark, after = text:match("^%s*(.)()", at)
+
   while mark ~= close do
     count = count + 1
     local key = count
@@ -217,11 +223,13 @@ local function read_table(text, at, close)
       key, at = read_string(text, at)
       key, at = may_be_bytes and key_of(key) or key, assert(text:match("^%s*:()", at))
     end
+
     result[key], at = read(text, at)
     mark, after = text:match("^%s*(.)()", at)
     assert(mark == "," or mark == close)
     at = after
   end
+
   if count ~= 1 or not may_be_tag then return result, after end
   if type(result["$bytes"]) == "string" then return from_base64(result["$bytes"]), after end
   return FLOATS[result["$float"]] or result, after

@@ -62,12 +62,14 @@ local function acquire(self, deadline)
       lease, err, age = request(self)
     end
     if client.closed then return nil, client.closed end
+
     if lease and age() < self.ttl / 2 then
       self.token = lease.token
       renewal.start(self, age, "acquire", arguments_of(self))
       granted[self.owner] = self
       return self
     end
+
     err = err
       or retry.error {
         code = "timeout",
@@ -77,6 +79,7 @@ local function acquire(self, deadline)
       if err.code == "timeout" then self:release() end -- The lock may have been granted.
       return nil, err
     end
+
     if err.code == "held" then
       err = wait_until_free(self, deadline)
       if err then return nil, err end

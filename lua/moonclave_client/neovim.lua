@@ -24,6 +24,7 @@ local function suspend(seconds, begin)
   if not thread and vim.in_fast_event() then
     error("a callback of libuv cannot wait: call from a coroutine", 0)
   end
+
   local timer, is_over = uv.new_timer(), false
   local function finish()
     if is_over then return end
@@ -35,9 +36,11 @@ local function suspend(seconds, begin)
       if not fine then error(debug.traceback(thread, tostring(problem)), 0) end
     end)
   end
+
   uv.update_time()
   timer:start(math.max(math.ceil(seconds * 1000), 0), 0, finish)
   begin(finish)
+
   if thread then coroutine.yield() end
   while not is_over do
     local _, why = vim.wait(60000, function() return is_over end)
@@ -163,11 +166,13 @@ local function run_curl(arguments, input, deadline, watch)
       running = running - 1
       if running == 0 then finish() end
     end
+
     process, problem = uv.spawn("curl", { args = arguments, stdio = pipes }, function()
       process:close()
       one_ended()
     end)
     if not process then return finish(problem) end
+
     pipes[1]:write(input)
     pipes[1]:shutdown(function() pipes[1]:close() end)
     for i = 2, 3 do
@@ -180,10 +185,12 @@ local function run_curl(arguments, input, deadline, watch)
       end)
     end
   end)
+
   if process and not process:is_closing() then process:kill "sigterm" end
   for i = process and 2 or 1, 3 do
     pipes[i]:close()
   end
+
   if why then return nil, why end
   return table.concat(texts[2]), table.concat(texts[3])
 end
@@ -193,6 +200,7 @@ local function request_with_curl(node, request, deadline)
   local descriptor, path = assert(uv.fs_mkstemp(uv.os_tmpdir() .. "/moonclave-XXXXXX"))
   local written, why = uv.fs_write(descriptor, request.body)
   uv.fs_close(descriptor)
+
   local fine, output, errors = true, nil, why or "the request could not be written to " .. path
   if written == #request.body then
     fine, output, errors = pcall(run_curl, {
@@ -219,6 +227,7 @@ local function request_with_curl(node, request, deadline)
   end
   uv.fs_unlink(path)
   if not fine then error(output, 0) end
+
   local body, status, sent_bytes = (output or ""):match "^(.*) (%d+) (%d+)$"
   if body and errors == "" then return tonumber(status), body end
   return nil, errors:match "[^\n]*", sent_bytes ~= "0"

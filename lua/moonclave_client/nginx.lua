@@ -84,6 +84,7 @@ function M.request(node, request, deadline)
     done:post()
     return fine, status, body, sent
   end)
+
   local why = clock.wait(
     M,
     math.huge,
@@ -94,6 +95,7 @@ function M.request(node, request, deadline)
     ngx.thread.kill(sender) -- This also closes the socket on which the thread waits.
     return nil, why, true
   end
+
   local _, fine, status, body, sent = ngx.thread.wait(sender)
   if not fine then error(status, 0) end
   return status, body, sent

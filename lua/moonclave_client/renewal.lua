@@ -130,14 +130,18 @@ local function renew_if_due(self)
   if self.group then self.group.wanted[self] = true end
   if self.age() < interval_s or self.is_sent() then return end
   if self.rejected and self.failed() < math.min(interval_s, 1) then return end
+
   local batch, age = batch_of(self), clock.stopwatch(client.host)
   local timeout_s = self.kind == "lock" and math.max(M.left_s(self), 0.01)
     or math.min(math.max(self.ttl / 2, 1), client.timeout)
   local lost, err = send(batch, timeout_s)
+
+  -- A cluster with low limits rejects batches, so the leases are renewed singly for a while.
   if err and batch[2] and NO_BATCHES[err.code] then
     self.group.singly = clock.stopwatch(client.host)
     return renew_if_due(self)
   end
+
   local is_held = is_valid(self)
   for _, one in ipairs(lost and batch or {}) do
     if lost[one.name] then
@@ -148,6 +152,7 @@ local function renew_if_due(self)
     end
     if one.group then one.group.wanted[one] = nil end
   end
+
   if not is_held then return end
   if self.loss then
     lose_lease(self, self.loss)
@@ -164,11 +169,13 @@ function M.start(self, age, command, arguments)
   local host = self.client.host
   self.age, self.renewal = age, { name = self.module .. "." .. command, arguments = arguments }
   self.is_sent, self.tried = never, clock.stopwatch(host)
+
   if self.kind == "lease" then
     local groups = self.client.lease_groups
     self.group = groups[self.module] or { wanted = setmetatable({}, { __mode = "k" }) }
     groups[self.module], self.group.wanted[self] = self.group, true
   end
+
   self.has_thread = host.spawn ~= nil
   if not self.has_thread then return end
   host.spawn(function()
@@ -177,6 +184,7 @@ function M.start(self, age, command, arguments)
       renew_if_due(self)
     end
   end)
+
   -- The token function can delay a renewal without limit, so another thread watches the time.
   if self.kind == "lock" and self.on_lost then
     host.spawn(function() M.sleep(self, math.huge) end)

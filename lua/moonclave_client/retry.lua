@@ -103,6 +103,7 @@ local function attempt(client, call, progress, seconds)
     if nodes.substitute(node, began) then return "the node is silent or not ready" end
     nodes.check(client, node, deadline)
   end
+
   -- The timeout has no decimal point, which would depend on the locale.
   local path = ("%s?timeout=%de-3%s"):format(
     call.path,
@@ -119,6 +120,7 @@ local function attempt(client, call, progress, seconds)
     watch = watch,
   }, deadline)
   if not status then return sent and "unknown" or "again", body end
+
   local value, integer = json.decode(body)
   if integer then
     error(
@@ -130,12 +132,14 @@ local function attempt(client, call, progress, seconds)
     )
   end
   if status == 200 and type(value) ~= "nil" then return "result", value end
+
   local err = type(value) == "table" and value.error
   if type(err) ~= "table" or type(err.code) ~= "string" then
     local message = ("the response, with the status %d, is not that of a node"):format(status)
     if status < 400 or status >= 500 then return "unknown", message end
     err = { code = "bad_response", message = message }
   end
+
   err.status, requests[err] = status, call.name
   local meaning = meaning_of(err)
   if client.host.repeats then -- The node may have applied an earlier copy of this request.
@@ -175,14 +179,17 @@ local function ask_node(client, call, progress, seconds)
   local began, reasons = client.host.now(), progress.reasons
   local meaning, value = attempt(client, call, progress, seconds)
   if meaning == "result" then return meaning, value end
+
   local label, status = nodes.label(progress.node), type(value) == "table" and value.status
   -- The last attempt may be cut short, so its timeout must not replace an earlier, better reason.
   reasons[label] = meaning == "again" and value == "timeout" and reasons[label] or value
+
   if status == 401 and client.sign_in and not progress.rejected then
     progress.rejected, progress.credentials = progress.credentials, nil
     return
   end
   if meaning == "outcome" or meaning == "rejected" then return meaning, value end
+
   progress.maybe_done = progress.maybe_done or meaning == "unknown"
   if status == 504 and not call.once then
     progress.attempt_s = math.huge -- Each attempt of a slow query starts from the beginning.
@@ -190,6 +197,7 @@ local function ask_node(client, call, progress, seconds)
     progress.attempt_s = progress.attempt_s * 2
   end
   move_on(client, progress, began)
+
   -- Only a worker has a session instead of a key. It sends smaller commands while disks are full.
   local is_worker = call.once and call.once:find "^moonclave%-session"
   if is_worker and status == 507 and not progress.maybe_done then return "rejected", value end
@@ -235,6 +243,7 @@ function M.ask(client, call, timeout_s)
     reasons = {},
     left_s = function() return timeout_s + call.wait_s - elapsed() end,
   }
+
   -- The outcome of a shorter attempt than `last_s` could only be unknown.
   local left_s, last_s = timeout_s, math.min(0.05, timeout_s / 10)
   while left_s >= last_s and not client.closed do

@@ -22,6 +22,7 @@ function M.get(client, rejected)
     host.sleep(clock.TICK_S)
     return nil
   end
+
   -- A flag would stay set if the host ended this thread during the call.
   client.signing_in_until = host.now() + client.timeout
   local fine, token, why = try(client.sign_in, rejected ~= nil)
@@ -29,6 +30,7 @@ function M.get(client, rejected)
   if not fine or not token and why then
     return nil, "the token function failed: " .. tostring(why or token)
   end
+
   local credentials = M.credentials(token)
   if not credentials then
     return nil, "the token function must return a string without spaces or line ends"

@@ -133,19 +133,23 @@ end
 local function perform(self, attempt)
   local call = attempt.call
   if self.stopped or verdict_of(self, attempt) then return { release = true } end
+
   function call.cancelled()
     if not self.has_threads then renew_if_due(self, attempt) end
     return verdict_of(self, attempt) ~= nil
   end
+
   local fine, result, err = try(self.actions[call.action], call.input, call)
   if not fine then
     result, err = nil, result or "nil was raised"
   end
+
   local answer = (result or not err) and { result = result }
     or is_own_error(err) and not (attempt.verdict and err.status) and { error = err }
     or attempt.verdict
     or rejection_of(err)
     or failure_of(err)
+
   -- The answer is nested as in its request, because the depth of a request is limited.
   local is_data, text = try(json.encode, { answers = { answer } }, "work")
   if is_data and #text <= VALUE_BYTES_MAX then return answer end
@@ -182,6 +186,7 @@ local function exchange(self, slot, answer)
     take = (self.stopped or fatal_error(self)) and 0 or 1,
     lease_ms = self.lease_ms,
   }
+
   -- A node that is stuck must be left before the lease ends.
   local seconds = (answer and slot.lease_ms or self.lease_ms or math.huge) / 1000
   -- An action may block until after the worker's end, so its answer is sent at least once.
@@ -196,10 +201,12 @@ local function exchange(self, slot, answer)
       end
       return reply.calls[1]
     end
+
     if self.client.closed then break end
     local sent = arguments.answers[1]
     if FATAL[err.code] or err.code == "bad_request" and not sent then error(err) end
     log(self, "%s.work failed: %s", self.module, tostring(err))
+
     if err.code == "session_expired" or err.code == "sequence_too_old" then
       slot.session = nil
     elseif sent and SEND_APART[err.code] and arguments.actions then
@@ -215,6 +222,7 @@ local function exchange(self, slot, answer)
       arguments.answers[1] = sent == answer and unsendable(sent, err.message) or nil
     end
   until has_ended(self)
+
   if answer then log(self, "the outcome of the call %s was not reported", answer.key) end
 end
 
@@ -283,6 +291,7 @@ function worker:run()
   else
     serve(self, { sequence = 1 })
   end
+
   while self.open_slots > 0 and not has_ended(self) do
     host.sleep(clock.TICK_S)
   end
