@@ -170,7 +170,17 @@ end
 describe("the list of public names", function()
   local list = public_names.collect()
 
+  it("accepts a new name only if it is unstable", function()
+    public_names.check_promises { { stability = "unstable", line = "command unstable novel" } }
+    for _, line in ipairs { "command stable novel", "command stable bench" } do
+      local new = { { stability = "stable", line = line } }
+      assert.error_matches(function() public_names.check_promises(new) end, line)
+    end
+  end)
+
   it("is up to date", function()
+    public_names.check_promises(list)
+
     local listed, current, wrong = {}, {}, {}
     for _, line in ipairs(shell.lines(shell.read(public_names.PATH))) do
       listed[line] = not line:find "^#" or nil

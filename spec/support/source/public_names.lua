@@ -4,6 +4,8 @@
 --
 -- The Lua names come from their annotations. A name is unstable if its description, or that of its
 -- class, begins with "Unstable.". A name that begins with an underscore is private, and is omitted.
+--
+-- A new name must be unstable, unless someone has added its line to the file by hand.
 local commands = require "moonclave.cli.command"
 local core = require "moonclave.fsmcore"
 local fsm = require "support.units.fsm"
@@ -274,9 +276,26 @@ function M.text_of(list)
   return table.concat(lines)
 end
 
+local UNPROMISED = [[
+New names are unstable by default, but these are not marked as unstable:
+%s
+Mark each as CONTRIBUTING.md describes. To promise that it stays, add its line to %s instead.]]
+
+---Raises an error if `list` has a stable name that the file does not list as stable.
+function M.check_promises(list)
+  local text, new = shell.read(M.PATH), {}
+  for _, one in ipairs(list) do
+    if one.stability == "stable" and not text:find("\n" .. one.line .. "\n", 1, true) then
+      table.insert(new, one.line)
+    end
+  end
+  if new[1] then error(UNPROMISED:format(table.concat(new, "\n"), M.PATH), 0) end
+end
+
 ---Writes the file, and prints the numbers of names.
 function M.update()
   local list = M.collect()
+  M.check_promises(list)
   shell.write(M.PATH, M.text_of(list))
   print_counts(list)
 end
