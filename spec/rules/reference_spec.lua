@@ -16,16 +16,20 @@ local function set_of(text, pattern, set)
   return set
 end
 
+local function path_of(file)
+  if file == "timezones" then return "lua/moonclave/modules/timezones/meta.lua" end
+  return ("%s/%s.lua"):format(META, file)
+end
+
 -- Returns the set of functions and values that an annotation file documents. `objects` maps a class
 -- to the name under which its fields are added as well.
 local function documented(file, objects, set)
   set = set or {}
-  local path = file == "timezones" and "lua/moonclave/modules/timezones/meta.lua"
-    or ("%s/%s.lua"):format(META, file)
+  local path = path_of(file)
   for _, entry in ipairs(reference.entries(shell.read(path))) do
     local is_alias = entry.signature and not entry.signature:find(entry.name .. "(", 1, true)
     if not entry.class and not is_alias then
-      assert(entry.text ~= "", entry.name .. " is not explained")
+      assert(entry.text ~= "", entry.name .. " is not explained: describe it in " .. path)
       set[entry.name:gsub(":", ".")] = true
     end
     for _, part in ipairs(objects[entry.name] and entry.parts or {}) do
@@ -35,8 +39,9 @@ local function documented(file, objects, set)
   return set
 end
 
--- A name that begins with an underscore is private, and needs no documentation.
-local function assert_same(real, written)
+-- A name that begins with an underscore is private, and needs no documentation. `path` is the file
+-- that has the annotations.
+local function assert_same(real, written, path)
   local wrong = {}
   for name in pairs(real) do
     local is_private = name:find "^_" or name:find "%._"
@@ -46,7 +51,9 @@ local function assert_same(real, written)
   for name in pairs(written) do
     wrong[#wrong + 1] = not real[name] and name .. " does not exist" or nil
   end
-  assert(#wrong == 0, table.concat(wrong, "\n"))
+
+  local message = "%s\nEdit the annotations in %s, and then run `make reference`."
+  assert(#wrong == 0, message:format(table.concat(wrong, "\n"), path))
 end
 
 -- Lua that collects the names of all globals, and of the fields of global tables.
@@ -106,7 +113,7 @@ describe("the guide's reference", function()
         written[(library == "globals" and "" or library .. ".") .. name] = true
       end
     end
-    assert_same(real, written)
+    assert_same(real, written, path_of "fsm")
   end)
 
   it("lists exactly the names in the pure modules", function()
@@ -117,9 +124,9 @@ describe("the guide's reference", function()
       end
       return set]]
     local written = documented("pure", {})
-    assert_same(load(list)(), written)
+    assert_same(load(list)(), written, path_of "pure")
     written["json.encode_plain"], written["json.decode_plain"] = nil, nil -- not in fsm.lua
-    assert_same(fsm.value(list), written)
+    assert_same(fsm.value(list), written, path_of "pure")
   end)
 
   it("lists exactly the names in moonclave.timezones and moonclave.types", function()
@@ -128,7 +135,7 @@ describe("the guide's reference", function()
       for name in pairs(require("moonclave." .. module)) do
         real[module .. "." .. name] = true
       end
-      assert_same(real, documented(module, {}))
+      assert_same(real, documented(module, {}), path_of(module))
     end
   end)
 
@@ -151,7 +158,7 @@ describe("the guide's reference", function()
     written["request.id"] = nil -- nil unless a server has passed on the request
     written["request.data"] = nil -- nil unless the route declares a body
     written["request.parts"] = nil -- nil unless the route declares a multipart form
-    assert_same(set_of(node.answers[exchange].body), written)
+    assert_same(set_of(node.answers[exchange].body), written, path_of "{api,cluster,http}")
   end)
 
   it(
@@ -165,7 +172,8 @@ describe("the guide's reference", function()
         set_of(
           reference.page("lua/moonclave"):match "### moonclave.sim.scenario\n(.-)###",
           "\n%- %[?`([%w_]+)"
-        )
+        ),
+        "lua/moonclave/kit/sim/app.lua"
       )
     end
   )
@@ -185,7 +193,7 @@ describe("the guide's reference", function()
       for name in pairs(documented(file, { ["moonclave." .. file] = "" })) do
         set_of(name, "%f[^\0]%.(.*)", written)
       end
-      assert_same(real, written)
+      assert_same(real, written, path_of(file))
     end
   end)
 end)
