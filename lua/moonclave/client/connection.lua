@@ -163,7 +163,8 @@ function connection:forget(request)
 end
 
 -- The responses of methods with these prefixes contain the app's data, so their nulls are kept.
-local KEEPS_NULLS = { command = true, query = true, state = true, console = true, log = true }
+local KEEPS_NULLS =
+  { command = true, query = true, live = true, state = true, console = true, log = true }
 
 -- Removes nulls: in a node's own answers they stand for unknown values.
 local function without_nulls(value)

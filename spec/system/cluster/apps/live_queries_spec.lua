@@ -125,6 +125,20 @@ describe("a live query", function()
     end
   )
 
+  cluster.it("keeps the nulls of its result in the RPC client", function()
+    local folder <close> = shell.folder()
+    shell.write(
+      folder.path .. "/fsm.lua",
+      "return { commands = {}, queries = { list = function() return { 1, null, 3 } end } }"
+    )
+    local c <close> = cluster.started { nodes = 1, app = folder.path }
+    local client <close> =
+      assert(moonclave.connect { addresses = { c:address "n1" }, loop = "luv", timeout = 30 })
+
+    assert.same({ 1, moonclave.null, 3 }, client:query "list")
+    assert.same({ 1, moonclave.null, 3 }, client:live "list"())
+  end)
+
   cluster.it("resumes on another node, and continues across a restore #extra", function()
     local c <close> = cluster.started { flags = FAST }
     local first = c:leader()
