@@ -151,7 +151,8 @@ function stream:next()
       if not ok then return nil, problem end
     end
 
-    if not self.client.closed and (not address or (self.options.node and not self.address)) then
+    local is_fixed = self.options.node or self.options.address
+    if not self.client.closed and (not address or (is_fixed and not self.address)) then
       self.client.waiter:wait({}, math.min(deadline, channel.clock() + self.pause))
       self.pause = math.min(self.pause * 2, PAUSE_S_MAX)
     end

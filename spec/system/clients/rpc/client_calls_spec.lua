@@ -245,6 +245,21 @@ describe("the client's events", function()
     end
   )
 
+  it("pause between attempts while the chosen address is down", function()
+    with(2, {}, function(client, nodes)
+      nodes[2]:close()
+      local attempts, open = 0, client.connection
+      function client.connection(...)
+        attempts = attempts + 1
+        return open(...)
+      end
+
+      local next_event = client:events { address = nodes[2].address, timeout = 0.2 }
+      assert.are.same({ "timeout" }, read(next_event, 1))
+      assert.is_true(attempts <= 10, attempts .. " attempts")
+    end)
+  end)
+
   it("can be limited to one node, a starting id and a timeout", function()
     with(2, {}, function(client, nodes)
       nodes[2].happened = 3
