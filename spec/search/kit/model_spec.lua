@@ -46,6 +46,12 @@ describe("the model checker", function()
     good {}
   end)
 
+  it("distinguishes floats that differ only in their last digits", function()
+    for _, last in ipairs { 0.3, 0.1 + 0.2 } do
+      good { op("set", 0.3, 0, 9), op("set", 0.1 + 0.2, 0, 9), op("get", last, 10, 11) }
+    end
+  end)
+
   it("lets an unknown operation take effect or not, but never a failed one", function()
     good { op("set", 1, 0, 1), op("set", 2, 2), op("get", 1, 3, 4), op("get", 2, 5, 6) }
     bad { op("set", 1, 0, 1), op("set", 2, 2), op("get", 2, 3, 4), op("get", 1, 5, 6) }

@@ -41,7 +41,7 @@ local function write(value, out, depth)
   if kind ~= "table" then
     out[#out + 1] = kind == "string" and #value .. ":" .. value
       or kind == "null" and kind
-      or tostring(value)
+      or ("%q"):format(value) -- Unlike tostring, this keeps all digits of a float.
     return
   end
 
