@@ -150,7 +150,7 @@ local function rejection(err)
 
   local trace = debug
     .traceback(tostring(err), 2)
-    :gsub("\n[^\n]*api/authenticate%.lua.*", "")
+    :gsub("\n[^\n]*moonclave/worker/authenticate%.lua.*", "")
     :gsub("\n\t?", " | ")
   local id = debug.getregistry()["moonclave.request_id"]()
   log("error", ("id %s: api.authenticate failed: %s"):format(id, trace))

@@ -42,7 +42,7 @@ local function supervise(position, name, body, term)
     row.error = trace:sub(1, 200):match "[^\n]*":gsub("[^ -~]", "?")
 
     trace = trace
-      :gsub("\n\t%[C%]: in function 'xpcall'\n[^\n]*api/tasks%.lua.*", "")
+      :gsub("\n\t%[C%]: in function 'xpcall'\n[^\n]*moonclave/worker/tasks%.lua.*", "")
       :gsub("\n\t?", " | ")
     log(
       "error",

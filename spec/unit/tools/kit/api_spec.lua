@@ -727,3 +727,25 @@ describe("api.lua in the test kit", function()
     )
   end)
 end)
+
+describe("the logged traceback of a task or of api.authenticate", function()
+  it("ends with the app's own frames", function()
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/fsm.lua", "return { commands = { run = log } }")
+    shell.write(
+      folder.path .. "/api.lua",
+      [[
+      local function fail() error "a bug" end
+      return { tasks = { bad = fail }, authenticate = fail,
+        routes = { ["GET /a"] = { access = "user", handler = fail } } }]]
+    )
+    local cluster <close> = sim.cluster { app = folder.path, nodes = 1, secret = true }
+    cluster:request { path = "/a", token = "ann" }
+    cluster:run(1)
+
+    local log = table.concat(cluster:log(), "\n")
+    assert.matches("task bad failed[^\n]*| api.lua:1:", log)
+    assert.matches("api.authenticate failed[^\n]*| api.lua:1:", log)
+    assert.not_matches("moonclave/worker/", log)
+  end)
+end)
