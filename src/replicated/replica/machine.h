@@ -13,7 +13,7 @@
 #include "base/error.h"
 #include "base/settings/settings.h"
 #include "replicated/rows/lookup.h"
-#include "replicated/rows/offenders.h"
+#include "replicated/rows/unproven_rule.h"
 #include "replicated/rows/select.h"
 
 #include <stdatomic.h>

@@ -17,6 +17,7 @@
 #include "node/host/core/consistency.h"
 #include "node/host/entries/entries.h"
 #include "node/host/sql/sql.h"
+#include "node/tables/control/offenders.h"
 
 #include <assert.h>
 

@@ -1,5 +1,5 @@
 /* See offenders.h. Aliases begin with `_`, which the name of an app's table cannot. */
-#include "replicated/rows/offenders.h"
+#include "node/tables/control/offenders.h"
 
 #include "node/tables/control/sql_text.h"
 
