@@ -13,14 +13,14 @@ this change alters the replicated behaviour of level %d, which is frozen:
 %s
 Nodes of two releases would reach different states from the same log. Keep the old behaviour at this
 level, and add a level for the new one.
-See scripts/package/RELEASING.md, "Changing replicated behaviour".
+See src/replicated/README.md, "Changing replicated behaviour".
 Advice for an error belongs in src/base/advice.c, and needs no level. If a text, a constant or an edit
 of a Lua file cannot affect any outcome, see spec/rules/behaviour/README.md.]]
 local STALE = [[
 the records of level %d are out of date:
 %s
 No release depends on these lines yet. If the change is intended, run `make behaviour`.
-See scripts/package/RELEASING.md, "Changing replicated behaviour".]]
+See src/replicated/README.md, "Changing replicated behaviour".]]
 
 local function path_of(level) return ("%slevel-%d.txt"):format(FOLDER, level) end
 

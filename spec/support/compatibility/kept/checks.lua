@@ -51,7 +51,7 @@ local function with_advice(advice, check)
     local passes, problem = pcall(check, release, ...)
     if passes then return end
     local text = "This tree is not compatible with release %s (level %d):\n%s\n%s Never rewrite "
-      .. 'the kept data. See "Changing replicated behaviour" in scripts/package/RELEASING.md.'
+      .. 'the kept data. See "Changing replicated behaviour" in src/replicated/README.md.'
     error(text:format(release.version, release.level, problem, advice), 0)
   end
 end
