@@ -8,131 +8,80 @@ local BUILD = os.getenv "MOONCLAVE_BUILD" or "build"
 
 -- ---- the rules ----
 
-local RAFT_TYPES = {
-  "raft/types/types.h",
-  "raft/types/entry.h",
-  "raft/types/configuration.h",
-  "raft/types/snapshot_meta.h",
-  "raft/types/identity.h",
-}
-local BELOW = {
-  "base",
-  "raft",
-  "state",
-  "rows",
-  "replica",
-  "protocol",
-  "store",
-  "secure",
-  "net",
-  "script",
-  "host",
+-- The layers of the five parts, from the bottom. A layer includes only itself, base, and layers
+-- before it. If its row has a list of folders, it includes only from those.
+local LAYERS = {
+  { "base/" },
+  { "raft/types/" },
+  { "raft/" },
+
+  { "replicated/codecs/", {} },
+  { "replicated/request/", { "raft/types/", "replicated/" } },
+  { "replicated/state/", {} },
+  { "replicated/rows/", { "raft/types/", "replicated/state/" } },
+  { "replicated/replica/", { "raft/types/", "replicated/" } },
+  { "replicated/vm/", { "replicated/codecs/", "replicated/state/" } },
+  { "replicated/fsm/", { "replicated/" } },
+
+  { "node/protocol/", { "raft/types/", "replicated/codecs/", "replicated/request/" } },
+  { "node/secure/", { "replicated/request/" } },
+  { "node/net/", { "raft/types/", "node/secure/" } },
+  { "node/store/", { "raft/types/" } },
+  { "node/tables/control/", { "replicated/rows/" } },
+  {
+    "node/tables/",
+    { "replicated/request/", "replicated/rows/", "node/store/", "node/tables/" },
+  },
+  { "node/script/", { "replicated/", "node/secure/" } },
+  {
+    "node/host/",
+    {
+      "raft/",
+      "replicated/request/",
+      "replicated/state/",
+      "replicated/rows/",
+      "replicated/replica/",
+      "node/tables/control/",
+    },
+  },
+  { "node/server/" },
+  { "node/worker/" },
+  { "node/process/" },
+
+  { "tools/sim/", { "raft/", "replicated/", "node/tables/", "node/script/", "node/host/" } },
+  { "tools/bindings/" },
+  { "tools/cli/" },
+
+  { "main.c", { "tools/cli/" } },
+  { "native/" }, -- in spec/support
 }
 
--- The public headers of server/. None of them shows struct server or a connection.
-local SERVER_AND_BELOW = {
-  "node/server/server.h",
-  "node/server/app_errors.h",
-  "node/server/auth.h",
-  "node/server/events.h",
-  "node/server/pending.h",
-  "node/server/http/exchange.h",
-  table.unpack(BELOW),
-}
-
--- What a folder includes besides itself: folders, or single headers.
-local MAY_INCLUDE = {
-  base = {},
-  raft = { "base" },
-  state = { "base" },
-  rows = { "state", "base", "raft/types/identity.h" },
-  protocol = {
-    "base",
-    "replicated/codecs/base64.h",
-    "replicated/codecs/digests.h",
-    "replicated/request/access.h",
-    "raft/types/provenance.h",
-    table.unpack(RAFT_TYPES),
+-- Other layers include only these headers of a server, a worker or a process. None of them shows
+-- the struct of its layer, or a connection.
+local PUBLIC_HEADERS = {
+  ["node/server/"] = {
+    "server.h",
+    "app_errors.h",
+    "auth.h",
+    "events.h",
+    "operations.h",
+    "pending.h",
+    "http/exchange.h",
   },
-  store = { "base", "rows", "replicated/request/request.h", table.unpack(RAFT_TYPES) },
-  net = { "secure", "base", "raft/types/identity.h" },
-  secure = { "base", "raft/types/provenance.h" },
-  script = {
-    "rows",
-    "state",
-    "base",
-    "replicated/codecs/digests.h",
-    "node/secure/crypto.h",
-    "replicated/codecs/base64.h",
-    "replicated/request/access.h",
-    "replicated/codecs/json.h",
-    "replicated/request/request.h",
-    "replicated/request/import.h",
-    "replicated/replica/machine.h",
-  },
-  replica = {
-    "state",
-    "base",
-    "rows",
-    "replicated/request/request.h",
-    "replicated/request/import.h",
-    "raft/types/provenance.h",
-    table.unpack(RAFT_TYPES),
-  },
-  host = {
-    "replica",
-    "rows",
-    "raft",
-    "state",
-    "base",
-    "replicated/request/request.h",
-    "replicated/request/import.h",
-    "replicated/request/access.h",
-  },
-  sim = {
-    "host",
-    "replica",
-    "store",
-    "script",
-    "rows",
-    "raft",
-    "state",
-    "base",
-    "replicated/request/request.h",
-  },
-  server = BELOW,
-  worker = {
-    "node/server/app_errors.h",
-    "node/server/operations.h",
-    table.unpack(SERVER_AND_BELOW),
-  },
-  node = { "node/worker/pool.h", table.unpack(SERVER_AND_BELOW) },
-  bindings = {
-    "sim",
-    "node/server/operations.h",
-    "node/worker/link.h",
-    table.unpack(SERVER_AND_BELOW),
-  },
-  cli = { "node", "node/worker/pool.h", "bindings", "sim", table.unpack(BELOW) },
-  ["main.c"] = { "cli", "base" },
-  native = {
-    "bindings",
-    "sim",
-    "node/process/memory_limit.h",
-    "node/process/disk/log_thread.h",
-    "node/process/disk/snapshot_thread.h",
-    table.unpack(BELOW),
-  },
+  ["node/worker/"] = { "pool.h", "link.h" },
+  ["node/process/"] = { "node.h", "memory_limit.h", "disk/snapshot_thread.h" },
 }
 
 -- Which files may include a library's header, by the beginnings of their paths.
+local WITH_LUA =
+  { "replicated/vm/", "replicated/fsm/", "node/script/", "tools/bindings/", "native/" }
 local LIBRARIES = {
-  ["sqlite3.h"] = { "store/", "sim/disk/vfs" },
-  ["lua.h"] = { "script/", "bindings/", "native/" },
-  ["lauxlib.h"] = { "script/", "bindings/", "native/" },
-  ["lualib.h"] = { "script/", "bindings/", "native/" },
-  ["luaconf.h"] = { "script/", "bindings/", "native/" },
-  ["uv.h"] = { "net/", "node/", "server/", "worker/", "cli/" },
+  ["sqlite3.h"] = { "node/store/", "node/tables/", "tools/sim/disk/vfs" },
+  ["lua.h"] = WITH_LUA,
+  ["lauxlib.h"] = WITH_LUA,
+  ["lualib.h"] = WITH_LUA,
+  ["luaconf.h"] = WITH_LUA,
+  ["uv.h"] = { "node/net/", "node/process/", "node/server/", "node/worker/", "tools/cli/" },
   ["msgpack.h"] = { "base/msgpack/write.c" },
   ["xxhash.h"] = { "base/hash.c" },
   ["simdjson.h"] = { "replicated/codecs/json_tokens.cpp" },
@@ -143,7 +92,7 @@ local LIBRARIES = {
   ["llhttp.h"] = { "node/protocol/http/parser.c" },
 }
 local LIBRARY_FOLDERS = {
-  ["openssl/"] = { "secure/" },
+  ["openssl/"] = { "node/secure/", "replicated/codecs/" },
   ["msgpack/"] = { "base/msgpack/write.c" },
 }
 
@@ -163,8 +112,17 @@ for name in ("cassert charconv clocale cmath cstdio cstdlib cstring new string")
   PLAIN[name] = true
 end
 -- These folders do no I/O themselves, and include no other header of the system.
-local PURE =
-  { raft = true, state = true, rows = true, replica = true, protocol = true, host = true }
+local PURE = {
+  "raft/",
+  "replicated/codecs/json",
+  "replicated/request/",
+  "replicated/state/",
+  "replicated/rows/",
+  "replicated/replica/",
+  "node/protocol/",
+  "node/tables/control/",
+  "node/host/",
+}
 -- The other folders may also include these headers.
 local SYSTEM = {}
 for name in
@@ -213,24 +171,32 @@ end
 
 -- ---- checking ----
 
+-- Returns the position of a file's layer in LAYERS, and the fields of that row.
+local function layer_of(file)
+  for position, row in ipairs(LAYERS) do
+    if begins_with_any(file, { row[1] }) then return position, row[1], row[2] end
+  end
+end
+
+local function layer_objection(file, header)
+  local position, layer, allowed = layer_of(file)
+  local other_position, other = layer_of(header)
+  if not layer then return "is in a folder that the table does not have" end
+  if not other then return "does not name its folder" end
+  if other == layer or other == "base/" then return order.objection(file, header) end
+
+  local public = PUBLIC_HEADERS[other]
+  if other_position > position or allowed and not begins_with_any(header, allowed) then
+    return layer .. " may not include " .. other
+  elseif public and not contains(public, header:sub(#other + 1)) then
+    return "is private to " .. other
+  end
+end
+
 -- Why `file` (its path under src/ or spec/support/) may not include `header`; nil when it may.
 local function objection(file, bracket, header)
-  local folder = file:match "^([^/]+)/" or file
-  local own = header:match "^([^/]+)/"
-  if bracket == '"' then
-    if not own then return "does not name its folder" end
-    if not MAY_INCLUDE[folder] then return "is in a folder that the table does not have" end
-    local why = order.objection(file, header)
-    if why then return why end
-    if
-      own == folder
-      or contains(MAY_INCLUDE[folder], own)
-      or contains(MAY_INCLUDE[folder], header)
-    then
-      return nil
-    end
-    return folder .. " may not include " .. own
-  end
+  if bracket == '"' then return layer_objection(file, header) end
+
   local allowed = LIBRARIES[header]
   for beginning, files in pairs(LIBRARY_FOLDERS) do
     if header:sub(1, #beginning) == beginning then allowed = files end
@@ -240,8 +206,8 @@ local function objection(file, bracket, header)
         and "may only be included by: " .. table.concat(allowed, ", ")
       or nil
   end
-  if PLAIN[header] or (SYSTEM[header] and not PURE[folder]) then return nil end
-  if SYSTEM[header] then return folder .. " does no I/O" end
+  if PLAIN[header] or (SYSTEM[header] and not begins_with_any(file, PURE)) then return nil end
+  if SYSTEM[header] then return "this layer does no I/O" end
   return "is a library that the table does not have"
 end
 
@@ -350,22 +316,17 @@ describe("the layers", function()
     assert(#list == 0, report(list))
   end)
 
-  it("each have a README in their top folder", function()
-    local folders = {}
-    for _, path in ipairs(SOURCES) do
-      folders[path:match "^(src/%a+)/" or path:match "^spec/support/native" or "src"] = true
+  it("lie in five parts", function()
+    local parts = lines_of "find src/*/ -name '*.[ch]' | cut -d/ -f2 | sort -u"
+    assert.same({ "base", "node", "raft", "replicated", "tools" }, parts)
+  end)
+
+  it("each have a README, and so does each part", function()
+    local folders =
+      lines_of "ls -d src/*/ src/replicated/*/ src/node/*/ src/tools/*/ spec/support/native/"
+    for _, folder in ipairs(folders) do
+      assert(#read(folder .. "README.md") >= 200, folder .. "README.md says nothing")
     end
-    folders["src"] = nil
-    local list = {}
-    for folder in pairs(folders) do
-      local readme = io.open(folder .. "/README.md")
-      local text = readme and readme:read "a" or ""
-      if readme then readme:close() end
-      if #text < 200 then
-        list[#list + 1] = folder .. "/README.md is missing or says nothing"
-      end
-    end
-    assert(#list == 0, report(list))
   end)
 
   it("open every C file with its purpose, and guard every header", function()
@@ -380,27 +341,29 @@ describe("the layers", function()
 end)
 
 local function objects_of(folder)
-  return lines_of(("find %s/%s -name '*.o'"):format(BUILD, folder))
+  local list = lines_of(("find src/%s -name '*.c'"):format(folder))
+  for i, path in ipairs(list) do
+    list[i] = ("%s/%s.o"):format(BUILD, path:match "^src/(.*)%.c$")
+  end
+  return list
 end
 
-describe("the objects of raft, rows and replica", function()
+describe("the objects of raft, rows, the replica and the control of the SQL file", function()
   local objects = {}
-  for _, folder in ipairs { "raft", "rows", "replica" } do
+  for _, folder in ipairs {
+    "raft",
+    "replicated/rows",
+    "replicated/replica",
+    "node/tables/control",
+  } do
     local own = objects_of(folder)
     table.move(own, 1, #own, #objects + 1, objects)
   end
 
   it("are all built", function()
-    assert(#objects > 0, "no objects in " .. BUILD .. "/raft: build first")
-    for _, path in ipairs(SOURCES) do
-      local name = path:match "^src/(.*)%.c$"
-      if
-        name and begins_with_any(name, { "raft/", "rows/", "replica/", "state/", "base/" })
-      then
-        local file = io.open(BUILD .. "/" .. name .. ".o")
-        assert(file, BUILD .. "/" .. name .. ".o is missing")
-        file:close()
-      end
+    assert(#objects > 0, "no sources found: run from the top of the tree")
+    for _, object in ipairs(objects) do
+      assert(io.open(object)):close()
     end
   end)
 
@@ -430,11 +393,16 @@ describe("the objects of raft, rows and replica", function()
 
   it("need nothing but the layers below them, and a few pure functions of C", function()
     assert_needs_only("raft", { "base" }, {})
-    assert_needs_only("rows", { "base", "state" }, { floor = true })
+    assert_needs_only("replicated/rows", { "base", "replicated/state" }, { floor = true })
     assert_needs_only(
-      "replica",
-      { "base", "state", "raft", "protocol" },
-      { strtoull = true, access_user_owner = true }
+      "node/tables/control",
+      { "base", "replicated/state", "replicated/rows" },
+      { floor = true }
+    )
+    assert_needs_only(
+      "replicated/replica",
+      { "base", "raft/types", "replicated/state", "replicated/request" },
+      { strtoull = true }
     )
   end)
 
@@ -463,19 +431,29 @@ describe("the replicated code", function()
     function() replicated = linker.reach(BUILD, "src/replicated/replica src/replicated/fsm") end
   )
 
-  it("neither includes nor links to any file of the host or of a node", function()
+  local FROZEN = { "src/replicated/", "src/base/", "src/raft/types/" }
+
+  it("lies only in replicated, base and raft/types, by its symbols and includes", function()
     local list = {}
     for _, path in ipairs(replicated) do
-      if
-        begins_with_any(
-          path,
-          { "src/node/host/", "src/node/process/", "src/node/server/", "src/node/store/" }
-        )
-      then
-        list[#list + 1] = path
-      end
+      if not begins_with_any(path, FROZEN) then list[#list + 1] = path end
     end
     assert(#list == 0, report(list))
+  end)
+
+  it("fills those folders, except for the files that the READMEs name", function()
+    local list = {}
+    for _, path in ipairs(SOURCES) do
+      local is_candidate = begins_with_any(path, FROZEN) and not path:find "%.h$"
+      if is_candidate and not contains(replicated, path) then list[#list + 1] = path end
+    end
+    assert.same({
+      "src/base/candidate.c",
+      "src/base/histogram.c",
+      "src/base/shares.c",
+      "src/base/uri.c",
+      "src/replicated/state/clone.c",
+    }, list)
   end)
 
   it("uses none of the local facilities of base in src/replicated/replica", function()
@@ -533,7 +511,7 @@ describe("the objects of the whole program", function()
     local references = order.references(BUILD)
     local crosses_folders = false
     for _, one in ipairs(references) do
-      crosses_folders = crosses_folders or one.from == "main.c" and one.to:find "^cli/"
+      crosses_folders = crosses_folders or one.from == "main.c" and one.to:find "^tools/cli/"
     end
     assert(crosses_folders, "nm has not found the reference from main.c to src/tools/cli")
     local cycle = order.largest_cycle(references)
@@ -576,106 +554,42 @@ describe("the checker itself", function()
   end
 
   it("objects to includes across the layers", function()
+    assert.equal(
+      "src/raft/raft.c:2: node/store/store.h: raft/ may not include node/store/",
+      objects_to("raft/raft.c", '  #  include "node/store/store.h"')
+    )
     for _, row in ipairs {
-      {
-        "raft/raft.c",
-        '#include "node/store/store.h"',
-        "src/raft/raft.c:2: node/store/store.h: raft may not include store",
-      },
-      { "raft/raft.c", '#include "node/host/host.h"', "raft may not include host" },
-      { "base/msgpack/write.c", '#include "raft/types/types.h"', "base may not include raft" },
-      {
-        "node/protocol/wire/wire.c",
-        '#include "raft/raft.h"',
-        "protocol may not include raft",
-      },
-      { "node/store/store.c", '  #  include "raft/raft.h"', "store may not include raft" },
-      {
-        "node/store/store.c",
-        '#include "node/protocol/wire/wire.h"',
-        "store may not include protocol",
-      },
-      { "node/host/host.c", '#include "replicated/fsm/fsm.h"', "host may not include script" },
-      {
-        "replicated/fsm/fsm.c",
-        '#include "raft/types/types.h"',
-        "script may not include raft",
-      },
-      {
-        "replicated/codecs/json.c",
-        '#include "node/secure/tls.h"',
-        "protocol may not include secure",
-      },
-      {
-        "tools/sim/sim.c",
-        '#include "node/protocol/wire/wire.h"',
-        "sim may not include protocol",
-      },
-      { "node/process/node.c", '#include "tools/sim/sim.h"', "node may not include sim" },
-      {
-        "node/process/node.c",
-        '#include "node/server/internal.h"',
-        "node may not include server",
-      },
-      {
-        "node/server/rpc.c",
-        '#include "node/process/internal.h"',
-        "server may not include node",
-      },
-      { "node/server/rpc.c", '#include "node/worker/pool.h"', "server may not include worker" },
-      { "node/worker/pool.c", '#include "node/process/node.h"', "worker may not include node" },
-      {
-        "bindings/x.c",
-        '#include "node/process/disk/log_thread.h"',
-        "bindings may not include node",
-      },
-      { "bindings/x.c", '#include "native/mutants.h"', "bindings may not include native" },
-      { "native/x.c", '#include "node/process/node.h"', "native may not include node" },
-      { "main.c", '#include "node/process/node.h"', "main.c may not include node" },
-      {
-        "node/host/core/core.c",
-        '#include "node/host/entries/entries.h"',
-        "later in the order",
-      },
-      {
-        "node/host/sql/tables.c",
-        '#include "node/host/members/internal.h"',
-        "the state of another topic",
-      },
-      {
-        "node/host/sql/tables.c",
-        '#include "node/host/internal.h"',
-        "the state of another topic",
-      },
-      {
-        "replicated/replica/sessions/idempotency.c",
-        '#include "node/host/core/core.h"',
-        "replica may not include host",
-      },
-      {
-        "node/host/entries/apply.c",
-        '#include "node/host/snapshot/snapshot.h"',
-        "later in the order",
-      },
-      { "node/host/host.h", '#include "node/host/core/core.h"', "later in the order" },
-      {
-        "replicated/fsm/calls/call.c",
-        '#include "replicated/fsm/sql/sql.h"',
-        "later in the order",
-      },
-      {
-        "replicated/fsm/sql/reads.c",
-        '#include "replicated/fsm/handles/internal.h"',
-        "the state of another topic",
-      },
-      { "base/msgpack/write.c", '#include "mp.h"', "does not name its folder" },
-      {
-        "attic/x.c",
-        '#include "base/msgpack/mp.h"',
-        "is in a folder that the table does not have",
-      },
+      { "base/x.c", "raft/types/types.h", "may not include" },
+      { "raft/types/x.c", "raft/raft.h", "may not include" },
+      { "raft/x.c", "node/host/host.h", "may not include" },
+      { "replicated/replica/x.c", "raft/raft.h", "may not include" },
+      { "replicated/replica/x.c", "replicated/fsm/fsm.h", "may not include" },
+      { "replicated/replica/x.c", "node/host/core/core.h", "may not include" },
+      { "replicated/fsm/x.c", "raft/types/types.h", "may not include" },
+      { "replicated/codecs/x.c", "node/secure/tls.h", "may not include" },
+      { "node/protocol/x.c", "raft/raft.h", "may not include" },
+      { "node/store/x.c", "node/protocol/wire/wire.h", "may not include" },
+      { "node/host/x.c", "replicated/fsm/fsm.h", "may not include" },
+      { "node/host/x.c", "node/tables/tables.h", "may not include" },
+      { "node/server/x.c", "node/worker/pool.h", "may not include" },
+      { "node/worker/x.c", "node/process/node.h", "may not include" },
+      { "node/process/x.c", "tools/sim/sim.h", "may not include" },
+      { "tools/sim/x.c", "node/protocol/wire/wire.h", "may not include" },
+      { "tools/bindings/x.c", "native/mutants.h", "may not include" },
+      { "main.c", "node/process/node.h", "may not include" },
+      { "node/process/x.c", "node/server/internal.h", "is private" },
+      { "tools/bindings/x.c", "node/process/disk/log_thread.h", "is private" },
+      { "node/host/core/x.c", "node/host/entries/entries.h", "later in the order" },
+      { "node/host/host.h", "node/host/core/core.h", "later in the order" },
+      { "replicated/fsm/calls/x.c", "replicated/fsm/sql/sql.h", "later in the order" },
+      { "node/host/sql/x.c", "node/host/members/internal.h", "another topic" },
+      { "node/host/sql/x.c", "node/host/internal.h", "another topic" },
+      { "replicated/fsm/sql/x.c", "replicated/fsm/handles/internal.h", "another topic" },
+      { "base/msgpack/x.c", "mp.h", "does not name its folder" },
+      { "attic/x.c", "base/error.h", "the table does not have" },
     } do
-      assert.matches(row[3], objects_to(row[1], row[2]) or "nothing", 1, true)
+      local why = objects_to(row[1], ('#include "%s"'):format(row[2]))
+      assert.matches(row[3], why or "nothing", 1, true)
     end
   end)
 
@@ -705,18 +619,8 @@ describe("the checker itself", function()
       1,
       true
     )
-    assert.matches(
-      "raft does no I/O",
-      objects_to("raft/raft.c", "#include <unistd.h>"),
-      1,
-      true
-    )
-    assert.matches(
-      "host does no I/O",
-      objects_to("node/host/host.c", "#include <time.h>"),
-      1,
-      true
-    )
+    assert.matches("does no I/O", objects_to("raft/raft.c", "#include <unistd.h>"), 1, true)
+    assert.matches("does no I/O", objects_to("node/host/host.c", "#include <time.h>"), 1, true)
   end)
 
   it("does not object to what is allowed", function()
@@ -728,8 +632,8 @@ describe("the checker itself", function()
       { "base/hash.c", "#include <xxhash.h>" },
       { "base/log.c", "#include <time.h>" },
       { "tools/bindings/tty.c", "#include <lua.h>" },
-      { "bindings/x.c", '#include "tools/sim/sim.h"' },
-      { "native/x.c", '#include "node/process/disk/log_thread.h"' },
+      { "tools/bindings/x.c", '#include "tools/sim/sim.h"' },
+      { "native/x.c", '#include "node/process/disk/snapshot_thread.h"' },
       { "raft/raft.c", "#include <string.h>" },
       { "raft/raft.c", '// "node/store/store.h"' },
       { "main.c", '#include "tools/cli/cli.h"' },
@@ -754,24 +658,24 @@ describe("the checker itself", function()
 
   it("finds the upward references and the largest cycle among the host's files", function()
     local references = {
-      { from = "node/host/host.c", to = "host/members/a.c", symbol = "a" },
-      { from = "host/members/a.c", to = "host/entries/b.c", symbol = "b" },
-      { from = "host/entries/b.c", to = "host/entries/c.c", symbol = "c" },
-      { from = "host/entries/c.c", to = "host/members/a.c", symbol = "a" },
-      { from = "host/entries/c.c", to = "node/host/event.c", symbol = "s" },
-      { from = "host/requests/d.c", to = "node/host/host.c", symbol = "h" },
-      { from = "node/host/host.c", to = "host/requests/d.c", symbol = "d" },
+      { from = "node/host/host.c", to = "node/host/members/a.c", symbol = "a" },
+      { from = "node/host/members/a.c", to = "node/host/entries/b.c", symbol = "b" },
+      { from = "node/host/entries/b.c", to = "node/host/entries/c.c", symbol = "c" },
+      { from = "node/host/entries/c.c", to = "node/host/members/a.c", symbol = "a" },
+      { from = "node/host/entries/c.c", to = "node/host/event.c", symbol = "s" },
+      { from = "node/host/requests/d.c", to = "node/host/host.c", symbol = "h" },
+      { from = "node/host/host.c", to = "node/host/requests/d.c", symbol = "d" },
     }
     assert.same({
-      "host/entries/c.c uses a of host/members/a.c",
-      "host/requests/d.c uses h of node/host/host.c",
+      "node/host/entries/c.c uses a of node/host/members/a.c",
+      "node/host/requests/d.c uses h of node/host/host.c",
     }, order.upward(references))
     assert.same(
-      { "host/entries/b.c", "host/entries/c.c", "host/members/a.c" },
+      { "node/host/entries/b.c", "node/host/entries/c.c", "node/host/members/a.c" },
       order.largest_cycle(references)
     )
     assert.error_matches(
-      function() order.objection("host/attic/x.c", "node/host/core/core.c") end,
+      function() order.objection("node/host/attic/x.c", "node/host/core/core.c") end,
       "the order of topics does not have"
     )
   end)
