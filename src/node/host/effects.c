@@ -47,6 +47,7 @@ static void on_send(struct host *host, const struct raft_effect *effect)
     } else if (message.type == RAFT_READ_INDEX_RESULT) {
         message.read_index_result.time_ms = clock_sure_ms(host);
     }
+
     host->ports.send(host->ports.context, &message);
 }
 

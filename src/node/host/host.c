@@ -67,6 +67,7 @@ static void arm_timer(struct host *host)
     at_us = sooner(at_us, sooner(live_wakes_us(host), long_wakes_us(host)));
     at_us = sooner(at_us, sooner(space_wakes_us(host), sql_wakes_us(host)));
     at_us = sooner(at_us, host->requests->trial.repeat_us);
+
     if (host->stop.stage == STOP_DONE) at_us = 0;
     if (host->dead || at_us == host->requests->timer_us) return;
     host->requests->timer_us = at_us;
@@ -238,20 +239,24 @@ enum error_code host_receive_hello(struct host *host, const struct hello *hello,
     if (!enter(host)) return error_set(error, ERROR_UNAVAILABLE, "this node is stopping");
     enum error_code code = hello_check(host, hello, error);
     if (code == ERROR_OK && host->identity.cluster == 0) code = bootstrap_hello(host, hello, error);
+
     struct member *member = member_find(host, hello->identity.id);
     if (code == ERROR_OK && member != NULL && member->lost_until_us != 0) {
         member->lost_until_us = 0;
         resume_requests(host);
     }
+
     bool known = member != NULL && member->incarnation == hello->identity.incarnation;
     if (known) member->joining = hello->joining;
     if (known && code == ERROR_OK) loss_on_hello(host, member, hello);
     if (code == ERROR_OK && known) address_on_hello(host, member, hello);
+
     /* A contact is recorded only if at least one of the two nodes is initialized. */
     bool speaks = host->identity.cluster != 0 || hello->identity.cluster != 0;
     if (code == ERROR_OK && !known && speaks) contact_note(host, hello);
     if (code == ERROR_OK) members_store_info(host, hello);
     if (code == ERROR_OK && member == NULL) contact_prove_lead(host, hello);
+
     leave(host);
     return code;
 }
@@ -330,10 +335,12 @@ static void route_note(struct host *host, const struct identity *from, struct sl
     struct member *member = member_find(host, from->id);
     struct slice value;
     if (!host_runs(host) || is_self(host, from->id)) return;
+
     if (mp_map_get(note, "tables", &value)) {
         copies_on_note(host, from, note);
         return;
     }
+
     if (!member_is_accepted(host, from)) return;
     const struct raft_id id = raft_id_of(from->id);
     if (mp_map_get(note, "meta", &value))
@@ -498,6 +505,7 @@ struct host *host_new(const struct host_options *options, const struct settings 
 #define X(part) host->part = &parts->part;
     PARTS
 #undef X
+
     assert(id_valid(options->identity.id) && options->identity.incarnation != 0);
     assert(options->address != NULL);
     host->identity = options->identity;
@@ -505,12 +513,14 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->platform = options->platform;
     if (host->platform.level_min == 0) host->platform.level_min = level_oldest();
     if (host->platform.level_max == 0) host->platform.level_max = level_newest();
+
     buffer_append_slice(&host->first_configuration, options->first_configuration);
     buffer_append_slice(&host->bundle, options->bundle);
     buffer_append_slice(&host->config, options->config);
     host->settings = host->started = *settings;
     host->ports = *ports;
     host->machine = *machine;
+
     host->space.free_bytes = UINT64_MAX;
     host->hooks.carry_out = effects_carry_out;
     host->hooks.abandon_snapshot = snapshot_abandon;
@@ -518,16 +528,19 @@ struct host *host_new(const struct host_options *options, const struct settings 
     host->memory_bytes = options->memory_bytes;
     host->purged = options->purged;
     settings_begin(host, options->sources);
+
     random_init(&host->random, options->seed);
     /* Request ids start at a random number, so that replies to a previous process match no
      * waiter. */
     host->request_id = random_next(&host->random);
     host->boot_id = hash_pair(options->seed, options->identity.incarnation) | 1;
+
     waiters_init(&host->waiters);
     replica_init(&host->replica, machine, host->platform.level_min, host->platform.level_max);
     host->recorded->last = options->last_hash;
     host->recorded->unconfirmed = options->last_hash.unconfirmed;
     host->hooks.check_hash = recorded_compare;
+
     halt_init(host, &options->crash_marker);
     divergence_init(host, options);
     rows_file_init(&host->sql->file, options->has_upload);

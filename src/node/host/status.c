@@ -68,6 +68,7 @@ static void write_server(const struct host *host, const struct raft_configuratio
     char address[ADDRESS_MAX + 1] = "";
     raft_server_address(server, "node", address);
     const char *reason, *wanted = policy_wanted(host, id, &reason);
+
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", address);
     write_clock(host, id, mp_put(&map, "clock_off_ms"));
@@ -180,6 +181,7 @@ static void write_peers(const struct host *host, const struct raft_status *statu
     for (size_t i = 0; i < status->peer_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
         const struct member *member = member_find(host, peer->id.text);
+
         struct mp_map map = mp_map_begin(out);
         mp_put_u64(&map, "applied_index", member != NULL ? member->applying.applied : 0);
         mp_put_u64(&map, "apply_window", member != NULL ? member->applying.window : 0);
@@ -271,6 +273,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     const uint64_t throttled_us = host->batch->throttled_us;
     const char *holder;
     const raft_index lost = host_lost(host, &holder);
+
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", host->address);
     write_app(host, mp_put(&map, "app"));
@@ -381,6 +384,7 @@ static void write_member(const struct host *host, const struct raft_status *stat
     bool heard = peer->contact_us != 0 && now_us >= peer->contact_us, labelled = false;
     for (size_t i = 0; i < server->label_count; i++)
         labelled = labelled || !label_is_own(&server->labels[i]);
+
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", address);
     mp_put_hex(&map, "cluster", host->identity.cluster);

@@ -108,8 +108,11 @@ void answer_with(struct host *host, struct waiter *waiter, struct reply reply)
 {
     assert(!host->stepping); /* effects must use answer_later */
     enum error_code code = reply.code;
+
+    /* Invalid requests do not count, or `health` would advise raising entry_bytes_max for them. */
     if (code != ERROR_BAD_REQUEST)
         limit_peak_add(&host->monitor.request_bytes, waiter->size, host->now_us);
+
     if (waiter->uncertain && is_rejection(&reply)) {
         char text[128];
         snprintf(text, sizeof text,
@@ -119,6 +122,7 @@ void answer_with(struct host *host, struct waiter *waiter, struct reply reply)
         reply_write_error(scratch_clear(host), code, text);
         reply = (struct reply){code, .body = buffer_slice(&host->scratch)};
     }
+
     if (waiter->remote) {
         host->ports.forward_reply(host->ports.context, &waiter->peer, waiter->request_id, &reply);
     } else {

@@ -44,10 +44,12 @@ static void note_slow(struct host *host, struct slow_phase *phase, enum event_ty
                       uint64_t took_us, raft_index index)
 {
     if (took_us < limit_us(host, type)) return;
+
     bool begins = !phase->on;
     if (begins) *phase = (struct slow_phase){.on = true};
     phase->count++;
     phase->last_us = host->now_us;
+
     const bool has_name = type == EVENT_SLOW_APPLY && host->machine.heaviest != NULL;
     struct slice name =
         has_name ? host->machine.heaviest(host->machine.context, index) : slice_text("");
@@ -58,10 +60,12 @@ static void note_slow(struct host *host, struct slow_phase *phase, enum event_ty
         name = utf8_for_message(name, sizeof phase->command - 1);
         snprintf(phase->command, sizeof phase->command, "%.*s", SLICE_PRINTF(name));
     }
+
     if (type == EVENT_SLOW_DISK)
         host->counters.slow_writes++;
     else
         host->counters.slow_applies++;
+
     if (!begins) return;
     host_log(host, LOG_LEVEL_WARN, "%s: %" PRIu64 " ms%s%s (the limit is %s)",
              type == EVENT_SLOW_DISK ? "the disk is slow" : "applying is slow", took_us / 1000,
@@ -125,6 +129,7 @@ struct raft_condition monitor_condition(const struct host *host)
     const struct monitor *monitor = &host->monitor;
     uint64_t pending_us = disk_waits_us(host), longest_us = recent_us(host, monitor->longest);
     bool is_fresh = host->now_us - monitor->writes[0].ended_us < timeouts_us(host, 1);
+
     uint64_t shortest_us = monitor->writes[0].took_us;
     size_t count = 0;
     for (; count < WRITES_KEPT && monitor->writes[count].ended_us != 0; count++) {
@@ -132,8 +137,10 @@ struct raft_condition monitor_condition(const struct host *host)
         if (recent_us(host, write) > longest_us) longest_us = write.took_us;
         if (write.took_us < shortest_us) shortest_us = write.took_us;
     }
+
     /* A disk that was steadily slow is assumed to stay so while it is idle. */
     if (shortest_us > longest_us) longest_us = shortest_us;
+
     return (struct raft_condition){
         .fitness = host->fitness,
         .pending_write_us = pending_us,
@@ -229,12 +236,15 @@ void monitor_configuration(struct host *host, const struct raft_configuration *c
         const char *key;
         bool votes;
     } rows[] = {{"learners", false}, {"voters", true}};
+
     struct mp_map data = scratch_map(host);
     mp_put_u64(&data, "index", host->configuration_index);
+
     for (size_t row = 0; row < sizeof rows / sizeof *rows; row++) {
         uint32_t count = 0;
         for (size_t i = 0; i < configuration->server_count; i++)
             count += (configuration->servers[i].role == RAFT_VOTER) == rows[row].votes;
+
         struct buffer *ids = mp_put(&data, rows[row].key);
         mp_write_array(ids, count);
         for (size_t i = 0; i < configuration->server_count; i++) {
@@ -243,6 +253,7 @@ void monitor_configuration(struct host *host, const struct raft_configuration *c
                 mp_write_text(ids, server->id.text);
         }
     }
+
     event_send(host, EVENT_CONFIGURATION);
 }
 

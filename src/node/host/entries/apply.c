@@ -277,14 +277,17 @@ static enum replica_progress make_call(struct host *host)
     static const struct machine_call long_call = {.run = run_call, .ended = call_ended};
     struct replica *replica = &host->replica;
     assert(!machine_busy(host));
+
     const uint64_t hash = replica->app_loaded ? host->machine.hash(host->machine.context) : 0;
     /* A restore gets no crash marker, because it cannot be skipped. */
     if (replica->call.kind == REPLICA_CALL_RESTORE)
         host->hooks.abandon_snapshot(host);
     else
         report_applying(host, replica->entry.index);
+
     const enum error_code code = replica_call(replica);
     if (code != ERROR_TIMEOUT) return finish_call(host, code, 0);
+
     struct machine_figures figures = machine_figures(host);
     figures.hash = hash; /* An interrupted call may have been executed in part. */
     struct raft_entry entry = replica->entry;
@@ -339,8 +342,10 @@ static bool apply_slice(struct host *host, uint64_t until_us)
     bool over = false;
     bool timed = until_us > 0;
     bool resumed = host->replica.timers_firing;
+
     /* Entries wait until index_keys has filled the index. */
     if (!idempotency_indexed(&host->replica.system.sessions.keys)) return false;
+
     if (timed && host->replica.applied < host->committed) host_now(host);
     while (host->replica.applied < host->committed && !over && !host->dead &&
            !host->replica.is_loading && !machine_busy(host) && host->stop.stage < STOP_DRAINING &&
@@ -348,20 +353,24 @@ static bool apply_slice(struct host *host, uint64_t until_us)
         const struct raft_entry *entry = read_ahead_next(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
         if (entry->type == RAFT_RESTORE && !sql_flush_records(host)) break;
+
         uint64_t began_us = host->now_us;
         assert(entry->index == host->replica.applied + 1);
         raft_index index = entry->index;
         apply_entry(host, entry);
+
         /* The time is checked after the entry, so every iteration makes progress. */
         over = timed ? host_now(host) >= until_us : half_applied(host);
         /* Queries and snapshots have waited for this entry, so they run next. */
         if (resumed && !half_applied(host)) over = true;
         /* The entry has restored a backup, whose idempotency keys must be indexed first. */
         if (!idempotency_indexed(&host->replica.system.sessions.keys)) over = true;
+
         fair_queue_on_applied(host, host->now_us - began_us);
         if (timed) host->log_usage->apply_us += host->now_us - began_us;
         if (timed && !machine_busy(host)) monitor_applied(host, index, host->now_us - began_us);
     }
+
     report_applied(host);
     return over && host->replica.applied < host->committed && !machine_busy(host);
 }

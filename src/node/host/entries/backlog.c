@@ -84,14 +84,17 @@ static void measure(struct host *host, uint64_t began_us)
     const uint64_t passed_us = host->now_us - (backlog->is_busy ? backlog->polled_us : began_us);
     const uint64_t entries = host->counters.applied - backlog->applied_count;
     const bool has_backlog = host->replica.applied < host->committed;
+
     sample->us += passed_us;
     sample->entries += entries;
     sample->timers += host->counters.timers_run - backlog->timer_count;
+
     backlog->busy_us += passed_us;
     backlog->applied_count = host->counters.applied;
     backlog->timer_count = host->counters.timers_run;
     backlog->polled_us = host->now_us;
     backlog->is_busy = awaits_entry(host) && (backlog->is_busy || !host->apply->deferred);
+
     if (entries > 0)
         shorten(sample, has_backlog ? timeouts_us(host, SAMPLE_TIMEOUTS) : window_us(host),
                 sample->us);

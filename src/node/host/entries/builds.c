@@ -38,19 +38,24 @@ uint64_t builds_poll(struct host *host)
         host->stop.stage != STOP_NONE || !state_trusted(host))
         return 0;
     if (builds->term == host->term && builds->proposed > host->replica.applied) return 0;
+
     const struct machine_builds left = machine_figures(host).pending.builds;
     /* A fill writes rows, so it waits while the disk is almost full. */
     struct machine_fills fills = {0};
     if (!host->space.below) fills = machine_figures(host).pending.fills;
     const bool is_active = left.building > 0 || fills.running > 0;
     if (!is_active && !fills.may_be_repaired) return 0;
+
     const uint64_t due_us = builds->ended_us + duty_cycle_rest(BUILD_CYCLE, builds->took_us) +
                             (is_active ? 0 : RECHECK_US);
     if (host->now_us < due_us) return due_us;
+
+    /* The file must have this app's indexes first, so that no command has to wait for one. */
     if (host_sql(host).reached < host->replica.system.app_index ||
         host->replica.applied_term != host->term || !sql_let_propose(host) ||
         propose_is_stuck(host))
         return retry_at(host);
+
     builds->term = host->term;
     builds->proposed = propose_noop(host, NOOP_BUILD, host->replica.system.app_index);
     return builds->proposed != 0 ? 0 : retry_at(host);

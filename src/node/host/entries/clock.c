@@ -111,15 +111,20 @@ void clock_correct(struct host *host)
 {
     assert(host->role == RAFT_LEADER);
     assert(host->clock->min_us <= host->clock->max_us); /* any two majorities overlap */
+
     struct clock *clock = host->clock;
     rebase(host);
     int64_t behind_us = clock->min_us - clock_replicated_us(host);
     int64_t ahead_us = clock_replicated_us(host) - clock->max_us;
     if (time_hold_check(host, behind_us)) behind_us = 0;
+
+    /* The time never goes back by itself, so the clocks must stay far ahead for a while. */
     bool far = behind_us > OFF_US;
     if (!far) clock->far_since_us = 0;
     if (far && clock->far_since_us == 0) clock->far_since_us = host->now_us;
     bool lasts = host->now_us - clock->far_since_us >= timeouts_us(host, PATIENCE);
+
+    /* A new leader jumps at once, because it cannot know how long there was no leader. */
     if (behind_us > 0 && (!clock->asked || (far && lasts))) {
         if (clock->asked)
             host_log(host, LOG_LEVEL_WARN,
@@ -131,5 +136,6 @@ void clock_correct(struct host *host)
     } else if (ahead_us > 0 && ahead_us <= SLOWED_US) {
         clock->correction_us = -ahead_us;
     }
+
     host->time_known = clock->asked = true;
 }

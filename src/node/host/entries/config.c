@@ -61,6 +61,7 @@ static enum error_code read_change(struct slice arguments, struct settings_chang
     uint32_t count = 0;
     *change = (struct settings_change){0};
     bool experimental = false;
+
     bool map = mp_read_map(&reader, &count);
     for (uint32_t i = 0; map && i < count; i++) {
         struct slice name;
@@ -75,6 +76,7 @@ static enum error_code read_change(struct slice arguments, struct settings_chang
             return error->code;
         }
     }
+
     if (map && change->count > 0) return experimental ? ERROR_OK : check_stable(change, error);
     return error_set(error, ERROR_BAD_REQUEST,
                      "the arguments are {name: value} of the settings to change");
@@ -109,10 +111,12 @@ static enum error_code check_own(const struct host *host, const struct settings_
     const struct setting_row *rows = settings_rows(&count);
     struct settings after = host->settings;
     settings_change_apply(change, &after);
+
     for (unsigned i = 0; i < count; i++) {
         const char *why = settings_why_fixed(&rows[i]);
         bool changes = settings_get(&after, &rows[i]) != settings_get(&host->settings, &rows[i]);
         if (!changes || why == NULL) continue;
+
         char flag[64];
         snprintf(flag, sizeof flag, "%s", rows[i].name);
         for (char *at = flag; *at != 0; at++)
@@ -122,6 +126,7 @@ static enum error_code check_own(const struct host *host, const struct settings_
                          "%s needs a restart (%s): start with --%s=%" PRIu64 "%s", rows[i].name,
                          why, flag, settings_get(&after, &rows[i]), opt_in);
     }
+
     return settings_check_change(&host->settings, &after, false, error);
 }
 
@@ -188,10 +193,12 @@ void settings_propose(struct host *host, struct waiter *waiter, struct slice arg
                          "the cluster has no app yet: to change a setting before `moonclave deploy "
                          "--first`, restart the nodes with it as a flag or in their config files");
     if (code == ERROR_OK) code = level_check_settings(host, &change, &error);
+
     if (code != ERROR_OK) {
         reject(host, waiter, &error);
         return;
     }
+
     settings_payload_encode(&change, scratch_clear(host));
     propose_for(host, waiter, RAFT_SETTINGS, buffer_slice(&host->scratch));
 }

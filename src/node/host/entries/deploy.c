@@ -102,10 +102,12 @@ static bool check_replaced_index(struct host *host, struct waiter *waiter, struc
                      "`replaces_index` is the index of the running app, as in the status");
         return false;
     }
+
     if (!app_is_settled(host)) {
         answer_suspend(host, waiter, retry_at(host));
         return false;
     }
+
     if (expected == running || changes_nothing) return true;
     error_set(&error, ERROR_CONFLICT,
               "it is meant to follow the app of index %" PRIu64
@@ -134,6 +136,7 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
                      "hash of the one it follows, 16 hexadecimal digits as in the status");
         return;
     }
+
     struct slice config;
     if (admin_argument(arguments, "config", &config) &&
         !(mp_get_string(arguments, "config", &config) && mp_is_true(arguments, "trial_only"))) {
@@ -141,6 +144,7 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
                      "`config` is the app's config as bytes of msgpack, and needs `trial_only`");
         return;
     }
+
     const bool follows_app = !deploy.any || deploy.rollback || deploy.drop_dormant;
     if (follows_app && mp_is_true(arguments, "first")) {
         answer_error(host, waiter, ERROR_BAD_REQUEST,
@@ -148,11 +152,13 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
                      "`rollback` or `drop_dormant`");
         return;
     }
+
     const char *conflict = find_conflict(host, arguments);
     if (conflict != NULL) {
         answer_error(host, waiter, ERROR_CONFLICT, conflict);
         return;
     }
+
     /* A repeated request must get the reply of the first, whatever a check would find now. */
     const bool repeats = host->replica.app_loaded && !mp_is_true(arguments, "trial_only") &&
                          slice_equal(deploy.bundle, system_bundle(&host->replica.system));
@@ -162,6 +168,7 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
         answer_error(host, waiter, ERROR_BAD_REQUEST, "a simulated node cannot try an app");
         return;
     }
+
     const bool is_first = mp_is_true(arguments, "first");
     if (is_first)
         deploy_write_init(host, deploy.bundle, true, scratch_clear(host));
@@ -214,6 +221,7 @@ void host_last_commands(const struct host *host, const struct raft_entry *previo
         count += entry->type == RAFT_COMMAND;
         first--;
     }
+
     mp_write_array(out, count);
     for (; count > 0; first++) {
         entry = entry_at(host, previous, previous_count, first);

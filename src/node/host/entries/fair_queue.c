@@ -197,10 +197,12 @@ size_t fair_queue_choose(struct host *host, size_t count_max)
     const struct waiter_list *commands = &host->waiters.lists[WAITER_COMMAND];
     size_t waiting[LANES] = {0}, counts[LANES], count = 0;
     enum lane_id order[LANES] = {0};
+
     forget_old_term(host);
     decay(host);
     for (const struct waiter *waiter = commands->first; waiter != NULL; waiter = waiter->next)
         waiting[lane_of(waiter->client)]++;
+
     rank_lanes(queue->lanes, order);
     for (size_t i = 0; i < LANES; i++) {
         const size_t allowed = lane_allows(host, order[i], waiting[order[i]]);
@@ -209,6 +211,7 @@ size_t fair_queue_choose(struct host *host, size_t count_max)
     }
     queue->is_blocked = count == 0;
     if (count == 0 || count == commands->count) return count;
+
     if (host->now_us >= queue->sort_us) sort_into_rounds(host);
     struct waiter *last = NULL;
     for (size_t i = 0; i < LANES; i++)

@@ -152,6 +152,7 @@ static enum error_code check_raise(struct host *host, const struct waiter *waite
     if (restore_is_staged(host))
         return error_set(error, ERROR_CONFLICT,
                          "a backup is being restored: finalize the upgrade when that is done");
+
     const char *silent = find_silent(host, waiter->arrived_us);
     if (silent != NULL) {
         const uint64_t until_us = waiter->arrived_us + timeouts_us(host, RESPONSE_TIMEOUTS);
@@ -161,6 +162,7 @@ static enum error_code check_raise(struct host *host, const struct waiter *waite
                          "new release, or remove it",
                          silent);
     }
+
     const struct survey survey = survey_members(host);
     if (survey.max > host->replica.system.level) return ERROR_OK;
     const struct platform *its = level_platform(host, survey.oldest);
@@ -180,6 +182,7 @@ void level_propose(struct host *host, struct waiter *waiter, struct slice argume
         answer_body(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
         return;
     }
+
     struct error error;
     enum error_code code = is_known ? check_raise(host, waiter, &error) : ERROR_UNAVAILABLE;
     if (code == ERROR_UNAVAILABLE) {

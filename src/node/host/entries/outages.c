@@ -91,13 +91,17 @@ void outages_report(struct host *host)
     if (host->machine.advance == NULL || outages->is_proposing) return;
     if (!host_is_leader(host) || !host->time_known || disk_blocked(host)) return;
     if (propose_is_stuck(host) || awaits_backlog(host)) return;
+
+    /* A leader that is stuck behind its SQL file reports the outage so far before each entry. */
     if (backlog_awaits_file(host)) {
         propose_report(host);
         return;
     }
+
     const uint64_t now_ms = clock_ms(host);
     note_available(host, now_ms, outages->checked && host->committed >= outages->entry);
     if (outages->checked) return;
+
     outages->checked = true;
     bool is_new_cluster = host->last_at_start == 0 && !host->replica.system.initialised;
     if (is_new_cluster || now_ms <= outages->available_ms + gap_ms(host) ||

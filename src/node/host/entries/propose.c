@@ -120,14 +120,17 @@ static enum error_code propose_batch(struct host *host, size_t count)
         host->batch->entries[i].time_ms = time_ms;
         if (host->space.below) host->batch->entries[i].flags |= RAFT_ENTRY_NO_GROWTH;
     }
+
     event.propose.entries = host->batch->entries;
     event.propose.entry_count = count;
     enum error_code code = host_step(host, &event);
     if (code != ERROR_OK) return code;
+
     host->batch->last = host->batch->entries[count - 1].index;
     host->batch->term = host->term;
     host->batch->time_ms = time_ms;
     host->batch->proposed_us = host->now_us;
+
     host->counters.propose_steps++;
     host->counters.proposals += count;
     monitor_proposed(host, host->batch->entries[count - 1].index);
@@ -190,6 +193,7 @@ static bool propose_commands(struct host *host)
     outages_report(host);
     size_t count = choose_commands(host);
     if (count == 0) return false;
+
     count = propose_is_stuck(host) ? 0 : gather(host, count);
     if (count == 0) {
         host->batch->awaits_commits =
@@ -200,6 +204,7 @@ static bool propose_commands(struct host *host)
         batch_rejected(host, host->waiters.lists[WAITER_COMMAND].count, ERROR_OVERLOADED);
         return true;
     }
+
     enum error_code code = propose_batch(host, count);
     if (host->dead) return false;
     if (code == ERROR_OK) {
@@ -304,8 +309,10 @@ void propose_for(struct host *host, struct waiter *waiter, enum raft_entry_type 
         divergence_reject(host, waiter);
         return;
     }
+
     enum error_code code = propose_one(host, type, payload);
     if (host->dead) return;
+
     if (code == ERROR_OK) {
         if (type == RAFT_INIT || type == RAFT_DEPLOY || type == RAFT_RESTORE ||
             type == RAFT_LEVEL) {

@@ -64,6 +64,7 @@ void read_ahead_done(struct host *host, const struct raft_entry *entries, size_t
 {
     struct read_ahead *ahead = &host->apply->ahead;
     ahead->token = 0;
+
     for (size_t i = 0; i < count; i++) {
         raft_index index = ahead->asked_first + i;
         if (index <= host->replica.applied) continue; /* applied from memory meanwhile */
@@ -73,10 +74,12 @@ void read_ahead_done(struct host *host, const struct raft_entry *entries, size_t
                       index);
             return;
         }
+
         /* An entry that does not continue the kept ones was applied from memory meanwhile. */
         bool needed = index == host->replica.applied + 1 + ahead->count;
         if (needed) keep(host, &entries[i]);
     }
+
     if (count > 0) return;
     host_fail(host, ERROR_CORRUPT,
               "entry %" PRIu64 " is committed, but the log on the disk does not hold it",

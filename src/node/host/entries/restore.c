@@ -34,6 +34,7 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
     } else if (payload.step == RESTORE_BEGIN) {
         payload.level = host->replica.system.initialised ? 0 : level_initial(host);
         keep_policy_settings(host, &payload.change);
+
         /* An entry that nodes cannot apply must not enter the log. */
         code = raft_snapshot_meta_decode(payload.bytes, &meta, &error);
         if (code == ERROR_CORRUPT) error.code = code = ERROR_BAD_REQUEST;
@@ -41,6 +42,7 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
         if (code == ERROR_OK && host->replica.staged.nonce != payload.id)
             code = upload_check(host, &meta, &error);
     }
+
     if (code == ERROR_OK) {
         restore_payload_encode(&payload, scratch_clear(host));
         propose_for(host, waiter, RAFT_RESTORE, buffer_slice(&host->scratch));

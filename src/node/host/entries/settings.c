@@ -108,6 +108,7 @@ void settings_compare(struct host *host)
     const struct setting_row *rows = settings_rows(&count);
     struct error error;
     host->settings_compared = true;
+
     for (unsigned i = 0; i < count; i++) {
         char own[SETTING_TEXT_MAX], cluster[SETTING_TEXT_MAX];
         uint64_t given = settings_get(&host->started, &rows[i]),
@@ -122,6 +123,7 @@ void settings_compare(struct host *host)
                  rows[i].name, settings_format(&rows[i], given, own),
                  settings_format(&rows[i], value, cluster));
     }
+
     if (settings_check(&host->started, NULL) == ERROR_OK &&
         settings_check(&host->settings, &error) != ERROR_OK)
         warn_of_own(host, &error);
@@ -153,6 +155,7 @@ static void write_setting(const struct host *host, const struct setting_row *row
              value = settings_get(&host->settings, row);
     bool differs = replicated && host->sources.of[row_index] != SETTING_DEFAULT && started != value;
     const char *why = settings_why_fixed(row);
+
     const struct {
         const char *key;
         bool is;
@@ -171,6 +174,7 @@ static void write_setting(const struct host *host, const struct setting_row *row
         {"unit", true, 0, row->unit},
         {"value", true, value, NULL},
     };
+
     struct mp_map map = mp_map_begin(out);
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) {
         mp_put(&map, fields[i].key);

@@ -133,6 +133,8 @@ void skip_ask(struct host *host, struct waiter *waiter, raft_index index)
         answer_error(host, waiter, ERROR_CONFLICT, "it is being skipped already");
         return;
     }
+
+    /* A leader that has halted before the entry has told no client a result of it. */
     if (!host->halted || crash->index != index) {
         snprintf(text, sizeof text,
                  "only a leader that has halted before that entry can have it skipped: this one "

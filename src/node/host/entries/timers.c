@@ -41,6 +41,7 @@ static void report_failure(struct host *host, raft_index index, const struct mac
     if (host->now_us / 1000000 != timers->reports_second) timers->reports = 0;
     timers->reports_second = host->now_us / 1000000;
     if (++timers->reports > REPORTS_MAX) return;
+
     struct buffer advised = {0};
     const struct slice body = reply_with_advice(
         &(struct reply){outcome, .body = buffer_slice(&host->replica.reply)}, &advised);
@@ -48,6 +49,7 @@ static void report_failure(struct host *host, raft_index index, const struct mac
     mp_get_string(body, "message", &message);
     code.size = utf8_prefix_size(code, MESSAGE_MAX);
     message.size = utf8_prefix_size(message, MESSAGE_MAX);
+
     /* A command that raises an error has a bug, whereas a rejection may be intended. */
     host_log_as(host, outcome == ERROR_COMMAND_FAILED ? LOG_LEVEL_ERROR : LOG_LEVEL_WARN, "timer",
                 "timer %" PRIu64 " (%.*s) failed at index %" PRIu64 ": %.*s: %.*s", timer->id,
@@ -55,6 +57,7 @@ static void report_failure(struct host *host, raft_index index, const struct mac
     if (timers->reports == REPORTS_MAX)
         host_log(host, LOG_LEVEL_WARN,
                  "more timers that fail in this second are only counted: see the metrics");
+
     struct mp_map data = scratch_map(host);
     mp_write_string(mp_put(&data, "code"), code);
     mp_write_string(mp_put(&data, "command"), timer->command);

@@ -98,6 +98,8 @@ static bool ask_majority(struct host *host)
         heard += host->members[i].votes && host->members[i].clock.heard;
     }
     if (heard <= voters / 2) return false;
+
+    /* If the clocks of a majority are right, the true time is between these two bounds. */
     clock->min_us = INT64_MIN;
     clock->max_us = INT64_MAX;
     for (size_t i = 0; i < host->member_count; i++) {
@@ -121,10 +123,12 @@ static void check_clocks(struct host *host)
     struct member *own = member_find(host, host->identity.id);
     bool was_set = host->time_known;
     clock->check_us = retry_at(host);
+
     if (own != NULL) {
         own->clock.heard = false; /* this node's own reading is exact */
         read_clock(host, own, host->ports.wall_ms(host->ports.context));
     }
+
     if (ask_majority(host)) {
         clock_correct(host);
         clock_note_wall(host, right_us(host));
@@ -133,6 +137,7 @@ static void check_clocks(struct host *host)
         host->time_known =
             host->time_known || llabs(own->clock.ahead_us - clock_replicated_us(host)) <= OFF_US;
     }
+
     if (host->time_known != was_set) resume_requests(host);
 }
 

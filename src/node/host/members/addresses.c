@@ -124,11 +124,13 @@ void address_on_hello(struct host *host, struct member *member, const struct hel
     /* If the address is taken, the transport does not know this member. */
     bool taken = address_is_taken(host, member);
     bool moves = strcmp(member_address(member), stated) != 0;
+
     if (hello->boot_id == member->boot_id) member->answered = true;
     if (hello->boot_id != member->boot_id) member->probed_us = member->leaving_until_us = 0;
     member->boot_id = hello->boot_id;
     count_alternations(member, hello->boot_id);
     member->greeted = true;
+
     struct contact *previous = contact_find(host, member->id.text);
     if (previous != NULL) {
         /* the previous holder of this id is gone, and must not be connected to */
@@ -136,6 +138,7 @@ void address_on_hello(struct host *host, struct member *member, const struct hel
         contacts_prune(host);
         members_update_peers(host);
     }
+
     if (!news) return;
     for (size_t i = 0; i < host->member_count; i++) {
         /* Any other member that was at this address has left it. */
@@ -146,6 +149,7 @@ void address_on_hello(struct host *host, struct member *member, const struct hel
     memcpy(member->at, stated, sizeof member->at);
     member->move_until_us = 0;
     addresses_compare(host);
+
     if (moves)
         host_log(host, LOG_LEVEL_INFO, "%s is at %s now; the configuration says %s",
                  member->id.text, member->at, member->address);
@@ -272,6 +276,7 @@ size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t co
     bool all_met = host->identity.cluster != 0 && !needs_leader;
     for (size_t i = 0; i < host->member_count; i++)
         all_met = all_met && host->members[i].greeted;
+
     for (size_t i = 0; i < bootstrap->count && !all_met; i++) {
         const struct candidate *candidate = &bootstrap->candidates[i];
         const struct member *expected = member_find(host, candidate->expected.text);
@@ -281,6 +286,7 @@ size_t addresses_add_hints(struct host *host, struct host_peer *peers, size_t co
             continue;
         memcpy(peers[count++].address, candidate->address, sizeof candidate->address);
     }
+
     if (roster->previous_address[0] != 0 && !is_listed(peers, count, roster->previous_address))
         memcpy(peers[count++].address, roster->previous_address, sizeof roster->previous_address);
     roster->hints = count - before;
@@ -302,14 +308,17 @@ void addresses_poll(struct host *host)
         roster->previous_address[0] = 0;
         if (host_runs(host)) members_update_peers(host);
     }
+
     if (!roster->addresses_differ || !host_is_leader(host) || host->stop.stage != STOP_NONE ||
         !admin_may_edit(host))
         return;
+
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *member = &host->members[i];
         if (host->now_us < member->move_until_us ||
             strcmp(member_address(member), member->address) == 0)
             continue;
+
         const struct member moved = *member; /* a copy, because the change replaces the members */
         const char *what =
             member->move_until_us != 0 ? "did not move to its new address" : "has moved";

@@ -266,11 +266,13 @@ static enum error_code edit_set(struct task *task)
     struct mp_reader reader = mp_reader_of(list);
     mp_read_array(&reader, &count);
     if (count == 0) return error_set(&task->error, ERROR_BAD_REQUEST, "`voters` is a list of ids");
+
     for (size_t i = 0; i < task->wanted->server_count; i++) {
         const struct raft_server *server = &task->wanted->servers[i];
         if (server_pin(server) == PIN_VOTER) set_pin(task, server->id.text, PIN_NONE);
     }
     orders_release_kept_voters(task->wanted, &task->host->status.configuration->servers[0]);
+
     for (uint32_t i = 0; i < count; i++) {
         char text[ID_MAX + 1];
         struct slice id;
@@ -284,6 +286,7 @@ static enum error_code edit_set(struct task *task)
             return error_set(&task->error, ERROR_BAD_REQUEST, "`voters` names %s twice", text);
         if (pin_as_voter(task, server) != ERROR_OK) return task->error.code;
     }
+
     for (size_t i = 0; i < task->wanted->server_count; i++) {
         struct raft_server *server = &task->wanted->servers[i];
         server->role = server_pin(server) == PIN_VOTER ? RAFT_VOTER : RAFT_LEARNER;
@@ -607,12 +610,14 @@ static enum error_code check_majority(struct task *task)
         takes = takes || (raft_configuration_stays_voter(now, id) &&
                           !raft_configuration_stays_voter(task->wanted, id));
     }
+
     for (size_t i = 0; i < task->wanted->server_count; i++) {
         const char *id = task->wanted->servers[i].id.text;
         if (task->wanted->servers[i].role != RAFT_VOTER) continue;
         voters++;
         heard += is_self(host, id) || policy_answers(host, peer_status(&host->status, id));
     }
+
     if (!takes || voters == 0 || mp_is_true(task->arguments, "force")) return ERROR_OK;
     if (heard > voters / 2) return check_drains(task);
     if (waits_for_responses(task)) return ERROR_UNAVAILABLE;
@@ -649,6 +654,7 @@ static enum error_code check_rows_remain(const struct host *host,
         if (stays && lacks) lacking = id;
         if (!stays && !lacks) source = id;
     }
+
     if (source == NULL || lacking == NULL) return ERROR_OK;
     return error_set(
         error, ERROR_MEMBERSHIP_DENIED,
@@ -687,11 +693,13 @@ static void configure(struct task *task)
         [RAFT_REJECTION_NOT_CAUGHT_UP] =
             "it has not caught up yet: it becomes a voter when it has, or by force",
     };
+
     struct host *host = task->host;
     struct raft_configure change = {.expected = host->status.configuration_index,
                                     .wanted = task->wanted,
                                     .forced = task->forced};
     enum error_code code = step_configure(host, &change);
+
     if (code == ERROR_OK) {
         waiter_drop_body(task->waiter);
         await_entry(host, task->waiter, change.index, change.term);
@@ -713,10 +721,12 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     raft_configuration_init(&wanted);
     raft_configuration_copy(&wanted, host->status.configuration);
     task->wanted = &wanted;
+
     enum error_code code = edit(task);
     if (code == ERROR_OK) code = check_majority(task);
     if (code == ERROR_OK && !mp_is_true(task->arguments, "force"))
         code = check_rows_remain(host, &wanted, &task->error);
+
     if (code == ERROR_OK) {
         configure(task);
     } else if (code == ERROR_UNAVAILABLE && !task->final) {
@@ -728,6 +738,7 @@ static void run_edit(struct task *task, enum error_code (*edit)(struct task *tas
     } else {
         answer_error(host, task->waiter, code, task->error.text);
     }
+
     raft_configuration_deinit(&wanted);
     task->wanted = NULL;
 }

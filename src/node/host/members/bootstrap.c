@@ -104,6 +104,7 @@ static enum error_code check_peers(struct host *host)
         return error_set(&bootstrap->error, ERROR_USAGE, "--peers names %s twice",
                          bootstrap->candidates[i].address);
     }
+
     struct candidate *own = find_candidate(bootstrap, host->address);
     if (own == NULL)
         return error_set(&bootstrap->error, ERROR_USAGE,
@@ -114,6 +115,7 @@ static enum error_code check_peers(struct host *host)
         return error_set(&bootstrap->error, ERROR_USAGE,
                          "--peers calls the node at %s %s, but this one is %s", own->address,
                          own->expected.text, host->identity.id);
+
     own->id = raft_id_of(host->identity.id);
     own->incarnation = host->identity.incarnation;
     return ERROR_OK;
@@ -285,6 +287,9 @@ static enum error_code meet_member(struct host *host, const struct hello *hello,
                                    struct error *error)
 {
     struct bootstrap *bootstrap = host->bootstrap;
+
+    /* A node that waits to join follows its cluster through `repair recover`, which changes the
+     * cluster's id. */
     bool recovered = bootstrap->stage == BOOTSTRAP_JOINING &&
                      cluster_recovered_from(hello->configuration) == bootstrap->cluster;
     if (bootstrap->cluster != 0 && bootstrap->cluster != hello->identity.cluster && !recovered)
@@ -293,6 +298,7 @@ static enum error_code meet_member(struct host *host, const struct hello *hello,
                          ", another one of --join to %016" PRIx64,
                          hello->identity.id, hello->identity.cluster, bootstrap->cluster);
     stop_gathering(host, hello->identity.id);
+
     /* A node of another cluster with the same secret may connect, because one of its members had
      * this IP address before. */
     if (bootstrap->cluster == 0 && bootstrap->founder_count > 0 && !listed)
@@ -300,9 +306,11 @@ static enum error_code meet_member(struct host *host, const struct hello *hello,
                          "the cluster of %s is not the cluster of --peers: to join it, add that "
                          "address to --join",
                          hello->address);
+
     bootstrap->cluster = hello->identity.cluster;
     buffer_clear(&host->first_configuration);
     buffer_append_slice(&host->first_configuration, hello->configuration);
+
     /* The sender may be the leader, which connects because it was asked about this node. It sends
      * its hello only once, so it is recorded as a candidate now. */
     struct candidate *candidate = find_candidate(bootstrap, hello->address);
@@ -314,6 +322,7 @@ static enum error_code meet_member(struct host *host, const struct hello *hello,
         leads = candidate->leads;
         candidate->leads = false;
     }
+
     struct raft_id from = raft_id_of(hello->identity.id);
     if (raft_id_none(&bootstrap->target) || leads) {
         bootstrap->target = from;
@@ -352,10 +361,12 @@ void bootstrap_poll(struct host *host)
     bool due = bootstrap->stage == BOOTSTRAP_JOINING && !raft_id_none(&bootstrap->target) &&
                host->now_us >= bootstrap->ask_us;
     if (!due || host->stop.stage != STOP_NONE) return;
+
     bool unanswered = bootstrap->request_id != 0;
     if (unanswered && !bootstrap->ask_again) try_another(bootstrap);
     bootstrap->asked_again = unanswered && bootstrap->ask_again;
     bootstrap->ask_again = false;
+
     mp_write_array(scratch_clear(host), 2);
     mp_write_text(&host->scratch, "join");
     struct mp_map map = mp_map_begin(&host->scratch);
@@ -364,6 +375,7 @@ void bootstrap_poll(struct host *host)
     mp_put_u64(&map, "incarnation", host->identity.incarnation);
     if (bootstrap->labels.size > 0)
         mp_write_raw(mp_put(&map, "labels"), buffer_slice(&bootstrap->labels));
+
     uint64_t patience_ms = host->settings.election_timeout_ms * 4;
     struct request request = {.kind = REQUEST_ADMIN,
                               .timeout_ms = (uint32_t)patience_ms,
@@ -416,11 +428,13 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
         add_leader_candidate(host, reply->body);
         return true;
     }
+
     bool ours = bootstrap->stage == BOOTSTRAP_JOINING &&
                 strcmp(from->id, bootstrap->target.text) == 0 &&
                 from->cluster == bootstrap->cluster;
     if (!ours) return true;
     bootstrap->request_id = 0;
+
     if (reply->code == ERROR_OK) {
         uint64_t added_at;
         host_log(host, LOG_LEVEL_INFO, "%s has added this node", from->id);
@@ -433,11 +447,13 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
         host_removed(host, from->id);
         return true;
     }
+
     struct error error;
     struct slice message = slice_text(error_help(reply->code));
     mp_get_string(reply->body, "message", &message);
     error_set(&error, reply->code, "the cluster does not accept %s: %.*s", host->identity.id,
               SLICE_PRINTF(message));
+
     bool for_now = reply->code == ERROR_NOT_LEADER || reply->code == ERROR_UNAVAILABLE ||
                    reply->code == ERROR_TIMEOUT || reply->code == ERROR_OVERLOADED ||
                    reply->code == ERROR_SHUTTING_DOWN || reply->code == ERROR_DISK_FULL ||
@@ -446,11 +462,13 @@ bool bootstrap_answered(struct host *host, const struct identity *from, uint64_t
         host_fatal(host, &error);
         return true;
     }
+
     bootstrap->ask_us = retry_at(host);
     bool redirected = follow_leader(host, reply->body);
     bool leads = reply->code == ERROR_OVERLOADED || reply->code == ERROR_DISK_FULL;
     /* The asked member may have lost contact with the cluster permanently. */
     if (!redirected && !leads) try_another(bootstrap);
+
     /* A redirection is the normal way to find the leader, so it is not logged as a warning. */
     if (redirected && reply->code == ERROR_NOT_LEADER)
         host_log(host, LOG_LEVEL_INFO,
@@ -470,6 +488,7 @@ static void store_when_complete(struct host *host)
     for (size_t i = 0; i < bootstrap->founder_count; i++) {
         if (raft_id_none(&bootstrap->candidates[i].id)) return;
     }
+
     raft_configuration_init(&first);
     for (size_t i = 0; i < bootstrap->founder_count; i++) {
         const struct candidate *candidate = &bootstrap->candidates[i];
@@ -478,6 +497,7 @@ static void store_when_complete(struct host *host)
                                    candidate->address, RAFT_VOTER, NULL);
         assert(code == ERROR_OK); /* addresses and ids are valid, and ids differ */
     }
+
     buffer_clear(&host->first_configuration);
     raft_configuration_encode(&first, &host->first_configuration);
     raft_configuration_deinit(&first);
@@ -508,6 +528,7 @@ void bootstrap_begin(struct host *host)
         host_fatal(host, &bootstrap->error);
         return;
     }
+
     bool founds = bootstrap->peers_hash != 0;
     bootstrap->stage = founds ? BOOTSTRAP_GATHERING : BOOTSTRAP_JOINING;
     if (!founds)
@@ -515,6 +536,7 @@ void bootstrap_begin(struct host *host)
     else if (bootstrap->founder_count > 1)
         host_log(host, LOG_LEVEL_INFO, "uninitialized: waits for the %zu other nodes of --peers",
                  bootstrap->founder_count - 1);
+
     if (founds && bootstrap->count > bootstrap->founder_count)
         bootstrap->found_us = host_now(host) + timeouts_us(host, FOUND_TIMEOUTS);
     members_update_peers(host);
@@ -532,11 +554,13 @@ static enum error_code adopt(struct host *host, const struct hello *hello, struc
                          "the first configuration in the hello of %s is not one",
                          hello->identity.id);
     }
+
     struct raft_id own = raft_id_of(id);
     const struct raft_server *found = raft_configuration_find(&first, &own);
     bool member = found != NULL;
     bool joins = host->bootstrap->joining;
     bool same = member && found->incarnation == host->identity.incarnation;
+
     bool listed = find_candidate(host->bootstrap, hello->address) != NULL;
     for (size_t i = 0; i < first.server_count; i++) {
         char at[ADDRESS_MAX + 1];
@@ -544,6 +568,7 @@ static enum error_code adopt(struct host *host, const struct hello *hello, struc
                   find_candidate(host->bootstrap, at) != NULL;
     }
     raft_configuration_deinit(&first);
+
     /* Only the leader knows the current members, so the node asks to join. */
     if (joins && !same) return meet_member(host, hello, listed, error);
     if (!member)
@@ -555,6 +580,7 @@ static enum error_code adopt(struct host *host, const struct hello *hello, struc
         return error_set(error, ERROR_ID_MISMATCH,
                          "%s lost its data: remove it from the cluster and let it join again", id);
     }
+
     bool uninitialized = host->bootstrap->stage == BOOTSTRAP_GATHERING ||
                          host->bootstrap->stage == BOOTSTRAP_JOINING;
     if (!uninitialized || host->wiped) return ERROR_OK;
@@ -586,6 +612,7 @@ static enum error_code count_peer(struct host *host, const struct hello *hello, 
                   host->identity.id, candidate->address, candidate->expected.text,
                   hello->identity.id);
     }
+
     for (size_t i = 0; i < bootstrap->count && problem.code == ERROR_OK; i++) {
         const struct candidate *other = &bootstrap->candidates[i];
         if (other == candidate || strcmp(other->id.text, hello->identity.id) != 0) continue;
@@ -593,12 +620,14 @@ static enum error_code count_peer(struct host *host, const struct hello *hello, 
                   "the nodes at %s and %s both call themselves %s: ids must differ", other->address,
                   candidate->address, hello->identity.id);
     }
+
     if (problem.code != ERROR_OK) {
         *error = problem;
         if (is_new_warning(candidate != NULL ? &candidate->warned : &bootstrap->warned, error))
             host_log(host, LOG_LEVEL_WARN, "%s", error->text);
         return error->code;
     }
+
     bool news = candidate->incarnation != hello->identity.incarnation;
     candidate->id = raft_id_of(hello->identity.id);
     candidate->incarnation = hello->identity.incarnation;
@@ -649,6 +678,7 @@ void bootstrap_app(struct host *host)
         host->awaits_app = false; /* The other nodes may get an app without this one. */
         return;
     }
+
     const char *without = find_node_without_app(host);
     if (without != NULL) {
         if (host->awaits_app || host->replica.applied < host->committed) return;
@@ -657,6 +687,7 @@ void bootstrap_app(struct host *host)
         resume_requests(host);
         return;
     }
+
     host->awaits_app = false;
     if (host->role != RAFT_LEADER || host->bootstrap->init_term == host->term ||
         host->stop.stage != STOP_NONE)

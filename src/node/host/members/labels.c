@@ -18,6 +18,7 @@ enum error_code labels_apply(struct raft_configuration *wanted, const char *id, 
     uint32_t count = 0;
     struct mp_reader reader = mp_reader_of(map);
     bool valid = mp_read_map(&reader, &count);
+
     for (uint32_t i = 0; i < count; i++) {
         char name[LABEL_MAX + 1], value[LABEL_MAX + 1];
         struct slice key;
@@ -27,10 +28,12 @@ enum error_code labels_apply(struct raft_configuration *wanted, const char *id, 
                 (item.type == MP_NIL ||
                  (item.type == MP_STRING && slice_to_text(item.string, value, sizeof value)));
         if (!valid) break;
+
         if (strncmp(name, HOST_OWN_LABELS, strlen(HOST_OWN_LABELS)) == 0)
             return error_set(error, ERROR_BAD_REQUEST,
                              "labels that begin with " HOST_OWN_LABELS
                              " are reserved for the program");
+
         const char *text = item.type == MP_NIL ? NULL : value;
         enum error_code code = ERROR_OK;
         if (server != NULL && strcmp(name, "zone") == 0)
@@ -38,6 +41,7 @@ enum error_code labels_apply(struct raft_configuration *wanted, const char *id, 
         if (code == ERROR_OK) code = raft_configuration_set_label(wanted, id, name, text, error);
         if (code != ERROR_OK) return code;
     }
+
     if (valid) return ERROR_OK;
     return error_set(error, ERROR_BAD_REQUEST,
                      "`labels` is a map of names to texts, each shorter than 128 bytes");
@@ -48,16 +52,19 @@ static bool commit_labels(struct host *host, const char *id, struct slice map)
 {
     if (!host_is_leader(host) || host->stop.stage != STOP_NONE || !admin_may_edit(host))
         return false;
+
     struct raft_configuration wanted = {0};
     raft_configuration_copy(&wanted, host->status.configuration);
     struct error error;
     const enum error_code code = labels_apply(&wanted, id, map, &error);
+
     struct member *member = member_find(host, id);
     if (member != NULL) {
         if (code == ERROR_CONFLICT && !member->labels_wait)
             host_log(host, LOG_LEVEL_WARN, "the labels from --label wait: %s", error.text);
         member->labels_wait = code == ERROR_CONFLICT;
     }
+
     const bool valid = code == ERROR_OK;
     const bool same = valid && raft_configuration_same(&wanted, host->status.configuration);
     if (valid && !same) admin_propose(host, &wanted);

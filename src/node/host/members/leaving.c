@@ -82,6 +82,7 @@ enum error_code drains_check_possible(const struct host *host,
         spares += !votes && server_pin(server) != PIN_LEARNER && remains(host, server) &&
                   member_find(host, server->id.text)->wanted != WANTED_REPLICA;
     }
+
     const bool is_paused = host->settings.policy_paused && spares > 0;
     if (remaining + (is_paused ? 0 : spares) > voters / 2) return ERROR_OK;
     return error_set(error, ERROR_MEMBERSHIP_DENIED,
@@ -134,6 +135,7 @@ bool drains_are_safe(const struct host *host, struct error *why_not)
         voters++;
         remaining += remains(host, server) && keeps_up(host, member_find(host, server->id.text));
     }
+
     if (host->status.configuration_pending)
         error_set(why_not, ERROR_UNAVAILABLE, "a change of membership is not committed yet");
     else if (server_is_drained(raft_configuration_find(now, &own)))
@@ -224,16 +226,19 @@ void leaving_poll(struct host *host)
     struct leaving *leaving = &host->roster->leaving;
     if (leaving->next_us == 0 || host->now_us < leaving->next_us) return;
     leaving->next_us = retry_at(host);
+
     bool asks = host->now_us >= leaving->ask_us;
     if (!host_runs(host) || (asks && is_needless(host))) leaving->may_stop = true;
     if (!host_runs(host)) return;
     const struct member *self = member_find(host, host->identity.id);
     if (asks && !leaving->may_stop && self != NULL && host_is_leader(host))
         leaving->may_stop = can_spare(host, self);
+
     const char *step = leaving->may_stop ? "goes" : asks ? "asks" : "soon";
     for (size_t i = 0; i < host->member_count; i++) {
         if (&host->members[i] != self) send_step(host, &host->members[i], step);
     }
+
     if (leaving->may_stop || leaving->warn_us == 0 || host->now_us < leaving->warn_us) return;
     leaving->warn_us = 0;
     host_log(host, LOG_LEVEL_WARN,

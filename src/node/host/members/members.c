@@ -51,6 +51,7 @@ void members_set(struct host *host, const struct raft_configuration *configurati
     struct member *members = memory_zero(count, sizeof *members);
     bool same = count == host->member_count;
     roster->all_may_lead = true;
+
     for (size_t i = 0; i < count; i++) {
         const struct raft_server *server = &configuration->servers[i];
         const struct member *before = member_find(host, server->id.text);
@@ -62,20 +63,25 @@ void members_set(struct host *host, const struct raft_configuration *configurati
         member->votes = server->role == RAFT_VOTER;
         if (!member->votes || server_is_drained(server)) roster->all_may_lead = false;
         if (!raft_server_address(server, "node", member->address)) member->address[0] = 0;
+
         if (!known) begin_member(host, member);
         if (known && strcmp(member->address, before->address) != 0) address_changed(host, member);
         if (before == NULL || strcmp(member_address(before), member_address(member)) != 0)
             same = false;
     }
+
+    /* A removed node remains a contact, because it must be told of its removal. */
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *left = &host->members[i];
         if (raft_configuration_find(configuration, &left->id) == NULL) contact_keep(host, left);
     }
+
     memory_free(host->members);
     host->members = members;
     host->member_count = count;
     addresses_compare(host);
     if (contacts_prune(host) || !same) members_update_peers(host);
+
     const struct member *self = member_find(host, host->identity.id);
     roster->is_member = self != NULL && self->incarnation == host->identity.incarnation;
     if (roster->is_member) members_note_self_at(host, host->configuration_index);
@@ -87,6 +93,7 @@ void members_update_peers(struct host *host)
     size_t max = host->member_count + roster->contact_count + host->bootstrap->count + 1;
     struct host_peer *peers = memory_zero(max, sizeof *peers);
     size_t count = 0;
+
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *member = &host->members[i];
         const char *address = member_address(member);
@@ -97,12 +104,14 @@ void members_update_peers(struct host *host)
         snprintf(peers[count].address, sizeof peers[count].address, "%s", address);
         count++;
     }
+
     /* On an uninitialized node, all addresses come from addresses_add_hints. */
     bool uninitialized = host->identity.cluster == 0;
     for (size_t i = 0; i < roster->contact_count && !uninitialized; i++, count++) {
         peers[count].id = roster->contacts[i].id;
         memcpy(peers[count].address, roster->contacts[i].address, sizeof peers[count].address);
     }
+
     count = addresses_add_hints(host, peers, count);
     host->ports.peers(host->ports.context, peers, count);
     memory_free(peers);
@@ -234,17 +243,20 @@ static enum error_code check_program(struct host *host, const struct hello *hell
                          its->level_max < LEVEL_1_0
                              ? level_upgrade_steps(its->level_max)
                              : "run releases with a common level on all nodes");
+
     if (candidate_is_other(its->version))
         return error_set(error, ERROR_VERSION,
                          "%s runs the release candidate %s, and %s runs %s, so they cannot share a "
                          "cluster: take a backup of the old cluster, and restore it in a new one",
                          hello->identity.id, its->version, host->identity.id, own->version);
+
     size_t minor = minor_length(host->platform.lua);
     if (minor != minor_length(hello->platform.lua) ||
         strncmp(host->platform.lua, hello->platform.lua, minor) != 0)
         return error_set(error, ERROR_VERSION, "%s runs Lua %s, %s runs Lua %s: results may differ",
                          hello->identity.id, hello->platform.lua, host->identity.id,
                          host->platform.lua);
+
     struct member *member = member_find(host, hello->identity.id);
     if (strcmp(host->platform.lua, hello->platform.lua) != 0 && member != NULL &&
         !member->release_warned) {
@@ -283,6 +295,7 @@ static enum error_code reject_cluster(struct host *host, const struct hello *hel
     const struct identity *it = &hello->identity;
     memcpy(host->roster->foreign_address, hello->address, sizeof host->roster->foreign_address);
     host->roster->foreign_us = host_now(host);
+
     bool its_end = cluster_recovered_from(buffer_slice(&host->first_configuration)) == it->cluster;
     bool our_end = cluster_recovered_from(hello->configuration) == host->identity.cluster &&
                    host_cluster_of(hello->configuration) == it->cluster;
@@ -290,6 +303,7 @@ static enum error_code reject_cluster(struct host *host, const struct hello *hel
         return error_set(error, ERROR_ID_MISMATCH,
                          "%s belongs to cluster %016" PRIx64 ", %s to %016" PRIx64, it->id,
                          it->cluster, host->identity.id, host->identity.cluster);
+
     const char *old = its_end ? it->id : host->identity.id,
                *new = its_end ? host->identity.id : it->id;
     return error_set(
@@ -364,6 +378,7 @@ static enum error_code check_member(struct host *host, const struct hello *hello
     struct member *member = member_find(host, it->id);
     if (it->cluster != 0 && it->cluster != host->identity.cluster)
         return reject_cluster(host, hello, error);
+
     if (member != NULL) note_wiped(member, hello);
     bool same = member == NULL || member->incarnation == it->incarnation;
     if (!same && !succeeds(host, hello))
@@ -372,6 +387,7 @@ static enum error_code check_member(struct host *host, const struct hello *hello
                          "from the cluster and "
                          "let it join again",
                          it->id, it->id);
+
     if (member == NULL && it->cluster == 0 && !hello->joining)
         return error_set(error, ERROR_ID_MISMATCH, "%s is not a member of the cluster of %s",
                          it->id, host->identity.id);
@@ -398,6 +414,7 @@ void members_store_info(struct host *host, const struct hello *hello)
     const struct peer_info info = {.memory_bytes = hello->memory_bytes,
                                    .lacks_app = hello->lacks_app,
                                    .platform = hello->platform};
+
     struct member *member = member_find(host, id);
     struct contact *contact = contact_find(host, id);
     if (member != NULL && member->incarnation == hello->identity.incarnation) {
@@ -407,6 +424,7 @@ void members_store_info(struct host *host, const struct hello *hello)
     }
     if (contact != NULL && contact->incarnation == hello->identity.incarnation)
         contact->info = info;
+
     for (size_t i = 0; i < host->bootstrap->count; i++) {
         struct candidate *candidate = &host->bootstrap->candidates[i];
         if (strcmp(candidate->id.text, id) == 0) candidate->info = info;
@@ -459,11 +477,13 @@ static void check_silence(struct host *host)
     host->roster->silence_check_us = host->now_us + timeouts_us(host, 1) / 4;
     raft_status(host->raft, &host->status);
     survey_count_failures(host);
+
     for (size_t i = 0; i < host->status.peer_count; i++) {
         const struct raft_peer_status *peer = &host->status.peers[i];
         struct member *member = member_find(host, peer->id.text);
         if (member == NULL) continue; /* the node was removed */
         if (member->contact_us == 0) member->contact_us = host->now_us;
+
         if (peer->contact_us > member->contact_us) {
             if (member->silent)
                 report_silence(host, EVENT_PEER_HEARD, member,

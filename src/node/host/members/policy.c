@@ -138,18 +138,22 @@ static void review(struct host *host)
     const bool free = admin_may_edit(host);
     observe(host);
     watch_pending_change(host);
+
     if (host->settings.policy_paused) {
         policy->request_id = 0;
         policy->problem.code = ERROR_OK;
     }
+
     const bool waits = policy->request_id != 0 &&
                        host->now_us < policy->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS);
     if (waits || !free) return;
+
     if (host->ports.policy == NULL || host->settings.policy_paused || !can_ask(host)) {
         plan_by_default(host);
         step(host);
         return;
     }
+
     policy->request_id = ++policy->last_request_id;
     policy->asked_us = host->now_us;
     policy->asked_index = host->status.configuration_index;
@@ -164,11 +168,13 @@ void policy_poll(struct host *host)
         policy->problem.code = ERROR_OK; /* only a leader reports a problem */
         return;
     }
+
     if (!policy->leads) begin_leading(host);
     if (host->ports.policy == NULL) {
         if (!host->roster->all_may_lead) review(host);
         return;
     }
+
     survey_poll(host);
     const uint64_t next_us = host->now_us + host->settings.policy_interval_ms * 1000;
     if (policy->review_us > next_us) policy->review_us = next_us; /* the interval was shortened */
@@ -299,6 +305,7 @@ static const char *read_plan(struct host *host, struct slice plan)
         host->members[i].wanted = WANTED_LEARNER;
         host->members[i].reason[0] = 0;
     }
+
     if (mp_check(plan, &limits, NULL) != ERROR_OK || !mp_map_get(plan, "voters", &value))
         return "its answer is not a plan";
     if (!read_list(host, value, WANTED_VOTER))
@@ -307,6 +314,7 @@ static const char *read_plan(struct host *host, struct slice plan)
         return "the plan's `remove` must list members that are not among its voters, each once";
     if (mp_map_get(plan, "replicas", &value) && !read_list(host, value, WANTED_REPLICA))
         return "the plan's `replicas` must list members that are in no other list, each once";
+
     if (mp_map_get(plan, "leader", &value)) {
         struct mp_reader reader = mp_reader_of(value);
         if (!read_wanted(host, &reader, WANTED_VOTER, WANTED_LEADER))
@@ -353,6 +361,7 @@ static void on_admission(struct host *host, struct admission *one, struct slice 
         one->error = host->policy->problem;
         return;
     }
+
     host->counters.policy_done++;
     host->policy->problem.code = ERROR_OK;
 }

@@ -122,6 +122,7 @@ static struct seat seat_of(const struct host *host, const struct raft_server *se
                         .keeps_up = policy_keeps_up(host, server->id.text),
                         .is_eligible = peer->eligible,
                         .is_leaving = member_is_leaving(host, member)};
+
     seat.stops = seat.is_leaving && (seat.leads ? host_may_stop(host) : member->spared);
     memcpy(seat.reason, member->reason, sizeof seat.reason);
     return seat;
@@ -284,6 +285,7 @@ static bool move_leadership(struct steps *steps)
                             steps->leader->id.text);
     }
     if (to == NULL || to->leads) return false;
+
     if (why_unfit(to) != NULL)
         return OBSTACLE(steps, "%s cannot lead: %s", to->id.text, why_unfit(to));
     if ((host->now_us - to->healthy_us) / 1000 < host->settings.policy_stable_ms)
@@ -292,6 +294,7 @@ static bool move_leadership(struct steps *steps)
     if (host->now_us < host->policy->transfer_us)
         return OBSTACLE(steps, "%s cannot lead yet: the leadership has moved recently",
                         to->id.text);
+
     return transfer_to(steps, to);
 }
 
@@ -365,12 +368,14 @@ static struct change choose_change(struct steps *steps)
     struct change best = {0};
     const struct tally now = tally_after(steps, &best), wanted = tally_after(steps, NULL);
     struct tally of_best = {0};
+
     for (size_t i = 0; i <= steps->count; i++) {
         struct seat *in = i < steps->count ? &steps->seats[i] : NULL;
         if (in != NULL && !may_gain_vote(steps, in)) continue;
         for (size_t o = 0; o <= steps->count; o++) {
             const struct change change = {in, o < steps->count ? &steps->seats[o] : NULL};
             if (change.out != NULL ? !may_lose_vote(change.out) : in == NULL) continue;
+
             const struct tally after = tally_after(steps, &change);
             if (!is_safe(steps, &change, &now, &after, &wanted)) continue;
             if (of_best.voters != 0 && !is_more_robust(&after, &of_best)) continue;

@@ -45,6 +45,7 @@ void survey_count_failures(struct host *host)
     policy_voters(host, policy_keeps_up, &working);
     const uint64_t passed_us =
         heard > voters / 2 ? minimum(host->now_us - survey->counted_us, timeouts_us(host, 1)) : 0;
+
     for (size_t i = 0; i < host->member_count; i++) {
         struct member *member = &host->members[i];
         const uint64_t contact_us = peer_status(&host->status, member->id.text)->contact_us;
@@ -54,11 +55,13 @@ void survey_count_failures(struct host *host)
             member->silent_us = minimum(passed_us, host->now_us - contact_us);
         else
             member->silent_us += minimum(passed_us, host->now_us - member->since_us);
+
         if (policy_is_healthy(host, member->id.text))
             member->unhealthy_us = 0;
         else if (working > voters / 2)
             member->unhealthy_us += minimum(passed_us, host->now_us - member->since_us);
     }
+
     survey->counted_us = host->now_us;
     survey->witnessed_us += passed_us;
 }
@@ -169,6 +172,7 @@ static void send_surveys(struct host *host)
     struct survey *survey = &host->policy->survey;
     struct mp_map note = scratch_map(host);
     mp_put_u64(&note, "circumstances", survey->circumstances);
+
     struct mp_map members = mp_put_map(&note, "members");
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *member = &host->members[i];
@@ -179,11 +183,13 @@ static void send_surveys(struct host *host)
         mp_put_u64(&row, "stable_us", member->stable_us);
         mp_put_u64(&row, "unhealthy_us", member->unhealthy_us);
     }
+
     mp_put_u64(&note, "oscillations", survey->oscillations);
     mp_put_u64(&note, "oscillations_app", survey->oscillations_app);
     mp_put_u64(&note, "oscillations_us", remaining_us(host, survey->oscillations_until_us));
     mp_put_u64(&note, "steps_us", remaining_us(host, survey->steps_until_us));
     mp_put_u64(&note, "survey", host->now_us);
+
     for (size_t i = 0; i < host->member_count; i++) {
         if (!is_self(host, host->members[i].id.text)) note_send(host, &host->members[i].id);
     }
@@ -215,6 +221,7 @@ static void take_survey(struct host *host, struct slice note)
         member->stable_us = is_listed ? note_number(row, "stable_us") : 0;
         member->unhealthy_us = is_listed ? note_number(row, "unhealthy_us") : 0;
     }
+
     survey->circumstances = note_number(note, "circumstances");
     survey->oscillations = note_number(note, "oscillations");
     survey->oscillations_app = note_number(note, "oscillations_app");

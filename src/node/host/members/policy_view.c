@@ -22,6 +22,7 @@ static void write_server(const struct host *host, const struct raft_server *serv
     uint64_t healthy_us = candidate ? 0 : member->healthy_us;
     raft_index last = host->status.last_index, match = own ? last : candidate ? 0 : peer->match;
     raft_server_address(server, "node", address);
+
     struct mp_map map = mp_map_begin(out);
     mp_put_text(&map, "address", address);
     mp_put_boolean(&map, "drained", server_is_drained(server));

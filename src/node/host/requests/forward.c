@@ -58,6 +58,7 @@ static void send_request(struct host *host, struct waiter *waiter)
 {
     assert(waiter->state == WAITER_FORWARDED);
     assert(waiter->body.blob != NULL);
+
     struct request request = {
         .kind = waiter->kind,
         .consistency = waiter->consistency,
@@ -70,11 +71,13 @@ static void send_request(struct host *host, struct waiter *waiter)
         .provenance = waiter->provenance,
         .client = waiter->client,
     };
+
     if (may_ask_again(host, waiter)) {
         unsigned doubled = waiter->kind == REQUEST_QUERY ? 0 : waiter->attempts;
         waiter_wake_at(&host->waiters, waiter, host->now_us + (timeouts_us(host, 1) << doubled));
     }
     if (waiter->attempts < ATTEMPTS_COUNTED) waiter->attempts++;
+
     host->counters.forwards++;
     host->ports.forward(host->ports.context, &waiter->peer, waiter->number, &request);
 }
@@ -149,6 +152,7 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
         waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, request_id, WAITER_FORWARDED);
     /* A late response, or a response to an abandoned attempt, matches no waiter. */
     if (waiter == NULL || strcmp(waiter->peer.text, from->id) != 0) return;
+
     if (reply->code == ERROR_NOT_LEADER || reply->code == ERROR_SHUTTING_DOWN) {
         waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
     } else if (reply->code == ERROR_UNAVAILABLE && retry_at(host) < waiter->deadline_us) {

@@ -32,6 +32,7 @@ void host_limits(const struct host *host, struct limits *limits)
     const struct host_load load = host_load(host);
     uint64_t now_us = host->ports.now_us(host->ports.context);
     uint64_t uncommitted = host->raft != NULL ? raft_uncommitted_bytes(host->raft) : 0;
+
     struct limit_use *of = limits->of;
     of[LIMIT_COMMAND_SIZE] = (struct limit_use){limit_peak_get(host->monitor.request_bytes, now_us),
                                                 settings->entry_bytes_max};

@@ -152,6 +152,7 @@ static bool start_plain(struct host *host)
     static const struct machine_call call = {.query = true, .run = run_query, .ended = query_ended};
     static const struct machine_call check = {
         .query = true, .run = run_check, .ended = check_ended};
+
     end_turn(host, host->requests->long_queries.client);
     struct waiter *waiter;
     do
@@ -159,6 +160,7 @@ static bool start_plain(struct host *host)
     while (waiter != NULL && waiter->kind != REQUEST_ADMIN &&
            !reads_admit(host, waiter, waiter->live_min_ms));
     if (waiter == NULL) return false;
+
     host->requests->long_queries.running = waiter->arrival;
     host->requests->long_queries.client = waiter->client;
     host->requests->long_queries.body = waiter->body;

@@ -228,7 +228,9 @@ bool reads_wait_for_peer(struct host *host, struct waiter *waiter)
 
 bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
 {
+    /* An operator must be able to look at a disputed state before `repair choose`. */
     if (waiter->inspects) return true;
+
     /* This is a backup, and this node has applied everything that it must contain. */
     if (snapshot_is_asked(waiter))
         snapshot_ask(host, waiter);

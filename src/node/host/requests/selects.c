@@ -384,6 +384,7 @@ static enum permission update_permission(struct host *host, struct select *selec
     if (select->done == NULL && select->invalidations != host->replica.invalidations)
         return PERMISSION_LOST;
     if (select->checked == 0 || select->checked == host->replica.applied) return PERMISSION_GRANTED;
+
     if (select->due == 0) {
         struct slice sql = {0};
         (void)mp_get_string(select->job.bytes, "sql", &sql);
@@ -397,6 +398,7 @@ static enum permission update_permission(struct host *host, struct select *selec
         if (versions != SQL_VERSIONS_APPLIED) return PERMISSION_LOST;
         select->due = host->replica.applied;
     }
+
     return select->due == host->replica.applied && !half_applied(host) ? PERMISSION_DUE
                                                                        : PERMISSION_LOST;
 }
@@ -426,6 +428,7 @@ bool selects_recheck(struct host *host)
 {
     struct select *select = host->requests->selects.first;
     if (select == NULL || !host_sql(host).readable) return false;
+
     const uint64_t until_us = host_now(host) + RECHECKS_US;
     bool more = false;
     for (struct select *next; select != NULL && !host->dead; select = next) {
@@ -436,6 +439,7 @@ bool selects_recheck(struct host *host)
             if (host->dead) break;
             permission = update_permission(host, select);
         }
+
         if (permission == PERMISSION_LOST) {
             restart(host, select);
             more = true;
@@ -462,6 +466,7 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
 {
     struct select *select = find(host, token);
     if (select == NULL) return;
+
     struct waiter *waiter = waiter_of(host, select);
     struct slice why = slice_text("");
     bool same_file = sql_is_open(host, select->generation);
@@ -471,8 +476,10 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
         error_set(&error, outcome->code, "a SELECT has failed: %.*s", SLICE_PRINTF(why));
         sql_discard(host, error.text);
     }
+
     select->started = false;
     if (!same_file || !host_sql(host).readable) return; /* selects_poll starts it again */
+
     const enum permission permission = update_permission(host, select);
     if (permission == PERMISSION_DUE) {
         select->started = select->has_outcome = true;
@@ -485,15 +492,18 @@ void selects_done(struct host *host, uint64_t token, const struct select_outcome
         restart(host, select);
         return;
     }
+
     struct select_outcome shaped = {.tables = outcome->tables, .took_us = outcome->took_us};
     if (shape(host, select, outcome, &shaped)) outcome = &shaped;
     count(host, select, outcome);
+
     if (select->done != NULL)
         select->done(host, outcome);
     else if (select->result != NULL)
         live_selected(host, select->result, outcome);
     else if (waiter != NULL && !reads_wait_for_peer(host, waiter))
         answer_body(host, waiter, outcome->code, buffer_slice(&outcome->body));
+
     buffer_deinit(&shaped.body);
     select_free(host, select);
 }
@@ -510,6 +520,7 @@ bool selects_poll(struct host *host)
             select->invalidations != host->replica.invalidations || !state_trusted(host);
         struct waiter *waiter = outdated ? waiter_of(host, select) : NULL;
         next = select->next;
+
         if (waiter != NULL) {
             restart(host, select);
         } else if (tables.lacking) {
@@ -523,6 +534,7 @@ bool selects_poll(struct host *host)
             host->ports.select(host->ports.context, &select->job);
         }
     }
+
     /* Live queries pass on a rejection in the next iteration of the event loop. */
     return tables.lacking;
 }

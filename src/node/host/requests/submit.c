@@ -13,7 +13,7 @@
  *   met a cluster that waits for its first app        unavailable      no
  *   exceeded a limit of this node or of the core      overloaded,      no
  *                                                     too_large
- *   was held back for too long (entries/fair_queue.c)       overloaded       no
+ *   was held back for too long (entries/fair_queue.c) overloaded       no
  *   met a full disk, or a full state                  disk_full,       no
  *                                                     state_full
  *   has a fence, and this node does not lead in       not_leader       no
@@ -134,6 +134,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
     enum limit limit = exceeded_limit(host, request);
     if (host->requests->arrivals_us == 0)
         host->requests->arrivals_us = host_now(host); /* the clock is read once per iteration */
+
     struct waiter *waiter =
         waiter_new(&host->waiters, host->requests->arrivals_us + timeout_ms * 1000);
     waiter->request_id = request_id;
@@ -146,11 +147,16 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
     waiter->immediate = request->immediate;
     waiter->inspects = request->inspects;
     waiter->provenance = request->provenance;
+
+    /* Each anonymous address has its own share of the idempotency keys, so that one cannot fill the
+     * share of all. */
     if (request->kind == REQUEST_KEYED && request->provenance.owner == OWNER_ANONYMOUS)
         waiter->provenance.owner = OWNER_ADDRESSES + request->client % OWNER_ADDRESSES;
+
     waiter->again_until_us = ask_again_until(host, waiter);
     waiter->fence = request->term;
     waiter->epoch_index = request->epoch_index;
+
     if (from != NULL) {
         waiter->remote = true;
         waiter->peer = *from;
@@ -159,6 +165,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
                                  WAITER_STATES) == NULL);
         waiter_index_add(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, waiter);
     }
+
     const char *wrong = malformed(request, waiter->remote), *share = exceeded_share(host, request);
     if (host->stop.stage != STOP_NONE)
         answer_later(host, waiter, ERROR_SHUTTING_DOWN, NULL);
@@ -376,6 +383,7 @@ static void expire(struct host *host, struct waiter *waiter)
 {
     enum waiter_state state = waiter->state;
     if (state == WAITER_FORWARDED && forward_expire(host, waiter)) return;
+
     bool not_begun = state == WAITER_ARRIVED || state == WAITER_COMMAND ||
                      (state == WAITER_READING && waiter->consistency == CONSISTENCY_STALE) ||
                      (state == WAITER_LONG && waiter->kind == REQUEST_ADMIN);

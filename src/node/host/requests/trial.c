@@ -169,16 +169,19 @@ static void start(struct host *host, struct waiter *waiter, struct slice bundle,
         .id = random_next(&host->random) >> 1 | 1,
         .interval_us = timeouts_us(host, 1),
     };
+
     struct slice config; /* A restore tries its app with the backup's config. */
     const bool is_backup = mp_get_string(arguments_of(waiter), "config", &config);
     if (!is_backup)
         config = host->replica.system.initialised ? system_config(&host->replica.system)
                                                   : buffer_slice(&host->config);
+
     struct mp_map app = mp_map_begin(&trial->app);
     mp_write_string(mp_put(&app, "bundle"), bundle);
     mp_write_string(mp_put(&app, "config"), config);
     mp_write_string(mp_put(&app, "declared"), declared);
     mp_put_boolean(&app, "is_backup", is_backup);
+
     waiter_move(&host->waiters, waiter, WAITER_TRIAL);
     ask_members(host);
     try_here(host, trial->id, buffer_slice(&trial->app));

@@ -68,6 +68,7 @@ static void on_selected(struct host *host, const struct select_outcome *outcome)
     assert(validation->stage == VALIDATION_SELECTING);
     validation->stage = VALIDATION_CHOOSING;
     validation->round.took_us += outcome->took_us;
+
     if (!is_current(host)) {
         validation_stop(host);
     } else if (outcome->code != ERROR_OK) {

@@ -104,6 +104,7 @@ void backup_answer(struct host *host, struct waiter *waiter)
         arrive_again(host, waiter);
         return;
     }
+
     uint64_t copy = sql_copy_at(host, host->snapshot_index);
     bool has_rows = backup_needs_rows(host, waiter);
     if (has_rows && copy == 0) {
@@ -111,6 +112,7 @@ void backup_answer(struct host *host, struct waiter *waiter)
         wait_for_copy(host, waiter);
         return;
     }
+
     struct mp_map map = scratch_map(host);
     /* Hashes are written as signed 64-bit integers. */
     mp_write_integer(mp_put(&map, "app"), (int64_t)snapshots->newest_app);

@@ -60,6 +60,7 @@ static void send_note(struct host *host, const struct member *member)
     bool asks = comparison->round != 0 && is_heard(host, member);
     bool knows = asks && !state_diverged(host) && hash_at(host, comparison->index, &hash);
     bool reached = !host->replica.is_loading && host->replica.applied >= comparison->index;
+
     struct mp_map note = scratch_map(host);
     if (knows) mp_put_u64(&note, "answer", hash);
     if (asks && reached) mp_put_u64(&note, "answers", comparison->round);
@@ -69,6 +70,8 @@ static void send_note(struct host *host, const struct member *member)
     mp_put_u64(&note, "index", divergence->asked);
     if (divergence->objects) mp_put_u64(&note, "objects", 1);
     mp_put_u64(&note, "round", divergence->round);
+
+    /* The earlier hashes let the member find the entry at which the states diverged. */
     if (knows && hash != comparison->hash) {
         uint32_t count = 0;
         while (hash_at(host, comparison->index - 1 - count, &hash))
@@ -77,6 +80,7 @@ static void send_note(struct host *host, const struct member *member)
         for (raft_index index = comparison->index - 1; hash_at(host, index, &hash); index--)
             mp_write_u64(note.out, hash);
     }
+
     note_send(host, &member->id);
 }
 
@@ -187,18 +191,23 @@ static void evaluate(struct host *host)
     assert(divergence->round != 0 && !state_diverged(host));
     raft_index disputed = 0;
     bool waits = false;
+
     raft_status(host->raft, &host->status);
     bool settled = !host->status.configuration_pending;
     const bool has_majority = majority_has(host, divergence->hash);
     if (has_majority) divergence->objects = false;
     const bool agreed = has_majority && !hears_objection(host);
     if (agreed) forget_differences(host);
+
     for (size_t i = 0; i < host->member_count; i++) {
         struct member *member = &host->members[i];
         struct state_comparison *comparison = &member->comparison;
         if (comparison->diverged ||
             !raft_configuration_is_voter(host->status.configuration, &member->id))
             continue;
+
+        /* Nobody is outvoted during a change of membership, because the change may not be
+         * committed. */
         if (settled && comparison->differs != 0 && has_hash(host, member) &&
             majority_has(host, comparison->answer)) {
             if (!must_object(host, comparison)) {
@@ -207,13 +216,19 @@ static void evaluate(struct host *host)
             }
             object(host);
         }
+
         if (comparison->differs != 0) disputed = comparison->differs;
         if (comparison->answered != divergence->round && is_heard(host, member)) waits = true;
     }
+
     if (!agreed && waits && host->now_us - divergence->round_us < timeouts_us(host, 1)) return;
+
+    /* A dispute of the previous process is with an unknown voter, so it lasts until a majority has
+     * answered. */
     if (raft_quorum_has(host->status.configuration, has_answered, host))
         divergence->dispute_restored = false;
     if (divergence->dispute_restored && disputed == 0) disputed = divergence->asked;
+
     divergence->round = 0;
     if (agreed) divergence->report.agreed = divergence->asked;
     if (agreed && divergence->asked >= host->recorded->unconfirmed) host->recorded->unconfirmed = 0;
@@ -289,6 +304,7 @@ void compare_states_on_note(struct host *host, struct member *member, struct sli
     struct state_comparison *comparison = &member->comparison;
     struct slice chosen;
     uint64_t hash, before = comparison->round;
+
     comparison->heard_us = host->now_us;
     comparison->round = note_number(note, "round");
     comparison->index = note_number(note, "index");
@@ -296,6 +312,7 @@ void compare_states_on_note(struct host *host, struct member *member, struct sli
     comparison->diverged = note_number(note, "diverged") != 0;
     comparison->objects = note_number(note, "objects") != 0;
     if (comparison->diverged) comparison->differs = comparison->answered = 0;
+
     if (divergence->round != 0 && note_number(note, "answers") == divergence->round) {
         comparison->answered = divergence->round;
         comparison->knows = mp_get_u64(note, "answer", &comparison->answer);
@@ -305,7 +322,9 @@ void compare_states_on_note(struct host *host, struct member *member, struct sli
             comparison->differs = 0;
         if (comparison->differs != 0) evaluate(host);
     }
+
     if (mp_get_string(note, "chosen", &chosen)) follow_choice(host, chosen);
+
     bool fresh = comparison->round != 0 && comparison->round != before && !state_diverged(host);
     if (!fresh || !hash_at(host, comparison->index, &hash) || hash == comparison->hash) return;
     divergence->suspect_index = comparison->index;

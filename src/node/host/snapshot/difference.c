@@ -118,15 +118,18 @@ bool difference_find(struct slice ours, struct slice theirs, struct host_differe
     struct side a = {.value = state_of(ours, &our_system_root)},
                 b = {.value = state_of(theirs, &their_system_root)};
     memset(difference, 0, sizeof *difference);
+
     if (slice_equal(a.value, b.value) && !slice_equal(our_system_root, their_system_root)) {
         ADD(difference->key, "(timers)");
         a.value = our_system_root;
         b.value = their_system_root;
     }
+
     for (int depth = 0; depth <= VALUE_DEPTH_MAX; depth++) {
         bool a_is_table = open_side(&a, a.value), b_is_table = open_side(&b, b.value);
         if (!a_is_table || !b_is_table || !descend(&a, &b, difference->key)) break;
     }
+
     /* replicated/fsm/core/system_root.c lists the parts of the system root */
     if (strcmp(difference->key, "(timers).6") == 0)
         strcpy(difference->key, "(the hash of the SQL rows)");

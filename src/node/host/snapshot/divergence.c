@@ -48,22 +48,26 @@ void divergence_set_consistency(struct host *host, enum host_consistency consist
 {
     struct host_divergence *report = &host->divergence->report;
     if (host->trust.consistency == consistency) return;
+
     /* only a repair ends DIVERGED */
     assert(state_diverged(host) == (consistency == HOST_REPAIRED));
     host->trust.consistency = consistency;
     if (consistency != HOST_DIVERGED)
         host->ports.store_consistency(
             host->ports.context, consistency == HOST_DISPUTED ? HOST_DISPUTED : HOST_CONSISTENT);
+
     host->divergence->dispute_restored = false;
     resume_requests(host);
     host->divergence->round = 0;
     host->divergence->heartbeat_us = host->divergence->wake_us = host_now(host);
+
     if (consistency == HOST_DIVERGED)
         host_log(host, LOG_LEVEL_ERROR,
                  "the state diverged %s: this node stops serving for a repair", report->cause);
     else if (consistency != HOST_REPAIRED)
         host_log(host, consistency == HOST_CONSISTENT ? LOG_LEVEL_INFO : LOG_LEVEL_ERROR, "%s",
                  consistency_text(host));
+
     bool shows = consistency == HOST_REPAIRED && report->difference.key[0] != 0;
     struct mp_map data = scratch_map(host);
     if (consistency == HOST_DIVERGED) mp_put_text(&data, "cause", report->cause);
@@ -80,6 +84,7 @@ static void leave_service(struct host *host, raft_index index, const char *how)
     struct divergence *divergence = host->divergence;
     struct waiter_list *asked = &host->waiters.lists[WAITER_SNAPSHOT];
     assert(!state_diverged(host) && divergence->repair.stage == REPAIR_NONE);
+
     bool relapse = divergence->report.found++ > 0 &&
                    host->now_us - divergence->found_us < timeouts_us(host, RELAPSE_TIMEOUTS);
     divergence->relapses =
@@ -87,12 +92,14 @@ static void leave_service(struct host *host, raft_index index, const char *how)
     divergence->found_us = host->now_us;
     divergence->repair.again_us =
         host->now_us + timeouts_us(host, (UINT64_C(1) << divergence->relapses) - 1);
+
     divergence->report.index = index;
     divergence->report.difference.key[0] = 0;
     snprintf(divergence->report.cause, sizeof divergence->report.cause, "%s entry %" PRIu64, how,
              index);
     buffer_clear(&divergence->repair.commands);
     host_last_commands(host, NULL, 0, &divergence->repair.commands);
+
     if (host->snapshots->stage != SNAPSHOT_FINISHING) snapshot_abandon(host);
     divergence_set_consistency(host, HOST_DIVERGED);
     while (asked->first != NULL)

@@ -52,14 +52,17 @@ void repair_serve(struct host *host, const struct raft_id *to, struct slice note
     const bool leads = host->role == RAFT_LEADER;
     if (!leads && !raft_id_equal(to, &host->leader)) return;
     if (!state_trusted(host) || host->stop.stage != STOP_NONE) return;
+
     if (index < min) { /* A snapshot at `min` needs an entry there, even in an idle cluster. */
         serving->min_index = min;
         raft_status(host->raft, &host->status);
         if (leads && host->status.last_index < min) propose_one(host, RAFT_NOOP, slice_text(""));
         return;
     }
+
     serving->until_us = host->now_us + timeouts_us(host, 2);
     if (serving->reading || !divergence_allows_send(host, index)) return;
+
     serving->reading = true;
     serving->to = *to;
     serving->index = index;
@@ -154,19 +157,23 @@ bool repair_poll(struct host *host)
         host->role == RAFT_LEADER && !state_diverged(host) && host->member_count > 1;
     const bool asks_leader = host->role == RAFT_FOLLOWER && !raft_id_none(&host->leader);
     const bool may_ask = (asks_member || asks_leader) && host->stop.stage == STOP_NONE;
+
     if (repair->stage == REPAIR_NONE) {
         if (!may_ask || !snapshots_idle(host) || host->now_us < repair->again_us) return false;
         begin(host);
     }
+
     if (host->snapshots->stage == SNAPSHOT_FINISHING) return false;
     bool silent = host->now_us - repair->moved_us > timeouts_us(host, PATIENCE_TIMEOUTS);
     if (!may_ask || (asks_leader && !raft_id_equal(&repair->source, &host->leader)) || silent) {
         snapshot_abandon(host);
         return true;
     }
+
     const bool waits = machine_busy(host) && !lacks_record(host);
     if (waits) repair->moved_us = host->now_us;
     if (waits && repair->stage != REPAIR_FETCHING) return false;
+
     if (repair->stage == REPAIR_REACHING && lacks_record(host) &&
         host->committed >= host->apply_limit) {
         repair->moved_us = host->now_us;
@@ -177,6 +184,9 @@ bool repair_poll(struct host *host)
         /* The leader's log must not grow while this node has no space for a copy. */
         if (host_sql(host).needed_bytes > 0) return false;
     }
+
+    /* At the snapshot's index the two states can be compared key by key, so this node saves its own
+     * first. */
     if (repair->stage == REPAIR_REACHING && host->replica.applied == host->apply_limit) {
         snapshot_open(host);
         advance(host, REPAIR_SAVING);
@@ -185,6 +195,7 @@ bool repair_poll(struct host *host)
         repair->moved_us = host->now_us;
         if (!snapshot_encode(host, &repair->ours)) advance(host, REPAIR_FETCHING);
     }
+
     /* The requests of all stages keep the leader from replacing its snapshot. */
     if (host->now_us >= repair->again_us && snapshot_may_write(host)) ask(host);
     return repair->stage == REPAIR_SAVING;
@@ -206,6 +217,7 @@ static void record_difference(struct host *host)
                  repair->theirs.size > 0 ? "it has the right value again"
                                          : "the state is too large to search");
     }
+
     struct host_divergence_dump dump = {
         host->snapshots->meta,         host->identity.cluster, system_now_ms(&host->replica.system),
         host->replica.system.app_hash, &repair->ours,          buffer_slice(&repair->commands)};
@@ -225,11 +237,13 @@ void repair_on_note(struct host *host, const struct raft_id *from, struct slice 
         return;
     if (meta.index < host->apply_limit || host->snapshots->stage == SNAPSHOT_FINISHING) return;
     meta.configuration = (struct slice){0};
+
     if (repair->stage == REPAIR_ASKING) {
         repair->meta = meta;
         host->apply_limit = meta.index;
         advance(host, REPAIR_REACHING);
     }
+
     if (repair->stage != REPAIR_FETCHING) return;
     if (!raft_snapshot_meta_equal(&meta, &repair->meta)) {
         /* The leader has a newer snapshot by now. */
@@ -238,6 +252,7 @@ void repair_on_note(struct host *host, const struct raft_id *from, struct slice 
     }
     if (note_number(note, "offset") != repair->offset || bytes.size > meta.size - repair->offset)
         return;
+
     assert(host->replica.applied == meta.index || lacks_record(host));
     assert(host->snapshots->meta.index == meta.index);
     if (meta.size <= COMPARED_BYTES) buffer_append_slice(&repair->theirs, bytes);

@@ -158,11 +158,13 @@ static bool is_due(const struct host *host, bool idle)
     const bool is_unchecked = replay_is_unchecked(host);
     if (is_unchecked && !lacks_rows(host) && !host->disk_full) return false;
     if (asked) return true;
+
     if (host->now_us < snapshots->again_us) return false;
     if (serves_repair(host)) return false;
     if (!space_allows_snapshot(host)) return false;
     if (space_wants_snapshot(host)) return true;
     if (is_unchecked) return false;
+
     if (repair_wants_snapshot(host)) return true;
     if (host->log_usage->snapshot_due > host->snapshot_index ||
         host->purging > host->snapshot_index)
@@ -170,6 +172,9 @@ static bool is_due(const struct host *host, bool idle)
     /* The log does not contain the rows of a restored backup. */
     if (sql_restored_index(host) > host->snapshot_index) return true;
     if (idle || host->stop.stage != STOP_NONE) return true;
+
+    /* The log must outgrow the last snapshot, so that snapshots cost no more to write than the
+     * log. */
     uint64_t min = host->settings.snapshot_log_bytes;
     if (min < snapshots->size) min = snapshots->size;
     if (host->log_usage->apply_us >= APPLY_US_MIN &&
@@ -182,6 +187,7 @@ static void prepare(struct host *host, raft_index index, uint64_t chain)
 {
     assert(host->snapshots->stage == SNAPSHOT_NONE);
     assert(!host->replica.is_loading);
+
     struct snapshots *snapshots = host->snapshots;
     audit_abandon(host);
     raft_snapshot_prepare(host->raft, index, &snapshots->meta, &snapshots->configuration);
@@ -189,16 +195,19 @@ static void prepare(struct host *host, raft_index index, uint64_t chain)
     snapshots->meta.chain = chain;
     snapshots->meta.has_sql_tables = host->replica.has_sql;
     if (rows_are_asked(host)) sql_freeze(host);
+
     snapshots->stage = SNAPSHOT_WRITING;
     host->saving_index = index;
     snapshots->encoded = false;
     snapshots->token = next_token(host);
     snapshots->given = 0;
+
     snapshots->begun_bytes = host->log_usage->new_bytes;
     host->log_usage->apply_us = 0;
     space_snapshot_began(host);
     snapshots->begun_app = host->replica.system.app_hash;
     snapshots->begun_ms = system_now_ms(&host->replica.system);
+
     for (struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL;
          waiter = waiter->next)
         waiter->number = snapshots->meta.index;
@@ -275,12 +284,14 @@ static bool write_slice(struct host *host)
         divergence_damaged(host);
         return false;
     }
+
     /* A snapshot that is too large is abandoned before it fills the disk, so that the log can still
      * be written. */
     if (!space_fits(host, host->space.written_bytes + snapshots->piece.size)) {
         rejected(host, ERROR_DISK_FULL);
         return false;
     }
+
     if (snapshots->piece.size >= (host->stop.stage == STOP_NONE ? PIECE_BYTES : LAST_PIECE_BYTES) ||
         !more)
         give_piece(host);
@@ -300,6 +311,7 @@ bool snapshot_poll(struct host *host)
     /* Requests that were waiting when the rows were lost get their error now. */
     while (lacks_rows(host) && host->waiters.lists[WAITER_SNAPSHOT].first != NULL)
         snapshot_ask(host, host->waiters.lists[WAITER_SNAPSHOT].first);
+
     /* While the state is wrong, repair.c writes the next snapshot. */
     if (state_diverged(host) && host->stop.stage == STOP_NONE) return false;
     if (!may_write(host)) {
@@ -309,6 +321,7 @@ bool snapshot_poll(struct host *host)
         snapshot_abandon(host);
         return false;
     }
+
     if (machine_busy(host)) return false;
     if (snapshots->stage == SNAPSHOT_NONE && may_take(host) && !half_applied(host)) {
         if (host->replica.applied <= host->snapshot_index)
@@ -318,8 +331,10 @@ bool snapshot_poll(struct host *host)
         else if (host->now_us >= snapshots->again_us)
             snapshots->lacks_space = false;
     }
+
     bool more = snapshots->stage == SNAPSHOT_WRITING && !snapshots->encoded &&
                 snapshots->given < AHEAD && write_slice(host);
+
     /* The SQL tables are synced first. A finished snapshot allows the log to be deleted, and the
      * log is the only other place that has the rows. */
     if (snapshots->stage == SNAPSHOT_WRITING && sql_sync(host, snapshots->meta.index) &&
@@ -519,6 +534,7 @@ static void taken(struct host *host, uint64_t size)
 {
     assert(host->snapshots->stage == SNAPSHOT_FINISHING);
     assert(host->log_usage->new_bytes >= host->snapshots->begun_bytes);
+
     struct snapshots *snapshots = host->snapshots;
     snapshots->stage = SNAPSHOT_NONE;
     host->saving_index = 0;
@@ -529,14 +545,17 @@ static void taken(struct host *host, uint64_t size)
     snapshots->taken++;
     snapshots->lacks_space = false;
     space_snapshot_ended(host, size, true);
+
     snapshots->newest_app = snapshots->begun_app;
     snapshots->newest_ms = snapshots->begun_ms;
     buffer_clear(&snapshots->newest);
     raft_snapshot_meta_encode(&snapshots->meta, &snapshots->newest);
+
     host_log(host, LOG_LEVEL_INFO, "has a snapshot at index %" PRIu64 ", %" PRIu64 " bytes",
              host->snapshot_index, size);
     monitor_snapshot(host, EVENT_SNAPSHOT_TAKEN, host->snapshot_index, size);
     answer_waiters(host, ERROR_OK);
+
     struct raft_event event = {.type = RAFT_EVENT_SNAPSHOT_TAKEN,
                                .keep_from = log_usage_keep_from(host),
                                .snapshot = &snapshots->meta};
@@ -569,6 +588,7 @@ void snapshot_reported(struct host *host, const struct host_snapshot_report *rep
         host_fatal(host, report->error);
         return;
     }
+
     switch (report->kind) {
     case HOST_SNAPSHOT_BEGIN:
     case HOST_SNAPSHOT_WRITE:

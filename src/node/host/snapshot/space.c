@@ -101,6 +101,7 @@ static void compare_with_threshold(struct host *host)
     bool near = limit_is_near(use), below = use.used > use.max;
     assert(near || !below);
     if (near == space->near && below == space->below) return;
+
     if (below)
         host_log(host, LOG_LEVEL_WARN,
                  "disk space is low: %" PRIu64 " MiB are free and %" PRIu64 " MiB are needed. "
@@ -108,6 +109,7 @@ static void compare_with_threshold(struct host *host)
                  space->free_bytes >> 20, (threshold(host) >> 20) + 1, limit_way_out(LIMIT_DISK));
     else if (space->below)
         host_log(host, LOG_LEVEL_INFO, "disk space is no longer low");
+
     space->near = near;
     space->below = below;
     /* With its new settings, the core compacts the log at its next event. */

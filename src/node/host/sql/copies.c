@@ -82,11 +82,13 @@ static void serve(struct host *host, struct member *to, struct slice note)
         send_gone(host, &to->id, round);
         return;
     }
+
     if (sql_offer(host) == 0 || host->stop.stage != STOP_NONE) return;
     if (copy == 0 && (frozen->copy == 0 || frozen->index < min)) {
         if (sql_offer(host) >= min) host->sql->to_freeze = min;
         return;
     }
+
     rows_file_keep_for_node(&host->sql->file, host->now_us,
                             host->now_us + timeouts_us(host, COPY_TIMEOUTS));
     const bool is_reading = to->reading_copy == frozen->copy && to->reading_round == round;
@@ -106,6 +108,7 @@ static void send_piece(struct host *host, const struct sql_job *job,
         job->offset + job->size >= job->end)
         member->reading_round = 0;
     if (report->error.code != ERROR_OK || job->copy != frozen->copy || sql_offer(host) == 0) return;
+
     struct mp_map note = scratch_map(host);
     mp_write_string(mp_put(&note, "bytes"), buffer_slice(&report->bytes));
     mp_put_u64(&note, "copy", job->copy);
@@ -256,9 +259,11 @@ static void ask(struct host *host, raft_index min)
     if (min == fetch->offered && !raft_id_none(&host->leader) && host->role != RAFT_LEADER &&
         fetch->needed_bytes == 0)
         note_send(host, &host->leader);
+
     fetch->again_us = retry_at(host);
     if (fetch->stage != FETCH_RECEIVING) return;
     fetch->again_us += (host->now_us - fetch->moved_us) / 8;
+
     note = scratch_map(host);
     mp_put_u64(&note, "copy", fetch->copy);
     mp_put_u64(&note, "min_index", min);
@@ -333,6 +338,7 @@ static void take_piece(struct host *host, const struct raft_id *from, struct sli
                           .file = SQL_INCOMING,
                           .offset = note_number(note, "offset"),
                           .token = fetch->round};
+
     if (fetch->stage != FETCH_RECEIVING || note_number(note, "round") != fetch->round ||
         !raft_id_equal(from, &fetch->source))
         return;
@@ -340,18 +346,24 @@ static void take_piece(struct host *host, const struct raft_id *from, struct sli
         give_up(host, 0);
         return;
     }
+
     if (job.offset != fetch->offset || (fetch->copy == 0 && !accept_copy(host, note))) return;
     if (note_number(note, "copy") != fetch->copy || job.bytes.size > fetch->size - fetch->offset)
         return;
+
+    /* A source that has not completed the purge may have deleted data in its read records and
+     * search indexes, so this node purges again. */
     const raft_index purged = note_number(note, "purged");
     job.undoes_purge = purged < host->purged || purged < host->purging;
     if (job.undoes_purge) host->purged = 0;
+
     fetch->offset += job.bytes.size;
     fetch->end = note_number(note, "end");
     fetch->again_us = retry_at(host);
     fetch->moved_us = host->now_us;
     fetch->writing++;
     sql_submit(host, &job);
+
     if (fetch->offset < fetch->size) return;
     fetch->stage = FETCH_CHECKING;
     fetch->writing++;
@@ -387,6 +399,7 @@ static void received(struct host *host, const struct sql_job *job, const struct 
     fetch->writing--;
     fetch->moved_us = host->now_us;
     if (fetch->stage == FETCH_NONE || job->token != fetch->round) return;
+
     if (report->error.code != ERROR_OK) {
         host_log(host, LOG_LEVEL_ERROR, "the copy of the SQL tables from %s is given up%s: %s",
                  fetch->source.text,
@@ -433,11 +446,13 @@ void copies_poll(struct host *host)
     struct sql *tables = host->sql;
     struct fetch *fetch = &tables->fetch;
     if (!host_runs(host)) return;
+
     if (host->now_us >= host->offer_until_us) pin_offer(host, 0);
     if (tables->to_freeze != 0 && !tables->file.busy) {
         if (tables->file.frozen.index < tables->to_freeze) sql_freeze(host);
         tables->to_freeze = 0;
     }
+
     raft_index min = needed(host);
     if (min == 0 || rows_file_is_wrong(&tables->file)) {
         fetch->stage = FETCH_NONE;
@@ -445,17 +460,20 @@ void copies_poll(struct host *host)
         if (rows_file_is_open(&tables->file)) fetch->needed_bytes = 0;
         return;
     }
+
     if (fetch->stage == FETCH_CHECKED && !tables->file.busy) adopt(host);
     uint64_t patience_us = timeouts_us(host, fetch->copy == 0 ? FIRST_TIMEOUTS : COPY_TIMEOUTS);
     if (fetch->stage == FETCH_RECEIVING && fetch->writing == 0 &&
         host->now_us - fetch->moved_us > patience_us)
         give_up(host, 0);
+
     /* A measurement of the disk may record that a purge is complete. That must come before the
      * pieces of a copy, which may have to delete the record. */
     const bool may_end_purge = host->purging != 0 && host->space.measuring;
     if (fetch->stage == FETCH_NONE && rows_file_is_open(&tables->file) && !may_end_purge &&
         host->now_us >= fetch->again_us)
         begin(host);
+
     bool has_window = takes_window(host) && fetch->offset >= fetch->end;
     if (fetch->stage != FETCH_NONE && (has_window || host->now_us >= fetch->again_us))
         ask(host, min);

@@ -92,6 +92,7 @@ void passes_route(struct host *host, struct waiter *waiter, struct slice argumen
     struct row_passes *passes = &host->sql->passes;
     const uint64_t nonce = note_number(arguments, "nonce"), limit = note_number(arguments, "limit");
     struct slice cursor;
+
     if (nonce == 0 || limit == 0 || limit > RANGE_ROWS_MAX ||
         !mp_get_string(arguments, "cursor", &cursor)) {
         answer_error(host, waiter, ERROR_BAD_REQUEST,

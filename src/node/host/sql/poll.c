@@ -28,8 +28,10 @@ static void note_lack(struct host *host)
     const bool is_behind = file->position.index < file->base;
     const bool lacks = is_behind || lacks_record(host) || row_reads_stalled(host);
     if (!rows_file_is_open(file) || file->restore.is_pending || lacks_rows(host) == lacks) return;
+
     host->sql_lack = lacks ? LACKS_FILE : LACKS_NOTHING;
     resume_requests(host);
+
     if (row_reads_stalled(host))
         host_log(
             host, LOG_LEVEL_WARN,
@@ -143,17 +145,20 @@ void sql_write_status(const struct host *host, struct mp_map *status)
                 : host->replica.has_sql                    ? "ok"
                                                            : "none");
     compare_rows_write_status(host, mp_put_map(status, "tables_comparison"));
+
     if (fetch->stage != FETCH_NONE && fetch->size > 0) {
         struct mp_map copy = mp_put_map(status, "tables_copy");
         mp_put_u64(&copy, "bytes", fetch->size);
         mp_put_u64(&copy, "received_bytes", fetch->offset);
     }
+
     if (file->damage.code != ERROR_OK) mp_put_text(status, "tables_damage", file->damage.text);
     if (rows_file_is_delayed(file, host->now_us)) {
         struct mp_map delay = mp_put_map(status, "tables_delay");
         write_unwritten(host->sql, true, mp_put(&delay, "altering"));
         write_unwritten(host->sql, false, mp_put(&delay, "waiting"));
     }
+
     struct mp_map map = mp_put_map(status, "tables_file");
     mp_put_u64(&map, "bytes", file->bytes);
     mp_put_u64(&map, "needed_bytes", fetch->needed_bytes);
@@ -163,6 +168,7 @@ void sql_write_status(const struct host *host, struct mp_map *status)
                 file->frozen.size > 0 ? "copy"
                 : file->wal.is_held   ? "program"
                                       : "select");
+
     write_fills(host, status);
     write_builds(host, status);
     const char *wait = row_reads_wait(host);

@@ -109,6 +109,7 @@ bool row_reads_poll(struct host *host)
     if (progress != reads->seen) reads->seen_us = host->now_us;
     reads->seen = progress;
     find_unneeded(host);
+
     if (machine_busy(host) && !host->background.is_suspended) return false;
     if (reads->error.code == ERROR_CORRUPT)
         sql_discard(host, reads->error.text);
@@ -116,6 +117,8 @@ bool row_reads_poll(struct host *host)
         host_fatal(host, &reads->error);
     reads->error.code = ERROR_OK;
     if (!machine_busy(host) || lacks_record(host) || host->dead) return false;
+
+    /* If the file is ahead and lacks the entry's read record, the entry can never run here. */
     if (applying_long(host) && reads->found_index > host->replica.applied &&
         background_lacked_rows(host)) {
         host_log(host, LOG_LEVEL_WARN,
@@ -127,11 +130,13 @@ bool row_reads_poll(struct host *host)
             host_log(host, LOG_LEVEL_WARN,
                      "if the program has changed since the last start, its replay may "
                      "read different rows: start the previous program again");
+
         if (!lacks_rows(host)) resume_requests(host);
         host->sql_lack = LACKS_RECORD;
         host->hooks.abandon_snapshot(host);
         return true;
     }
+
     const bool is_due = host->now_us >= reads->retry_us || atomic_load(&host->background.interrupt);
     if (applying_long(host) && (!is_due || !atomic_load(&reads->allowed))) return false;
     /* A write may take minutes. When it ends, sql_reported allows the next attempt. */

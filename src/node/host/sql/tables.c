@@ -73,15 +73,18 @@ void sql_step(struct host *host, struct rows_event event)
     struct rows_effects effects;
     event.state_hash = host->replica.is_loading ? 0 : applied_hash(host);
     rows_file_step(file, &owner, &event, &effects);
+
     /* Lookups come from another thread, and must stop before a job closes the file. */
     atomic_store(&host->sql->reads.allowed, rows_file_is_usable(file, host->replica.applied));
     for (size_t i = 0; i < effects.job_count; i++) {
         if (host->sql->watched != NULL) effects.jobs[i].watched = watch_columns(host->sql->watched);
         host->ports.tables(host->ports.context, &effects.jobs[i]);
     }
+
     /* Read records count as bytes of the log, because they are kept as long as their entries. So
      * snapshot_log_bytes and trailing_bytes limit them, however small the entries are. */
     log_usage_add(host, effects.record_bytes);
+
     if (effects.found_damage)
         host_log(host, LOG_LEVEL_ERROR,
                  "the file of the SQL tables is set aside as tables.damaged: %s",
@@ -89,6 +92,7 @@ void sql_step(struct host *host, struct rows_event event)
     if (effects.met_obstacle)
         host_log(host, LOG_LEVEL_WARN, "the SQL tables cannot be written, retrying: %s",
                  event.report->error.text);
+
     if (effects.is_fatal) host_fatal(host, &event.report->error);
     if (effects.must_compare) compare_with_state(host);
 }

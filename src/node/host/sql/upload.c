@@ -27,9 +27,11 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
     bool valid = mp_get_u64(arguments, "id", &id) && mp_get_u64(arguments, "offset", &job.offset) &&
                  mp_get_string(arguments, "bytes", &job.bytes) && id != 0 &&
                  host->ports.tables != NULL;
+
     bool in_use = restore_is_staged(host) || host->sql->file.restore.is_pending;
     if (valid && id != upload->id && job.offset == 0 && !upload->busy && !in_use)
         *upload = (struct upload){.id = id};
+
     if (!valid) {
         answer_error(host, waiter, ERROR_BAD_REQUEST,
                      "the tables of a backup are sent as {bytes, id, offset}");

@@ -106,27 +106,35 @@ bool live_poll(struct host *host, uint64_t until_us)
     struct live *live = host->requests->live;
     struct live_result *result;
     if (live == NULL || machine_busy(host)) return false;
+
     host_now(host);
     while ((result = live->queues[STAGE_SELECTED].first) != NULL && reads_may_run(host))
         live_end_select(host, result);
+
     for (enum live_stage stage = STAGE_INTERVAL; stage <= STAGE_PACED; stage++) {
         while ((result = live->queues[stage].first) != NULL &&
                host->now_us >= result->interval_ends_us)
             live_settle(host, result);
     }
+
     while ((result = live->queues[STAGE_UNUSED].first) != NULL &&
            host->now_us >= result->since_us + UNUSED_US)
         live_result_free(host, result);
+
+    /* The time is checked after the run, so that commands and plain queries cannot starve live
+     * queries. */
     while ((result = first_due(live)) != NULL && reads_may_run(host)) {
         uint64_t began_us = host_now(host);
         live_run(host, result);
         live_begin_interval(host, result, began_us);
         if (until_us > 0 && host->now_us >= until_us) break;
     }
+
     live_poll_watching(host);
     live_ask_for_report(host);
     if (live->urgent || (live_next_tick_us(live) != 0 && host->now_us >= live_next_tick_us(live)))
         live_request_clock_entry(host);
+
     bool more = first_due(live) != NULL && reads_may_run(host);
     if (live->count == 0) live_close(host);
     return more;

@@ -39,15 +39,20 @@ void live_admit(struct host *host, struct waiter *waiter, const struct request *
         answer_later(host, waiter, ERROR_BAD_REQUEST, wrong);
         return;
     }
+
     waiter->live = true;
     waiter->live_hash = after.hash;
     waiter->live_index = after.index;
     waiter->live_until_us = waiter->arrived_us + wait_ms * 1000;
+
     if (request->provenance.owner == OWNER_APP) {
         waiter->live_accepts_stale = request->consistency == CONSISTENCY_STALE;
         waiter->live_timeout_ms = request->timeout_ms;
         if (waiter->live_accepts_stale || waiter->live_timeout_ms != 0) return;
     }
+
+    /* Only a tag that this process has issued spares the read round. Any other may come from
+     * another cluster. */
     bool own = after.origin == live_origin_of(host) && after.index <= live_shown_index(host);
     if (after.hash != 0) waiter->consistency = own ? CONSISTENCY_STALE : CONSISTENCY_LINEARIZABLE;
 }
@@ -72,9 +77,11 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
         arrive_again(host, waiter);
         return;
     }
+
     live_catch_up(host);
     if (host->requests->live == NULL) live_open(host, !live_follows_cluster(host));
     struct live_result *result = live_choose_result(host, waiter->body.bytes);
+
     /* The newest request pays, so that nobody can keep a result at the cost of a client that left.
      */
     if (!live_charge_request(host, result, waiter,
@@ -83,10 +90,12 @@ void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms)
             live_result_free(host, result);
         return;
     }
+
     waiter->live_min_ms = min_ms < MACHINE_NEVER - 1 ? min_ms : host->replica.system.clock_ms + 1;
     waiter->in_select = false;
     result->immediate |= waiter->immediate;
     waiter_move_to(&host->waiters, waiter, WAITER_LIVE, &result->waiters);
+
     bool goes_on = waiter->consistency == CONSISTENCY_STALE && waiter->live_hash == result->hash &&
                    result->hash != 0;
     if (goes_on && waiter->live_until_us > waiter->deadline_us)
@@ -137,6 +146,7 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
     struct live_result *result =
         (struct live_result *)(void *)((char *)waiter->list -
                                        offsetof(struct live_result, waiters));
+
     if (!answers) {
         waiter_free(&host->waiters, waiter);
     } else if (host->now_us < waiter->deadline_us) { /* Half of the request's timeout has passed. */
@@ -159,5 +169,6 @@ void live_leave(struct host *host, struct waiter *waiter, bool answers)
                      "this node was too busy to run the query in time, or the query is too slow: "
                      "try again, or read less");
     }
+
     live_settle(host, result);
 }

@@ -154,14 +154,17 @@ bool live_keep_value(struct host *host, struct live_result *result, enum error_c
         make_empty(host, result);
         return false;
     }
+
     blob_unref(result->value);
     result->value = blob_new(reply->data, reply->size);
     result->reads_user = reads_user;
+
     struct slice user = {0};
     /* The user is part of the hash, so that another user's tag never matches. */
     if (result->reads_user) call_split(result->query, &user);
     result->hash =
         hash_seeded(reply->data, reply->size, result->code ^ access_user_owner(user)) | 1;
+
     result->dirty = false;
     result->restarts = 0;
     return true;

@@ -57,11 +57,13 @@ static void ran(struct host *host, struct live_result *result, enum error_code c
     bool selects = code == ERROR_OK && select_find(host, result->query, &select);
     bool reads_user = selects ? select_has_user(&select) : machine_saw(host, MACHINE_USER);
     if (selects && select.has_check) reads_user |= machine_saw(host, MACHINE_USER);
+
     host->counters.live_runs++;
     if (code == ERROR_INTERNAL) {
         machine_failed(host, host->replica.applied);
         return;
     }
+
     const bool must_split = reads_user && !result->personal;
     result->is_locked_out =
         code == ERROR_REJECTED && machine_saw(host, MACHINE_LOCK) && !must_split;
@@ -69,14 +71,17 @@ static void ran(struct host *host, struct live_result *result, enum error_code c
         state_reader_forget(&result->reader);
         return;
     }
+
     if (selects && !must_split) {
         live_begin_select(host, result, &select, reads_user);
         return;
     }
+
     if (must_split) drop_value(host, result);
     if (!live_keep_value(host, result, code, &host->requests->reply, reads_user)) return;
     result->timed = !selects && machine_saw(host, MACHINE_TIME);
     host_now(host);
+
     if (must_split) split(host, result);
     for (struct waiter *waiter = result->waiters.first, *next; waiter != NULL; waiter = next) {
         next = waiter->next;

@@ -26,19 +26,23 @@ void live_begin_select(struct host *host, struct live_result *result,
         live->history = watch_history_new(host->boot_id);
         sql_report_to(host, live->history);
     }
+
     if (result->select == NULL) result->select = memory_zero(1, sizeof *result->select);
     struct live_watch *watch = &result->select->watch;
     watch_clear(live->history, &result->select->tables);
     watch_clear(live->history, &watch->rows);
+
     const bool timed = select->has_check && machine_saw(host, MACHINE_TIME);
     *result->select = (struct live_select){.index = live_shown_index(host),
                                            .applied = host->replica.applied,
                                            .reads_user = reads_user,
                                            .timed = timed};
     result->select->token = selects_start(host, select, result->client, result);
+
     *watch = (struct live_watch){.generation = host_sql(host).generation,
                                  .valid = host->replica.applied};
     watch_set_rows(live->history, &watch->rows, select->watch, buffer_slice(&host->scratch));
+
     mark_requests(host, result, timed);
     live_move(host, result, STAGE_SELECTING);
 }

@@ -63,6 +63,7 @@ void live_settle(struct host *host, struct live_result *result)
     if (host->now_us < result->interval_ends_us && !(result->needed && result->dirty)) return;
     result->interval_ends_us = 0;
     if (result->stage == STAGE_INTERVAL) host->requests->live->fast_us -= result->took_us;
+
     if (result->stage == STAGE_LONG &&
         (result->waiters.count > 0 || result == host->requests->live->running))
         return;
@@ -70,11 +71,13 @@ void live_settle(struct host *host, struct live_result *result)
         (live_awaits_tables(result) && result->waiters.count > 0))
         return;
     if (result->stage == STAGE_SELECTING) selects_cancel(host, result->select->token);
+
     enum live_stage stage = result->timed ? STAGE_TIMED : STAGE_IDLE;
     if (result->dirty)
         stage = result->needed || result->value == NULL ? STAGE_DUE_FIRST : STAGE_DUE;
     if (result->waiters.count == 0) stage = STAGE_UNUSED;
     if (stage == result->stage) return;
+
     if (stage == STAGE_DUE && result->stage != STAGE_PACED && result->personal &&
         result->client != 0 && !(result->client & CLIENT_TOKEN))
         stage = take_turn(host, result);
@@ -99,21 +102,25 @@ void live_begin_interval(struct host *host, struct live_result *result, uint64_t
 {
     struct live *live = host->requests->live;
     if (result->stage == STAGE_LONG || live_awaits_tables(result)) return;
+
     uint64_t took_us = host_now(host) - began_us;
     uint64_t took_us_max = host->settings.request_timeout_ms * 1000;
     result->took_us = took_us < took_us_max ? took_us : took_us_max;
     bool slow = took_us >= SLOW_US;
+
     if (!slow && result->is_locked_out) {
         result->interval_ends_us = host->now_us + LOCKED_US;
         result->needed = false;
         live_move(host, result, STAGE_LOCKED);
         return;
     }
+
     if (!slow) live->fast_us += took_us;
     uint64_t runs_us = slow ? slow_runs_us(live, result->client, result->took_us) : live->fast_us;
     uint64_t interval_us = duty_cycle_rest(LOAD_CYCLE, runs_us);
     if (result->has_run && interval_us < INTERVAL_US) interval_us = INTERVAL_US;
     result->interval_ends_us = result->immediate && !slow ? 0 : host->now_us + interval_us;
+
     result->has_run = true;
     result->needed = false;
     live_move(host, result, slow ? STAGE_SLOW_INTERVAL : STAGE_INTERVAL);

@@ -85,11 +85,15 @@ void live_wake_selects(struct host *host)
     watch_note_tables(live->history, host->replica.applied, host->sql_changed);
     if (watch_columns(live->history) == 0) reports->tables = 0;
     reports->is_wanted |= (host->sql_changed & reports->tables) != 0;
+
+    /* Nothing sleeps unless the writer keeps up, so that clients learn that this node cannot serve
+     * them. */
     if (reports->tables != 0 &&
         !(sql_is_open(host, reports->generation) && writer_keeps_up(host))) {
         reports->tables = 0;
         watch_wake_all(live->history);
     }
+
     for (struct live_result *result; (result = watch_first_woken(live->history)) != NULL;) {
         struct live_watch *watch = &result->select->watch;
         if (watch->sleeps && watch->valid < reports->reached) watch->valid = reports->reached;
@@ -98,6 +102,7 @@ void live_wake_selects(struct host *host)
         live_await_write(host, result);
         live_settle(host, result);
     }
+
     if (reports->tables != 0) reports->reached = host_sql(host).reached;
 }
 
