@@ -63,7 +63,7 @@ return {
     .. "and there is nothing else to free",
   ["replicated/replica/skips.c skips_add never: !skip_payload_decode(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
   ["node/host/entries/skip.c skip_passed remove: crash->index == 0"] = "nothing is being applied: that it is over is said once more",
-  ["node/host/core/log_usage.c log_usage_note bound: usage->total_bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_SAMPLES"] = "about so many bytes: a sample an entry "
+  ["node/host/core/log_usage.c log_usage_note bound: usage->total_bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_PARTS"] = "about so many bytes: a sample an entry "
     .. "sooner or later",
   ["node/host/core/log_usage.c log_usage_keep_from bound: usage->total_bytes - sample->bytes >= host->settings.trailing_bytes"] = "about so many bytes: a mark more or less",
   ["node/host/core/log_usage.c log_usage_keep_from bound: sample->index > 0"] = "a sample that is not there keeps from 1 on, as 0 does",

@@ -14,7 +14,7 @@ void log_usage_note(struct host *host, const struct raft_entry *entry)
     const struct log_sample *newest =
         &usage->samples[(usage->sample_at + LOG_SAMPLES - 1) % LOG_SAMPLES];
     log_usage_add(host, raft_entry_size(entry));
-    if (usage->total_bytes - newest->bytes <= host->settings.trailing_bytes / LOG_SAMPLES) return;
+    if (usage->total_bytes - newest->bytes <= host->settings.trailing_bytes / LOG_PARTS) return;
     usage->samples[usage->sample_at] = (struct log_sample){entry->index, usage->total_bytes};
     usage->sample_at = (usage->sample_at + 1) % LOG_SAMPLES;
 }

@@ -7,7 +7,8 @@
 
 #include "node/host/core/core.h"
 
-#define LOG_SAMPLES 32
+#define LOG_PARTS   32              /* into which the samples divide trailing_bytes */
+#define LOG_SAMPLES (LOG_PARTS + 1) /* one at each end of every part */
 
 /* The number of bytes applied up to and including an entry. */
 struct log_sample {

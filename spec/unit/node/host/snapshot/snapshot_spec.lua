@@ -282,6 +282,18 @@ describe("a snapshot", function()
     end
   end)
 
+  it("leaves about trailing_bytes of entries that are tiny in comparison", function()
+    local w <close> = support.lone { trailing_bytes = 262144 }
+    support.write(w, 3000, 50)
+    w.n1:admin "snapshot"
+    w:settle()
+    local bytes = 0
+    for i = w.n1.disk.base.index + 1, #w.n1.disk.entries do
+      bytes = bytes + #w.n1.disk.entries[i]
+    end
+    assert.near(262144, bytes, 16384)
+  end)
+
   it("has at most four pending writes, and reports more work only if it can write", function()
     local w <close> = support.lone()
     support.write(w, 7, 60000)
