@@ -31,7 +31,8 @@ static void write_timers(const struct host *host, struct buffer *out)
     const uint64_t now_ms = clock_ms(host), first_ms = timers_first_ms(host);
     mp_put_u64(&map, "late_ms", now_ms > first_ms ? now_ms - first_ms : 0);
     if (host->replica.timers_due_ms != MACHINE_NEVER)
-        mp_put_u64(&map, "next_ms", host->replica.timers_due_ms);
+        mp_put_u64(&map, "next_ms",
+                   system_time_ms(&host->replica.system, host->replica.timers_due_ms));
     mp_put_u64(&map, "pending", machine_figures(host).pending.timers);
     mp_put_u64(&map, "run", host->counters.timers_run);
 }

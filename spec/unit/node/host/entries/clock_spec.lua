@@ -644,6 +644,17 @@ describe("a replicated time that is ahead", function()
     end
   )
 
+  it("does not shift the next timer in the status after it was rewound", function()
+    local w <close> = ahead()
+    near(DAY_MS, rewind(w.n1))
+    w.n1.options.expiries = true
+    restart(w, 0)
+    campaign(w, "n1")
+    w.n1.machine.expiry_ms = w:time() + HOUR_MS
+    stamped(w.n1)
+    assert.equal(w.n1.machine.expiry_ms, w.n1.host:status().timers.next_ms)
+  end)
+
   it("includes the downtime after a restart that replays the rewind", function()
     for _, away_ms in ipairs { HOUR_MS, 2 * DAY_MS } do
       local w <close> = ahead()
