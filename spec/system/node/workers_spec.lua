@@ -445,6 +445,30 @@ describe("workers", function()
     end
   )
 
+  cluster.it("that cannot load a new version end the long polls that need its roles", function()
+    local c <close> = node {}
+    local file, token = secure(c)
+    local open = assert(channel.open(c:start():address "n1", token))
+    local function send(method, ...) open:send(method, base.pack { ... }) end
+    local function next_answer()
+      return cluster.eventually("an answer", function()
+        open:work()
+        local _, err, result = open:next()
+        return err or result
+      end)
+    end
+
+    send("live/get", { key = "a" })
+    send("live/get", { key = "a" }, { after = next_answer().tag, wait = 600 })
+    send "status"
+    deploy(c, BROKEN:format(next_answer().app.hash), "--secret-file", file)
+
+    c.headers = { authorization = "Bearer " .. secret.token(file, "admin", "a", 4102444800) }
+    assert.equal("1", add(c, "a").body)
+    assert.matches("api.lua does not load on this node", next_answer().message)
+    open:close()
+  end)
+
   cluster.it(
     "that are still loading make RPC requests and long polls wait for the new roles",
     function()

@@ -420,8 +420,13 @@ static void answered(const struct pending *pending, const struct reply *reply)
     assert(live->waits);
     live->waits = false;
     live->request_id = 0;
+
+    /* An api.lua that has failed may never load, so the client is then sent to another node. */
+    const struct server_app *app = &live->connection->server->app;
     enum error_code code = check_rights(live, &error);
-    if (reply->code == ERROR_OK && withhold(live, reply->body, code == ERROR_UNAVAILABLE)) return;
+    const bool loading = code == ERROR_UNAVAILABLE && (app->api_loading || app->load_due);
+    if (reply->code == ERROR_OK && withhold(live, reply->body, loading)) return;
+
     struct buffer hidden = {0};
     if (code != ERROR_OK)
         pass_on(live, server_error(live->connection->server, code, error.text));
