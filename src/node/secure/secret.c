@@ -183,7 +183,7 @@ static enum error_code read_lines(const char *path, struct slice text, struct se
 
 enum error_code secrets_read(const char *path, struct secrets *secrets, struct error *error)
 {
-    char text[FILE_BYTES_MAX];
+    char text[FILE_BYTES_MAX + 1];
     struct stat about;
     *secrets = (struct secrets){0};
     if (path[0] == 0)
@@ -212,7 +212,12 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
             "the secret file %s is accessible to other users (mode %03o): chmod 600 %s", path,
             (unsigned)about.st_mode & 0777, path);
     }
-    enum error_code code = read_lines(path, slice_of(text, (size_t)size), secrets, error);
+    enum error_code code =
+        size > FILE_BYTES_MAX
+            ? error_set(error, ERROR_USAGE,
+                        "the secret file %s has more than %d bytes: shorten its comments", path,
+                        FILE_BYTES_MAX)
+            : read_lines(path, slice_of(text, (size_t)size), secrets, error);
     OPENSSL_cleanse(text, sizeof text);
     return code;
 }

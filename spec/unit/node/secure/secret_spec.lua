@@ -36,6 +36,16 @@ describe("a secret file", function()
     end
   )
 
+  it("is read to its end, or rejected if it is too long", function()
+    local full = secure.make() .. "\n"
+    full = full .. ("#"):rep(4096 - #full)
+    assert.truthy(secrets_of(full))
+    assert.same(
+      { "usage", "the secret file FILE has more than 4096 bytes: shorten its comments" },
+      { rejected(full .. "\n" .. secure.make()) }
+    )
+  end)
+
   it(
     "that is empty, malformed, missing or readable by others is rejected with advice",
     function()
