@@ -110,16 +110,19 @@ static const char *fill_headers(struct http_connection *connection)
         struct http_header *header = &connection->headers[i];
         header->name = slice_of(head + span->name_at, span->value_at - span->name_at);
         header->value = slice_of(head + span->value_at, span->end - span->value_at);
+
         /* The library skips spaces before a value, not after it. */
         while (header->value.size > 0 &&
                strchr(" \t", header->value.data[header->value.size - 1]) != NULL)
             header->value.size--;
         if (!http_header_is_valid(header))
             return "a header's name or value has characters that are not allowed";
+
         for (size_t at = span->name_at; at < span->value_at; at++) {
             if (head[at] >= 'A' && head[at] <= 'Z') head[at] |= 0x20;
         }
     }
+
     connection->request.headers = connection->headers;
     connection->request.header_count = connection->span_count;
     return fill_target(connection) ? NULL : "the request's target is malformed";
@@ -145,6 +148,7 @@ static const char *check_head(struct http_connection *connection)
     const http_parser *parser = &connection->parser;
     if (parser->http_major != 1) return "the HTTP version is not 1.0 or 1.1";
     if (parser->method == HTTP_CONNECT) return "CONNECT: this is not a proxy";
+
     unsigned hosts = 0, lengths = 0, encodings = 0;
     for (size_t i = 0; i < connection->span_count; i++) {
         const struct http_header *header = &connection->headers[i];
@@ -164,6 +168,7 @@ static const char *check_head(struct http_connection *connection)
             connection->expects_continue = parser->http_minor >= 1;
         }
     }
+
     if (hosts > 1) return "more than one Host header";
     if (lengths > 1) return "more than one Content-Length header";
     if (encodings > 1 || (encodings && lengths))
@@ -274,10 +279,12 @@ static int on_head(http_parser *parser)
     const char *wrong = fill_headers(connection);
     if (!wrong) wrong = check_head(connection);
     if (wrong) return reject(connection, wrong);
+
     parser->upgrade = 0; /* an offer to switch protocols is declined by answering as usual */
     connection->request.method = slice_text(http_method_str(parser->method));
     connection->head_only = parser->method == HTTP_HEAD;
     connection->progress = PROGRESS_BODY;
+
     bool has_length = parser->flags & F_CONTENTLENGTH;
     size_t length = has_length ? (size_t)parser->content_length : 0, max = SIZE_MAX;
     const struct http_parser_limits *limits = &connection->limits;
@@ -286,6 +293,7 @@ static int on_head(http_parser *parser)
                                      connection->gzipped || parser->flags & F_CHUNKED ? SIZE_MAX
                                                                                       : length);
     connection->body_bytes_max = max < limits->body_bytes_max ? max : limits->body_bytes_max;
+
     if (has_length && parser->content_length > connection->body_bytes_max)
         return body_too_large(connection);
     buffer_reserve(&connection->body, length < BODY_RESERVE_MAX ? length : BODY_RESERVE_MAX);
@@ -467,6 +475,7 @@ enum error_code http_feed(struct http_connection *connection, struct slice bytes
     *request = NULL;
     connection->expects_continue = false;
     if (connection->progress == PROGRESS_DONE) begin_request(connection);
+
     if (connection->failure.code == ERROR_OK && bytes.size > 0) {
         const char *text = connection->mark = (const char *)bytes.data;
         const char *wrong = execute(connection, text, bytes.size, consumed);
@@ -478,6 +487,7 @@ enum error_code http_feed(struct http_connection *connection, struct slice bytes
                           wrong);
         }
     }
+
     if (connection->failure.code) connection->expects_continue = false;
     if (connection->failure.code && error) *error = connection->failure;
     return connection->failure.code;

@@ -145,19 +145,23 @@ void http_write_headers(struct buffer *out, const char *defaults,
     bool has_type = response->kind == HTTP_BODY_NONE, adds_cors = response->cors != NULL;
     bool is_private = response->caching != HTTP_CACHE_ANY;
     bool adds_retry = response->status >= 400 && response->kind == HTTP_BODY_VALUE;
+
     for (size_t i = 0; i < response->header_count; i++) {
         const struct http_header *header = &response->headers[i];
         if (!http_header_is_valid(header) || is_framing_header(header->name)) continue;
+
         has_type = has_type || slice_is_word(header->name, "content-type");
         /* A second access-control-allow-origin header would make the response invalid. */
         adds_cors = adds_cors && !slice_is_word(header->name, "access-control-allow-origin");
         is_private = is_private && !overrides_caching(response->caching, header);
         adds_retry = adds_retry && !slice_is_word(header->name, "retry-after");
+
         buffer_append_slice(out, header->name);
         buffer_append_text(out, ": ");
         buffer_append_slice(out, header->value);
         buffer_append_text(out, "\r\n");
     }
+
     write_defaults(out, slice_text(defaults), response);
     if (adds_retry) write_retry_after(out, response->body);
     if (adds_cors) buffer_append_text(out, response->cors);
@@ -165,6 +169,7 @@ void http_write_headers(struct buffer *out, const char *defaults,
         buffer_append_text(out, response->caching == HTTP_CACHE_USER
                                     ? "cache-control: private, no-cache\r\n"
                                     : "cache-control: private\r\n");
+
     if (has_type) return;
     buffer_append_text(out, "content-type: ");
     buffer_append_text(out, response->kind == HTTP_BODY_VALUE ? "application/json"

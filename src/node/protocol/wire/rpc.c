@@ -53,11 +53,14 @@ enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes,
 {
     *size = 0;
     if (bytes.size == 0) return ERROR_OK;
+
     /* A message is an array of 3 or 4. Other bytes are rejected at once, so that the parser does
      * not wait for more. */
     if (bytes.data[0] != 0x93 && bytes.data[0] != 0x94)
         return error_set(error, ERROR_BAD_REQUEST,
                          "rpc: 0x%02x does not begin a msgpack-RPC message", bytes.data[0]);
+
+    /* The end of an unacceptable message is still found, so that only its own call fails. */
     if (!parser->rejects && mp_scan(&parser->scan, bytes, limits, size, NULL) != ERROR_OK)
         *parser = (struct rpc_parser){.rejects = true};
     if (parser->rejects) {
@@ -69,6 +72,7 @@ enum error_code rpc_next(struct rpc_parser *parser, struct slice bytes,
     }
     if (*size == 0) return ERROR_OK;
     if (parser->scan.offset > 0) parser->scan = (struct mp_scan){0};
+
     struct mp_reader reader = mp_reader_of(slice_of(bytes.data, *size));
     if (!read_message(&reader, message)) {
         return error_set(error, ERROR_BAD_REQUEST,

@@ -197,6 +197,7 @@ static bool read_field(struct mp_reader *reader, const struct field *field,
     case FIELD_BYTES: return mp_read_string(reader, at);
     default: break;
     }
+
     if (frame->type == WIRE_INSTALL_SNAPSHOT)
         return mp_read_string(reader, &frame->message.install_snapshot.meta.configuration);
     if (!mp_read_u64(reader, &number) || number > UINT32_MAX) return false;
@@ -256,14 +257,17 @@ static bool body_read(struct slice body, struct wire_frame *frame, unsigned *ele
     *element = 0;
     if (wire_is_message(frame->type)) frame->message.type = (enum raft_message_type)frame->type;
     if (!mp_read_array(&reader, &count)) return false;
+
     for (; field->name != NULL && field->kind != FIELD_REST; field++) {
         ++*element;
         bool sent = *element <= count;
         if (!(sent ? read_field(&reader, field, frame) : default_field(field, frame))) return false;
     }
+
     for (uint32_t i = *element; i < count; i++) { /* added by a newer program */
         if (!mp_skip(&reader, NULL)) return false;
     }
+
     struct slice rest = mp_rest(&reader);
     if (field->name == NULL) return rest.size == 0 && check_fields(frame);
     *(struct slice *)(void *)((char *)&frame->message + field->offset) = rest;
@@ -354,10 +358,12 @@ static enum error_code read_entries(struct blob *blob, struct slice bytes,
         return error_set(error, ERROR_BAD_REQUEST,
                          "append frame: %zu bytes cannot hold %zu entries", bytes.size, count);
     }
+
     if (count > entries->capacity) {
         entries->entries = memory_resize(entries->entries, count, sizeof *entries->entries);
         entries->capacity = count;
     }
+
     for (size_t i = 0; i < count; i++) {
         struct raft_entry *entry = &entries->entries[i];
         size_t size;
@@ -368,9 +374,11 @@ static enum error_code read_entries(struct blob *blob, struct slice bytes,
                 error, ERROR_BAD_REQUEST, "append frame: entry %llu is where %llu was expected",
                 (unsigned long long)entry->index, (unsigned long long)(append->prev_index + 1 + i));
         }
+
         if (entry->payload.bytes.size) entry->payload.blob = blob;
         bytes = slice_from(bytes, size);
     }
+
     if (bytes.size)
         return error_set(error, ERROR_BAD_REQUEST, "append frame: %zu bytes after its entries",
                          bytes.size);
@@ -409,6 +417,7 @@ enum error_code wire_decode(struct blob *blob, struct slice bytes, struct wire_e
     unsigned type = bytes.data[AT_TYPE];
     if (wire_fields(type) == NULL)
         return error_set(error, ERROR_NOT_FOUND, "frame: type %u is not known", type);
+
     memset(frame, 0, sizeof *frame); /* An initializer would clear only one member of the union. */
     frame->type = (enum wire_type)type;
     struct slice body = slice_from(bytes, WIRE_HEADER_SIZE);
@@ -417,6 +426,7 @@ enum error_code wire_decode(struct blob *blob, struct slice bytes, struct wire_e
         return error_set(error, ERROR_BAD_REQUEST, "%s frame: malformed (element %u)",
                          wire_type_name(frame->type), element);
     }
+
     if (frame->type == WIRE_INSTALL_SNAPSHOT)
         return read_snapshot(blob, &frame->message.install_snapshot, error);
     if (frame->type != WIRE_APPEND) return ERROR_OK;
