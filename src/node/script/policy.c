@@ -85,16 +85,19 @@ static int open_vm(lua_State *L)
     static const luaL_Reg own[] = {
         {"log", base_log}, {"print", base_log}, {"require", base_require}, {NULL, NULL}};
     struct policy_vm *vm = policy_vm_of(L);
+
     sandbox_push_globals(L);
     luaL_setfuncs(L, own, 0);
     lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
     library_open_log(L);
+
     lua_pushcfunction(L, definition_of);
     run_library(L, "moonclave/node/policy/view.lua", 0, 1);
     lua_pushcfunction(L, note_misuse);
     run_library(L, "moonclave/node/policy/run.lua", 3, 2);
     vm->decide = luaL_ref(L, LUA_REGISTRYINDEX);
     vm->load = luaL_ref(L, LUA_REGISTRYINDEX);
+
     lua_newtable(L);
     lua_pushvalue(L, -1);
     vm->modules = luaL_ref(L, LUA_REGISTRYINDEX);
@@ -144,9 +147,11 @@ static enum error_code run(struct policy_vm *vm, lua_CFunction function, const s
     lua_State *L = vm->L;
     if (vm->budget.exhausted)
         return error_set(error, ERROR_SCRIPT, "the system had no memory for the policy");
+
     lua_settop(L, 0);
     lua_pushcfunction(L, function);
     lua_pushlightuserdata(L, (void *)(uintptr_t)view);
+
     budget_begin(&vm->budget);
     struct budget *outer = numbers_use(&vm->budget);
     int status = lua_pcall(L, 1, 0, 0);
@@ -154,6 +159,7 @@ static enum error_code run(struct policy_vm *vm, lua_CFunction function, const s
     budget_finish(&vm->budget, status);
     if (vm->budget.has_scanned_tables) order_end_call(L);
     if (status == LUA_OK) return ERROR_OK;
+
     enum budget_stop stop = vm->budget.stop;
     const char *text = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1)
                                                       : "it raised an error that is not a string";
@@ -170,6 +176,7 @@ static enum error_code run(struct policy_vm *vm, lua_CFunction function, const s
         error_set(error, ERROR_SCRIPT, "%s", text);
         if (error) advice_append(error->text, sizeof error->text);
     }
+
     lua_settop(L, 0);
     return ERROR_SCRIPT;
 }

@@ -58,6 +58,7 @@ static struct exchange *exchange_add(struct vm *vm, uint64_t id, const struct ro
         exchange->slot = (uint32_t)api->slot_count;
         api->slots[api->slot_count++] = exchange;
     }
+
     exchange->id = id;
     exchange->vm = vm;
     exchange->thread = vm_take_thread(vm);
@@ -227,6 +228,7 @@ static void fail(struct api *api, struct exchange *exchange, bool interrupted)
     bool rejected =
         !interrupted && rejection_read(exchange->vm, exchange->thread.L, &body, &response);
     bool from_cluster = rejected && cluster_is_own_error(exchange->thread.L, -1);
+
     char *log_id = exchange->log_id;
     if (log_id[0] == 0) log_new_id(log_id);
     if (!rejected) {
@@ -234,12 +236,15 @@ static void fail(struct api *api, struct exchange *exchange, bool interrupted)
         response = error_response(&body, ERROR_INTERNAL, log_id,
                                   "the handler failed: find this id in the node's log");
     }
+
     if (exchange->retries.effect_count > 0 && request_status_denies_effect(response.status))
         make_uncertain(&response, &body);
+
     struct exchange *formatter = NULL;
     if (exchange->may_format &&
         (exchange->vm->formats_errors || (from_cluster && exchange->client != 0)))
         formatter = add_formatter(exchange, &response, from_cluster || !rejected);
+
     uint64_t id = abandon(api, exchange, interrupted);
     if (formatter != NULL)
         run(api, formatter, 2);
@@ -271,6 +276,7 @@ static void run(struct api *api, struct exchange *exchange, int values)
     api->client = exchange->client;
     if (api->ports.runs)
         api->ports.runs(api->ports.context, exchange->id, exchange->route->pattern);
+
     vm_enter(vm, api->ports.time_limit_ms);
     int status = lua_resume(L, vm->L, values, &results);
     vm_leave(vm);
@@ -282,6 +288,7 @@ static void run(struct api *api, struct exchange *exchange, int values)
         vm_fault(L, "ran out of memory (api_memory_max)");
     }
     if (api->ports.runs) api->ports.runs(api->ports.context, 0, "");
+
     bool yielded = status == LUA_YIELD && !vm->exhausted, is_task = exchange->term != 0;
     if (yielded && results == 1 && vm_is_wait(L, -1) && exchange->request_id) {
         lua_pop(L, 1);
@@ -304,6 +311,7 @@ static void run(struct api *api, struct exchange *exchange, int values)
         else
             finish(api, exchange);
     }
+
     api->running = NULL;
     api->client = 0;
     const uint64_t cancelled = api->cancelled;
@@ -321,6 +329,7 @@ int exchange_resume(lua_State *L)
     lua_rawget(L, -2);
     struct exchange *exchange = lua_touserdata(L, -1);
     lua_pop(L, 2);
+
     if (L != vm->L || vm->api->running)
         return luaL_error(L, "only a callback of luv can resume a handler");
     if (vm->retired || exchange->thread.L != thread || !exchange->awaits_callback ||
@@ -329,6 +338,7 @@ int exchange_resume(lua_State *L)
         lua_pushliteral(L, "the handler does not wait in coroutine.yield");
         return 2;
     }
+
     exchange->awaits_callback = false;
     lua_xmove(L, thread, values);
     run(vm->api, exchange, values);
@@ -423,17 +433,20 @@ static void begin(struct api *api, uint64_t id, const struct route *route,
 {
     struct exchange *exchange = exchange_add(api->vm, id, route);
     struct error error = {.text = "the path or the query has a broken escape (%XX)"};
+
     const struct access *access = request->access;
     if (access != NULL && route != api->vm->authenticate.list) exchange->caller = *access;
     if (exchange->caller.user.size > 0) {
         exchange->user = blob_new(exchange->caller.user.data, exchange->caller.user.size);
         exchange->caller.user.data = exchange->user->data;
     }
+
     exchange->client = request->client;
     if (request->id.size > 0) slice_to_text(request->id, exchange->log_id, LOG_ID_SIZE);
     copy_trace(request, &exchange->trace);
     exchange->is_head = slice_is(request->method, "HEAD");
     exchange->may_format = route != api->vm->authenticate.list;
+
     if (request_push(exchange->thread.L, route, request, params) ||
         (route != api->vm->authenticate.list && retries_init(&exchange->retries, request, &error)))
         reject_malformed(api, exchange, error.text);
@@ -495,11 +508,13 @@ static int push_reply(const struct exchange *exchange, const struct reply *reply
     if (!is_mistake || !exchange_handles_route(exchange) ||
         !mp_get_string(reply->body, "message", &message))
         return cluster_push_reply(thread, reply);
+
     if (is_unknown && exchange->is_input_declared) {
         lua_pushnil(thread);
         value_push_text(thread, message);
         return 2;
     }
+
     luaL_traceback(L, thread, value_push_text(L, message), 0);
     api_report_error(L, exchange->route->pattern, exchange->log_id, value_text(L, -1));
     lua_pop(L, 2);

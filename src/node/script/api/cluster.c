@@ -117,6 +117,7 @@ static bool read_idempotency(lua_State *L, struct request *request)
     bool never = type == LUA_TBOOLEAN && !lua_toboolean(L, -1);
     if (type != LUA_TNIL && type != LUA_TSTRING && !never)
         luaL_error(L, "key is a string, or false");
+
     if (retries->has_conflict) {
         const char *text = lua_pushfstring(
             L,
@@ -126,6 +127,7 @@ static bool read_idempotency(lua_State *L, struct request *request)
         cluster_push_failure(L, ERROR_IDEMPOTENCY_CONFLICT, text);
         return false;
     }
+
     struct error error;
     if (type == LUA_TSTRING && request_key(request, value_text(L, -1), 0, &error) != ERROR_OK) {
         cluster_push_failure(L, ERROR_BAD_REQUEST, error.text);
@@ -184,6 +186,7 @@ static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
         luaL_error(L, "cluster.%s cannot reach the failed work: only an operator can", verb);
     if (slice_is(value_text(L, 1), FSM_EXEC_NAME))
         luaL_error(L, "cluster.%s cannot run a one-off transaction: only an operator can", verb);
+
     const struct exchange *running = vm_of(L)->api->running;
     struct buffer *body = &vm_of(L)->api->scratch;
     buffer_clear(body);
@@ -451,6 +454,7 @@ void cluster_add_functions(lua_State *L)
         {"write", response_write},
         {NULL, NULL},
     };
+
     luaL_setfuncs(L, functions, 0);
     for (const struct verb *verb = verbs; verb < verbs + sizeof verbs / sizeof *verbs; verb++) {
         lua_pushlightuserdata(L, (void *)(uintptr_t)verb);

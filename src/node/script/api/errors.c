@@ -19,6 +19,7 @@ void api_report_error(lua_State *L, const char *name, const char *log_id, struct
 {
     const struct api_ports *ports = &vm_of(L)->api->ports;
     if (ports->app_error == NULL) return;
+
     /* Only the last traceback counts, because the message may contain a client's text. */
     struct slice message = text, traceback = slice_text(""), rest = text;
     const uint8_t *at;
@@ -26,6 +27,7 @@ void api_report_error(lua_State *L, const char *name, const char *log_id, struct
         message.size = (size_t)(at - text.data);
         rest = traceback = slice_from(text, message.size + strlen(TRACEBACK_HEAD));
     }
+
     struct buffer error = {0};
     struct mp_map map = mp_map_begin(&error);
     mp_put_text(&map, "id", log_id);

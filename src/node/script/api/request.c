@@ -24,10 +24,12 @@ static void add_header(lua_State *L, int flat, int name, int value)
                    luaL_typename(L, value));
     lua_Integer count = (lua_Integer)lua_rawlen(L, flat);
     if (count >= API_HEADERS_MAX * 2) luaL_error(L, "more than %d headers", API_HEADERS_MAX);
+
     lua_pushvalue(L, name);
     lua_rawseti(L, flat, count + 1);
     lua_pushvalue(L, value);
     struct http_header header = {.name = value_text(L, name), .value = value_text(L, -1)};
+
     if (!http_header_is_valid(&header))
         luaL_error(L,
                    "the header %s cannot be sent: its name is invalid, or its value has a line end "
@@ -38,6 +40,7 @@ static void add_header(lua_State *L, int flat, int name, int value)
         if (slice_is_word(header.name, own[i]))
             luaL_error(L, "the header %s is set by the node: leave it out", own[i]);
     }
+
     lua_rawseti(L, flat, count + 2);
 }
 
@@ -74,12 +77,14 @@ static int handled(lua_State *L, int status, lua_KContext context)
             return luaL_error(L, "a handler returns status, body, headers, and not %d values", i);
     }
     lua_settop(L, 3);
+
     if (lua_type(L, 2) == LUA_TFUNCTION) {
         lua_getfield(L, LUA_REGISTRYINDEX, STREAM);
         lua_insert(L, 1);
         lua_pushboolean(L, vm_of(L)->api->running->is_head);
         lua_callk(L, 4, 3, 0, handled);
     }
+
     lua_Integer answer = lua_isinteger(L, 1) ? lua_tointeger(L, 1) : 0;
     if (answer < 200 || answer > 599) {
         return luaL_error(L,
@@ -87,9 +92,11 @@ static int handled(lua_State *L, int status, lua_KContext context)
                           "200 to 599, not %s",
                           lua_istable(L, 1) ? "a table" : luaL_tolstring(L, 1, NULL));
     }
+
     /* `return 200, request:json()` and `return 200, moonclave.try(...)` put an error where the
      * headers belong. */
     if (!lua_toboolean(L, 2) && value_is_rejection(L, 3)) return lua_error(L);
+
     buffer_clear(scratch);
     if (!lua_isnil(L, 2) && lua_type(L, 2) != LUA_TSTRING) value_encode(L, 2, scratch);
     flatten_headers(L);
@@ -195,6 +202,7 @@ int response_write(lua_State *L)
         (!lua_isnoneornil(L, 5) && (uint64_t)lua_tointeger(L, 5) != api->running->id))
         return luaL_error(L, "only the function that a handler has returned can call its `send` or "
                              "`write`, while it runs");
+
     luaL_checktype(L, 2, LUA_TSTRING);
     const bool is_events = lua_toboolean(L, 4);
     lua_settop(L, 3);
@@ -202,6 +210,7 @@ int response_write(lua_State *L)
     struct http_header headers[API_HEADERS_MAX];
     struct http_response piece;
     response_read(L, &api->scratch, headers, &piece);
+
     piece.may_have_effect = api->running->retries.effect_count > 0;
     api->running->may_format = false;
     api->ports.write(api->ports.context, exchange_wait(api), &piece, is_events);
@@ -223,16 +232,19 @@ static int parse_body(lua_State *L, json_converter *convert)
         lua_pushvalue(L, 2);
         return 1;
     }
+
     struct error error = {.text = "null"};
     struct slice type = {0};
     if (lua_getfield(L, 1, "headers") == LUA_TTABLE &&
         lua_getfield(L, -1, "content-type") == LUA_TSTRING)
         type = value_text(L, -1);
+
     buffer_clear(&api->scratch);
     enum error_code code = http_check_charset(type, &error);
     if (code == ERROR_OK) code = convert(body, &api->scratch, &error);
     struct mp_reader reader = mp_reader_of(buffer_slice(&api->scratch));
     if (code == ERROR_OK && value_push_data(L, &reader) && !lua_isnil(L, -1)) return 1;
+
     const char *text =
         lua_pushfstring(L, "the body is not the JSON that was expected: %s", error.text);
     return cluster_push_failure(L, ERROR_BAD_REQUEST, text);
@@ -308,6 +320,7 @@ enum error_code request_push(lua_State *L, const struct route *route,
 {
     lua_pushcfunction(L, handle);
     lua_rawgeti(L, LUA_REGISTRYINDEX, route->handler);
+
     lua_createtable(L, 0, 11);
     /* The metatable provides an empty query_string. */
     if (request->query.size > 0) set_string(L, "query_string", request->query);
@@ -316,6 +329,7 @@ enum error_code request_push(lua_State *L, const struct route *route,
     set_string(L, "path", request->path);
     set_string(L, "body", request->body);
     set_string(L, "address", request->address);
+
     static const struct access anonymous = {.role = ROLE_ANYBODY};
     const struct access *access = request->access != NULL ? request->access : &anonymous;
     struct slice name = slice_text(access->name);
@@ -326,12 +340,14 @@ enum error_code request_push(lua_State *L, const struct route *route,
     lua_setfield(L, -2, "caller");
     struct mp_reader user = mp_reader_of(access->user);
     if (!mp_at_end(&user) && value_push_arguments(L, &user)) lua_setfield(L, -2, "user");
+
     enum error_code code = push_params(L, route, params);
     if (code) return code;
     lua_setfield(L, -2, "params");
     code = push_query(L, request->query);
     if (code) return code;
     lua_setfield(L, -2, "query");
+
     push_headers(L, request);
     lua_setfield(L, -2, "headers");
     luaL_setmetatable(L, REQUEST_METATABLE);

@@ -225,6 +225,7 @@ void retries_reply(struct exchange *exchange, const struct reply *reply)
             retries->invalid_count++;
         }
     }
+
     if (retries->awaits_effect && reply->code != ERROR_OK && error_is_definite(reply->code)) {
         retries->effect_count--;
         if (reply->code == ERROR_REJECTED && !reply_is_final(reply) &&
@@ -232,6 +233,7 @@ void retries_reply(struct exchange *exchange, const struct reply *reply)
             mark_unstored(exchange->thread.L);
     }
     retries->awaits_numbered = retries->awaits_effect = false;
+
     /* A task runs for the whole term, and its commands do not form one attempt. */
     if (reply->code != ERROR_IDEMPOTENCY_CONFLICT || exchange->term != 0) return;
     retries->has_conflict = true;

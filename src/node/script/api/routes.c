@@ -94,6 +94,7 @@ static bool search_branch(const struct search *search, struct branch branch, str
     const struct slice none = {0};
     const bool needs_literal = branch.depth < search->literals;
     if (branch.first == branch.end) return false;
+
     if (path.size == 0) {
         branch = follow(branch, SEGMENT_END, none);
         for (size_t i = branch.first; !needs_literal && i < branch.end; i++) {
@@ -101,10 +102,12 @@ static bool search_branch(const struct search *search, struct branch branch, str
         }
         return false;
     }
+
     if (!slice_take_prefix(&path, "/")) return false;
     struct slice rest = path;
     const struct slice piece = slice_split(&rest, '/');
     rest = slice_from(path, piece.size);
+
     if (search_branch(search, follow_literal(branch, piece), rest)) return true;
     if (needs_literal) return false;
     if (piece.size > 0 && search_branch(search, follow(branch, SEGMENT_PARAMETER, none), rest))
@@ -133,6 +136,7 @@ void routes_add(struct routes *routes, const char *pattern, int handler)
     const char *at = strchr(route.pattern, ' ');
     route.method = slice_of(route.pattern, (size_t)(at - route.pattern));
     at += strspn(at, " ");
+
     while (*at == '/') {
         struct segment *segment = &route.segments[route.segment_count++];
         const char *start = ++at;
@@ -143,6 +147,7 @@ void routes_add(struct routes *routes, const char *pattern, int handler)
         if (segment->kind != SEGMENT_LITERAL) start++;
         segment->text = slice_of(start, (size_t)(at - start));
     }
+
     routes->list =
         memory_grow(routes->list, routes->count, &routes->capacity, sizeof *routes->list);
     size_t place = routes->count++;
@@ -330,8 +335,10 @@ static void read_rules(struct outline *outline, struct slice report)
     outline->is_public = mp_is_true(report, "public");
     if (mp_get_string(report, "token_header", &name))
         (void)slice_to_text(name, outline->token_header, sizeof outline->token_header);
+
     read_names(&outline->declared, mp_get_pairs(report, "declared"));
     read_names(&outline->keyed, mp_get_pairs(report, "keyed"));
+
     const bool has_rules = mp_map_get(report, "rules", &map) && mp_map_get(map, "routes", &map);
     outline->served = memory_zero(outline->routes.count + 1, sizeof *outline->served);
     for (size_t i = 0; i < outline->routes.count; i++) {

@@ -232,6 +232,7 @@ static void open_libraries(lua_State *L)
     };
     static const struct ranges_host plain_tables;
     static const struct pure_host host = {.scratch = scratch_of, .encode = value_encode};
+
     luaL_openlibs(L);
     lua_register(L, "pairs", pairs_in_order);
     luaL_getsubtable(L, LUA_REGISTRYINDEX, LUA_LOADED_TABLE);
@@ -240,6 +241,7 @@ static void open_libraries(lua_State *L)
     library_open(L);
     value_name_null(L);
     library_open_log(L);
+
     library_push_cached(L, "moonclave/worker/prelude.lua");
     lua_newtable(L);
     lua_pushlightuserdata(L, (void *)(uintptr_t)&plain_tables);
@@ -252,6 +254,7 @@ static void open_libraries(lua_State *L)
     luaL_setfuncs(L, crypto_functions, 0);
     lua_pushboolean(L, vm_of(L)->api->ports.is_simulated);
     lua_setfield(L, -2, "is_simulated");
+
     lua_pushlightuserdata(L, (void *)(uintptr_t)&wait_value);
     lua_call(L, 2, 2);
     vm_of(L)->run_luv = luaL_ref(L, LUA_REGISTRYINDEX);
@@ -266,6 +269,7 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
     vm->api = api;
     vm->heap.max = api->ports.memory_max;
     buffer_append_slice(&vm->bundle, bundle);
+
     lua_State *L = vm->L = lua_newstate(heap_allocate, &vm->heap);
     *(struct vm **)lua_getextraspace(L) = vm;
     lines_report_load(L, bundle);
@@ -273,6 +277,7 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
     lua_getfield(L, LUA_REGISTRYINDEX, TO_TEXT);
     lua_insert(L, 1);
     lua_sethook(L, check_time_limit, lines_hook_mask, HOOK_STEPS);
+
     value_push_bytes(L, config);
     value_push_bytes(L, names);
     vm_enter(vm, API_LOAD_TIME_LIMIT_MS);
@@ -285,6 +290,7 @@ struct vm *vm_new(struct api *api, struct slice bundle, struct slice config, str
         if (!vm->has_luv || !api->ports.fault) vm_free(vm);
         return NULL;
     }
+
     vm->on_event = luaL_ref(L, LUA_REGISTRYINDEX);
     vm->stop = luaL_ref(L, LUA_REGISTRYINDEX);
     value_encode(L, -1, &vm->access);
