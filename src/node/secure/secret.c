@@ -163,6 +163,7 @@ static enum error_code read_lines(const char *path, struct slice text, struct se
         while (line.size > 0 && strchr(" \t\r", line.data[line.size - 1]) != NULL)
             line.size--;
         if (line.size == 0 || line.data[0] == '#') continue;
+
         if (secrets->count == SECRETS_MAX) {
             return error_set(error, ERROR_USAGE,
                              "%s: more than %d secrets: remove those that no node uses any more",
@@ -176,6 +177,7 @@ static enum error_code read_lines(const char *path, struct slice text, struct se
         }
         secrets->count++;
     }
+
     if (secrets->count > 0) return ERROR_OK;
     return error_set(error, ERROR_USAGE, "%s is empty: `moonclave secret > FILE` makes a secret",
                      path);
@@ -186,6 +188,9 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
     char text[FILE_BYTES_MAX + 1];
     struct stat about;
     *secrets = (struct secrets){0};
+
+    /* An empty name is an error, so that a node does not start without the secret that it was meant
+     * to have. */
     if (path[0] == 0)
         return error_set(
             error, ERROR_USAGE,
@@ -196,6 +201,7 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
                          "a secret or a token was given instead of the secret file: give the "
                          "name of the file, or put a token into MOONCLAVE_TOKEN");
     }
+
     int file = open(path, O_RDONLY | O_CLOEXEC);
     ssize_t size = file >= 0 && fstat(file, &about) == 0 ? read(file, text, sizeof text) : -1;
     int why = errno;
@@ -203,6 +209,7 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
     if (size < 0)
         return error_set(error, ERROR_UNAVAILABLE, "cannot read the secret file %s: %s", path,
                          strerror(why));
+
     /* systemd's LoadCredential= provides a root-owned file with an ACL for the service, which shows
      * as mode 440. */
     bool from_systemd = about.st_uid == 0 && about.st_gid == 0 && (about.st_mode & 0777) == 0440;
@@ -212,6 +219,7 @@ enum error_code secrets_read(const char *path, struct secrets *secrets, struct e
             "the secret file %s is accessible to other users (mode %03o): chmod 600 %s", path,
             (unsigned)about.st_mode & 0777, path);
     }
+
     enum error_code code =
         size > FILE_BYTES_MAX
             ? error_set(error, ERROR_USAGE,

@@ -112,6 +112,7 @@ static SSL_CTX *psk_context(void)
 {
     static SSL_CTX *context;
     if (context != NULL) return context;
+
     context = SSL_CTX_new(TLS_method());
     if (context == NULL || SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) != 1 ||
         SSL_CTX_set_ciphersuites(context, "TLS_AES_128_GCM_SHA256") != 1 ||
@@ -120,6 +121,7 @@ static SSL_CTX *psk_context(void)
               stderr);
         abort();
     }
+
     SSL_CTX_set_num_tickets(context, 0);
     /* Keeping the buffers would save 8% of OpenSSL's instructions for a small record, and take
      * 33 KiB for each connection. */
@@ -158,6 +160,7 @@ struct tls_certificate *tls_certificate_read(const char *path, const char *key_p
     else if (SSL_CTX_use_PrivateKey_file(context, key_path, SSL_FILETYPE_PEM) != 1 ||
              SSL_CTX_check_private_key(context) != 1)
         wrong = key_path;
+
     if (wrong != NULL) {
         const char *why = ERR_reason_error_string(ERR_peek_error());
         if (strstr(wrong, "-----BEGIN") != NULL) { /* it may be a private key */
@@ -170,6 +173,7 @@ struct tls_certificate *tls_certificate_read(const char *path, const char *key_p
         SSL_CTX_free(context);
         return NULL;
     }
+
     SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
     SSL_CTX_set_info_callback(context, end_at_renegotiation);
     struct tls_certificate *certificate = memory_alloc(sizeof *certificate);
@@ -297,6 +301,7 @@ static enum error_code fail(struct tls *tls, struct error *error)
     const char *why = ERR_reason_error_string(ERR_peek_last_error());
     ERR_clear_error();
     tls->failed = true;
+
     if (reason == SSL_R_CERTIFICATE_VERIFY_FAILED)
         return error_set(error, ERROR_UNAUTHORIZED,
                          "the server shows a certificate instead of the cluster's secret: "
