@@ -29,6 +29,7 @@ struct net_shared *answers_share(struct server *server, enum answer_format forma
                                  struct slice value)
 {
     if (value.size < LARGE_RESULT_BYTES) return NULL;
+
     struct client_memory *memory = &server->client_memory;
     struct shared_answer *oldest = &memory->answers[0];
     for (struct shared_answer *at = memory->answers; at < memory->answers + SHARED_ANSWERS; at++) {
@@ -38,9 +39,11 @@ struct net_shared *answers_share(struct server *server, enum answer_format forma
         }
         if (at->used_ms < oldest->used_ms) oldest = at;
     }
+
     /* While memory is short, only the newest answer is remembered. */
     if (memory->is_near) answers_forget(server, UINT64_MAX);
     forget(memory, oldest);
+
     struct buffer encoded = {0};
     if (format == ANSWER_BYTES) {
         buffer_append_slice(&encoded, value);
@@ -51,6 +54,7 @@ struct net_shared *answers_share(struct server *server, enum answer_format forma
         buffer_deinit(&encoded);
         return NULL;
     }
+
     oldest->format = format;
     oldest->used_ms = net_loop_ms(server->net);
     return oldest->encoded = net_shared_new(server->net, &encoded);

@@ -95,18 +95,21 @@ void app_errors_note_reply(struct server *server, enum request_kind kind, struct
     const bool is_query = kind == REQUEST_QUERY || kind == REQUEST_LIVE;
     if (!is_query && kind != REQUEST_COMMAND && kind != REQUEST_KEYED) return;
     if (name.size == 0 || name.data[0] == '$') return; /* Calls like $exec are not the app's. */
+
     struct slice body = reply->body, code;
     bool has_failed = reply->code == ERROR_COMMAND_FAILED;
     if (kind == REQUEST_LIVE && reply->code == ERROR_OK)
         has_failed = find_live_error(reply->body, &body) && mp_get_string(body, "code", &code) &&
                      slice_is(code, error_name(ERROR_COMMAND_FAILED));
     if (!has_failed && reply->code != ERROR_TOO_LARGE) return;
+
     struct app_error error = {
         .name = name, .log_id = log_id, .version = server->app.version, .index = reply->index};
     (void)mp_get_string(body, "message", &error.message);
     (void)mp_get_string(body, "traceback", &error.traceback);
     const bool is_select = is_query && is_from_select(&error);
     error.kind = is_select ? "select" : is_query ? "query" : "command";
+
     if (has_failed || is_select) app_errors_note(server, &error);
     if (is_select) log_error(&error);
 }

@@ -91,6 +91,7 @@ bool auth_reload(struct server *server)
     struct auth *auth = &server->auth;
     const struct server_options *options = &server->options;
     uint64_t now_ms = net_loop_ms(server->net);
+
     bool changed = has_changed(options->secret_file, &auth->secrets_seen) &&
                    reread(server, read_secrets, &auth->secrets_error);
     if (changed) {
@@ -98,12 +99,16 @@ bool auth_reload(struct server *server)
         log_write(LOG_LEVEL_INFO, "node", "%s has changed; it has %zu secret%s now",
                   options->secret_file, auth->secrets.count, auth->secrets.count == 1 ? "" : "s");
     }
+
     /* Either file may be the last to be written. */
     bool renewed = has_changed(options->tls_cert, &auth->certificate_seen);
     renewed |= has_changed(options->tls_key, &auth->key_seen);
     if (renewed && reread(server, read_certificate, &auth->certificate_error))
         log_write(LOG_LEVEL_INFO, "node", "%s has changed: new connections get it",
                   options->tls_cert);
+
+    /* Closing a connection leaves the outcome of its requests unknown, so the nodes get time to
+     * connect with the new secret first. */
     if (auth->changed_ms != 0) server->ports.renew_peers(server->ports.context);
     if (auth->changed_ms != 0 && now_ms - auth->changed_ms >= GRACE_MS) {
         auth->changed_ms = 0;
@@ -235,15 +240,18 @@ enum error_code auth_identify_token(struct server *server, struct principal *pri
     struct credential credential;
     struct access access;
     if (!auth_required(server)) return ERROR_OK;
+
     principal->access = anonymous;
     if (!token_read(token, &credential))
         return error_set(error, ERROR_UNAUTHORIZED,
                          "this is not a token: `moonclave token` makes one");
+
     /* Every HTTP request repeats the token, so a token that was verified before is not verified
      * again. */
     bool known = credential_equal(&principal->credential, &credential);
     enum error_code code = check(server, &credential, known, &access, error);
     if (code != ERROR_OK) return code;
+
     if (principal->is_public && access.role > ROLE_WRITE) access.role = ROLE_WRITE;
     principal->access = access;
     principal->credential = credential;
@@ -396,19 +404,23 @@ static enum error_code check_page(const struct server *server, struct principal 
         http_single_header(http, "cookie", &cookie, NULL) != ERROR_OK || cookie.size > 0;
     bool is_form = outline_authenticates(server->app.outline) && slice_is(http->method, "POST");
     if (!is_open && !has_cookie && !is_form) return ERROR_OK;
+
     if (http_single_header(http, "host", &host, error) != ERROR_OK ||
         http_single_header(http, "origin", &origin, error) != ERROR_OK ||
         http_single_header(http, "sec-fetch-site", &site, error) != ERROR_OK ||
         http_single_header(http, "sec-fetch-mode", &mode, error) != ERROR_OK)
         return error->code;
+
     if (is_open && host.size > 0 && !is_own_host(server, host_of(host)) &&
         !is_listed_host(server, host))
         return check_other_host(principal, http, host, error);
+
     bool link = slice_is(mode, "navigate") && slice_is(http->method, "GET");
     /* A proxy may change the Host header, so the browser's own statement also counts. */
     bool own = is_own_origin(origin, host) || slice_is_word(site, "same-origin");
     if ((origin.size == 0 || own) && (link || !slice_is_listed(site, "cross-site, same-site")))
         return ERROR_OK;
+
     const struct web_page page = auth_page(server, http);
     if (page.by_node) return ERROR_OK;
     principal->access = anonymous;
@@ -417,6 +429,7 @@ static enum error_code check_page(const struct server *server, struct principal 
             error, ERROR_FORBIDDEN,
             "cross-site request rejected, because it has a cookie: to allow that site, list it in "
             "api.cors with credentials = true. " PASS_HOST);
+
     /* "*" allows no credentials, so a browser ignores Set-Cookie after a preflight. */
     if (page.by_app && is_form && !is_named_origin(server, origin) &&
         !needs_preflight(server, http))
@@ -424,6 +437,7 @@ static enum error_code check_page(const struct server *server, struct principal 
             error, ERROR_FORBIDDEN,
             "cross-site form rejected, because it could sign a visitor in: send Content-Type: "
             "application/json, or list that site in api.cors by name instead of \"*\"");
+
     if (page.by_app) return ERROR_OK;
     return error_set(
         error, ERROR_FORBIDDEN,
@@ -494,6 +508,7 @@ enum error_code auth_identify_http(struct server *server, struct principal *prin
     const char *token_header = outline_token_header(outline);
     struct slice header = {0}, token = {0};
     principal->invalid_since_ms = 0;
+
     if (!auth_required(server)) {
         bool is_guest =
             outline_authenticates(outline) && auth_may_be_user(server, http) &&
@@ -502,6 +517,7 @@ enum error_code auth_identify_http(struct server *server, struct principal *prin
         principal->access = is_guest ? anonymous : full_access;
         return check_page(server, principal, http, error);
     }
+
     principal->access = anonymous;
     if (check_page(server, principal, http, error) != ERROR_OK) return error->code;
     if (http_single_header(http, "authorization", &header, error) != ERROR_OK) return error->code;
@@ -509,16 +525,19 @@ enum error_code auth_identify_http(struct server *server, struct principal *prin
         http_single_header(http, token_header, &token, error) != ERROR_OK)
         return error->code;
     principal->by_token_header = token.size > 0;
+
     const bool has_guests = outline_authenticates(outline) || outline_is_public(outline);
     if (is_ours(token))
         return error_set(error, ERROR_UNAUTHORIZED, "the header must be `%s: TOKEN`", token_header);
     if (token.size > 0 && (is_token(token) || !has_guests))
         return auth_identify_token(server, principal, token, error);
+
     if (header.size == 0 || (!is_ours(header) && has_guests)) {
         /* an earlier request may have had a token */
         principal->credential = (struct credential){0};
         return ERROR_OK;
     }
+
     if (!same_text(slice_split(&header, ' '), slice_text("bearer")) || header.size == 0)
         return error_set(error, ERROR_UNAUTHORIZED,
                          "the header must be `Authorization: Bearer TOKEN`");

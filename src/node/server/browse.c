@@ -33,6 +33,7 @@ static bool read_option(struct mp_reader *reader, struct page *page)
     struct slice name;
     uint32_t depth;
     if (!mp_read_string(reader, &name)) return false;
+
     if (slice_is(name, "prefix")) return mp_read_string(reader, &page->range.prefix);
     if (slice_is(name, "limit"))
         return mp_read_u64(reader, &page->limit) && page->limit > 0 && page->limit <= LIMIT_MAX;
@@ -42,6 +43,7 @@ static bool read_option(struct mp_reader *reader, struct page *page)
         return page->range.from = &page->from, read_key(reader, &page->from);
     if (slice_is(name, "to")) return page->range.to = &page->to, read_key(reader, &page->to);
     if (slice_is(name, "after")) return page->has_after = read_key(reader, &page->after);
+
     if (!slice_is(name, "path") || !mp_read_array(reader, &depth)) return false;
     for (struct state_key key; depth > 0; depth--) {
         if (!read_key(reader, &key)) return false;
@@ -60,10 +62,12 @@ static size_t write_item(struct state_key key, struct state_value value, bool wh
         mp_put_u64(&map, "bytes", value.string.size);
         value.string.size = utf8_prefix_size(value.string, STRING_BYTES);
     }
+
     if (value.type == STATE_TABLE) mp_put_u64(&map, "count", state_count(value.table));
     state_encode_value(key.is_string ? state_string(key.string) : state_integer(key.integer),
                        mp_put(&map, "key"));
     if (value.type == STATE_TABLE) mp_put_u64(&map, "size", state_size_deep(value.table));
+
     if (value.type != STATE_TABLE) {
         state_encode_value(value, mp_put(&map, "value"));
     } else if (state_weight(value.table) <= STRING_BYTES) {
@@ -85,6 +89,7 @@ static void write_page(struct page *page, raft_index index, struct buffer *out)
     uint32_t count = 0;
     size_t work = 0;
     bool more;
+
     if (page->has_after)
         *(page->range.reverse ? &page->range.to : &page->range.from) = &page->after;
     state_scan(&cursor, page->table, &page->range);
@@ -94,6 +99,7 @@ static void write_page(struct page *page, raft_index index, struct buffer *out)
         work += write_item(key, value, page->whole, &items);
         count++;
     }
+
     struct mp_map map = mp_map_begin(out);
     mp_put_boolean(&map, "array", !state_is_object(page->table));
     mp_put_u64(&map, "border", (uint64_t)state_length(page->table));
@@ -117,15 +123,18 @@ enum error_code browse_state(struct server *server, struct slice asked, struct b
         host_consistency(server->host) != HOST_CONSISTENT)
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node is loading or repairing its state: try again");
+
     struct page page = {.table = state_root(state), .limit = LIMIT};
     struct mp_reader reader = mp_reader_of(asked);
     uint32_t count = 0;
     bool valid = asked.size == 0 || mp_read_map(&reader, &count);
     for (; valid && count > 0; count--)
         valid = read_option(&reader, &page);
+
     if (valid && page.table != NULL) write_page(&page, host_applied(server->host).index, out);
     /* Reading has unpacked records, so they are packed again. That does not change the content. */
     state_pack((struct state *)state);
+
     if (!valid)
         return error_set(error, ERROR_BAD_REQUEST,
                          "the body may have path (a list of keys), from, to and after (keys), "

@@ -168,11 +168,13 @@ void client_memory_poll(struct server *server)
     uint64_t now_ms = net_loop_ms(server->net);
     bool remembers = answers_forget(server, now_ms - (memory->is_near ? TICK_MS : REMEMBER_MS));
     memory->iteration_bytes = 0;
+
     memory->is_near =
         limit_is_near((struct limit_use){client_memory_used(server), settings->client_memory_max});
     if ((memory->is_near || remembers) && !uv_is_active((uv_handle_t *)&memory->timer))
         uv_timer_start(&memory->timer, tick, TICK_MS, 0);
     if (!memory->is_near) return;
+
     if (now_ms - memory->checked_ms >= TICK_MS) {
         struct connection *at;
         LIST_FOREACH (at, &server->connections.all, link)
@@ -180,6 +182,7 @@ void client_memory_poll(struct server *server)
         close_clients(server, SIZE_MAX);
         memory->checked_ms = now_ms;
     }
+
     /* The margin is for the one result that may exceed the limit, which is larger as JSON. */
     size_t held_max = settings->client_memory_max + 2 * settings->value_bytes_max;
     for (size_t each = held_max; each >= NET_HOLDER_BYTES && net_held_bytes(server->net) > held_max;

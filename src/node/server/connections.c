@@ -253,12 +253,14 @@ void *connection_new(struct server *server, const struct connection_type *type,
         net_stream_close(stream);
         return NULL;
     }
+
     bool full = !local && is_full(server) && !evict_idle(server, is_public);
     if (full && net_may_log(server->net, &server->connections.full, NULL))
         log_write(LOG_LEVEL_WARN, "net",
                   "there are already %zu clients (clients_max, or fewer where the limit of open "
                   "files is low): new clients can make only operators' requests",
                   server->metrics.clients);
+
     net_stream_track(stream, NET_CLIENT);
     struct connection *connection = memory_zero(1, type->size);
     *connection = (struct connection){type, server, stream,
@@ -267,6 +269,7 @@ void *connection_new(struct server *server, const struct connection_type *type,
     connection->deferred = (struct deferred){.run = type->events.received, .context = connection};
     LIST_INSERT_HEAD(&server->connections.all, connection, link);
     server->metrics.clients++;
+
     auth_identify_stream(server, &connection->principal, stream);
     connection_identified(connection);
     net_stream_bind(stream, &type->events, connection);
@@ -391,6 +394,7 @@ static enum error_code check_role(const struct connection *connection, enum role
     const struct access *access = &connection->principal.access;
     if (access->role >= needed) return ERROR_OK;
     audit(connection, EVENT_DENIED, access->name, asked);
+
     if (access->role == ROLE_USER) return error_set(error, ERROR_FORBIDDEN, NOT_FOR_USERS);
     if (needed == ROLE_INTERNAL)
         return error_set(error, ERROR_FORBIDDEN,
@@ -424,9 +428,12 @@ enum error_code connection_admit(struct connection *connection, const struct ope
     const struct access *access = &connection->principal.access;
     enum operation_access audience = operation_access(operation);
     assert(needed != ROLE_UNSET);
+
     connection->was_checked = true;
     auth_recheck(server, &connection->principal);
     if (check_role(connection, needed, asked, error) != ERROR_OK) return error->code;
+
+    /* A node knows the roles and the revoked names only after it has caught up. */
     bool has_secret = access->role >= ROLE_ADMIN && access->until_s == 0;
     if (server->awaits_app && audience == ACCESS_CLIENTS && !has_secret)
         return error_set(error, ERROR_UNAVAILABLE, HOST_AWAITS_APP);
@@ -435,6 +442,7 @@ enum error_code connection_admit(struct connection *connection, const struct ope
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node has not caught up since its start, and cannot tell yet "
                          "what a token allows: try again, or use the cluster's secret");
+
     bool acts =
         needed >= ROLE_OPERATE && (operation == NULL || operation->does != OPERATION_BACKUP_READ);
     if (acts && operation != NULL &&
@@ -445,13 +453,16 @@ enum error_code connection_admit(struct connection *connection, const struct ope
     }
     if (acts && auth_required(server) && !continues_series(connection, operation))
         audit(connection, EVENT_AUDIT, access->name, asked);
+
     if (connection->principal.local) return ERROR_OK;
     if (audience == ACCESS_LOCAL)
         return error_set(error, ERROR_UNAUTHORIZED,
                          "Lua runs on a node only over the unix socket in its data folder");
+
     bool needs_place = audience != ACCESS_OPERATORS || operation->does == OPERATION_EVENTS;
     assign_place(connection, needs_place);
     if (!connection->reserved || !needs_place) return ERROR_OK;
+
     bool lacks_files = server_clients_max(server) < server->settings->clients_max;
     return error_set(
         error, ERROR_OVERLOADED, "%s. %s",
@@ -590,6 +601,7 @@ static enum error_code check_as_user(const struct connection *connection, struct
     const enum role rule = outline_access(server->app.outline, name).role;
     struct slice id = {0};
     char asked[ERROR_TEXT_MAX];
+
     if (check_role(connection, ROLE_ADMIN, name, NULL) != ERROR_OK)
         return error_set(error, ERROR_FORBIDDEN,
                          "calling as a user needs a token with the role admin");
@@ -597,9 +609,11 @@ static enum error_code check_as_user(const struct connection *connection, struct
         return error_set(
             error, ERROR_BAD_REQUEST,
             "a user is a map of at most 4 KiB with a string `id`, as in {\"id\":\"ann\"}");
+
     if (connections_know_roles(server, error) != ERROR_OK) return error->code;
     if (rule == ROLE_UNSET || rule > ROLE_USER)
         return error_set(error, ERROR_FORBIDDEN, NOT_FOR_USERS);
+
     snprintf(asked, sizeof asked, "%.*s as the user %.*s", SLICE_PRINTF(name), SLICE_PRINTF(id));
     if (auth_required(server))
         audit(connection, EVENT_AUDIT, connection->principal.access.name, slice_text(asked));
@@ -616,15 +630,18 @@ enum error_code connection_prepare_call(const struct connection *connection,
     request->body = buffer_slice(body);
     if (!read_name(request, &name)) return ERROR_OK;
     if (check_call(connection, request, name, error) != ERROR_OK) return error->code;
+
     if (request->as_user.size > 0) {
         if (check_as_user(connection, name, request->as_user, error) != ERROR_OK)
             return error->code;
         caller.user = request->as_user;
         request->as_user = (struct slice){0};
     }
+
     if (slice_is(name, FSM_EXEC_NAME) && api_is_command(request))
         events_exec(connection->server, caller.name, request->body,
                     net_stream_name(connection->stream));
+
     call_add_caller(body, 0, &caller);
     request->body = buffer_slice(body);
     return ERROR_OK;

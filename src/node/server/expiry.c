@@ -53,6 +53,9 @@ static struct expiring_token *find_name(struct expiry *expiry, const char *name)
 void expiry_note_use(struct server *server, const struct access *access)
 {
     if (access->until_s == 0) return;
+
+    /* Only one token is listed for each name, so that a fleet whose tokens share a name does not
+     * hide other names. */
     struct expiring_token *token = find_name(&server->expiry, access->name);
     const uint64_t now_s = wall_s(server);
     if (token != NULL && access->until_s > token->until_s) {
@@ -61,17 +64,20 @@ void expiry_note_use(struct server *server, const struct access *access)
         token->listed_until_s = 0;
     }
     if (access->until_s > now_s + NOTICE_S) return;
+
     if (token == NULL) {
         token = find_place(&server->expiry, access->until_s, now_s);
         if (token == NULL) return;
         *token = (struct expiring_token){.latest_s = access->until_s};
         memcpy(token->name, access->name, sizeof token->name);
     }
+
     token->until_s = access->until_s;
     token->used_s = now_s;
     token->kept_until_s = token->until_s < token->latest_s ? now_s + STILL_USED_S : 0;
     token->listed_until_s = now_s + LISTED_S;
     warn_daily(server, &token->logged_s, "token", token->name, token->until_s);
+
     /* A token that was made for one job may expire. It matters again only if a client tries it. */
     if (now_s <= token->until_s && token->listed_until_s > token->until_s)
         token->listed_until_s = token->until_s;

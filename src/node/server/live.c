@@ -85,13 +85,16 @@ static void submit(void *context)
         connection_finish(live->connection);
         return;
     }
+
     assert(!live->waits); /* A query has at most one request in the host. */
     assert(live->failures < FAILURES_MAX);
+
     /* The first result of a stream, and the first after a failure, are sent without waiting for a
      * change. */
     uint64_t idle_ms = live->how.heartbeat_ms != 0 ? live->how.heartbeat_ms : COMMENT_MS;
     uint64_t stream_ms = live->begun && live->failures == 0 ? idle_ms : 0;
     uint64_t wait_ms = live->how.streams ? stream_ms : live->how.wait_ms;
+
     /* The wait ends when the user's credentials expire. */
     uint64_t until_ms = live->connection->principal.access.user_until_ms;
     uint64_t now_ms = until_ms != 0 ? host_wall_ms(server->host) : 0;
@@ -99,6 +102,7 @@ static void submit(void *context)
         wait_ms = until_ms > now_ms ? until_ms - now_ms + 1 : 0;
     if (live->connection->principal.streams != NULL && wait_ms > server->settings->user_stream_ms)
         wait_ms = server->settings->user_stream_ms;
+
     buffer_clear(&server->scratch);
     buffer_append_slice(&server->scratch, request.body);
     if (live->withheld[0] !=
@@ -109,6 +113,7 @@ static void submit(void *context)
     request.kind = REQUEST_LIVE;
     request.client = live->connection->client;
     request.body = buffer_slice(&server->scratch);
+
     live->waits = true;
     live->asked_ms = server_now_ms(server);
     if (live->request_id == 0) add_pending(live);
@@ -143,10 +148,12 @@ static void make_event(struct live_event *event, struct slice reply)
     buffer_append_slice(&event->reply, reply);
     reply = buffer_slice(&event->reply);
     if (!mp_get_text(reply, "tag", event->tag, sizeof event->tag)) event->tag[0] = 0;
+
     buffer_clear(&event->text);
     event->value = (struct slice){0};
     bool failed = mp_map_get(reply, "error", &value);
     if (!failed && !mp_map_get(reply, "result", &value)) return;
+
     bool rejected = json_has_too_many_floats(value);
     buffer_append_format(&event->text, "%sdata: ", failed || rejected ? "event: failed\n" : "");
     if (rejected)
@@ -297,6 +304,7 @@ static enum error_code read_one(struct slice item, struct buffer *body, struct l
         return error_set(error, ERROR_BAD_REQUEST,
                          "a live query is an object with a string `query`, and perhaps `arguments` "
                          "and a string `after`");
+
     buffer_clear(body);
     mp_write_array(body, 2);
     mp_write_string(body, name);
@@ -304,8 +312,10 @@ static enum error_code read_one(struct slice item, struct buffer *body, struct l
         mp_write_raw(body, value);
     else
         mp_write_array(body, 0);
+
     if (options_check_names(item, "query, arguments, after, heartbeat", error) != ERROR_OK)
         return error->code;
+
     uint64_t seconds = 0;
     if (mp_map_get(item, "heartbeat", &value) &&
         (how->position > 1 || !mp_get_u64(item, "heartbeat", &seconds) || seconds < 1 ||
@@ -329,6 +339,7 @@ enum error_code live_begin_many(struct web_connection *connection, const struct 
     if (!mp_read_array(&reader, &count) || count == 0 || count > MANY_MAX)
         return error_set(error, ERROR_BAD_REQUEST,
                          "the body is a JSON array of 1 to %d live queries", MANY_MAX);
+
     enum error_code code = ERROR_OK;
     struct mp_reader all = reader;
     for (uint32_t position = 1; code == ERROR_OK && mp_skip(&all, &item); position++) {
@@ -336,12 +347,14 @@ enum error_code live_begin_many(struct web_connection *connection, const struct 
         count += (uint32_t)(body.size / QUERY_BYTES);
     }
     if (code == ERROR_OK) code = users_add_streams(base, count, error);
+
     for (uint32_t position = 1; code == ERROR_OK && mp_skip(&reader, &item); position++) {
         struct live_options how = {.streams = true, .position = position};
         struct request query = *options;
         struct error rejection;
         (void)read_one(item, &body, &how, error);
         const bool allowed = connection_prepare_call(base, &query, &body, &rejection) == ERROR_OK;
+
         struct live_query *live = live_new(base, 0, &query, &how);
         if (!connection->endless) web_begin_events(connection);
         if (allowed)
@@ -349,6 +362,7 @@ enum error_code live_begin_many(struct web_connection *connection, const struct 
         else
             stream_failure(live, server_error(base->server, rejection.code, rejection.text));
     }
+
     connection->live = code == ERROR_OK;
     buffer_deinit(&body);
     return code;

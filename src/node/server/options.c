@@ -236,9 +236,11 @@ enum error_code options_read_params(struct slice params, struct slice *arguments
         return error_set(error, ERROR_BAD_REQUEST,
                          "params are [arguments] or [arguments, options]");
     if (count < 2) return ERROR_OK;
+
     reader = mp_reader_of(options);
     if (options.data[0] != EMPTY_ARRAY && options.data[0] != NIL && !mp_read_map(&reader, &count))
         return error_set(error, ERROR_BAD_REQUEST, "options are a map");
+
     const char *known = "consistency, timeout, session, sequence, key, user";
     if (request->kind == REQUEST_LIVE) known = "consistency, timeout, after, wait, user";
     if (request->kind == REQUEST_ADMIN) known = "consistency, timeout";
@@ -246,6 +248,7 @@ enum error_code options_read_params(struct slice params, struct slice *arguments
     if (options_check_names(options, known, error) != ERROR_OK ||
         read_common(options, false, request, error) != ERROR_OK)
         return error->code;
+
     if (request->kind == REQUEST_LIVE) return read_live(options, live, error);
     return request->kind == REQUEST_COMMAND ? read_once(options, request, error) : ERROR_OK;
 }

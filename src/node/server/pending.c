@@ -193,6 +193,7 @@ void pending_cancel_all(struct server *server, struct pending_list *list)
             slot->pending.cancel(slot->pending.owner);
             continue;
         }
+
         const uint64_t request_id = slot->request_id, wait_id = slot->wait_id;
         host_client_ended(server->host, slot->delegated_id);
         const struct pending pending = pending_remove(server, request_id);
@@ -200,6 +201,7 @@ void pending_cancel_all(struct server *server, struct pending_list *list)
         host_cancel(server->host, request_id);
         end_wait(server, wait_id);
     }
+
     assert(list->count == 0);
     assert(list->bytes == 0);
 }

@@ -8,13 +8,16 @@
  *   session/renew    params [{"session": n}], which may also have "acknowledged": n
  *   session/close    params [{"session": n}]
  *   live/NAME        a live query (replicated/request/request.h); its options also have "after": a
- * tag, and "wait": seconds backup/open      opens a backup of this node's state, one per
- * connection: {"bytes", "checksum", "index"}. The argument {"tables": false} leaves out the rows of
- * SQL tables backup/history   opens the node's history instead: {"chain", "index", "last", "meta",
- * "size", "state_hash"} backup/read      the next bytes of either; the empty string at the end
+ *                    tag, and "wait": seconds
+ *   backup/open      opens a backup of this node's state, one per connection: {"bytes", "checksum",
+ *                    "index"}. The argument {"tables": false} leaves out the rows of SQL tables
+ *   backup/history   opens the node's history instead: {"chain", "index", "last", "meta", "size",
+ *                    "state_hash"}
+ *   backup/read      the next bytes of either; the empty string at the end
  *   backup/log       params [{"from": index}]: a string of committed entries (raft/types/entry.h);
- * it may be empty backup/archived  params [a report of an archiver (server.h)]; {"committed":
- * index, "leads"}. With {"hash_index": n}, also the "state_hash" at a "hash_index" of at most n
+ *                    it may be empty
+ *   backup/archived  params [a report of an archiver (server.h)]; {"committed": index, "leads"}.
+ *                    With {"hash_index": n}, also the "state_hash" at a "hash_index" of at most n
  *   state/import     a command whose arguments are those of replicated/fsm/features/import.c
  *   auth             params [token]: for clients without TLS, where the node has a secret
  *   cluster/expect   params [cluster id]: later requests are rejected unless this node belongs to
@@ -85,6 +88,7 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
 {
     struct rpc_client *client = context;
     if (reply->code == ERROR_OVERLOADED) connection_note_error(&client->base, reply->body);
+
     if (id != NO_ANSWER) {
         assert(id <= UINT32_MAX);
         struct buffer *out = net_stream_output(client->base.stream);
@@ -100,6 +104,7 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
             rpc_write_error(out, (uint32_t)id, reply->body);
         }
     }
+
     if (client->paused || client->failed || client->base.ended) connection_wake(client);
 }
 
@@ -177,10 +182,12 @@ static enum error_code submit(struct rpc_client *client, uint64_t id,
     struct buffer *body = &server->scratch;
     struct slice arguments;
     struct live_options how = {0};
+
     enum error_code code =
         operation == NULL ? find_function(server, name, &request.kind, error) : ERROR_OK;
     if (code == ERROR_OK) code = options_read_params(params, &arguments, &request, &how, error);
     if (code != ERROR_OK) return code;
+
     buffer_clear(body);
     if (operation != NULL && operation->does == OPERATION_IMPORT) {
         buffer_append_text(body, IMPORT_HEAD);
@@ -200,12 +207,14 @@ static enum error_code submit(struct rpc_client *client, uint64_t id,
     } else if (!write_session(operation->session, arguments, &request, body)) {
         return error_set(error, ERROR_BAD_REQUEST, "params are [{\"session\": its number}]");
     }
+
     request.provenance.owner = access_owner(&client->base.principal.access);
     request.client = client->base.client;
     bool live = request.kind == REQUEST_LIVE;
     if (live) request.kind = REQUEST_QUERY;
     if (connection_prepare_call(&client->base, &request, body, error) != ERROR_OK)
         return error->code;
+
     if (live) {
         live_begin(&client->base, id, &request, &how);
     } else {
@@ -281,22 +290,26 @@ static enum error_code call_backup(struct rpc_client *client, uint64_t id,
          history = operation->does == OPERATION_HISTORY;
     struct request options = {0};
     struct slice arguments;
+
     if (ports->backup_is_busy(client->backup))
         return error_set(error, ERROR_BAD_REQUEST, "a backup is read one request at a time");
     if (!opens && client->backup == NULL)
         return error_set(error, ERROR_BAD_REQUEST,
                          "no backup is open on this connection: call backup/open first");
+
     enum error_code code = options_read_params(params, &arguments, &options, NULL, error);
     if (code != ERROR_OK) return code;
     uint64_t first = 0;
     if (operation->does == OPERATION_LOG && (!mp_get_u64(arguments, "from", &first) || first == 0))
         return error_set(error, ERROR_BAD_REQUEST,
                          "params are [{\"from\": the index of an entry}]");
+
     client->backup_id = id;
     if (!opens) {
         ports->backup_next(client->backup);
         return ERROR_OK;
     }
+
     options.body = arguments;
     ports->backup_end(client->backup);
     client->backup = first > 0 ? ports->backup_log(ports->context, first, backup_answered, client)
@@ -316,6 +329,7 @@ static enum error_code note_archived(struct rpc_client *client, uint64_t id, str
     struct buffer out = {0};
     if (options_read_params(params, &report, &(struct request){0}, NULL, error) != ERROR_OK)
         return error->code;
+
     uint64_t index, hash, log_format;
     if (mp_get_u64(report, "index", &index) && !mp_get_u64(report, "log_format", &log_format))
         return error_set(error, ERROR_VERSION,
@@ -323,6 +337,7 @@ static enum error_code note_archived(struct rpc_client *client, uint64_t id, str
                          "and give it a new archive",
                          MOONCLAVE_VERSION);
     server->ports.backup_archived(server->ports.context, report);
+
     struct mp_map map = mp_map_begin(&out);
     mp_put_u64(&map, "committed", host_committed(server->host));
     mp_put_boolean(&map, "leads", host_is_leader(server->host));
@@ -402,6 +417,7 @@ static enum error_code serve(struct rpc_client *client, uint64_t id,
     const struct operation *operation = operation_of_method(message->method, &name);
     assert(client->base.pending.count < IN_FLIGHT_MAX);
     if (is_wrong_cluster(client, operation)) return reject_wrong_cluster(client, id);
+
     /* This port serves only tokens. connection_may_call applies api.access to commands and queries.
      */
     bool has_rule = operation == NULL ||
@@ -410,6 +426,7 @@ static enum error_code serve(struct rpc_client *client, uint64_t id,
     enum error_code code =
         connection_admit(&client->base, operation, needed, message->method, error);
     if (code != ERROR_OK) return code;
+
     switch (operation != NULL ? operation->does : OPERATION_SUBMIT) {
     case OPERATION_SECRET:
     case OPERATION_REPORT: return report(client, id, operation, name);
@@ -491,6 +508,7 @@ static void pump(void *context)
     struct server *server = connection->server;
     struct rpc_message message;
     struct error error;
+
     while (!client->failed && !(client->paused = must_pause(connection))) {
         size_t size;
         bool anonymous = connection_is_anonymous(connection);
@@ -498,6 +516,7 @@ static void pump(void *context)
             rpc_limits(anonymous ? ANONYMOUS_BYTES_MAX : server->settings->frame_bytes_max);
         limits.bytes_note = anonymous ? " (before `auth`)"
                                       : " (frame_bytes_max). Send the data in several requests";
+
         struct slice input = net_stream_input(connection->stream);
         enum error_code code = rpc_next(&client->parser, input, &limits, &message, &size, &error);
         if (code == ERROR_OK && size > 0 && message.type == RPC_RESPONSE)
@@ -505,6 +524,9 @@ static void pump(void *context)
                              "rpc: a client sends requests, this is a response");
         if (code == ERROR_OK && size == 0)
             code = client_memory_check_request(connection, input.size, &error);
+
+        /* A message whose end is known is answered and skipped. After malformed bytes, the
+         * connection stays open only until the earlier calls are answered. */
         if (code != ERROR_OK) {
             client->failed = !reject_message(client, code, error.text) || size == 0;
             if (net_may_log(server->net, &server->bad_client, NULL))
@@ -514,16 +536,19 @@ static void pump(void *context)
             net_stream_consume(connection->stream, size);
             continue;
         }
+
         if (size == 0 || (client->paused = waits_for_roles(client, message.method))) break;
         uint64_t id = message.type == RPC_NOTIFICATION ? NO_ANSWER : message.id;
         if (serve(client, id, &message, &error) != ERROR_OK)
             send_error(client, id, error.code, error.text);
         net_stream_consume(connection->stream, size);
     }
+
     if (client->failed)
         net_stream_consume(connection->stream, net_stream_input(connection->stream).size);
     net_stream_await_input(connection->stream,
                            !client->paused && net_stream_input(connection->stream).size > 0);
+
     if (client->paused)
         net_stream_pause(connection->stream);
     else if ((connection->ended || client->failed) && !waits_for_answers(client))

@@ -24,16 +24,20 @@ struct server *server_new(const struct server_options *options, const struct ser
     server->fsm = options->fsm;
     server->settings = options->settings;
     server->started_ms = net_loop_ms(server->net);
+
     /* The tests of an app must be repeatable, so their request ids are not random. */
     if (!options->app_only &&
         uv_random(NULL, NULL, &server->request_seed, sizeof server->request_seed, 0, NULL) != 0)
         server->request_seed = uv_hrtime();
+
     server->connections.files_max = files > 2 * SPARE_FILES ? files - SPARE_FILES : files / 4;
     server->connections.spare_max = files > 2 * SPARE_FILES ? SPARE_FILES / 2 : files / 4;
+
     uv_timer_init(options->loop, &server->auth_timer);
     uv_timer_init(options->loop, &server->sweep_timer);
     uv_timer_init(options->loop, &server->startup_timer);
     server->auth_timer.data = server->sweep_timer.data = server->startup_timer.data = server;
+
     server->events.boot_id = net_wall_ms();
     server->events.ring_size = server->settings->events_max;
     server->events.ring = memory_zero(server->events.ring_size, sizeof *server->events.ring);
@@ -118,15 +122,18 @@ void server_close(struct server *server)
     server->stopping = true;
     for (struct connection *at; (at = LIST_FIRST(&server->connections.all)) != NULL;)
         at->type->close(at);
+
     /* Each connection has given back everything that was counted for it. */
     assert(server->metrics.clients == 0);
     assert(server->connections.reserved == 0);
     assert(server->connections.shares.total == 0);
     assert(LIST_EMPTY(&server->events.subscribers));
     assert(server->events.shares.total == 0);
+
     pending_cancel_all(server, &server->orphans);
     client_memory_close(server);
     net_cancel_deferred(server->net, &server->events.deferred);
+
     uv_close((uv_handle_t *)&server->events.timer, NULL);
     uv_close((uv_handle_t *)&server->auth_timer, NULL);
     uv_close((uv_handle_t *)&server->sweep_timer, NULL);
@@ -141,9 +148,11 @@ void server_free(struct server *server)
     for (size_t i = 0; i < server->events.ring_size; i++)
         buffer_deinit(&server->events.ring[i].data);
     memory_free(server->events.ring);
+
     users_close(server);
     memory_free(server->rates);
     memory_free(server->proxies);
+
     outline_free(server->app.outline);
     buffer_deinit(&server->app.bundle);
     buffer_deinit(&server->app.config);
@@ -153,6 +162,7 @@ void server_free(struct server *server)
     buffer_deinit(&server->live_event.text);
     buffer_deinit(&server->error_body);
     buffer_deinit(&server->scratch);
+
     for (size_t i = 0; i < server->pending.count; i++)
         memory_free(server->pending.slots[i]);
     memory_free(server->pending.slots);
@@ -183,15 +193,18 @@ void server_write_measurements(const struct server *server, struct mp_map *map)
         [METRICS_SESSION] = "session", [METRICS_ADMIN] = "admin",     [METRICS_NODE] = "node",
     };
     const struct server_metrics *metrics = &server->metrics;
+
     struct mp_map events = mp_put_map(map, "events");
     for (enum event_type type = 0; type < EVENT_TYPES; type++)
         mp_put_u64(&events, event_name(type), metrics->events[type]);
+
     struct mp_map http = mp_put_map(map, "http");
     for (int route = 0; route < METRICS_ROUTES; route++)
         histogram_write(&metrics->http[route], mp_put(&http, routes[route]));
     mp_write_array(mp_put(map, "http_responses"), 5);
     for (int hundreds = 1; hundreds <= 5; hundreds++)
         mp_write_u64(map->out, metrics->responses[hundreds]);
+
     struct mp_map rpc = mp_put_map(map, "rpc");
     for (int route = METRICS_COMMAND; route <= METRICS_ADMIN; route++) /* the routes that wait */
         histogram_write(&metrics->rpc[route], mp_put(&rpc, routes[route]));

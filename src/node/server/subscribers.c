@@ -128,10 +128,12 @@ static void serve_poll(struct server *server, struct subscriber *subscriber, uin
     struct buffer list = {0}, body = {0};
     uint32_t count = 0;
     assert(pending_find(server, subscriber->request_id) != NULL);
+
     for (; count < cursor->max && take_next(&server->events, cursor) != NULL; count++)
         write_event(server, cursor->after, subscriber->connection->principal.access.role, &list);
     bool waits = now_ms < subscriber->due_ms && !subscriber->connection->ended;
     if (count == 0 && cursor->lost == 0 && !subscriber->restarted && waits) return;
+
     struct mp_map map = mp_map_begin(&body);
     mp_put_u64(&map, "boot_id", server->events.boot_id);
     mp_write_array(mp_put(&map, "events"), count);
@@ -139,6 +141,7 @@ static void serve_poll(struct server *server, struct subscriber *subscriber, uin
     mp_put_u64(&map, "lost", cursor->lost);
     mp_put_u64(&map, "next", cursor->after);
     mp_put_boolean(&map, "restarted", subscriber->restarted);
+
     pending_reply(server, subscriber->request_id,
                   &(struct reply){ERROR_OK, .body = buffer_slice(&body)});
     buffer_deinit(&list);
@@ -155,6 +158,7 @@ static void serve_stream(struct server *server, struct subscriber *subscriber, u
     struct buffer *out;
     int slice = STREAM_SLICE;
     assert(web_is_http(subscriber->connection));
+
     while ((out = web_body(connection)) != NULL && slice-- > 0 &&
            (kept = take_next(&server->events, cursor)) != NULL) {
         if (cursor->lost > 0 || subscriber->restarted) {
@@ -164,6 +168,7 @@ static void serve_stream(struct server *server, struct subscriber *subscriber, u
             cursor->lost = 0;
             subscriber->restarted = false;
         }
+
         buffer_clear(&server->scratch);
         write_event(server, cursor->after, connection->base.principal.access.role,
                     &server->scratch);
@@ -172,6 +177,7 @@ static void serve_stream(struct server *server, struct subscriber *subscriber, u
         web_append_event(out, "data: ", buffer_slice(&server->scratch));
         subscriber->due_ms = now_ms + HEARTBEAT_MS;
     }
+
     if (out != NULL && kept != NULL) events_wake(server);
     if (out != NULL && now_ms >= subscriber->due_ms) buffer_append_text(out, ":\n\n");
     if (now_ms >= subscriber->due_ms) subscriber->due_ms = now_ms + HEARTBEAT_MS;
@@ -188,6 +194,7 @@ static void serve_all(void *context)
     uint64_t now_ms = net_loop_ms(server->net);
     struct error error;
     serve_api(server);
+
     for (struct subscriber *at = LIST_FIRST(&server->events.subscribers), *next; at != NULL;
          at = next) {
         next = LIST_NEXT(at, link);
@@ -202,6 +209,7 @@ static void serve_all(void *context)
         else
             connection_finish(at->connection);
     }
+
     uint64_t first_ms = now_ms + WAIT_MS_MAX; /* of the next heartbeat or end of a wait */
     const struct subscriber *waiting;
     LIST_FOREACH (waiting, &server->events.subscribers, link) {
@@ -249,6 +257,7 @@ static enum error_code read_params(struct slice params, struct cursor *cursor, s
         return error_set(error, ERROR_BAD_REQUEST,
                          "params are [] or [{after, boot_id, types, wait_ms, max}]");
     if (count == 0 || !mp_skip(&reader, &map)) return ERROR_OK;
+
     const struct {
         const char *key;
         uint64_t *number;
@@ -259,6 +268,7 @@ static enum error_code read_params(struct slice params, struct cursor *cursor, s
         {"max", &cursor->max, POLL_EVENTS_MAX},
         {"wait_ms", &cursor->wait_ms, WAIT_MS_MAX},
     };
+
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         if (!mp_map_get(map, rows[i].key, &value)) continue;
         if (!mp_get_u64(map, rows[i].key, rows[i].number))
@@ -266,6 +276,7 @@ static enum error_code read_params(struct slice params, struct cursor *cursor, s
                              rows[i].key);
         if (*rows[i].number > rows[i].max) *rows[i].number = rows[i].max;
     }
+
     if (cursor->max == 0) cursor->max = 1;
     return read_types(map, &cursor->types, error);
 }
@@ -285,6 +296,7 @@ static enum error_code read_http(const struct http_request *http, struct cursor 
         code = error_set(error, ERROR_BAD_REQUEST,
                          "an event stream takes ?types=A,B and ?after=NUMBER");
     buffer_deinit(&parameters);
+
     if (code == ERROR_OK) code = http_single_header(http, "last-event-id", &id, error);
     if (code != ERROR_OK || id.size == 0) return code;
     if (options_number(slice_split(&id, '.'), &cursor->boot_id) &&
@@ -305,6 +317,7 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
     struct events *events = &server->events;
     const struct principal *principal = &connection->principal;
     assert(connection->was_checked);
+
     bool is_operator =
         principal->local || (auth_required(server) && principal->access.role >= ROLE_OPERATE);
     if (events->shares.total >= SUBSCRIBERS_MAX && !is_operator) {
@@ -323,10 +336,12 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
                   SUBSCRIBERS_MAX);
         return NULL;
     }
+
     if (cursor.after == UINT64_MAX) cursor.after = events->newest;
     bool restarted =
         cursor.after > events->newest || (cursor.boot_id != 0 && cursor.boot_id != events->boot_id);
     if (restarted) cursor.after = 0;
+
     struct subscriber *subscriber = memory_alloc(sizeof *subscriber);
     *subscriber =
         (struct subscriber){.connection = connection, .cursor = cursor, .restarted = restarted};
@@ -334,6 +349,7 @@ static struct subscriber *subscribe(struct connection *connection, struct cursor
     LIST_INSERT_HEAD(&events->subscribers, subscriber, link);
     subscriber->client = connection->client;
     shares_add(&events->shares, subscriber->client, 1);
+
     events_wake(server);
     return subscriber;
 }

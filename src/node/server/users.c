@@ -149,12 +149,14 @@ enum error_code users_take(struct server *server, struct principal *principal,
         .depth = VALUE_DEPTH_MAX, .elements = ACCESS_USER_MAX, .bytes = ACCESS_USER_MAX};
     struct slice bytes, message;
     enum error_code code = ERROR_OK;
+
     if (mp_get_string(answer, "code", &bytes) && mp_get_string(answer, "message", &message)) {
         if (!error_from_name((const char *)bytes.data, bytes.size, &code) || code == ERROR_OK)
             code = ERROR_INTERNAL;
         message = utf8_for_message(message, ERROR_TEXT_MAX - 1);
         return error_set(error, code, "%.*s", SLICE_PRINTF(message));
     }
+
     struct blob *user = NULL;
     if (mp_get_string(answer, "user", &bytes)) {
         if (mp_check(bytes, &limits, NULL) != ERROR_OK || access_user_owner(bytes) == 0)
@@ -163,6 +165,7 @@ enum error_code users_take(struct server *server, struct principal *principal,
         user = blob_new(bytes.data, bytes.size);
         code = auth_identify_user(server, principal, user, error);
     }
+
     uint64_t cache_ms;
     if (code == ERROR_OK && current && mp_get_u64(answer, "cache_ms", &cache_ms) &&
         mp_get_text(answer, "headers", server->users->headers, sizeof server->users->headers - 2))
@@ -179,10 +182,12 @@ enum error_code users_add_streams(struct connection *connection, size_t count, s
     struct principal *principal = &connection->principal;
     uint64_t owner = connection_user(connection), max = server->settings->user_streams_max;
     if (owner == 0) return ERROR_OK;
+
     users_open(server);
     struct user_streams *streams = LIST_FIRST(&server->users->streams[owner % SLOTS]);
     while (streams != NULL && streams->owner != owner)
         streams = LIST_NEXT(streams, link);
+
     if (count + (streams != NULL ? streams->count : 0) > max)
         return error_set(
             error, ERROR_OVERLOADED,
@@ -190,6 +195,7 @@ enum error_code users_add_streams(struct connection *connection, size_t count, s
             " live queries and streams on a node, and a query with large arguments counts as "
             "several: close some, or raise user_streams_max",
             max);
+
     if (streams == NULL) {
         streams = memory_zero(1, sizeof *streams);
         streams->owner = owner;

@@ -107,6 +107,7 @@ void access_log_write(struct web_connection *connection, int status)
 {
     struct access_line *line = connection->access;
     if (line == NULL || !line->is_due) return;
+
     struct buffer *fields = &line->fields;
     buffer_append_text(fields, "\"status\":");
     buffer_append_integer(fields, status);
@@ -118,6 +119,7 @@ void access_log_write(struct web_connection *connection, int status)
     }
     buffer_append_text(fields, line->index_count > 0 ? "]}" : "}");
     buffer_append_byte(fields, 0);
+
     log_write_fields(LOG_LEVEL_INFO, "access", connection->id, "request",
                      (const char *)fields->data);
     line->is_due = false;

@@ -18,9 +18,11 @@ void cors_prepare(struct web_connection *connection, const struct http_request *
     struct buffer lines = {0};
     /* The list of api.cors includes these. */
     struct slice names = slice_text("retry-after, x-request-id, moonclave-warning");
+
     memory_free(connection->cors);
     connection->cors = NULL;
     if (server->options.origin_count == 0 && outline_cors(server->app.outline).size == 0) return;
+
     /* Otherwise a cache could give a response without these headers to an allowed page. */
     add_header(&lines, "vary", slice_text("origin"));
     if (page.by_node || page.by_app) {
@@ -30,6 +32,7 @@ void cors_prepare(struct web_connection *connection, const struct http_request *
         (void)mp_get_string(outline_cors(server->app.outline), "expose", &names);
         add_header(&lines, "access-control-expose-headers", names);
     }
+
     buffer_append_byte(&lines, 0);
     connection->cors = (char *)lines.data;
 }

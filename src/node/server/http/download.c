@@ -52,6 +52,7 @@ static void answered(void *context, const struct reply *reply)
     struct mp_reader reader = mp_reader_of(reply->body);
     struct slice bytes;
     bool begun = download->left > 0;
+
     if (!auth_recheck(connection->base.server, &connection->base.principal)) {
         web_close(connection); /* ends the download, too */
     } else if (reply->code != ERROR_OK) {

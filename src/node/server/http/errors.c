@@ -28,15 +28,18 @@ static bool use_formatted(struct slice form, struct slice error, struct error_re
     struct mp_reader list = {0};
     struct slice id;
     uint64_t status, ms;
+
     if (!mp_get_u64(form, "status", &status) || status < 200 || status > 599) return false;
     http->status = (int)status;
     http->kind = mp_get_string(form, "value", &http->body)   ? HTTP_BODY_VALUE
                  : mp_get_string(form, "bytes", &http->body) ? HTTP_BODY_BYTES
                                                              : HTTP_BODY_NONE;
+
     mp_get_array(form, "headers", &list);
     while (http->header_count < ERROR_HEADERS_MAX && mp_read_string(&list, &header.name) &&
            mp_read_string(&list, &header.value))
         out->headers[http->header_count++] = header;
+
     if (mp_get_string(error, "id", &id)) add_header(out, "moonclave-error-id", id);
     if (mp_get_u64(error, "retry_after_ms", &ms)) {
         snprintf(out->retry_after, sizeof out->retry_after, "%" PRIu64, (ms + 999) / 1000);

@@ -61,6 +61,7 @@ static void reject(struct web_connection *connection, const struct http_request 
     char message[128];
     snprintf(message, sizeof message, "too many requests from this client (%s): try again later",
              limit);
+
     struct server *server = connection->base.server;
     server->metrics.rate_limited++;
     if (connection_is_anonymous(&connection->base) && !server->options.app_only &&
@@ -69,10 +70,12 @@ static void reject(struct web_connection *connection, const struct http_request 
                   "requests from %.*s exceed %s. If that is a proxy, all its clients "
                   "share one limit: list it in --trusted-proxies, and let it send X-Forwarded-For",
                   SLICE_PRINTF(http->address), limit);
+
     if (live_is_stream(http)) {
         web_reject(connection, http, ERROR_OVERLOADED, message);
         return;
     }
+
     buffer_clear(&server->error_body);
     struct mp_map map = mp_map_begin(&server->error_body);
     mp_put_text(&map, "code", error_name(ERROR_OVERLOADED));

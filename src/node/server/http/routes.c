@@ -67,6 +67,7 @@ static void write_parameters(const struct call *call, struct slice function, str
     uint32_t count = 0;
     (void)mp_read_map(&all, &count);
     (void)mp_read_map(&kept, &count);
+
     mp_write_map(out, count);
     while (mp_read_string(&kept, &name) && mp_skip(&kept, &value)) {
         while (mp_read_string(&all, &other) && mp_skip(&all, &list) && !slice_equal(name, other))
@@ -87,12 +88,14 @@ static enum error_code write_call(const struct call *call, struct slice argument
     const char *name = strchr(call->operation->method, '/') + 1;
     enum request_kind kind = call->operation->kind;
     struct slice body = call->http->body;
+
     struct buffer decoded = {0};
     enum error_code code = uri_percent_decode(call->rest, false, &decoded);
     if (code == ERROR_OK && decoded.size > NAME_MAX_BYTES) code = ERROR_BAD_REQUEST;
     /* The role that an action needs was looked up by its name as it stands in the path. */
     if (kind == REQUEST_ADMIN && !slice_equal(call->rest, buffer_slice(&decoded)))
         code = ERROR_BAD_REQUEST;
+
     const struct slice function = *name == 0 ? buffer_slice(&decoded) : slice_text(name);
     mp_write_array(out, 2);
     mp_write_string(out, function);
@@ -112,6 +115,7 @@ static enum error_code write_call(const struct call *call, struct slice argument
     } else {
         mp_write_array(out, 0); /* an empty table */
     }
+
     buffer_deinit(&decoded);
     return code;
 }
@@ -123,15 +127,18 @@ static enum error_code write_session(const struct call *call, struct request *re
     struct slice json = call->http->body;
     struct buffer value = {0};
     uint64_t acknowledged = 0;
+
     if (action != SESSION_OPEN &&
         (!options_number(call->rest, &request->session) || request->session == 0))
         return error_set(error, ERROR_BAD_REQUEST, "a session is named by its number");
+
     bool valid =
         action != SESSION_RENEW || json.size == 0 ||
         (json.size <= SMALL_REQUEST_BYTES && json_to_value(json, &value, NULL) == ERROR_OK &&
          mp_get_u64(buffer_slice(&value), "acknowledged", &acknowledged));
     session_body_write(out, action, acknowledged);
     buffer_deinit(&value);
+
     if (valid) return ERROR_OK;
     return error_set(error, ERROR_BAD_REQUEST,
                      "the body is {\"acknowledged\": the newest sequence whose reply, and "
@@ -179,12 +186,14 @@ static enum error_code submit(const struct call *call, struct slice as_user, str
     struct buffer arguments = {0}, body = {0};
     struct live_options live = {0};
     bool is_query = request.kind == REQUEST_QUERY, is_session = request.kind == REQUEST_SESSION;
+
     enum error_code code =
         options_read_query(http->query, &request, is_query ? &arguments : NULL, error);
     if (code == ERROR_OK && arguments.size > 0)
         code = options_take_live(http, &arguments, &live, error);
     if (code == ERROR_OK && request.kind == REQUEST_COMMAND)
         code = options_read_headers(http, &request, error);
+
     if (code == ERROR_OK)
         code = is_session ? write_session(call, &request, &body, error)
                           : write_call(call, buffer_slice(&arguments), &body, error);
@@ -193,12 +202,14 @@ static enum error_code submit(const struct call *call, struct slice as_user, str
     if (code == ERROR_OK) code = check_key(call->server->app.outline, &request, error);
     if (code == ERROR_OK && arguments.size > 0)
         code = check_wait(call->server->fsm, buffer_slice(&arguments), request.body, error);
+
     if (code == ERROR_OK && live.asked)
         web_begin_live(call->connection, &request, &live);
     else if (code == ERROR_OK && http->access->role <= ROLE_USER)
         web_submit(call->connection, &request);
     else if (code == ERROR_OK)
         pending_pass(call->server, web_wait(call->connection), &request);
+
     buffer_deinit(&arguments);
     buffer_deinit(&body);
     return code;
@@ -290,14 +301,17 @@ static enum error_code serve(const struct call *call, struct error *error)
     if (call->server->options.app_only && !operation_is_of_app(call->operation))
         return error_set(error, ERROR_NOT_FOUND,
                          "the test kit does not serve the routes for operators");
+
     if (does == OPERATION_SUBMIT) return submit_as_asked(call, error);
     if (does == OPERATION_STATE) return browse(call, error);
     if (does == OPERATION_OPENAPI) return describe_app(call, error);
     if (does == OPERATION_EVENTS) return subscribers_stream(call->connection, call->http, error);
+
     /* A probe accepts any query string. */
     bool is_probe = does == OPERATION_REPORT && call->operation->method == NULL;
     if (!is_probe && options_read_query(call->http->query, &options, NULL, error) != ERROR_OK)
         return error->code;
+
     if (does == OPERATION_BACKUP) return download_begin(call->connection, &options, error);
     if (does == OPERATION_OVERVIEW)
         call->server->ports.overview(call->server->ports.context, web_wait(call->connection));
@@ -343,6 +357,7 @@ static void answer_preflight(struct web_connection *connection)
         buffer_append_format(&names, ", %s", outline_token_header(outline));
     if (mp_get_string(outline_cors(outline), "headers", &own))
         buffer_append_format(&names, ", %.*s", SLICE_PRINTF(own));
+
     const struct http_header headers[] = {
         {slice_text("access-control-allow-methods"),
          slice_text("GET, HEAD, POST, PUT, PATCH, DELETE")},
@@ -373,11 +388,13 @@ static void route(struct web_connection *connection, const struct http_request *
     struct error error;
     struct slice user;
     assert(connection->base.was_checked);
+
     bool needs_roles =
         server->app.api_loading && asked != NULL &&
         (asked->does == OPERATION_OPENAPI ||
          (http->access->role < ROLE_ADMIN && operation_access(asked) == ACCESS_CLIENTS));
     count_for_route(connection, served);
+
     if (served != NULL &&
         (http_single_header(http, USER_HEADER, &user, NULL) != ERROR_OK || user.size > 0)) {
         web_fail(connection, ERROR_BAD_REQUEST,
@@ -443,6 +460,7 @@ static enum error_code admit(struct web_connection *connection, const struct htt
     const struct operation *asked = operation_with_verb(operation, http->method);
     const struct server_app *app = &connection->base.server->app;
     const struct outline *outline = app->outline;
+
     const enum role usual = slice_is_listed(http->method, "GET, HEAD") ? ROLE_READ : ROLE_WRITE;
     enum role needed = asked != NULL ? asked->role : usual;
     if (rule.role != ROLE_UNSET) {
@@ -453,6 +471,7 @@ static enum error_code admit(struct web_connection *connection, const struct htt
         if (outline_authenticates(outline)) needed = ROLE_USER;
         if (outline_is_public(outline) || app->api_loading) needed = ROLE_ANYBODY;
     }
+
     if (connection_admit(&connection->base, operation, needed, path, error) != ERROR_OK)
         return error->code;
     return connection_check_listed(&connection->base, &rule, path, error);
@@ -507,21 +526,25 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     struct outline_route *served =
         outline_serves(server->app.outline, &http, operation_segments(operation), &path_known);
     assert(connection->busy);
+
     http.id = slice_of(connection->id, LOG_ID_SIZE - 1);
     http.address = address_find(&connection->base, &http);
     http.access = &connection->base.principal.access;
     connection->route = operation_route(operation);
     connection->stats = NULL;
     connection->on_route = operation == NULL || served != NULL;
+
     access_log_begin(connection, &http);
     access_log_route(connection, served, operation, rest);
     cors_prepare(connection, &http);
+
     if (operation == NULL && static_serve(connection, &http)) return;
     if (principal->is_public && served == NULL && !operation_is_public(operation)) {
         connection->on_route = true; /* on this port, the path is as unknown as any other */
         web_fail(connection, ERROR_NOT_FOUND, "no such path");
         return;
     }
+
     bool for_app = is_for_app(operation);
     bool may_be_user = for_app && auth_may_be_user(server, &http) && !cors_is_preflight(&http);
     /* Apps from before the gathered reports may serve their paths. */
@@ -533,17 +556,20 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
         server->api.serve(server->api.context, connection, &http, 0, false);
         return;
     }
+
     if (cors_is_preflight(&http) && cors_allows(connection, &http) &&
         rule_of_route(served).role != ROLE_ANYBODY) {
         answer_preflight(connection);
         return;
     }
+
     enum error_code code = may_be_user ? check_app_known(server, &error) : ERROR_OK;
     if (code == ERROR_OK) code = web_identify(connection, &http, for_app, &error);
     /* An anonymous request may be for something public. During a deploy it waits in `route`. */
     if (code == ERROR_OK && for_app && http.access->role == ROLE_ANYBODY &&
         !(server->caught_up && server->app.api_loading))
         code = check_app_known(server, &error);
+
     if (code == ERROR_OK && may_be_user && answer.size > 0) {
         code = users_take(server, principal, &http, answer, current, &error);
         if (current) count_authentication(connection, served, code);
@@ -555,13 +581,16 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
         authenticate(connection, &http);
         return;
     }
+
     if (code == ERROR_OK) access_log_caller(connection);
     http.client = connection_user(&connection->base);
+
     /* A request that has failed already keeps its error, which costs no more than a 429. */
     bool is_probe = operation != NULL && operation->role == ROLE_ANYBODY &&
                     (served == NULL || served->interval_us == 0);
     if (code == ERROR_OK && !is_probe && !rate_take(connection, &http, served)) return;
     if (answer.size > 0 && code == ERROR_OK) rate_refund(connection);
+
     if (code == ERROR_OK) code = admit(connection, &http, operation, served, &error);
     if (code == ERROR_OK) code = body_check_size(served, http.body.size, &error);
     if (code == ERROR_OK && client_memory_check_user(&connection->base, &error) == ERROR_OK)

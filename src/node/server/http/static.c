@@ -284,12 +284,14 @@ static bool send_client(struct web_connection *connection, const struct http_req
     const struct slice path = http->path;
     bool is_module = slice_is(path, "/v1/client.js");
     if (!is_module && !slice_is(path, "/v1/client.d.ts")) return false;
+
     const struct http_header headers[] = {
         {slice_text("content-type"),
          slice_text(is_module ? type_of("client.js") : "application/typescript")},
         {slice_text("cache-control"), slice_text("no-cache")},
         {slice_text("access-control-allow-origin"), slice_text("*")},
     };
+
     struct buffer text = {0};
     library_read(is_module ? "src/clients/javascript/client.js"
                            : "src/clients/javascript/client.d.ts",

@@ -28,6 +28,7 @@ enum error_code web_write_stream(struct web_connection *connection,
     if (connection->streaming == STREAMING_NONE)
         connection->may_have_effect = piece->may_have_effect;
     if (web_still_valid(connection, error) != ERROR_OK) return error->code;
+
     if (connection->streaming == STREAMING_NONE) {
         if (!is_events && !http_accepts_chunks(connection->parser))
             return error_set(error, ERROR_BAD_REQUEST,
@@ -38,6 +39,7 @@ enum error_code web_write_stream(struct web_connection *connection,
         connection->streaming = is_events ? STREAMING_EVENTS : STREAMING_BYTES;
         connection->live = true;
     }
+
     connection->source = (struct web_source){.wanted = wanted, .context = context};
     append(connection, piece->body);
     net_stream_want_drained(connection->base.stream);

@@ -114,12 +114,14 @@ static void reject(struct web_connection *connection, const struct error *error)
     int status = http_error_status(connection->parser, error->code);
     log_write(LOG_LEVEL_DEBUG, "http", "rejected a request from %s: %s",
               net_stream_name(connection->base.stream), error->text);
+
     const struct http_request *head = http_head(connection->parser);
     struct server *server = connection->base.server;
     struct buffer *out = net_stream_output(connection->base.stream);
     stamp_request(connection);
     access_log_begin(connection, head);
     cors_prepare(connection, head);
+
     connection->on_route =
         head != NULL && operation_of_request(server, head, &(struct slice){0}) == NULL;
     if (connection->on_route || (head != NULL && connection->base.principal.is_public)) {
@@ -134,6 +136,7 @@ static void reject(struct web_connection *connection, const struct error *error)
         http_write_error(out, stamp_headers(connection), error->code, status, error->text,
                          connection->cors, false, false);
     }
+
     access_log_write(connection, status);
     connection_finish(&connection->base);
 }
@@ -185,12 +188,14 @@ static bool take_request(struct web_connection *connection)
         net_stream_want_drained(stream);
         return false;
     }
+
     struct slice input = net_stream_input(stream);
     if (input.size == 0) {
         if (connection->base.ended) connection_finish(&connection->base);
         return false;
     }
     if (startup_delays(connection)) return false;
+
     /* Decoding takes time, and many large bodies in one event loop iteration would delay the
      * heartbeats of Raft. */
     struct client_memory *memory = &connection->base.server->client_memory;
@@ -199,6 +204,7 @@ static bool take_request(struct web_connection *connection)
         connection_wake(connection);
         return false;
     }
+
     size_t consumed;
     const struct http_request *request;
     struct error error;
@@ -208,16 +214,19 @@ static bool take_request(struct web_connection *connection)
         reject(connection, &error);
         return false;
     }
+
     if (request != NULL) {
         /* Nothing is left of the previous request. */
         assert(!connection->endless);
         assert(connection->source.context == NULL);
         assert(connection->base.principal.streams == NULL);
+
         connection->waits_since_us = 0;
         connection->busy = true;
         connection->startup = STARTUP_UNDECIDED;
         stamp_request(connection);
         if (request->body.size > SMALL_REQUEST_BYTES) memory->iteration_bytes += request->body.size;
+
         connection->handler(connection, request);
         http_release_request(connection->parser);
     } else if (!may_send_body(connection, &error) ||
@@ -228,6 +237,7 @@ static bool take_request(struct web_connection *connection)
     } else if (http_expects_continue(connection->parser)) {
         buffer_append_text(net_stream_output(stream), HTTP_CONTINUE);
     }
+
     /* The request may point into the input, which is therefore consumed last. */
     if (connection->base.stream != NULL) net_stream_consume(stream, consumed);
     return consumed > 0;
@@ -241,13 +251,16 @@ static void pump(void *context)
     while (take_request(connection))
         continue;
     connection->pumping = false;
+
     struct net_stream *stream = connection->base.stream;
     release_memory(connection);
     if (stream == NULL) return;
+
     const struct http_connection *parser = connection->parser;
     client_memory_keep(&connection->base,
                        parser != NULL ? http_head_bytes(parser) + http_body_bytes(parser) : 0,
                        !connection->busy);
+
     if (net_stream_input(stream).size > INPUT_AHEAD)
         net_stream_pause(stream);
     else
@@ -299,6 +312,7 @@ void web_accept(struct server *server, struct net_stream *stream, enum server_pr
 {
     struct web_connection *connection = connection_new(server, &web_type, stream, protocol);
     if (connection == NULL) return;
+
     const struct http_parser_limits limits = {
         .head_bytes_max = server->settings->http_header_bytes_max,
         .body_bytes_max = server->settings->http_body_bytes_max,
@@ -308,6 +322,7 @@ void web_accept(struct server *server, struct net_stream *stream, enum server_pr
     connection->parser = http_connection_new(&limits);
     connection->handler = handler;
     connection->quiet_since_ms = net_loop_ms(server->net);
+
     if (server->options.app_only) return; /* the tests of an app must not depend on real time */
     if (uv_is_active((uv_handle_t *)&server->sweep_timer)) return;
     uint64_t every_ms = server->settings->http_idle_ms / 8;
@@ -367,20 +382,25 @@ static void count_response(struct web_connection *connection, int status, int or
 {
     connection->on_route = connection->denied_by_app = connection->may_have_effect = false;
     access_log_write(connection, status);
+
     if (original_status != 0) status = original_status;
     struct server_metrics *metrics = &connection->base.server->metrics;
     metrics->responses[status >= 100 && status < 600 ? status / 100 : 0]++;
+
+    /* The wait of a long poll does not count as latency. */
     uint64_t took_us = net_now_us() - connection->began_us;
     if (connection->waits_since_us != 0)
         took_us = connection->waits_since_us - connection->began_us;
     log_if_slow(connection, took_us);
     histogram_observe(&metrics->http[connection->route], took_us);
+
     if (connection->stats != NULL || connection->route == METRICS_COMMAND ||
         connection->route == METRICS_QUERY) {
         metrics->traffic.requests++;
         metrics->traffic.errors += status >= 500;
         histogram_observe(&metrics->traffic.latency, took_us);
     }
+
     if (has_stats(connection))
         stats_count(connection->stats, took_us * 1000, status >= 500, status >= 400);
     if (status == 500 && has_stats(connection)) stats_add(connection->stats, STAT_BUGS, 1);
@@ -435,6 +455,7 @@ void web_send(struct web_connection *connection, const struct http_response *res
 {
     struct slice failure;
     const bool failed = response->status >= 400 && mp_map_get(response->body, "error", &failure);
+
     if (connection->streaming != STREAMING_NONE) {
         if (response->status == 500) count_hidden_bug(connection);
         if (response->status == 200 && response->kind == HTTP_BODY_NONE)
@@ -443,18 +464,21 @@ void web_send(struct web_connection *connection, const struct http_response *res
             web_fail_stream(connection, failed ? &failure : NULL);
         return;
     }
+
     if (connection->endless) {
         if (failed)
             web_append_event(net_stream_output(connection->base.stream), WEB_FAILED_EVENT, failure);
         connection_finish(&connection->base);
         return;
     }
+
     if (response->kind == HTTP_BODY_VALUE && json_has_too_many_floats(response->body)) {
         /* Only a query is sure to have changed nothing, as a definite error promises. */
         const bool is_query = connection->route == METRICS_QUERY;
         web_fail(connection, is_query ? ERROR_TOO_LARGE : ERROR_INTERNAL, JSON_FLOATS_TEXT);
         return;
     }
+
     assert(connection->busy); /* A request gets exactly one answer. */
     assert(connection->base.stream != NULL);
     bool keep_alive = keeps_alive(connection);
@@ -464,12 +488,14 @@ void web_send(struct web_connection *connection, const struct http_response *res
     struct net_shared *body = sent.kind != HTTP_BODY_NONE
                                   ? answers_share(connection->base.server, format, sent.body)
                                   : NULL;
+
     struct buffer *out = net_stream_output(connection->base.stream);
     if (body == NULL)
         http_write_response(out, stamp_headers(connection), &sent, keep_alive, head_only);
     else if (http_write_head(out, stamp_headers(connection), &sent, net_shared_bytes(body).size,
                              keep_alive, head_only))
         net_stream_send_shared(connection->base.stream, body);
+
     count_response(connection, response->status, response->original_status);
     answered(connection);
 }
@@ -526,6 +552,7 @@ const struct reply *web_hide_failure(const struct web_connection *connection, st
     struct slice message = slice_text(""), traceback = message;
     (void)mp_get_string(failure, "message", &message);
     (void)mp_get_string(failure, "traceback", &traceback);
+
     const char *address = net_stream_name(connection->base.stream); /* empty in the test kit */
     const char *id = connection->id;
     if (connection->base.principal.access.role > ROLE_USER ||
@@ -533,6 +560,7 @@ const struct reply *web_hide_failure(const struct web_connection *connection, st
         log_write(LOG_LEVEL_ERROR, "app", "id %s: a command or query for %s failed: %.*s | %.*s",
                   id, address[0] ? address : "a client", SLICE_PRINTF(message),
                   SLICE_PRINTF(traceback));
+
     struct server *server = connection->base.server;
     buffer_clear(&server->error_body);
     reply_write_logged(&server->error_body, ERROR_COMMAND_FAILED, id,
