@@ -136,12 +136,14 @@ static void job_fail(const struct worker *worker, struct job *job)
         job_end(job);
         return;
     }
+
     if (job->authenticates) {
         job_reject(job, ERROR_UNAVAILABLE,
                    "api.authenticate did not finish, because its worker has stalled or ended: see "
                    "the node's log");
         return;
     }
+
     struct buffer body = {0};
     const char *id = worker->fault[0] != 0 ? web_request_id(job->connection) : "";
     if (id[0] != 0)
@@ -258,6 +260,7 @@ void dispatch_serve(void *context, struct web_connection *connection,
     struct workers *pool = context;
     struct worker *worker = pool->app->api_loading ? NULL : least_busy(pool);
     struct buffer *head = &pool->scratch;
+
     if (pool->draining && !isolated_any_held(pool)) { /* New handlers must not delay the stop. */
         web_reject(connection, http, ERROR_SHUTTING_DOWN, error_help(ERROR_SHUTTING_DOWN));
         return;
@@ -267,6 +270,7 @@ void dispatch_serve(void *context, struct web_connection *connection,
                    "too many handlers are running (clients_max): try again");
         return;
     }
+
     if (pool->job_bytes.total > pool->settings->client_memory_max / 2 ||
         (worker != NULL && worker_is_full(worker))) {
         struct error error;
@@ -275,6 +279,7 @@ void dispatch_serve(void *context, struct web_connection *connection,
         web_reject(connection, http, error.code, error.text);
         return;
     }
+
     /* A request has no client before it is authenticated, because many users may share an address.
      */
     const uint64_t client = authenticates ? 0 : web_client(connection);
@@ -283,6 +288,7 @@ void dispatch_serve(void *context, struct web_connection *connection,
         web_reject(connection, http, ERROR_OVERLOADED, share);
         return;
     }
+
     buffer_clear(head);
     link_write_request(head, http);
     struct job *job = memory_alloc(sizeof *job + head->size + http->body.size);
@@ -294,11 +300,13 @@ void dispatch_serve(void *context, struct web_connection *connection,
     job->authenticates = authenticates;
     memcpy(job->request, head->data, head->size);
     if (http->body.size > 0) memcpy(job->request + head->size, http->body.data, http->body.size);
+
     job->exchange = web_hold(connection, (struct pending){.owner = job, .cancel = job_cancelled});
     shares_add(&pool->job_count, client, 1);
     shares_add(&pool->job_bytes, client, job->size);
     job_list(job, worker != NULL ? &worker->jobs : &pool->waiting);
     if (pool->draining) pending_interrupt(pool->server, job->exchange);
+
     if (worker == NULL) return;
     job->number = ++worker->jobs_sent;
     const enum link_type type = authenticates ? LINK_AUTHENTICATE : LINK_SERVE;
@@ -408,19 +416,25 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
     struct slice name;
     struct error error;
     struct link_response relayed;
+
     if (head->type == LINK_RELAY) {
         if (!link_read_response(body, &relayed)) return false;
         body = relayed.http.body;
     }
     if (!link_read_submit(body, &request, &name)) return false;
+
     /* The handler is about to be cancelled, so its first command must not be applied. */
     if (job == NULL && api_is_request(head->exchange)) return true;
     if (job != NULL && request.provenance.owner != OWNER_APP &&
         request.provenance.owner != job->owner)
         return false;
     if (job != NULL) request.client = job->client;
+
+    /* A restore may undo a handler's earlier commands. The epoch lets the replica reject its
+     * further ones. */
     if (api_is_command(&request) && !api_is_spawned(head->exchange))
         request.epoch_index = worker->epoch_index;
+
     if (head->type == LINK_RELAY) {
         if (request.kind != REQUEST_QUERY) return false;
         if (job == NULL || job_drop_orphan(job)) return true;
@@ -432,12 +446,14 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
             job_hand_back(job, request.body);
         return true;
     }
+
     const struct pending pending = {answered, worker, .id = head->number, .parent = head->exchange};
     if (check_request(pool, job, &request, name, &error) == ERROR_OK) {
         const uint64_t asked = pending_submit(pool->server, &worker->pending, pending, &request);
         if (job != NULL) pending_set_log_id(pool->server, asked, job->log_id);
         if (job != NULL && request.interruptible)
             pending_set_wait(pool->server, job->exchange, asked);
+
         if (job == NULL || job->must_finish) return true;
         pending_delegate(pool->server, job->exchange, asked);
         if (api_is_command(&request) && !job->authenticates && job->write_id == 0) {

@@ -84,6 +84,7 @@ static void finish(struct transfer *transfer, CURLcode result)
     struct buffer out = {0};
     struct mp_map map = mp_map_begin(&out);
     uint64_t request_id = transfer->request_id;
+
     if (result == CURLE_OK) {
         long status = 0;
         curl_easy_getinfo(transfer->easy, CURLINFO_RESPONSE_CODE, &status);
@@ -104,6 +105,7 @@ static void finish(struct transfer *transfer, CURLcode result)
         mp_put_text(&map, "message",
                     transfer->problem[0] != 0 ? transfer->problem : curl_easy_strerror(result));
     }
+
     transfer_free(transfer);
     client.callbacks.done(request_id,
                           &(struct reply){.code = ERROR_OK, .body = buffer_slice(&out)});
@@ -246,8 +248,10 @@ static void set_request(struct transfer *transfer, struct slice options)
          count > 0 && mp_read_string(&lines, &value); count--)
         transfer->headers = curl_slist_append(transfer->headers, terminated(value));
     curl_easy_setopt(easy, CURLOPT_HTTPHEADER, transfer->headers);
+
     if (mp_get_string(options, "url", &value))
         curl_easy_setopt(easy, CURLOPT_URL, terminated(value));
+
     bool has_body = mp_get_string(options, "body", &value);
     if (has_body) buffer_append_slice(&transfer->sent, value);
     if (has_body || transfer->sent.size > 0) {
@@ -255,6 +259,7 @@ static void set_request(struct transfer *transfer, struct slice options)
         curl_easy_setopt(easy, CURLOPT_POSTFIELDS,
                          transfer->sent.size > 0 ? (const char *)transfer->sent.data : "");
     }
+
     mp_get_string(options, "method", &value);
     curl_easy_setopt(easy, CURLOPT_CUSTOMREQUEST, terminated(value));
     if (slice_is(value, "HEAD")) curl_easy_setopt(easy, CURLOPT_NOBODY, 1L);
@@ -268,12 +273,14 @@ static void set_response(struct transfer *transfer, struct slice options)
     mp_get_u64(options, "timeout_ms", &timeout_ms);
     mp_get_u64(options, "bytes_max", &transfer->body.bytes_max);
     transfer->head.bytes_max = HEAD_BYTES_MAX;
+
     curl_easy_setopt(easy, CURLOPT_TIMEOUT_MS, (long)timeout_ms);
     curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
 #if LIBCURL_VERSION_NUM >= 0x075700
     /* With this option, a timeout does not wait for the thread that resolves a name. */
     curl_easy_setopt(easy, CURLOPT_QUICK_EXIT, 1L);
 #endif
+
     curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, receive);
     curl_easy_setopt(easy, CURLOPT_WRITEDATA, &transfer->body);
     curl_easy_setopt(easy, CURLOPT_HEADERFUNCTION, receive);

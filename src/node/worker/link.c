@@ -62,9 +62,11 @@ bool link_read_submit(struct slice body, struct request *request, struct slice *
         if (!link_take(&body, (char *)request + request_fields[i].offset, request_fields[i].size))
             return false;
     }
+
     request->immediate = *(const unsigned char *)&request->immediate != 0; /* it may be any byte */
     request->interruptible = *(const unsigned char *)&request->interruptible != 0;
     request->body = body;
+
     if (request->kind == REQUEST_LIVE &&
         live_body_read(&body, &(struct live_tag){0}, &(uint64_t){0}))
         return false;
@@ -139,6 +141,7 @@ void link_read_request(struct slice bytes, struct link_request *request)
     uint64_t role = ROLE_UNSET;
     *access = (struct access){0};
     *http = (struct http_request){.headers = request->headers, .access = access};
+
     bool whole = mp_read_string(&reader, &http->method) && mp_read_string(&reader, &http->path) &&
                  mp_read_string(&reader, &http->query) && mp_read_string(&reader, &http->address) &&
                  mp_read_string(&reader, &http->id) && mp_read_string(&reader, &name) &&
@@ -147,6 +150,7 @@ void link_read_request(struct slice bytes, struct link_request *request)
                  mp_read_u64(&reader, &access->until_s) && mp_read_string(&reader, &access->user) &&
                  read_headers(&reader, request->headers, &http->header_count);
     assert(whole); /* the node has written these bytes */
+
     access->role = (enum role)role;
     http->body = mp_rest(&reader);
 }

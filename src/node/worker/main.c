@@ -413,15 +413,18 @@ static void load(struct slice body, bool is_trial)
         .log_fields = setup.logs_json ? log_fields : NULL,
         .memory_max = setup.memory_max / 2, /* Lua runs out first, and can say where */
     };
+
     struct mp_reader reader = mp_reader_of(body);
     struct slice bundle, names, config;
     if (!mp_read_string(&reader, &bundle) || !mp_read_string(&reader, &names) ||
         !mp_read_string(&reader, &config))
         die(0);
+
     self.api = api_new(&ports);
     enum error_code code = confine(&setup, &error);
     if (code == ERROR_OK) code = api_load(self.api, bundle, config, names, &error);
     self.has_loaded = code == ERROR_OK;
+
     buffer_clear(&self.scratch);
     if (code == ERROR_OK) api_outline(self.api, &self.scratch);
     if (is_trial) api_stop(self.api);
@@ -498,16 +501,19 @@ static bool handle_all(void)
     while (link_next(&rest, &head, &body))
         continue;
     if (rest.size == self.in.size) return false;
+
     const struct buffer batch = self.in;
     self.in = self.batch;
     self.batch = batch;
     buffer_clear(&self.in);
     buffer_append_slice(&self.in, rest);
+
     uint64_t flushed_us = net_now_us();
     for (rest = buffer_slice(&batch); link_next(&rest, &head, &body);) {
         note_progress();
         SET_ON_PAGE(taken, ++self.taken);
         handle(&head, body);
+
         if (net_now_us() - flushed_us < GATHER_US) continue;
         flush();
         flushed_us = net_now_us();
@@ -556,23 +562,28 @@ void worker_run(void)
               stderr);
         return;
     }
+
     prctl(PR_SET_NAME, "moonclave-api");
     /* A worker is ended by a signal, which would lose buffered output. */
     setvbuf(stdout, NULL, _IOLBF, 0);
     /* The node may have inherited descriptors, or a library may have opened some without
      * O_CLOEXEC. */
     closefrom(LINK_SOCKET + 1);
+
     sigaction(LINK_INTERRUPT, &(struct sigaction){.sa_handler = interrupted}, NULL);
     signal(SIGHUP, die);
+
     if (uv_loop_init(&self.loop) != 0 || uv_poll_init(&self.loop, &self.socket, LINK_SOCKET) != 0)
         die(0);
     fcntl(LINK_SOCKET, F_SETFL, 0); /* libuv has made it non-blocking */
     uv_poll_start(&self.socket, UV_READABLE, readable);
+
     uv_timer_init(&self.loop, &self.alarm);
     TAILQ_INIT(&self.ready);
     uv_idle_init(&self.loop, &self.idle);
     uv_prepare_init(&self.loop, &self.iteration_end);
     uv_prepare_start(&self.iteration_end, end_iteration);
+
     for (;;)
         uv_run(&self.loop, UV_RUN_DEFAULT);
 }

@@ -86,9 +86,11 @@ static void note_fault(struct workers *pool, const char *what, char id[LOG_ID_SI
     pool->faults++;
     pool->fault_ms = now_ms;
     uv_timer_start(&pool->pause, pause_over, pause_ms, 0);
+
     log_new_id(id);
     snprintf(pool->fault, sizeof pool->fault, "%.100s (id %s)", what, id);
     log_write(LOG_LEVEL_ERROR, "app", "id %s: a worker %s", id, what);
+
     struct buffer data = {0};
     struct mp_map map = mp_map_begin(&data);
     mp_put_text(&map, "id", id);
@@ -194,6 +196,7 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
         fail_worker(worker, "could not load api.lua", 0);
         terminate(worker);
     }
+
     if (worker->state != WORKER_LOADING) return worker->state != WORKER_SERVING;
     if (loads) {
         struct outline *outline = is_candidate ? outline_new(body) : NULL;
@@ -206,6 +209,7 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
         maintain_later(pool);
         return true;
     }
+
     const struct slice error = utf8_for_message(body, sizeof pool->load_error - 1);
     if (!slice_is(error, pool->load_error))
         log_write(
@@ -213,6 +217,7 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
             is_candidate && pool->good.size > 0 ? "; those of the last app are, until a restart"
                                                 : "");
     snprintf(pool->load_error, sizeof pool->load_error, "%.*s", SLICE_PRINTF(error));
+
     if (is_candidate) {
         uv_timer_start(&pool->pause, pause_over, RELOAD_MS, 0);
         server_api_failed(pool->server);
@@ -249,6 +254,7 @@ static void receive_send(struct worker *worker, const struct link_head *head, st
                     NOTHING);
         return;
     }
+
     struct worker *child = isolated_find(worker, head->number);
     if (head->number > worker->children) {
         worker->children = head->number;
@@ -258,11 +264,13 @@ static void receive_send(struct worker *worker, const struct link_head *head, st
                         NOTHING);
             return;
         }
+
         child->state = WORKER_ISOLATED;
         child->parent = worker;
         child->epoch_index = worker->epoch_index;
         child->number = head->number;
     }
+
     if (child != NULL)
         worker_send(child, (struct link_head){LINK_POST, 0, head->exchange, 0}, body, NOTHING);
 }
@@ -322,10 +330,12 @@ static void received(void *context)
     struct slice rest = input, body;
     struct link_head head;
     bool valid = true;
+
     while (valid && worker->state != WORKER_DEAD && link_next(&rest, &head, &body))
         valid = receive(worker, &head, body);
     if (worker->state == WORKER_DEAD) return;
     net_stream_consume(worker->stream, input.size - rest.size);
+
     bool reads =
         net_stream_queued(worker->stream) <= settings->client_memory_max + worker->memory_max / 2;
     if (!valid || !reads || head.size > worker->memory_max / 2) {
@@ -367,6 +377,7 @@ static void check_progress(struct worker *worker)
     worker->heartbeat = heartbeat;
     worker->taken = taken;
     worker->quiet_ticks = progresses ? 0 : worker->quiet_ticks + 1;
+
     if (worker->quiet_ticks >= TICKS_STALLED) {
         char what[FAULT_TEXT_MAX];
         fail_worker(worker,
@@ -375,6 +386,7 @@ static void check_progress(struct worker *worker)
         worker->page->stalled = heartbeat;
         kill(worker->pid, LINK_INTERRUPT);
     }
+
     const struct settings *settings = worker->pool->settings;
     if (worker->fault[0] != 0 || worker->state == WORKER_STOPPING) worker->ending_ticks++;
     if (worker->quiet_ticks >= 2 * TICKS ||
@@ -391,9 +403,12 @@ static void tick(uv_timer_t *timer)
         else if (worker->state != WORKER_DEAD && worker->parent == NULL)
             check_progress(worker);
         dispatch_tick(worker, TICKS);
+
+        /* A worker gets its limits when it starts, so a change of them replaces it. */
         bool has_old_limits = worker->memory_max != pool->settings->api_memory_max ||
                               worker->files_max != pool->settings->api_files_max;
         if (worker->state == WORKER_SERVING && has_old_limits) retire(worker);
+
         if (worker->state == WORKER_DEAD && worker_reap(worker)) {
             *at = worker->next;
             memory_free(worker);
@@ -401,6 +416,7 @@ static void tick(uv_timer_t *timer)
             at = &worker->next;
         }
     }
+
     if (pool->all != NULL) uv_timer_start(timer, tick, pool->settings->api_stall_ms / TICKS, 0);
 }
 
@@ -416,6 +432,7 @@ static void maintain(void *context)
     struct workers *pool = context;
     uint64_t count = 0;
     bool paused = uv_is_active((uv_handle_t *)&pool->pause);
+
     for (struct worker *at = pool->all; at != NULL; at = at->next) {
         /* A worker from before a restore is replaced even if the restored api.lua does not load,
          * because all its commands would be rejected. */
@@ -425,15 +442,18 @@ static void maintain(void *context)
         bool is_busy = at->jobs.count > 0 || at->has_attempts;
         if (at->state == WORKER_RETIRED && (!is_busy || (pool->stopped && !paused))) stop(at);
     }
+
     if (pool->stopped) {
         dispatch_waiting(pool, ERROR_SHUTTING_DOWN, NULL);
         return;
     }
+
     if (!paused) {
         if (pool->needs_candidate && pool->candidate == NULL)
             pool->candidate = start(pool, &pool->newest);
         if (count < workers_wanted(pool) && start(pool, &pool->good) != NULL) maintain_later(pool);
     }
+
     if (!uv_is_active((uv_handle_t *)&pool->tick)) uv_timer_start(&pool->tick, tick, 0, 0);
     if (!pool->app->api_loading) dispatch_waiting(pool, ERROR_OK, NULL);
     events_wake(pool->server);
@@ -448,6 +468,7 @@ void workers_load(struct workers *pool, struct slice names, uint64_t epoch_index
     pool->needs_candidate = false;
     pool->load_error[0] = 0;
     maintain_later(pool);
+
     if (!api_is_needed(bundle, names)) {
         adopt(pool, NULL);
     } else if (pool->settings->api_workers == 0) {

@@ -43,18 +43,22 @@ static int execute(int socket, int page, int program, pid_t *pid)
     char path[32], name[] = "moonclave", command[] = "worker", **variables = environment();
     posix_spawn_file_actions_t files;
     posix_spawnattr_t attributes;
+
     /* valgrind redirects open, but not exec */
     snprintf(path, sizeof path, "/proc/self/fd/%d", LINK_PROGRAM);
+
     posix_spawn_file_actions_init(&files);
     posix_spawn_file_actions_adddup2(&files, stderr_inherited(), STDERR_FILENO);
     posix_spawn_file_actions_adddup2(&files, socket, LINK_SOCKET);
     posix_spawn_file_actions_adddup2(&files, page, LINK_PAGE);
     posix_spawn_file_actions_adddup2(&files, program, LINK_PROGRAM);
     posix_spawn_file_actions_addopen(&files, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
+
     posix_spawnattr_init(&attributes);
     posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);
     int failure =
         posix_spawn(pid, path, &files, &attributes, (char *[]){name, command, NULL}, variables);
+
     posix_spawnattr_destroy(&attributes);
     posix_spawn_file_actions_destroy(&files);
     memory_free(variables);
@@ -74,12 +78,14 @@ static int spawn(struct worker *worker)
                 (*page = mmap(NULL, sizeof **page, PROT_READ | PROT_WRITE, MAP_SHARED, memory,
                               0)) != MAP_FAILED;
     int failure = made ? execute(pair[1], memory, program, &worker->pid) : errno;
+
     const int spent[] = {program, memory, pair[1], failure != 0 ? pair[0] : -1};
     for (size_t i = 0; i < sizeof spent / sizeof *spent; i++) {
         if (spent[i] >= 0) close(spent[i]);
     }
     if (made && failure != 0) munmap(*page, sizeof **page);
     if (failure != 0) return failure;
+
     worker->stream = net_stream_open(worker->pool->net, pair[0]);
     net_stream_track(worker->stream, NET_COUNTED);
     return 0;
@@ -95,8 +101,10 @@ int worker_start(struct workers *pool, const struct net_stream_events *events, e
         memory_free(worker);
         return failure;
     }
+
     worker->jobs = (struct jobs){TAILQ_HEAD_INITIALIZER(worker->jobs.all), .worker = worker};
     net_stream_bind(worker->stream, events, worker);
+
     worker->memory_max = pool->settings->api_memory_max;
     worker->files_max = pool->settings->api_files_max;
     const struct link_setup setup = {
@@ -107,6 +115,7 @@ int worker_start(struct workers *pool, const struct net_stream_events *events, e
         .logs_json = log_as_json,
     };
     worker_send(worker, (struct link_head){.type = type}, slice_of(&setup, sizeof setup), app);
+
     while (*last != NULL)
         last = &(*last)->next;
     *started = *last = worker;

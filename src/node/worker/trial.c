@@ -86,10 +86,12 @@ void workers_try(struct workers *pool, uint64_t id, struct slice bundle, struct 
     if (pool->stopped) return;
     trial_cancel(pool);
     pool->trial.id = id;
+
     if (pool->settings->api_workers == 0 || !api_is_needed(bundle, names)) {
         conclude(pool, slice_text(""));
         return;
     }
+
     struct buffer app = {0};
     link_write_app(&app, bundle, names, config);
     int failure = worker_start(pool, &events, LINK_TRY, buffer_slice(&app), &pool->trial.worker);
@@ -100,6 +102,7 @@ void workers_try(struct workers *pool, uint64_t id, struct slice bundle, struct 
         conclude(pool, slice_text(why));
         return;
     }
+
     pool->trial.worker->state = WORKER_TRIAL;
     net_defer(pool->net, &pool->maintain); /* which starts the ticks */
 }
