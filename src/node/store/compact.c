@@ -31,9 +31,11 @@ static enum error_code switch_to(struct store *store, const struct raft_snapshot
     assert(!replace_log || (meta && base));
     assert(!base || base->index > store->durable.base.index);
     assert(!meta || meta->index > store->durable.snapshot.index);
+
     struct store_meta rows = {0};
     if (meta) rows.snapshot = *meta;
     if (base) rows.base = *base;
+
     int result = store_begin(store);
     if (result == SQLITE_OK)
         result = store_set_meta(
@@ -42,10 +44,12 @@ static enum error_code switch_to(struct store *store, const struct raft_snapshot
         sqlite3_bind_int64(store->statements[STORE_TRUNCATE], 1, (sqlite3_int64)base->index + 1);
         result = store_run(store, STORE_TRUNCATE);
     }
+
     if (replace_log) journal_end_at(&store->journal, base->index);
     uint64_t dropped = base ? journal_begin_at(&store->journal, base->index + 1) : 0;
     enum error_code code = store_commit(store, result, error);
     if (code) return code;
+
     store->counters.trimmed += dropped;
     if (base) store->durable.base = *base;
     if (meta) store_keep_snapshot(store, meta);
@@ -117,9 +121,11 @@ enum error_code store_trim(struct store *store, struct error *error)
     struct error failure; /* entries that were in the journal have left gaps between the rows */
     if (store_find_garbage(store, &failure)) return store_fail(store, &failure, error);
     if (store->garbage == 0) return ERROR_OK;
+
     assert(store->garbage <= store->durable.base.index); /* no entry of the log is deleted */
     raft_index end = store->garbage + STORE_TRIM_ROWS;
     if (end > store->durable.base.index + 1) end = store->durable.base.index + 1;
+
     int result = store_begin(store);
     sqlite3_bind_int64(store->statements[STORE_TRIM], 1, (sqlite3_int64)end);
     if (result == SQLITE_OK) result = store_run(store, STORE_TRIM);
@@ -127,6 +133,7 @@ enum error_code store_trim(struct store *store, struct error *error)
     enum error_code code = store_commit(store, result, error);
     if (code == ERROR_DISK_FULL) return ERROR_OK;
     if (code) return code;
+
     store_watermark_commit(store);
     store->counters.trimmed += (uint64_t)removed;
     store->garbage = end > store->durable.base.index ? 0 : end;
@@ -144,11 +151,13 @@ enum error_code store_shrink(struct store *store, struct error *error)
     int64_t pages;
     enum error_code code = store_query_number(store, "PRAGMA freelist_count", &pages, error);
     if (code) return code;
+
     if (pages <= store->checkpoint_pages / 2) {
         if (store->shrunk && store->frames > 0) store_checkpoint(store);
         store->shrinking = store->shrunk = false;
         return store_check(store, error);
     }
+
     char sql[48];
     snprintf(sql, sizeof sql, "PRAGMA incremental_vacuum(%" PRIu32 ")",
              store->checkpoint_pages / 4 + 1);
@@ -156,6 +165,7 @@ enum error_code store_shrink(struct store *store, struct error *error)
     if (result == SQLITE_OK) result = sqlite3_exec(store->db, sql, NULL, NULL, NULL);
     code = store_commit(store, result, error);
     if (code) return code == ERROR_DISK_FULL ? ERROR_OK : code;
+
     store_watermark_commit(store);
     store->shrunk = true;
     return store_check(store, error);

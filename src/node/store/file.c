@@ -110,6 +110,7 @@ enum error_code store_names_init(struct store_names *names, sqlite3_vfs *vfs, co
                          folder);
     if (!names->folder)
         return error_set(error, ERROR_IO, "%s: this path cannot be resolved", folder);
+
     names->database = store_name_in(names->folder, "moonclave.db");
     names->lock = store_name_in(names->folder, "lock");
     names->watermark = store_name_in(names->folder, "acknowledged");

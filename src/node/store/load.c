@@ -60,17 +60,20 @@ static bool load_entry(void *context, raft_index index, const struct raft_entry 
     struct loading *loading = context;
     struct store *store = loading->store;
     struct raft_durable *durable = &store->durable;
+
     if (index != store->tail.index + 1) {
         struct error gap;
         error_set(&gap, ERROR_CORRUPT, STORE_GAP, index);
         return reject_entry(loading, store->tail.index + 1, gap.code, gap.text);
     }
     if (!entry) return reject_entry(loading, index, damage->code, damage->text);
+
     raft_term before =
         durable->run_count ? store->runs[durable->run_count - 1].term : durable->base.term;
     const struct raft_log_base last = {store->tail.index, before, store->tail.chain};
     const char *wrong = store_entry_problem(entry, &last, &durable->snapshot);
     if (wrong) return reject_entry(loading, index, ERROR_CORRUPT, wrong);
+
     if (entry->term != before || durable->run_count == 0) note_run(store, entry);
     if (entry->type == RAFT_CONFIGURATION) store_entries_keep(&store->configurations, entry);
     if (entry->type == RAFT_SKIP) store_entries_keep(&store->skips, entry);
@@ -139,11 +142,13 @@ static enum error_code load_log(struct store *store, const struct store_options 
     struct raft_durable *durable = &store->durable;
     if (durable->base.index > durable->snapshot.index)
         return reject(store, ERROR_CORRUPT, "the log begins after its snapshot", error);
+
     store->tail = (struct store_tail){durable->base.index, durable->base.chain};
     enum error_code code = skip_history(store, options, error);
     if (!code) code = load_entries(store, error);
     if (!code && store->tail.index < durable->snapshot.index)
         code = reject(store, ERROR_CORRUPT, "the log ends before its snapshot", error);
+
     store->hard_state = durable->hard_state;
     durable->last_index = store->tail.index;
     durable->last_chain = store->tail.chain;
@@ -178,6 +183,7 @@ enum error_code store_read_row(struct store *store, int key, const char *name, s
                                     &statement, NULL);
     if (result == SQLITE_OK) result = sqlite3_bind_int64(statement, 1, key);
     if (result == SQLITE_OK) result = sqlite3_step(statement);
+
     if (result == SQLITE_ROW) {
         struct slice bytes = store_column(statement, 0);
         *row = blob_new(bytes.data, bytes.size);

@@ -78,6 +78,7 @@ enum error_code store_check_files(struct store *store, struct error *error)
         const char *name = name_of(store, i);
         struct stat found;
         if (file->number == 0) continue;
+
         if (stat(name, &found) == 0) {
             if ((uint64_t)found.st_dev != file->device || (uint64_t)found.st_ino != file->number)
                 code = gone(store, name, "another file has taken its place", error);
@@ -88,6 +89,7 @@ enum error_code store_check_files(struct store *store, struct error *error)
                         error);
         }
     }
+
     if (code || store->files[0].number == 0) return code;
     journal_check_space(store);
     if (access(store->names.database, W_OK) == 0 || errno != EROFS) return ERROR_OK;

@@ -41,6 +41,7 @@ void store_meta_encode(const struct store_meta *meta, enum store_meta_key key, s
     const struct raft_hard_state *hard_state = &meta->hard_state;
     const struct raft_log_base *base = &meta->base;
     size_t from = out->size;
+
     switch (key) {
     case STORE_META_IDENTITY:
         append_named(out, identity->id,
@@ -56,6 +57,7 @@ void store_meta_encode(const struct store_meta *meta, enum store_meta_key key, s
         break;
     case STORE_META_FIRST: buffer_append_slice(out, meta->first); break;
     }
+
     append_u64(out, hash_seeded(out->data + from, out->size - from, key));
 }
 
@@ -94,6 +96,7 @@ enum error_code store_meta_decode(struct slice bytes, enum store_meta_key key,
     uint64_t numbers[3];
     enum error_code code = unseal(&bytes, key, error);
     if (code) return code;
+
     switch (key) {
     case STORE_META_IDENTITY:
         code = read_named(bytes, what, meta->identity.id, numbers, 2, error);

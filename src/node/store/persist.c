@@ -41,9 +41,11 @@ static int truncate_from(struct store *store, raft_index from, struct store_tail
                   (unsigned long long)from, (unsigned long long)kept);
         return SQLITE_OK;
     }
+
     struct raft_log_base left = store->durable.base;
     if (from - 1 > left.index && store_read_base(store, from - 1, &left, error)) return SQLITE_OK;
     if (left.index != from - 1) return SQLITE_CORRUPT;
+
     journal_end_at(&store->journal, left.index);
     sqlite3_bind_int64(store->statements[STORE_TRUNCATE], 1, (sqlite3_int64)from);
     int result = store_run(store, STORE_TRUNCATE);
@@ -222,6 +224,7 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
         store->counters.commits++;
         return ERROR_OK;
     }
+
     if (store_error_of(result) != ERROR_DISK_FULL)
         return store_fail_sql(store, doing, result, error);
     if (!sqlite3_get_autocommit(store->db)) {
@@ -229,6 +232,7 @@ enum error_code store_commit(struct store *store, int result, struct error *erro
         if (undone != SQLITE_OK)
             return store_fail_sql(store, "cannot be rolled back", undone, error);
     }
+
     store->journal.map = store->journal.before;
     store->counters.rejections++;
     struct error failure;

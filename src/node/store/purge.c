@@ -37,6 +37,7 @@ static enum error_code vacuum(struct store *store, struct error *error)
     enum error_code code = store_check(store, error);
     if (!code) code = store_query_number(store, "PRAGMA journal_size_limit", &limit, error);
     if (code) return code;
+
     store->journal.before = store->journal.map;
     int result = store->frames > 0
                      ? SQLITE_FULL /* the checkpoint has found no space */
@@ -45,6 +46,7 @@ static enum error_code vacuum(struct store *store, struct error *error)
     code = store_commit(store, result, error);
     snprintf(sql, sizeof sql, "PRAGMA journal_size_limit = %" PRId64, limit);
     sqlite3_exec(store->db, sql, NULL, NULL, NULL);
+
     if (!code) code = store_acknowledge(store, error);
     if (code) return code == ERROR_DISK_FULL ? ERROR_OK : code;
     store_checkpoint(store);

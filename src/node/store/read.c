@@ -23,6 +23,7 @@ int store_walk_rows(struct store *store, enum store_statement statement, raft_in
     sqlite3_stmt *row = store->statements[statement];
     sqlite3_bind_int64(row, 1, (sqlite3_int64)first);
     sqlite3_bind_int64(row, 2, (sqlite3_int64)last);
+
     int result;
     while ((result = sqlite3_step(row)) == SQLITE_ROW) {
         struct raft_entry entry;
@@ -35,6 +36,7 @@ int store_walk_rows(struct store *store, enum store_statement statement, raft_in
             code = error_set(&damage, ERROR_CORRUPT, "its row holds something else");
         if (!visit(context, index, code ? NULL : &entry, &damage)) break;
     }
+
     sqlite3_reset(row);
     return result;
 }

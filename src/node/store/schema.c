@@ -68,10 +68,12 @@ static enum error_code connect(struct store *store, struct error *error)
         SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE | SQLITE_OPEN_NOMUTEX | SQLITE_OPEN_PRIVATECACHE;
     int result = sqlite3_open_v2(store->names.database, &store->db, flags, store->vfs->zName);
     if (result != SQLITE_OK) return store_fail_sql(store, "cannot be opened", result, error);
+
     sqlite3_extended_result_codes(store->db, 1);
     sqlite3_db_config(store->db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL);
     sqlite3_db_config(store->db, SQLITE_DBCONFIG_DEFENSIVE, 1, NULL);
     sqlite3_wal_hook(store->db, store_note_frames, store);
+
     return execute(store,
                    "PRAGMA locking_mode = EXCLUSIVE;"
                    "PRAGMA synchronous = EXTRA;"
@@ -106,6 +108,7 @@ static enum error_code create(struct store *store, const struct store_options *o
     if (!options->id)
         return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here",
                          store->names.folder);
+
     char sql[160];
     snprintf(sql, sizeof sql,
              "PRAGMA page_size = %" PRIu32 "; PRAGMA auto_vacuum = INCREMENTAL; BEGIN IMMEDIATE",
@@ -113,10 +116,12 @@ static enum error_code create(struct store *store, const struct store_options *o
     enum error_code code = execute(store, sql, "cannot be made", error);
     for (size_t i = 0; i < TABLE_COUNT && !code; i++)
         code = execute(store, tables[i], "cannot be made", error);
+
     struct store_meta rows = {.identity = {.incarnation = options->incarnation}};
     snprintf(rows.identity.id, sizeof rows.identity.id, "%s", options->id);
     if (!code) code = insert_meta(store, &rows, error);
     if (code) return code;
+
     snprintf(sql, sizeof sql, "PRAGMA application_id = %d; PRAGMA user_version = %d; COMMIT",
              STORE_APPLICATION_ID, STORE_FORMAT);
     return execute(store, sql, "cannot be made", error);
@@ -128,12 +133,14 @@ static enum error_code check_magic(struct store *store, struct error *error)
     enum error_code code = store_query_number(store, "PRAGMA application_id", &id, error);
     if (!code) code = store_query_number(store, "PRAGMA user_version", &format, error);
     if (code) return code;
+
     if (id != STORE_APPLICATION_ID) {
         return error_set(error, ERROR_VERSION,
                          "%s: this is not a Moonclave store (application id 0x%08" PRIx32
                          ", not 0x%08x): another program wrote it, or its header is damaged",
                          store->names.database, (uint32_t)id, STORE_APPLICATION_ID);
     }
+
     store->is_too_old = format > 0 && format < STORE_FORMAT;
     if (store->is_too_old) {
         return error_set(error, ERROR_VERSION,
@@ -158,6 +165,7 @@ static enum error_code check_schema(struct store *store, struct error *error)
         &statement, NULL);
     if (result != SQLITE_OK)
         return store_fail_sql(store, "its schema cannot be read", result, error);
+
     size_t count = 0;
     bool same = true;
     while ((result = sqlite3_step(statement)) == SQLITE_ROW) {
@@ -168,6 +176,7 @@ static enum error_code check_schema(struct store *store, struct error *error)
     sqlite3_finalize(statement);
     if (result != SQLITE_DONE)
         return store_fail_sql(store, "its schema cannot be read", result, error);
+
     if (same && count == TABLE_COUNT && !sqlite3_db_readonly(store->db, "main")) return ERROR_OK;
     struct error failure;
     error_set(&failure, ERROR_CORRUPT, "%s: its schema is damaged", store->names.database);

@@ -49,8 +49,11 @@ static enum error_code scan_wal(struct store *store, struct error *error)
     enum error_code code =
         store_file_open(&wal, store->vfs, store->names.wal, STORE_CREATE | SQLITE_OPEN_WAL, error);
     if (code) return code;
+
+    /* SQLite would silently drop all commits after a damaged frame, so the WAL is scanned first. */
     code = store_walscan(&wal, &store->watermark, &scan, error);
     if (!store_wal_matches_watermark(&scan, &store->watermark)) store->watermark.fingerprint = 0;
+
     /* Even a header without frames must be durable, because a clean stop records its generation. */
     if (!code && scan.valid) code = store_wal_adopt(&wal, &scan, &store->watermark, error);
     if (!code && scan.valid && scan.frames) {
@@ -60,6 +63,7 @@ static enum error_code scan_wal(struct store *store, struct error *error)
         store->generation_known = true;
         store->frames = scan.frames;
     }
+
     store_file_close(&wal);
     return code;
 }
@@ -79,14 +83,17 @@ static enum error_code check_before_sqlite(struct store *store, struct error *er
     if (!code)
         code = store_file_measure(store->vfs, store->names.wal, SQLITE_OPEN_WAL, &wal, error);
     if (code) return code;
+
     if (!database && (wal || store->watermark.frames || store->watermark.stopped))
         return reject_missing(store->names.database, "the database is missing or empty", error);
     store->lacks_wal = !wal && store->watermark.frames && !store->watermark.stopped;
+
     if (!database) {
         /* a new folder: the watermark comes first, so that a database without one has lost it */
         store->watermark = (struct store_watermark){0};
         return store_watermark_save(&store->watermark_file, &store->watermark, error);
     }
+
     if (store->lacks_wal || (!wal && store->watermark.stopped)) return sync_empty_wal(store, error);
     return wal ? scan_wal(store, error) : ERROR_OK;
 }
@@ -140,6 +147,7 @@ static enum error_code open_parts(struct store *store, const struct store_option
         return error_set(error, ERROR_INTERNAL, "SQLite has no VFS '%s'", options->vfs);
     enum error_code code = store_names_init(&store->names, store->vfs, options->folder, error);
     if (code) return code;
+
     if (!options->id) {
         bool exists;
         if ((code = store_file_exists(store->vfs, store->names.database, &exists, error)))
@@ -150,12 +158,14 @@ static enum error_code open_parts(struct store *store, const struct store_option
     } else if (!options->vfs && (code = store_folder_make(store->names.folder, error))) {
         return code;
     }
+
     if (!options->vfs && (code = store_names_check(&store->names, error))) return code;
     if ((code = store_take_lock(store, error))) return code;
     if ((code = check_before_sqlite(store, error))) return code;
     if ((code = store_schema_open(store, options, error))) return code;
     if ((code = store_load(store, options, error))) return code;
     if ((code = check_watermark(store, error))) return code;
+
     if ((code = journal_delete_unused(store, error))) return code;
     int64_t free_pages;
     if ((code = store_query_number(store, "PRAGMA freelist_count", &free_pages, error)))
@@ -205,6 +215,7 @@ enum error_code store_open(const struct store_options *options, struct store **o
     store->checkpoint_pages =
         options->checkpoint_pages ? options->checkpoint_pages : STORE_CHECKPOINT_PAGES;
     journal_init(&store->journal, options);
+
     struct error failure = {0};
     enum error_code code = open_parts(store, options, &failure);
     if (code == ERROR_OK) {
@@ -214,11 +225,12 @@ enum error_code store_open(const struct store_options *options, struct store **o
         *out = store;
         return ERROR_OK;
     }
+
     if (code == ERROR_CORRUPT && store->lacks_wal)
         reject_missing(store->names.wal, "the WAL is missing or empty", &failure);
-    bool unadvised =
-        /* SQLite's own messages about damage do not say what to do. */
-        store->failure.code == ERROR_CORRUPT && !strstr(failure.text, STORE_REBUILD);
+
+    /* SQLite's own messages about damage do not say what to do. */
+    bool unadvised = store->failure.code == ERROR_CORRUPT && !strstr(failure.text, STORE_REBUILD);
     store->failure = failure; /* a failed store closes without writing */
     store_close(store);
     return error_set(error, code, "%s%s", failure.text, unadvised ? ": " STORE_REBUILD : "");

@@ -141,18 +141,22 @@ static enum error_code check_watermark(const struct scanner *scanner,
                                        const struct store_watermark *watermark, struct error *error)
 {
     struct store_walscan *scan = scanner->scan;
+
+    /* Without the watermark, an incomplete transaction cannot be dropped: it may hold a vote. */
     if (watermark->lost && scanner->salted > scan->frames) {
         return reject(scanner->wal, scan, frame_at(scan, scanner->valid + 1),
                       "the file is torn or damaged there, and the file `acknowledged`, which would "
                       "tell, is lost too",
                       error);
     }
+
     if (watermark->frames == 0) return ERROR_OK;
     if (store_generation_equal(&scan->generation, &watermark->generation)) {
         if (scan->frames >= watermark->frames) return ERROR_OK;
         return reject(scanner->wal, scan, frame_at(scan, scanner->valid + 1),
                       "the file is damaged there: what follows was acknowledged", error);
     }
+
     /* Sequences wrap around: a later one is less than half the range ahead. */
     uint32_t ahead = scan->generation.sequence - watermark->generation.sequence;
     if (ahead != 0 && ahead < UINT32_MAX / 2) return ERROR_OK;
@@ -170,6 +174,7 @@ enum error_code store_walscan(struct store_file *wal, const struct store_waterma
     enum error_code code = store_file_size(wal, &size, error);
     if (!code) code = store_file_read(wal, 0, header, sizeof header, error);
     if (code) return code;
+
     scan->valid = store_wal_header(header, &scan->generation, &scan->page_size);
     /* SQLite ignores such a WAL, and it is not needed */
     if (watermark->stopped && !scan->valid) return ERROR_OK;
@@ -180,11 +185,13 @@ enum error_code store_walscan(struct store_file *wal, const struct store_waterma
                          "%s: " STORE_STRAY_WAL ": move this file away, then start the node again",
                          wal->name);
     }
+
     if (!scan->valid) {
         /* The header is synced before the first frame is written: without frames it may be torn. */
         if (size <= STORE_WAL_HEADER_SIZE && watermark->frames == 0) return ERROR_OK;
         return reject(wal, scan, 0, "its header is damaged", error);
     }
+
     struct scanner scanner = {
         .wal = wal,
         .scan = scan,

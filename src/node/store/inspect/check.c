@@ -77,6 +77,7 @@ static bool check_row(void *context, raft_index index, const struct raft_entry *
 {
     struct check *check = context;
     const struct raft_snapshot_meta *snapshot = &check->inspection->overview.meta.snapshot;
+
     if (check->expected && index != check->expected) {
         char text[96];
         snprintf(text, sizeof text, STORE_GAP, index);
@@ -84,16 +85,19 @@ static bool check_row(void *context, raft_index index, const struct raft_entry *
         check->chained = false;
     }
     check->expected = index + 1;
+
     if (!entry) {
         find_row(check, damage->code, index, damage->text);
         check->chained = false;
         return true;
     }
+
     const char *wrong =
         store_entry_problem(entry, check->chained ? &check->before : NULL, snapshot);
     if (wrong) find_row(check, ERROR_CORRUPT, index, wrong);
     check->chained = true;
     check->before = (struct raft_log_base){index, entry->term, entry->chain};
+
     check->row_bytes += raft_entry_size(entry);
     if (check->row_bytes >= 1u << 20) {
         advance(check, check->row_bytes);
@@ -127,6 +131,7 @@ static void check_end(struct check *check)
     struct store *store = check->inspection->store;
     const struct journal_segment *open = journal_open_segment(&store->journal);
     const struct error *map = &check->inspection->map, *torn = &check->inspection->journal_end;
+
     if (map->code)
         find(check, STORE_PART_LOG, map->code, store->names.database, 0, 0, "%s", map->text);
     else if (torn->code)
@@ -174,6 +179,7 @@ static void check_structure(struct check *check)
     char sql[64];
     snprintf(sql, sizeof sql, "PRAGMA quick_check(%d)", STORE_FINDINGS_ALIKE);
     int result = sqlite3_prepare_v2(store->db, sql, -1, &statement, NULL);
+
     while (result == SQLITE_OK && (result = sqlite3_step(statement)) == SQLITE_ROW) {
         char what[256];
         snprintf(what, sizeof what, "%s", (const char *)sqlite3_column_text(statement, 0));
@@ -184,6 +190,7 @@ static void check_structure(struct check *check)
                  what);
         result = SQLITE_OK;
     }
+
     if (result != SQLITE_DONE)
         find(check, STORE_PART_DATABASE, store_error_of(result), store->names.database, 0, 0,
              "it cannot be checked: %s", sqlite3_errmsg(store->db));
@@ -196,6 +203,7 @@ static void check_snapshot(struct check *check)
     const struct raft_snapshot_meta *meta = &inspection->overview.meta.snapshot;
     struct error error = {0};
     if (!inspection->overview.has[STORE_META_SNAPSHOT] || meta->index == 0) return;
+
     struct snapshot_slot *slot = inspect_snapshot_slot(inspection, &error);
     if (!slot) {
         const char *text = error.code == ERROR_CORRUPT
@@ -206,6 +214,7 @@ static void check_snapshot(struct check *check)
              0, "%s", text);
         return;
     }
+
     struct buffer block = {0};
     check->alike = 0;
     for (uint64_t number = 0; number * slot->block < meta->size; number++) {
@@ -233,6 +242,7 @@ static void check_dropped(struct check *check)
                          dropped = store->watermark.dropped;
     if (end.index == 0) end.index = overview->meta.base.index;
     if (check->inspection->journal_end.code || raft_position_reaches(end, dropped)) return;
+
     if (batch->size > 0)
         find(check, STORE_PART_DROPPED, ERROR_CORRUPT,
              journal_slot(store, journal_open_segment(&store->journal)->slot)->name, batch->first,
@@ -257,6 +267,7 @@ static void check_meta(struct check *check)
         [STORE_META_BASE] = STORE_PART_BASE,
         [STORE_META_FIRST] = STORE_PART_FIRST,
     };
+
     const struct store_inspection *inspection = check->inspection;
     const struct store_overview *overview = &inspection->overview;
     const char *file = inspection->store->names.database;
@@ -264,6 +275,7 @@ static void check_meta(struct check *check)
         const struct error *error = &inspection->meta[key];
         if (error->code) find(check, parts[key], error->code, file, 0, 0, "%s", error->text);
     }
+
     bool named = overview->meta.identity.cluster != 0;
     const bool *has = overview->has;
     if (has[STORE_META_IDENTITY] && has[STORE_META_FIRST] &&
@@ -284,6 +296,7 @@ void store_inspect_check(struct store_inspection *inspection,
     if (store->watermark.lost)
         find(&check, STORE_PART_WATERMARK, ERROR_CORRUPT, store->names.watermark, 0, 0,
              "the file is missing or damaged");
+
     if (inspection->readable) {
         check_meta(&check);
         check_log(&check);
@@ -293,10 +306,12 @@ void store_inspect_check(struct store_inspection *inspection,
         find(&check, STORE_PART_DATABASE, inspection->database.code,
              inspection->store->names.database, 0, 0, "%s", inspection->database.text);
     }
+
     /* A missing WAL is no loss if another program has copied it into the database. */
     if (inspection->wal.code && (inspection->has_wal || !check.is_complete))
         find(&check, inspection->wal_stray ? STORE_PART_STRAY_WAL : STORE_PART_WAL,
              inspection->wal.code, store->names.wal, 0, inspection->wal_damaged_at, "%s",
              inspection->wal.text);
+
     check_snapshot(&check);
 }

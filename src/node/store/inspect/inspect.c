@@ -19,19 +19,25 @@ static void scan_wal(struct store_inspection *inspection)
     struct store_file wal;
     struct store_walscan scan = {0};
     struct error *error = &inspection->wal;
+
     if (!inspection->has_wal) {
         if (store->watermark.frames > 0 && !store->watermark.stopped)
             error_set(error, ERROR_CORRUPT,
                       "the WAL is missing or empty, and acknowledged data was in it: put it back");
         return;
     }
+
     int flags = SQLITE_OPEN_READWRITE | SQLITE_OPEN_WAL;
     if (store_file_open(&wal, store->vfs, store->names.wal, flags, error) != ERROR_OK) return;
     enum error_code code = store_walscan(&wal, &store->watermark, &scan, error);
     inspection->wal_damaged_at = scan.damaged_at;
     inspection->wal_stray = scan.stray;
+
+    /* The database must match the fingerprint only if the WAL has exactly the frames that the
+     * watermark covers. */
     if (code || !store_wal_matches_watermark(&scan, &store->watermark))
         store->watermark.fingerprint = 0;
+
     if (code == ERROR_CORRUPT)
         error_set(error, code, "%s",
                   scan.stray ? STORE_STRAY_WAL
@@ -153,10 +159,12 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
     store->vfs = store_overlay();
     store->checkpoint_pages = STORE_CHECKPOINT_PAGES;
     journal_init(&store->journal, &(struct store_options){.vfs = store->vfs->zName});
+
     enum error_code code = store_names_init(&store->names, store->vfs, folder, error);
     if (code) return code;
     inspection->overview.folder = store->names.folder;
     if ((code = store_names_check(&store->names, error))) return code;
+
     uint64_t database = 0, wal = 0;
     code =
         store_file_measure(store->vfs, store->names.database, STORE_PLAIN_FILE, &database, error);
@@ -168,6 +176,7 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
     for (int i = 0; i < STORE_SNAPSHOT_SLOTS && !code && !snapshot; i++)
         code = store_file_exists(store->vfs, store->names.snapshots[i], &snapshot, error);
     if (code) return code;
+
     struct error why;
     code = store_take_lock(store, &why);
     if (code == ERROR_UNAVAILABLE)
@@ -176,6 +185,7 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
             "%s: a node is running on this folder (or another tool is using it): stop it first",
             store->names.folder);
     if (code) return error_set(error, code, "%s", why.text);
+
     code = store_watermark_open(&store->watermark_file, store->vfs, store->names.watermark,
                                 &store->watermark, error);
     if (code) return code;
@@ -183,11 +193,13 @@ static enum error_code open_parts(struct store_inspection *inspection, const cha
     if (!written && store->watermark.frames == 0 && !store->watermark.stopped)
         return error_set(error, ERROR_NOT_FOUND, "%s: there is no node data here",
                          store->names.folder);
+
     scan_wal(inspection);
     open_best(inspection);
     if (store->is_too_old)
         return error_set(error, ERROR_VERSION, "%s: %s", store->names.database,
                          inspection->database.text);
+
     if (inspection->readable) read_journal(inspection);
     if (inspection->readable) read_ends(inspection);
     struct store_overview *overview = &inspection->overview;
@@ -280,11 +292,13 @@ enum error_code store_inspect_rows(struct store_inspection *inspection, raft_ind
         return error_set(error, inspection->database.code, "%s: %.400s", store->names.database,
                          inspection->database.text);
     }
+
     if (last > INT64_MAX) last = INT64_MAX;
     for (bool more = true; more && first <= last;) {
         struct journal_span span = journal_span(store, descending ? last : first);
         if (span.first < first) span.first = first;
         if (span.last > last) span.last = last;
+
         if (!span.segment) {
             enum store_statement statement = descending ? STORE_READ_BACKWARD : STORE_READ;
             int result = store_walk_rows(store, statement, span.first, span.last, row, context);
@@ -299,6 +313,7 @@ enum error_code store_inspect_rows(struct store_inspection *inspection, raft_ind
         } else {
             more = journal_walk(store, span.segment, span.first, span.last, row, context);
         }
+
         if (span.first == first)
             first = span.last + 1;
         else

@@ -51,11 +51,13 @@ static int layer_read(sqlite3_file *base, void *out, int size, sqlite3_int64 at)
     struct layer *layer = (struct layer *)base;
     uint64_t from = (uint64_t)at, end = from + (uint64_t)size,
              stop = end < layer->size ? end : layer->size;
+
     memset(out, 0, (size_t)size);
     if (layer->below && from < stop) {
         int result = layer->below->pMethods->xRead(layer->below, out, (int)(stop - from), at);
         if (result != SQLITE_OK && result != SQLITE_IOERR_SHORT_READ) return result;
     }
+
     for (size_t i = 0; i < layer->patch_count; i++) {
         const struct patch *patch = &layer->patches[i];
         uint64_t patch_end = patch->at + patch->bytes->size;
@@ -182,13 +184,16 @@ static int overlay_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *base, 
     int result = SQLITE_OK, ignored;
     base->pMethods = NULL;
     if (!name) return SQLITE_CANTOPEN; /* temporary files: SQLite then keeps them in memory */
+
     *layer = (struct layer){.locks = is_lock(name)};
     bool hidden = hides_wal && (flags & SQLITE_OPEN_WAL);
     bool exists = !hidden && stat(name, &found) == 0;
     if (!exists && !(flags & SQLITE_OPEN_CREATE)) return SQLITE_CANTOPEN;
+
     if (exists) {
         sqlite3_file *file = (sqlite3_file *)(layer + 1);
         sqlite3_int64 size = 0;
+
         /* Opened as a plain file, whatever its type; except the lock, because only a database file
          * can be locked. */
         int how = layer->locks ? SQLITE_OPEN_READWRITE | SQLITE_OPEN_MAIN_DB
@@ -200,9 +205,11 @@ static int overlay_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *base, 
             if (file->pMethods) file->pMethods->xClose(file);
             return result;
         }
+
         layer->below = file;
         layer->size = (uint64_t)size;
     }
+
     base->pMethods = &methods;
     if (out_flags) *out_flags = flags;
     return SQLITE_OK;

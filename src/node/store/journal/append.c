@@ -46,6 +46,7 @@ static bool encode(struct store *store, const struct raft_persist *const *writes
                                   .bytes = (uint32_t)bytes,
                                   .first = segment->last + 1,
                                   .committed = writer->committed};
+
     uint8_t *data = journal_aligned(&writer->memory, batch.size);
     writer->memory.size += JOURNAL_HEADER_SIZE;
     for (size_t i = 0; i < count; i++) {
@@ -58,6 +59,7 @@ static bool encode(struct store *store, const struct raft_persist *const *writes
             raft_entry_encode(entry, &writer->memory);
         }
     }
+
     journal_batch_encode(&batch, segment->salt, data);
     *encoded = (struct encoded){batch, chain, slice_of(data, batch.size)};
     return true;
@@ -104,18 +106,22 @@ enum error_code journal_persist(struct store *store, const struct raft_persist *
     struct journal *journal = &store->journal;
     struct encoded encoded;
     *done = false;
+
     uint64_t bytes = plain_bytes(writes, count), size = journal_batch_size(bytes, journal->block);
     if (bytes == 0) return ERROR_OK;
     enum error_code code =
         has_space(journal, size) ? ERROR_OK : journal_advance(store, size, error);
     if (code || !has_space(journal, size) || !encode(store, writes, count, bytes, &encoded))
         return code;
+
     int reason =
         journal_file_write(store, &journal->writer.file, encoded.batch.offset, encoded.bytes);
     if (reason != 0) return give_up_segment(store, &encoded.batch, reason, error);
+
     *done = true;
     extend_log(store, &encoded);
     journal_seal(store);
+
     /* The watermark covers a segment's first batch at once, so a segment that has lost everything
      * never passes as new. */
     return encoded.batch.offset == 0 ? store_acknowledge(store, error) : ERROR_OK;

@@ -63,11 +63,13 @@ enum error_code journal_file_open(struct store *store, uint32_t number, bool wri
     const struct journal_slot *slot = journal_slot(store, number);
     bool exists = true, create = slot->size == 0;
     *file = (struct journal_file){{NULL, slot->name}, -1};
+
     enum error_code code =
         writing ? ERROR_OK : store_file_exists(store->vfs, slot->name, &exists, error);
     if (!code && (writing || !exists)) code = store_check_files(store, error);
     if (!code && !exists)
         code = error_set(error, ERROR_CORRUPT, "%s: the file is missing or empty", slot->name);
+
     if (!code && store->journal.system) {
         code = open_descriptor(
             store, writing ? O_WRONLY | O_DSYNC | (create ? O_CREAT : 0) : O_RDONLY, file, error);
@@ -173,6 +175,7 @@ enum error_code journal_file_grow(struct store *store, uint32_t number, uint32_t
     static _Alignas(JOURNAL_ALIGNMENT) uint8_t zeros[ZEROS_SIZE];
     struct journal_slot *slot = journal_slot(store, number);
     assert(size > slot->size);
+
     struct journal_file file;
     enum error_code code = journal_file_open(store, number, true, &file, error);
     if (!code && slot->size == 0 && store->journal.system) {
@@ -181,6 +184,7 @@ enum error_code journal_file_grow(struct store *store, uint32_t number, uint32_t
             code = error_set(error, ERROR_IO, "%s: its folder cannot be synced: %s", slot->name,
                              strerror(errno));
     }
+
     if (!code && store->journal.reserves) code = reserve(slot, &file, size, error);
     while (!code && slot->size < size) {
         uint32_t part = size - slot->size < ZEROS_SIZE ? size - slot->size : ZEROS_SIZE;

@@ -102,6 +102,7 @@ void journal_map_encode(const struct journal_map *map, struct buffer *out)
     size_t size = 1 + map->count * SEGMENT_SIZE + CHECKSUM_SIZE;
     buffer_reserve(out, size);
     uint8_t *bytes = out->data + out->size;
+
     bytes[0] = map->open;
     for (size_t i = 0; i < map->count; i++) {
         const struct journal_segment *segment = &map->segments[i];
@@ -116,6 +117,7 @@ void journal_map_encode(const struct journal_map *map, struct buffer *out)
         put_u32(at + 40, segment->entries);
         put_u32(at + 44, segment->bytes);
     }
+
     put_checksum(bytes, size, JOURNAL_MAP_KEY);
     out->size += size;
 }
@@ -125,6 +127,7 @@ bool journal_map_decode(struct slice bytes, struct journal_map *map)
     size_t count = bytes.size / SEGMENT_SIZE;
     if (count > JOURNAL_SLOTS || bytes.size % SEGMENT_SIZE != 1 + CHECKSUM_SIZE) return false;
     if (!has_checksum(bytes.data, bytes.size, JOURNAL_MAP_KEY)) return false;
+
     for (size_t i = 0; i < count; i++) {
         const uint8_t *at = bytes.data + 1 + i * SEGMENT_SIZE;
         const struct journal_segment segment = {get_u64(at),      get_u64(at + 8),
@@ -137,6 +140,7 @@ bool journal_map_decode(struct slice bytes, struct journal_map *map)
         if ((segment.size | segment.start | segment.end) % JOURNAL_SECTOR != 0) return false;
         map->segments[i] = segment;
     }
+
     map->count = count;
     map->open = count > 0 && bytes.data[0] != 0;
     return true;

@@ -170,25 +170,29 @@ enum error_code journal_advance(struct store *store, uint64_t size, struct error
     struct journal *journal = &store->journal;
     struct journal_writer *writer = &journal->writer;
     if (size > journal->segment_bytes || store->purge_stage == PURGE_JOURNAL) return ERROR_OK;
+
     plan(journal, size);
     uint32_t slot = spare_slot(journal);
     if (slot == JOURNAL_SLOTS || journal->slots[slot].size < size) return ERROR_OK;
-    enum error_code code =
-        /* If the map named a file that has been deleted, no later start would accept the folder. */
-        store_check_files(store, error);
+
+    /* If the map named a file that has been deleted, no later start would accept the folder. */
+    enum error_code code = store_check_files(store, error);
     if (code) return code;
+
     assert(!(used_slots(journal) >> slot & 1)); /* a file in use is never given a new salt */
     struct journal_segment segment = {.first = store->tail.index + 1,
                                       .last = store->tail.index,
                                       .slot = slot,
                                       .size = journal->slots[slot].size};
     sqlite3_randomness(sizeof segment.salt, &segment.salt);
+
     int result = store_begin(store);
     journal_end_at(journal, store->tail.index);
     assert(journal->map.count < JOURNAL_SLOTS);
     journal->map.segments[journal->map.count++] = segment;
     journal->map.open = true;
     if ((code = store_commit(store, result, error))) return code;
+
     journal_seal(store);
     if (!store->failure.code) store_watermark_commit(store); /* synced with the first batch */
     writer->first = segment.first;
@@ -225,7 +229,6 @@ void journal_check_space(struct store *store)
 {
     struct journal *journal = &store->journal;
     if (!journal->system || journal->wanted == 0) return;
-    /* its size is unknown */
     uint64_t min =
         (uint64_t)FREE_SPACE_TIMES * journal->segment_bytes + store->durable.snapshot.size;
     if (store_free_bytes(store->names.folder) < min) journal->demand = journal->wanted = 0;

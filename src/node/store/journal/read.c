@@ -79,10 +79,12 @@ static const uint8_t *bytes_at(struct reader *reader, uint32_t at, uint32_t size
     if (journal->window.salt == reader->segment->salt && at >= journal->window.from &&
         at + size <= journal->window.to)
         return journal->window.data + (at - journal->window.from);
+
     uint32_t from = at - at % journal->block, to = from + journal->segment_bytes / 32;
     if (to > reader->limit) to = reader->limit;
     if (to < at + size) to = at + size;
     uint8_t *data = journal_aligned(&journal->window.memory, to - from);
+
     struct journal_file file;
     struct error error;
     enum error_code code =
@@ -90,6 +92,7 @@ static const uint8_t *bytes_at(struct reader *reader, uint32_t at, uint32_t size
     if (!code) code = journal_file_read(reader->store, &file, from, data, to - from, &error);
     journal_file_close(&file);
     if (code) keep_error(reader, &error);
+
     journal->window.data = data;
     journal->window.salt = reader->segment->salt;
     journal->window.from = from;
@@ -221,6 +224,7 @@ enum error_code journal_find_end(struct store *store, struct error *error)
 {
     struct journal_segment *segment = journal_open_segment(&store->journal);
     if (!segment) return ERROR_OK;
+
     struct reader reader = {store, segment, segment->size, {0}};
     uint8_t seal[8] = {0};
     uint64_t size = 0;
@@ -229,6 +233,9 @@ enum error_code journal_find_end(struct store *store, struct error *error)
         store_file_read(&store->watermark_file, STORE_WATERMARK_SEAL_AT, seal, sizeof seal, error))
         keep_error(&reader, error);
     uint32_t sealed = journal_seal_decode(seal, segment->salt);
+
+    /* Only the last batch can be torn, because each batch is written after the previous one is
+     * durable. */
     struct journal_batch last = last_header(&reader, segment);
     if (last.size > 0 && whole_batch(&reader, &last)) {
         segment->end += last.size;
@@ -238,10 +245,12 @@ enum error_code journal_find_end(struct store *store, struct error *error)
         drop(store, &last);
     }
     if (last.committed > store->watermark.committed) store->watermark.committed = last.committed;
+
     if (reader.error.code) return error_set(error, reader.error.code, "%s", reader.error.text);
     if (size < segment->size)
         return error_set(error, ERROR_CORRUPT, "offset %u: the file is cut short there",
                          (uint32_t)size);
+
     bool behind = store->watermark.fingerprint != 0 &&
                   segment->last < store->watermark.last; /* in case the seal is damaged too */
     if (segment->end >= sealed && !behind) return ERROR_OK;

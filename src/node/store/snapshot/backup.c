@@ -47,6 +47,7 @@ void backup_write_begin(struct backup_writer *writer, struct backup_head *head, 
     uint8_t fixed[FIXED_SIZE] = {0};
     struct buffer meta = {0};
     raft_snapshot_meta_encode(&head->meta, &meta);
+
     put_u32(fixed + AT_MAGIC, MAGIC);
     fixed[AT_FORMAT] = FORMAT_VERSION;
     put_u32(fixed + AT_BLOCK, BACKUP_BLOCK);
@@ -56,6 +57,7 @@ void backup_write_begin(struct backup_writer *writer, struct backup_head *head, 
     put_u64(fixed + AT_APP, head->app_hash);
     head->checksum = head_checksum(fixed, buffer_slice(&meta));
     put_u64(fixed + AT_CHECKSUM, head->checksum);
+
     buffer_append(out, fixed, sizeof fixed);
     buffer_append_slice(out, buffer_slice(&meta));
     buffer_deinit(&meta);

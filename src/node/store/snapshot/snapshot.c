@@ -128,11 +128,13 @@ static enum error_code take_slot(struct store_snapshots *snapshots, enum snapsho
                          "%d snapshots are kept for others: no file is free for one more",
                          STORE_SNAPSHOT_SLOTS);
     }
+
     assert(!slot->file.handle);
     struct error failure;
     enum error_code code = store_file_open(&slot->file, snapshots->vfs, slot->name,
                                            STORE_CREATE | STORE_PLAIN_FILE, &failure);
     if (code) return fail(snapshots, &failure, error);
+
     slot->use = use;
     slot->block = snapshots->block;
     slot->size = slot->unsynced = 0;
@@ -174,6 +176,7 @@ static enum error_code read_header(struct snapshot_slot *slot, enum snapshot_kin
         store_file_read(&slot->file, 0, header->data, STORE_SNAPSHOT_HEADER_SIZE, error);
     if (code || get_u32(header->data + AT_MAGIC) != STORE_SNAPSHOT_MAGIC) return code;
     if (format_check(header->data[AT_FORMAT], slot->name, error) != ERROR_OK) return ERROR_VERSION;
+
     uint32_t size = get_u32(header->data + AT_META_SIZE);
     if (size > META_SIZE_MAX || header->data[AT_KIND] > SNAPSHOT_RECEIVED) return ERROR_OK;
     buffer_reserve(header, STORE_SNAPSHOT_HEADER_SIZE + size);
@@ -181,12 +184,14 @@ static enum error_code read_header(struct snapshot_slot *slot, enum snapshot_kin
     code = store_file_read(&slot->file, STORE_SNAPSHOT_HEADER_SIZE,
                            header->data + STORE_SNAPSHOT_HEADER_SIZE, size, error);
     if (code) return code;
+
     struct slice meta = slice_of(header->data + STORE_SNAPSHOT_HEADER_SIZE, size);
     *kind = (enum snapshot_kind)header->data[AT_KIND];
     slot->block = get_u32(header->data + AT_BLOCK);
     if (slot->block == 0 ||
         get_u64(header->data + AT_CHECKSUM) != header_checksum(header->data, meta))
         return ERROR_OK;
+
     struct error failure;
     code = raft_snapshot_meta_decode(meta, &slot->meta, &failure);
     if (code == ERROR_VERSION) return error_set(error, code, "%s: %s", slot->name, failure.text);
@@ -293,11 +298,13 @@ enum error_code store_snapshot_read(struct store_snapshots *snapshots, raft_inde
     struct snapshot_slot *slot = snapshots_from(snapshots, index);
     if (!slot || slot->meta.index != index)
         return error_set(error, ERROR_NOT_FOUND, "there is no snapshot at %" PRIu64, index);
+
     while (max_bytes > 0 && offset < slot->meta.size) {
         struct buffer *block = &snapshots->scratch;
         struct error failure;
         code = snapshot_read_block(slot, offset / slot->block, block, &failure);
         if (code) return fail(snapshots, &failure, error);
+
         size_t skip = (size_t)(offset % slot->block);
         size_t taken = block->size - skip < max_bytes ? block->size - skip : max_bytes;
         buffer_append(out, block->data + skip, taken);
@@ -426,6 +433,7 @@ static enum error_code verify_partial(struct store_snapshots *snapshots, struct 
     assert(slot->rest.size == 0);
     enum error_code code =
         store_file_write(&slot->file, 0, slot->header.data, slot->header.size, failure);
+
     struct buffer *block = &snapshots->scratch;
     slot->size = 0;
     while (!code && slot->size < slot->meta.size) {
@@ -439,6 +447,7 @@ static enum error_code verify_partial(struct store_snapshots *snapshots, struct 
         if (!code) code = sync_if_due(slot, failure);
         slot->size += block->size;
     }
+
     slot->verified = code == ERROR_OK;
     return code;
 }
@@ -531,12 +540,14 @@ enum error_code store_incoming_begin(struct store_snapshots *snapshots,
     *have = 0;
     enum error_code code = check_handle(snapshots, error);
     if (code) return code;
+
     struct error failure;
     struct snapshot_slot *slot = find_slot(snapshots, SLOT_INCOMING);
     if (slot && !raft_snapshot_meta_equal(&slot->meta, meta)) {
         if ((code = free_slot(snapshots, slot, error))) return code;
         slot = NULL;
     }
+
     if (!slot) slot = complete_of(snapshots, meta);
     if (!slot) {
         code = take_slot(snapshots, SLOT_INCOMING, meta, &slot, error);
@@ -546,6 +557,7 @@ enum error_code store_incoming_begin(struct store_snapshots *snapshots,
         code = verify_partial(snapshots, slot, &failure);
     }
     if (code) return forget_progress(snapshots, slot, &failure, error);
+
     *have = slot->size;
     return ERROR_OK;
 }
