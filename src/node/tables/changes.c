@@ -147,6 +147,7 @@ static int delete_rows(struct sql_connection *writer, struct slice name, bool ex
     const struct slice table = find_table(buffer_slice(&writer->schema), name);
     struct buffer sql = {0};
     sqlite3_stmt *statement;
+
     buffer_append_text(&sql, "DELETE");
     if (rows_max < INT64_MAX) {
         buffer_append_format(&sql, " FROM " NAME " WHERE (", SLICE_PRINTF(name));
@@ -154,12 +155,14 @@ static int delete_rows(struct sql_connection *writer, struct slice name, bool ex
         buffer_append_text(&sql, ") = (SELECT ");
         append_key(&sql, table, UINT_MAX, "");
     }
+
     buffer_append_format(&sql, " FROM " NAME, SLICE_PRINTF(name));
     if (!expires && has_composite_key(table))
         buffer_append_format(&sql, " INDEXED BY \"sqlite_autoindex_%.*s_1\"", SLICE_PRINTF(name));
     buffer_append_text(&sql, expires ? " WHERE _index <= ?" : " WHERE 1");
     if (!expires) append_range(&sql, table, *values, count);
     if (rows_max < INT64_MAX) buffer_append_text(&sql, " LIMIT 1)");
+
     int result = prepare(writer->db, &sql, &statement);
     if (result == SQLITE_OK) result = sql_bind_values(statement, *values, count, (struct slice){0});
     for (int64_t i = 0; result == SQLITE_OK && i < rows_max; i++) {
@@ -218,10 +221,12 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
         assert(valid);
         const enum rows_change kind = change.kind;
         struct mp_reader values = mp_reader_of(change.values);
+
         if (kind == ROWS_SCHEMA && left < INT64_MAX)
             result = empty_dropped(writer, change.values, &left);
         if (kind == ROWS_EXPIRE) result = note_expired(writer, &change);
         if (result != SQLITE_OK || left <= 0) break;
+
         const bool deletes = kind == ROWS_DELETE || kind == ROWS_EXPIRE;
         const int64_t before = sqlite3_total_changes64(writer->db);
         if (kind == ROWS_SCHEMA)
@@ -235,6 +240,7 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
         else
             result =
                 delete_rows(writer, change.table, kind == ROWS_EXPIRE, &values, change.count, left);
+
         const int64_t changed = sqlite3_total_changes64(writer->db) - before;
         sql_statistics_note(&writer->statistics, change.table, changed);
         if (left < INT64_MAX) left -= changed;
@@ -242,8 +248,10 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
             result = sql_delete_unused_pieces(writer, left);
             if (left < INT64_MAX) left -= sqlite3_changes64(writer->db);
         }
+
         if (left > 0 || !deletes) *done = (size_t)(reader.at - changes.data);
     }
+
     if (result != SQLITE_OK) return result;
     return sql_search_update(writer->db, sql_parsed_tables(writer));
 }
@@ -296,11 +304,13 @@ int sql_select_rows(struct sql_connection *connection, const struct row_lookup *
     key_decode(lookup->low, &low);
     key_decode(lookup->high, &high);
     if (low.index.size > 0) return sql_select_by_index(connection, lookup, &low, &high, answer);
+
     const struct slice name = low.table;
     const uint8_t shape[] = {(uint8_t)(2 * low.count + low.is_above),
                              (uint8_t)(2 * high.count + high.is_above), lookup->reverse, 1};
     struct sql_prepared *select = sql_find_prepared(connection, name, get_u32(shape));
     int result = SQLITE_OK;
+
     if (select->statement == NULL) {
         const struct slice schema = buffer_slice(&connection->schema);
         struct buffer sql = {0};
@@ -308,6 +318,7 @@ int sql_select_rows(struct sql_connection *connection, const struct row_lookup *
         sql_mark_columns(connection, select, "boolean");
         result = prepare(connection->db, &sql, &select->statement);
     }
+
     sqlite3_stmt *row = select->statement;
     for (unsigned i = 0; result == SQLITE_OK && i < low.count + high.count; i++)
         result = sql_bind_value(
@@ -348,6 +359,7 @@ int sql_look_up(struct sql_connection *connection, const struct row_lookup *look
     sqlite3_stmt *position = connection->position;
     if (result == SQLITE_OK) result = sqlite3_bind_int64(position, 1, (int64_t)lookup->applied + 1);
     if (result != SQLITE_OK) return result;
+
     answer->index = 0;
     answer->has_more = false;
     if (sqlite3_step(position) == SQLITE_ROW) {
@@ -364,6 +376,7 @@ int sql_look_up(struct sql_connection *connection, const struct row_lookup *look
             result = sql_select_rows(connection, lookup, answer);
         }
     }
+
     const int ended = sqlite3_reset(position);
     return result != SQLITE_OK ? result : ended;
 }

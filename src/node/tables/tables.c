@@ -65,6 +65,7 @@ static enum error_code shrink(struct store_sql *tables, struct sql_report *repor
 {
     sqlite3 *db = tables->writer.db;
     if (db == NULL || tables->copy != 0 || tables->unfinished) return ERROR_OK;
+
     struct store_file file = sql_own_file(tables);
     struct sql_job job = {.kind = SQL_WRITE};
     uint64_t size, pages = 0, free_pages = 0;
@@ -73,6 +74,7 @@ static enum error_code shrink(struct store_sql *tables, struct sql_report *repor
     if (result == SQLITE_OK) result = sql_read_number(db, "PRAGMA page_count", &pages);
     if (result == SQLITE_OK) result = sql_read_number(db, "PRAGMA freelist_count", &free_pages);
     if (result != SQLITE_OK) return sql_error_of(file.name, db, result, &report->error);
+
     if (size <= pages * (uint64_t)tables->checked.page_bytes) {
         job.release_pages =
             sql_plan_shrinking(&tables->shrinking, pages, free_pages, sql_free_space(tables));
@@ -80,6 +82,7 @@ static enum error_code shrink(struct store_sql *tables, struct sql_report *repor
         const enum error_code code = sql_write_own(tables, &job, report);
         if (code != ERROR_OK) return code;
     }
+
     result = checkpoint_early(tables, SQLITE_CHECKPOINT_TRUNCATE);
     return sql_error_of(file.name, NULL, result, &report->error);
 }
@@ -93,14 +96,17 @@ static enum error_code rebuild_search(struct store_sql *tables, uint64_t token,
     const struct slice schema = buffer_slice(&writer->schema);
     struct sql_job job = {.kind = SQL_WRITE};
     if (tables->unfinished) return ERROR_UNAVAILABLE;
+
     int result = sql_read_position(writer->db, &job.position, NULL);
     if (result == SQLITE_OK && tables->purge_token != token)
         result = sql_search_measure(writer->db, schema, &tables->unpurged_bytes);
     if (result != SQLITE_OK)
         return sql_error_of(tables->names[SQL_OWN], writer->db, result, &report->error);
+
     tables->purge_token = token;
     if (tables->unpurged_bytes == 0) return ERROR_OK;
     if (sql_free_space(tables) / REBUILD_COPIES < tables->unpurged_bytes) return ERROR_DISK_FULL;
+
     sql_search_write_rebuilds(&tables->maintenance, schema);
     buffer_append_byte(&tables->maintenance, 0);
     const enum error_code code = sql_write_own(tables, &job, report);
@@ -142,6 +148,7 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
                   tables->names[SQL_OWN]);
         return;
     }
+
     switch (job->kind) {
     case SQL_OPEN:
     case SQL_DISCARD:
@@ -165,9 +172,11 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
     case SQL_CHECK: code = sql_check_received(tables, job->file, report); break;
     case SQL_DELETE: code = sql_delete_database(tables, job->file, true, &report->error); break;
     }
+
     /* The host syncs only a file that has all rows, before a snapshot shortens the log. */
     if (code == ERROR_OK && job->kind == SQL_WRITE && job->sync)
         code = sql_delete_aside(tables, &report->error);
+
     if (code == ERROR_OK && tables->writer.db != NULL &&
         (sql_changes_file(job->kind) || job->kind == SQL_SCAN)) {
         const uint64_t page_bytes = (uint64_t)tables->checked.page_bytes;
@@ -178,6 +187,8 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
     if (sql_changes_file(job->kind) || job->kind == SQL_THAW || job->kind == SQL_SCAN)
         report->wal =
             (struct sql_wal){(uint64_t)tables->wal_pages * SQL_PAGE_BYTES, tables->blocked};
+
+    /* Lookups see the new rows only after their read transaction has ended. */
     if (job->file != SQL_QUEUE) sql_lookups_expire(&tables->lookups);
     report->error.code = code;
     if (code == ERROR_IO) tables->failed = true;

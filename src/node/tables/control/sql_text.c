@@ -93,11 +93,13 @@ void sql_append_index(struct buffer *sql, const struct sql_table *table,
 {
     struct mp_reader pairs = conditions_of(index);
     struct condition condition;
+
     buffer_append_format(sql, "CREATE INDEX \"%s\" ON " NAME, name, SLICE_PRINTF(table->name));
     for (uint32_t i = 0; i < index->column_count; i++) {
         buffer_append_text(sql, i == 0 ? " (" : ", ");
         sql_append_indexed(sql, table, index, i);
     }
+
     for (bool is_first = true; next_condition(&pairs, table, &condition); is_first = false) {
         append_condition(sql, is_first ? ") WHERE (+" : ") AND (+", condition);
         append_condition(sql, " OR ", condition);

@@ -70,6 +70,7 @@ uint64_t unwritten_add(struct rows_unwritten *unwritten, uint64_t index, struct 
             add_differences(unwritten, index, replaced, change.values);
         }
     }
+
     uint64_t set = unwritten->all_changed == index ? UINT64_MAX : 0;
     for (size_t i = 0; i < unwritten->count; i++) {
         const struct unwritten_table *table = &unwritten->tables[i];

@@ -55,6 +55,8 @@ uint64_t watch_table_slot(struct slice table)
 uint64_t watch_value_slot(struct slice table, struct slice column, struct mp_item value)
 {
     struct buffer bytes = {0};
+
+    /* Values that SQLite finds equal, in any collation, must get the same bytes. */
     if (value.type == MP_STRING) {
         case_fold(&bytes, value.string);
         while (bytes.size > 0 && bytes.data[bytes.size - 1] == ' ') /* for COLLATE RTRIM */
@@ -69,6 +71,7 @@ uint64_t watch_value_slot(struct slice table, struct slice column, struct mp_ite
         else
             mp_write_float(&bytes, number);
     }
+
     const uint64_t hash = hash_seeded(bytes.data, bytes.size, hash_column(table, column));
     buffer_deinit(&bytes);
     return hash;
@@ -199,6 +202,7 @@ void watch_set_rows(struct watch_history *history, struct watch *watch, struct s
     struct mp_item value;
     uint64_t columns = 0;
     uint32_t count;
+
     watch_clear(history, watch);
     if (!mp_read_map(&tables, &count)) return;
     while (mp_read_string(&tables, &table) && mp_read_map(&tables, &count)) {
@@ -209,6 +213,7 @@ void watch_set_rows(struct watch_history *history, struct watch *watch, struct s
         }
         add_link(watch, slot_of(history, watch_table_slot(table)), true);
     }
+
     history->columns |= columns;
     if (columns == 0) watch_clear(history, watch);
 }

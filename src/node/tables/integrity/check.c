@@ -9,6 +9,7 @@ static int add_rows(sqlite3 *db, const char *table, struct sql_digest *digest)
     sqlite3_stmt *row;
     char *sql = sqlite3_mprintf("SELECT * FROM \"%w\"", table);
     int result = sqlite3_prepare_v2(db, sql, -1, &row, NULL);
+
     while (result == SQLITE_OK && sqlite3_step(row) == SQLITE_ROW) {
         uint64_t cells = 0;
         for (int i = 0; i < sqlite3_column_count(row); i++) {
@@ -20,6 +21,7 @@ static int add_rows(sqlite3 *db, const char *table, struct sql_digest *digest)
         digest->rows++;
         digest->hash += sql_row_hash(slice_text(table), cells);
     }
+
     sqlite3_free(sql);
     buffer_deinit(&value);
     return result != SQLITE_OK ? result : sqlite3_finalize(row);

@@ -223,16 +223,19 @@ static int read_page(sqlite3_file *file, uint8_t *page, int64_t at)
     const int size = own->vfs->page_bytes;
     const char *where = own->is_wal ? " in its WAL" : "";
     uint32_t number;
+
     if (at == LOCK_PAGE_OFFSET && !own->is_wal) {
         memset(page, 0, (size_t)size);
         return SQLITE_OK;
     }
+
     const int result = read_unverified(file, page, at, &number);
     /* CREATE TABLE moves a page aside to make room for its root, and then reads the vacated page,
      * even if the same transaction has added it and the file does not have it yet. */
     const uint32_t old_pages = own->tracker->version.pages;
     if (result == SQLITE_IOERR_SHORT_READ && !own->is_wal && old_pages > 0 && number > old_pages)
         return SQLITE_OK;
+
     if (result == SQLITE_IOERR_SHORT_READ || result == SQLITE_IOERR_CORRUPTFS)
         return report_damage(number, where, "is missing or cannot be read");
     if (result != SQLITE_OK || is_sound(page, size, number)) return result;
@@ -419,12 +422,14 @@ static int checked_open(sqlite3_vfs *base, const char *name, sqlite3_file *file,
     struct sql_vfs *vfs = (struct sql_vfs *)base;
     const int result = vfs->below->xOpen(vfs->below, name, file, flags, out_flags);
     if (result != SQLITE_OK || !(flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_WAL))) return result;
+
     struct checked *own = (void *)((char *)file + vfs->below->szOsFile);
     *own =
         (struct checked){*file->pMethods, file->pMethods, vfs, .is_wal = flags & SQLITE_OPEN_WAL};
     assert(own->methods.iVersion < 3); /* SQLite cannot map the file, so it reads every page */
     own->methods.xRead = own->is_wal ? read_wal : read_database;
     own->methods.xWrite = own->is_wal ? write_wal : write_database;
+
     if (own->is_wal) {
         own->tracker = checked_of(sqlite3_database_file_object(name))->tracker;
     } else {
@@ -491,6 +496,7 @@ int sql_verify_wal(sqlite3 *db, uint64_t stamp, bool *lags)
     sqlite3_int64 size, wal_size = 0;
     int result = file_of(db, SQLITE_FCNTL_FILE_POINTER, &file, &size);
     if (result == SQLITE_OK) result = file_of(db, SQLITE_FCNTL_JOURNAL_POINTER, &wal, &wal_size);
+
     const struct checked *own = checked_of(file);
     for (int64_t at = STORE_WAL_HEADER_SIZE + FRAME_HEADER_BYTES;
          result == SQLITE_OK && at < wal_size; at += FRAME_HEADER_BYTES + own->vfs->page_bytes) {
@@ -500,6 +506,7 @@ int sql_verify_wal(sqlite3 *db, uint64_t stamp, bool *lags)
         const int64_t end = (int64_t)number * own->vfs->page_bytes;
         const int64_t frame_end = at + own->vfs->page_bytes;
         if (result != SQLITE_OK || end == 0 || end > size) continue;
+
         result = own->plain->xRead(file, found, 8, end - STAMP_FROM_END);
         if (result == SQLITE_OK && lags != NULL && frame_end <= wal_size) {
             result = checked_of(wal)->plain->xRead(wal, logged, 8, frame_end - STAMP_FROM_END);

@@ -131,14 +131,18 @@ int sql_commit(sqlite3 *db)
     struct sql_tracker *tracker = sql_tracker_of(db);
     struct sql_frames *frames = &tracker->frames;
     struct outcome outcome = {tracker->version, tracker->scan};
+
     int result = read_pragma(db, "PRAGMA page_count", &outcome.version.pages);
     if (result == SQLITE_OK) result = write_pages(db);
     if (result == SQLITE_OK) result = sum_changes(tracker, &outcome);
+
+    /* The checksum is stored in the first page, which is not part of the sum. */
     const size_t summed = frames->count;
     if (result == SQLITE_OK && summed > frames->committed)
         result = write_checksum(db, outcome.version.checksum);
     if (result == SQLITE_OK) result = sql_execute(db, "COMMIT");
     if (result != SQLITE_OK) return result;
+
     for (size_t at = summed; at < frames->count; at++)
         assert(frames->items[at].page == 1);
     frames->committed = frames->count;

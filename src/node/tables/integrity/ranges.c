@@ -67,6 +67,7 @@ static int read_range(struct sql_connection *connection, const struct buffer *ta
     struct key_parts parts;
     if (mp_read_string(&keys, &after)) mp_read_string(&keys, &end);
     key_decode(after, &parts);
+
     range->table = rows_find_table(tables, parts.table);
     if (range->table != NULL && parts.count == range->table->key_count && !parts.is_above) {
         key_set(&range->end, end);
@@ -75,8 +76,12 @@ static int read_range(struct sql_connection *connection, const struct buffer *ta
         range->rows.has_more &= slice_compare(buffer_slice(&range->last), after) > 0;
         return result;
     }
+
     if (range->table == NULL) range->table = table_after(tables, parts.table);
     if (range->table == NULL) return SQLITE_OK;
+
+    /* The highest key is fixed now, because the cursor might never reach the end of a table that
+     * grows. */
     struct row_lookup highest = lookup;
     highest.reverse = true;
     highest.limit = 1;

@@ -93,6 +93,7 @@ static void split(struct plan *plan, unsigned fixed, const struct key_parts *low
     struct segment between = {.prefix = low != NULL ? low : high, .fixed = fixed};
     if (low != NULL && fixed == low->count && low->is_above) return;
     if (high != NULL && fixed == high->count && !high->is_above) return;
+
     if (low != NULL && fixed < low->count) between.above = &low->values[fixed];
     if (high != NULL && fixed < high->count) between.below = &high->values[fixed];
     if (between.above != NULL && between.below != NULL) {
@@ -100,6 +101,7 @@ static void split(struct plan *plan, unsigned fixed, const struct key_parts *low
         if (order == 0) split(plan, fixed + 1, low, high);
         if (order >= 0) return;
     }
+
     if (between.above != NULL) split(plan, fixed + 1, low, NULL);
     if (between.below == NULL || between.below->type != MP_NIL) {
         if (between.above == NULL && between.below != NULL && plan->terms[fixed]->optional)
@@ -313,10 +315,12 @@ bool store_sql_write_index_lookup(struct buffer *sql, struct buffer *arguments,
     struct plan plan;
     struct test tests[TERMS_MAX + 1];
     if (!make_plan(&plan, tables, low, high, reverse)) return false;
+
     if (plan.segment_count == 0) {
         append_select(sql, &plan);
         buffer_append_text(sql, " WHERE 0");
     }
+
     for (unsigned at = 0; at < plan.segment_count; at++) {
         if (at > 0) buffer_append_text(sql, " UNION ALL ");
         append_select(sql, &plan);
@@ -327,6 +331,7 @@ bool store_sql_write_index_lookup(struct buffer *sql, struct buffer *arguments,
             append_argument(sql, plan.terms[tests[i].term], tests[i].value, arguments);
         }
     }
+
     append_order(sql, &plan, 0);
     return true;
 }

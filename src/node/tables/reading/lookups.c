@@ -63,16 +63,19 @@ void store_sql_look_up(void *context, const struct row_lookup *lookup, struct ro
     const char *name = tables->names[SQL_OWN];
     const bool is_simulated = tables->options.vfs != NULL;
     struct sql_connection *connection = is_simulated ? &tables->writer : &lookups->connection;
+
     sqlite3_mutex_enter(lookups->mutex);
     int result = lookups->are_admitted ? SQLITE_OK : SQLITE_BUSY;
     if (result == SQLITE_OK && !is_simulated) result = ensure_transaction(lookups, name);
     if (result == SQLITE_OK)
         result = is_simulated ? sql_look_up(connection, lookup, answer)
                               : look_up(lookups, lookup, answer);
+
     /* The file was deleted, or the process has no descriptor left for now. */
     if (result == SQLITE_CANTOPEN) result = sql_exists(tables, name) ? SQLITE_BUSY : SQLITE_CORRUPT;
     answer->error.code = sql_error_of(name, connection->db, result, &answer->error);
     if (result != SQLITE_OK) sql_disconnect(&lookups->connection);
+
     end_if_expired(lookups);
     sqlite3_mutex_leave(lookups->mutex);
 }

@@ -215,6 +215,7 @@ static int bound_functions(struct sql_reader *reader)
         {"printf", -1, call_printf}, {"replace", 3, call_search}, {"rtrim", 2, call_search},
         {"trim", 2, call_search},    {"unhex", 2, call_search},
     };
+
     struct buffer sql = {0};
     int status = sqlite3_open_v2(":memory:", &reader->plain,
                                  SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, NULL);
@@ -226,6 +227,7 @@ static int bound_functions(struct sql_reader *reader)
         for (int more = count < 0 ? PRINTF_VALUES_MAX : count; more > 1; more--)
             buffer_append_format(&sql, ", ?");
         buffer_append_format(&sql, ")");
+
         /* Older releases lack format and unhex. */
         if (sqlite3_prepare_v2(reader->plain, (const char *)sql.data, (int)sql.size, &call, NULL) !=
             SQLITE_OK)
@@ -234,6 +236,7 @@ static int bound_functions(struct sql_reader *reader)
                                             SQLITE_UTF8 | SQLITE_DETERMINISTIC, call,
                                             functions[i].call, NULL, NULL, finalize_call);
     }
+
     buffer_deinit(&sql);
     return status;
 }
@@ -444,6 +447,7 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
         return error_set(error, ERROR_COMMAND_FAILED, "the statement is empty, or is not text");
     const char *problem = sql_check_syntax(sql, &reader->unites_star);
     if (problem != NULL) return error_set(error, ERROR_COMMAND_FAILED, "%s", problem);
+
     if (begin_statement(reader, bytes_max, error) != ERROR_OK) return error->code;
     int status = compile(reader, text, sql.size, statement, &rest);
     /* EXPLAIN reads nothing, so by itself it would not notice new indexes or statistics. */
@@ -453,6 +457,7 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
         status = sql_execute(reader->db, "SELECT 1 FROM sqlite_schema LIMIT 1");
         if (status == SQLITE_OK) status = compile(reader, text, sql.size, statement, &rest);
     }
+
     if (status != SQLITE_OK) {
         fail(reader, status, error);
         sql_search_advise_join(reader->db, sql, error);
@@ -462,6 +467,7 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
         sqlite3_column_count(*statement) == 0)
         /* VACUUM does not ask the authorizer */
         return error_set(error, ERROR_COMMAND_FAILED, ONLY_SELECT);
+
     status = compile(reader, rest, (size_t)(text + sql.size - rest), &second, NULL);
     sqlite3_finalize(second);
     if (status == SQLITE_INTERRUPT) return fail(reader, status, error);
@@ -496,6 +502,7 @@ static enum error_code find_argument(struct slice select, const char *name, int 
     struct slice arguments = {0};
     struct mp_reader list;
     (void)mp_map_get(select, "arguments", &arguments);
+
     if (name == NULL || name[0] == '?') {
         if (mp_get_array(select, "arguments", &list) < (uint32_t)number)
             return error_set(error, ERROR_BAD_REQUEST, "the list of arguments has no value for ?%d",
@@ -524,6 +531,7 @@ static enum error_code bind(struct sql_reader *reader, sqlite3_stmt *statement, 
     const char *name = sqlite3_bind_parameter_name(statement, number);
     struct slice value;
     if (find_argument(select, name, number, &value, error) != ERROR_OK) return error->code;
+
     struct mp_reader values = mp_reader_of(value);
     struct mp_item item = {.type = MP_NIL};
     int status = SQLITE_OK;
@@ -533,6 +541,7 @@ static enum error_code bind(struct sql_reader *reader, sqlite3_stmt *statement, 
         return error_set(error, ERROR_BAD_REQUEST,
                          "the value of %s has a zero byte or invalid UTF-8: send plain text",
                          name != NULL ? name : "?");
+
     if (item.type == MP_BOOLEAN || item.type == MP_INTEGER)
         status = sqlite3_bind_int64(statement, number,
                                     item.type == MP_BOOLEAN ? item.boolean : item.integer);
@@ -615,6 +624,7 @@ static enum error_code compare_tables(struct sql_reader *reader, const char *one
     sqlite3_snprintf(sizeof sql, sql, "SELECT * FROM \"%w\"", other);
     if (status == SQLITE_OK) status = compile(reader, sql, strlen(sql), &second, NULL);
     enum error_code code = status == SQLITE_OK ? ERROR_OK : fail(reader, status, error);
+
     for (int i = 0; code == ERROR_OK && i < sqlite3_column_count(first); i++) {
         const char *name = column_name(first, i);
         for (int j = 0; name[0] != '_' && j < sqlite3_column_count(second); j++) {
@@ -625,6 +635,7 @@ static enum error_code compare_tables(struct sql_reader *reader, const char *one
                                  one, other, name);
         }
     }
+
     sqlite3_finalize(first);
     sqlite3_finalize(second);
     return code;
@@ -691,11 +702,13 @@ static enum error_code write_result(struct sql_reader *reader, sqlite3_stmt *sta
     struct columns columns = {0};
     struct buffer rows = {0};
     uint32_t count = 0;
+
     int status = step(reader, statement);
     if (status != SQLITE_ROW && status != SQLITE_DONE) return fail(reader, status, error);
     enum error_code code = list_columns(original, as_maps, &columns, error);
     if (code == ERROR_OK && reader->unites_star)
         code = check_united_tables(reader, sqlite3_sql(statement), error);
+
     while (code == ERROR_OK && status == SQLITE_ROW) {
         write_row(statement, &columns, as_maps, bytes_max, &rows);
         if (++count > SELECT_ROWS_MAX || rows.size > bytes_max)
@@ -708,6 +721,7 @@ static enum error_code write_result(struct sql_reader *reader, sqlite3_stmt *sta
             status = step(reader, statement);
     }
     if (code == ERROR_OK && status != SQLITE_DONE) code = fail(reader, status, error);
+
     if (code == ERROR_OK && !as_maps) {
         struct mp_map map = mp_map_begin(out);
         mp_write_array(mp_put(&map, "columns"), (uint32_t)columns.count);
@@ -767,6 +781,7 @@ static enum error_code execute_unindexed(struct sql_reader *reader, struct slice
     sqlite3_stmt *statement = NULL;
     sqlite3_reset(original);
     buffer_clear(out);
+
     int status = allow_automatic_indexes(reader, false);
     if (status == SQLITE_OK)
         status = compile(reader, (const char *)sql.data, sql.size, &statement, NULL);
@@ -774,6 +789,7 @@ static enum error_code execute_unindexed(struct sql_reader *reader, struct slice
         status == SQLITE_OK ? execute(reader, statement, original, select, bytes_max, out, error)
                             : fail(reader, status, error);
     sqlite3_finalize(statement);
+
     /* An interrupt that is meant for the SELECT must not leave automatic indexes turned off. */
     while (allow_automatic_indexes(reader, true) == SQLITE_INTERRUPT) {
     }
@@ -804,6 +820,7 @@ static enum error_code run(struct sql_reader *reader, struct slice select, bool 
     struct prepared_select prepared = {0};
     if (!mp_get_string(select, "sql", &sql))
         return error_set(error, ERROR_BAD_REQUEST, AD_HOC_USAGE);
+
     const bool was_kept = may_keep && select_cache_take(&reader->cache, sql, &prepared);
     reader->unites_star = prepared.unites_star;
     enum error_code code = was_kept ? begin_statement(reader, bytes_max, error)
@@ -811,6 +828,7 @@ static enum error_code run(struct sql_reader *reader, struct slice select, bool 
     sqlite3_stmt *statement = prepared.statement;
     if (statement == NULL) return code;
     prepared.unites_star = reader->unites_star;
+
     if (code == ERROR_OK)
         code = execute(reader, statement, statement, select, bytes_max, &outcome->body, error);
     struct buffer unindexed = {0};
@@ -818,8 +836,12 @@ static enum error_code run(struct sql_reader *reader, struct slice select, bool 
         code = execute_unindexed(reader, buffer_slice(&unindexed), statement, select, bytes_max,
                                  &outcome->body, error);
     buffer_deinit(&unindexed);
+
+    /* An error that the caller's arguments have caused must not count as a failure of the app. */
     if (code == ERROR_COMMAND_FAILED && mp_map_get(select, "name", &(struct slice){0}))
         code = sql_blame_arguments(statement, error);
+
+    /* SQLite compiles a kept statement again after a change of the schema. */
     if (sqlite3_stmt_status(statement, SQLITE_STMTSTATUS_REPREPARE, true) > 0 || !was_kept)
         prepared.tables = named_tables(reader->db, sql);
     outcome->tables = prepared.tables;
@@ -863,9 +885,11 @@ void sql_reader_measure(struct sql_reader *reader, struct select_outcome *outcom
         " AND NOT EXISTS (SELECT 1 FROM sqlite_schema search WHERE search.type = 'table'"
         " AND search.rootpage = 0 AND own.name GLOB search.name || '_*')"
         " AND name NOT GLOB '_*' AND name NOT GLOB 'sqlite_*' ORDER BY name";
+
     sqlite3_stmt *statement = NULL;
     struct error error;
     *outcome = (struct select_outcome){.code = ERROR_UNAVAILABLE};
+
     sql_reader_close(reader); /* A connection loses dbstat with its first SELECT. */
     reader->spare_bytes = MEMORY_BYTES;
     reader->unites_star = false;
@@ -873,6 +897,7 @@ void sql_reader_measure(struct sql_reader *reader, struct select_outcome *outcom
         sqlite3_prepare_v2(reader->db, sql, -1, &statement, NULL) == SQLITE_OK)
         outcome->code =
             write_result(reader, statement, statement, true, INT32_MAX, &outcome->body, &error);
+
     sqlite3_finalize(statement);
     sql_reader_close(reader);
 }
@@ -917,16 +942,19 @@ enum error_code sql_check_select(struct slice schema, struct slice sql, struct b
     if (sql_names_index(sql))
         return error_set(error, ERROR_COMMAND_FAILED,
                          "the names of indexes depend on earlier deploys: leave out INDEXED BY");
+
     int status = sql_open_database(":memory:", &reader.db, SQLITE_OPEN_READWRITE, NULL);
     if (status == SQLITE_OK) status = sql_words_define_tokenizer(reader.db);
     if (status == SQLITE_OK) status = sql_create_expired(reader.db);
     if (status == SQLITE_OK) status = store_sql_migrate(reader.db, (struct slice){0}, schema);
+
     enum error_code code = status == SQLITE_OK ? prepare(&reader, sql, INT32_MAX, &statement, error)
                                                : fail(&reader, status, error);
     if (code == ERROR_OK) code = list_columns(statement, true, &columns, error);
     if (code == ERROR_OK) code = write_plan(&reader, statement, out, error);
     if (code == ERROR_COMMAND_FAILED && reader.denied.code == ERROR_FORBIDDEN)
         code = error->code = ERROR_FORBIDDEN;
+
     sqlite3_finalize(statement);
     sqlite3_close(reader.db);
     return code;

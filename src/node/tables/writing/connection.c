@@ -56,6 +56,7 @@ int sql_connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
     int result = sql_open_database(tables->names[file], db, STORE_CREATE | SQLITE_OPEN_NOMUTEX,
                                    tables->checked.name);
     if (result != SQLITE_OK) return result;
+
     sqlite3_file_control(*db, NULL, SQLITE_FCNTL_RESERVE_BYTES, &(int){SQL_TRAILER_BYTES});
     sqlite3_progress_handler(*db, PROGRESS_STEPS, sql_is_stopping, tables);
     sqlite3_busy_timeout(*db, simulated ? 0 : LOCK_WAIT_MS);
@@ -63,14 +64,17 @@ int sql_connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
     if (result == SQLITE_OK)
         result = sql_execute(*db, simulated ? "PRAGMA page_size = 512; PRAGMA temp_store = MEMORY"
                                             : "PRAGMA page_size = 4096");
+
     char cache[48];
     snprintf(cache, sizeof cache, "PRAGMA cache_size = -%" PRIu64, CACHE_BYTES / 1024);
     if (result == SQLITE_OK) result = sql_execute(*db, cache);
-    /* This pragma writes to the file even if it changes nothing. */
+
+    /* PRAGMA auto_vacuum writes to the file even if it changes nothing. */
     uint64_t pages = 0;
     if (result == SQLITE_OK) result = sql_read_number(*db, "PRAGMA page_count", &pages);
     if (result == SQLITE_OK && pages == 0)
         result = sql_execute(*db, "PRAGMA auto_vacuum = INCREMENTAL");
+
     if (result == SQLITE_OK) result = sql_words_define_tokenizer(*db);
     if (result != SQLITE_OK) return result;
     return sql_execute(*db,
@@ -180,6 +184,7 @@ enum error_code sql_open_own(struct store_sql *tables, struct sql_report *report
 {
     assert(tables->writer.db == NULL);
     assert(tables->copy == 0);
+
     struct sql_connection *writer = &tables->writer;
     writer->piece_bytes = sql_piece_bytes(tables);
     int result = sql_connect(tables, SQL_OWN, &writer->db);
@@ -187,6 +192,7 @@ enum error_code sql_open_own(struct store_sql *tables, struct sql_report *report
     /* On a simulated disk, this connection also runs the SELECTs. */
     if (result == SQLITE_OK && tables->options.vfs != NULL)
         result = sql_words_disable_excerpts(writer->db);
+
     if (result == SQLITE_OK) result = sql_create_own_tables(writer->db);
     if (result == SQLITE_OK) result = sql_read_position(writer->db, &report->position, writer);
     if (result == SQLITE_OK) result = sql_verify_stamps(writer->db);
@@ -194,9 +200,11 @@ enum error_code sql_open_own(struct store_sql *tables, struct sql_report *report
         result = finish_recovery(tables);
         if (result == SQLITE_OK || result == SQLITE_BUSY) result = sql_begin(writer->db);
     }
+
     if (result == SQLITE_OK) result = sql_search_update(writer->db, sql_parsed_tables(writer));
     if (result == SQLITE_OK) result = sql_write_position(writer->db, report->position);
     if (result == SQLITE_OK) result = sql_commit(writer->db);
+
     enum error_code code = sql_error_of(tables->names[SQL_OWN], writer->db, result, &report->error);
     if (code != ERROR_OK) sql_close_own(tables, false);
     return code;

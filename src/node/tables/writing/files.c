@@ -99,6 +99,7 @@ enum error_code sql_receive_piece(struct store_sql *tables, const struct sql_job
     enum error_code code =
         job->offset == 0 ? sql_delete_database(tables, job->file, true, error) : ERROR_OK;
     if (code != ERROR_OK) return code;
+
     struct store_file file;
     uint64_t end = job->offset + job->bytes.size;
     code = store_file_open(&file, tables->vfs, tables->names[job->file],
@@ -107,6 +108,7 @@ enum error_code sql_receive_piece(struct store_sql *tables, const struct sql_job
     for (size_t at = 0; code == ERROR_OK && at < job->bytes.size; at += 65536)
         code = store_file_write(&file, job->offset + at, job->bytes.data + at,
                                 job->bytes.size - at < 65536 ? job->bytes.size - at : 65536, error);
+
     if (code == ERROR_OK && job->offset / SYNC_BYTES != end / SYNC_BYTES)
         code = store_file_sync(&file, error);
     store_file_close(&file);
@@ -159,17 +161,20 @@ static enum error_code restore(struct store_sql *tables, const struct sql_job *j
     enum sql_file which = job->from.index == 0 ? SQL_INCOMING : SQL_OF_BACKUP;
     struct sql_position found = {0};
     struct sql_connection writer = {.piece_bytes = sql_piece_bytes(tables)};
+
     if (which == SQL_INCOMING && sql_delete_database(tables, which, true, error) != ERROR_OK)
         return error->code;
     if (which == SQL_OF_BACKUP && !sql_exists(tables, tables->names[which]))
         return error_set(error, ERROR_CORRUPT,
                          "this node was not sent the SQL tables of the backup");
+
     const bool has_wal = sql_exists(tables, sqlite3_filename_wal(tables->names[which]));
     int result = sql_connect(tables, which, &writer.db);
     if (result == SQLITE_OK && which == SQL_OF_BACKUP && !tables->is_backup_checked)
         result = sql_check_file(writer.db, has_wal, "PRAGMA quick_check(1)");
     if (result == SQLITE_OK && which == SQL_INCOMING) result = sql_create_own_tables(writer.db);
     if (result == SQLITE_OK) result = sql_read_position(writer.db, &found, &writer);
+
     bool fits = same_position(found, job->from) || same_position(found, job->position);
     if (result == SQLITE_OK && same_position(found, job->from)) {
         result = sql_begin(writer.db);
@@ -178,6 +183,7 @@ static enum error_code restore(struct store_sql *tables, const struct sql_job *j
         if (result == SQLITE_OK) result = sql_write_position(writer.db, job->position);
         if (result == SQLITE_OK) result = sql_commit(writer.db);
     }
+
     enum error_code code = sql_error_of(tables->names[which], writer.db, result, error);
     sql_disconnect(&writer);
     if (code == ERROR_OK && !fits)

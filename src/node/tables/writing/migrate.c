@@ -236,6 +236,7 @@ static void alter_columns(struct buffer *sql, const struct sql_table *old,
                                  SLICE_PRINTF(table->name), SLICE_PRINTF(name),
                                  SLICE_PRINTF(table->columns[match].name));
     }
+
     for (uint32_t i = 0; i < table->column_count; i++) {
         const struct sql_column *column = &table->columns[i];
         const uint32_t match = rows_match_column(table, i, old);
@@ -301,6 +302,7 @@ int store_sql_migrate(sqlite3 *db, struct slice from, struct slice to)
     rows_parse_schema(from, &before);
     rows_parse_schema(to, &after);
     migration.last_index = find_last_index(&migration);
+
     sql_search_write_drops(&migration.sql, &before, &after);
     FOR_EACH_TABLE (table, &before) {
         if (rows_match_table(&before, table, &after) == NULL)
@@ -308,6 +310,7 @@ int store_sql_migrate(sqlite3 *db, struct slice from, struct slice to)
                                  "DROP TABLE " NAME "; DELETE FROM _expired WHERE name = '%.*s';",
                                  SLICE_PRINTF(table->name), SLICE_PRINTF(table->name));
     }
+
     FOR_EACH_TABLE (table, &after) {
         const struct sql_table *old = rows_match_table(&after, table, &before);
         if (old == NULL)
@@ -319,9 +322,11 @@ int store_sql_migrate(sqlite3 *db, struct slice from, struct slice to)
     }
     sql_search_write_creates(&migration.sql, &before, &after);
     list_named(&migration);
+
     buffer_append_byte(&migration.sql, 0);
     if (migration.result == SQLITE_OK)
         migration.result = sqlite3_exec(db, (const char *)migration.sql.data, NULL, NULL, NULL);
+
     buffer_deinit(&migration.sql);
     buffer_deinit(&migration.names);
     buffer_deinit(&before);

@@ -83,9 +83,11 @@ static int visit_trunk(struct sql_packed *packed, uint32_t *trunk, bool erases, 
     uint8_t page[SQL_PAGE_BYTES];
     int result = read_page(packed, number, page);
     if (result != SQLITE_OK) return result;
+
     const size_t end = 8 + 4 * (size_t)get_u32_big(page + 4),
                  usable = (size_t)size - SQL_TRAILER_BYTES;
     if (end > usable) return SQLITE_CORRUPT;
+
     for (size_t at = 8; result == SQLITE_OK && at < end; at += 4) {
         const uint32_t bit = get_u32_big(page + at) - 1;
         uint64_t summand = 0;
@@ -97,6 +99,7 @@ static int visit_trunk(struct sql_packed *packed, uint32_t *trunk, bool erases, 
     }
     *trunk = get_u32_big(page);
     if (result != SQLITE_OK || !erases) return result;
+
     const uint64_t before = sql_summand(page, size, number);
     memset(page + end, 0, usable - end);
     const uint64_t change = sql_summand(page, size, number) - before;
@@ -203,6 +206,7 @@ int sql_packed_read(struct sql_packed *packed, uint64_t offset, uint64_t size, u
     const uint64_t page_bytes = (uint64_t)packed->checked.page_bytes;
     const uint64_t end = smaller(offset + size, sql_packed_size(packed)), head = packed->head.size;
     if (offset < head) buffer_append(out, packed->head.data + offset, smaller(end, head) - offset);
+
     for (uint64_t at = offset - smaller(offset, head); head + at < end;) {
         const struct run *run =
             bsearch(&at, packed->runs, packed->run_count - 1, sizeof *run, compare_with_run);
@@ -210,6 +214,7 @@ int sql_packed_read(struct sql_packed *packed, uint64_t offset, uint64_t size, u
         const uint32_t number = (uint32_t)((run->file_offset + at - run->offset) / page_bytes + 1);
         const size_t skipped = at % page_bytes,
                      part = smaller(end - head - at, page_bytes - skipped);
+
         uint8_t page[SQL_PAGE_BYTES];
         const int result = read_page(packed, number, page);
         if (result != SQLITE_OK) return result;
@@ -217,5 +222,6 @@ int sql_packed_read(struct sql_packed *packed, uint64_t offset, uint64_t size, u
         if (skipped == 0) *sum += sql_summand(page, (int)page_bytes, number);
         at += part;
     }
+
     return end == sql_packed_size(packed) ? sql_expect_sum(*sum, 0) : SQLITE_OK;
 }

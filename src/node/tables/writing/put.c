@@ -136,6 +136,7 @@ static int prepare(struct sql_connection *writer, struct sql_prepared *kept, enu
     const struct sql_table *table =
         rows_find_table(sql_parsed_tables(writer), slice_text(kept->name));
     if (table == NULL) return SQLITE_ERROR;
+
     const struct layout layout = layout_of(table);
     switch (which) {
     case ADD:
@@ -143,6 +144,7 @@ static int prepare(struct sql_connection *writer, struct sql_prepared *kept, enu
     case COMPARE: write_compare(&sql, &layout); break;
     case UPDATE: write_update(&sql, &layout, changed); break;
     }
+
     kept->changed = changed;
     sql_mark_columns(writer, kept, "bytes");
     sqlite3_finalize(kept->statement);

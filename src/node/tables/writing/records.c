@@ -110,11 +110,13 @@ int sql_put_record(struct sql_connection *writer, struct mp_reader values)
     sqlite3_stmt *put;
     mp_read_u64(&values, &index);
     mp_read_string(&values, &record);
+
     int result = begin(writer, PUT_RECORD, (int64_t)index, &put);
     if (result == SQLITE_OK && record.size > writer->piece_bytes) {
         result = put_pieces(writer, index, record, &list);
         record = (struct slice){0};
     }
+
     if (result == SQLITE_OK)
         result = sqlite3_bind_blob64(put, 2, record.data, record.size, SQLITE_STATIC);
     if (result == SQLITE_OK)

@@ -153,6 +153,7 @@ static void describe_index(struct survey *survey, const char *name, struct index
         sqlite3_snprintf(sizeof *index->columns, index->columns[index->count++],
                          "\"%w\" COLLATE %s", text_at(column, 2), text_at(column, 4));
     end(survey, column);
+
     buffer_append_format(&index->source, "\"%s\" INDEXED BY \"%s\" WHERE 1", survey->table, name);
     for (uint32_t i = 0; i < table->named_count && survey->result == SQLITE_OK; i++) {
         char other[SQL_INDEX_NAME_MAX];
@@ -194,6 +195,7 @@ static int sample_end(struct survey *survey, const struct index *index, const ch
 {
     sqlite3_stmt *row = select_entries(survey, index, direction);
     if (row == NULL) return 0;
+
     const int count = index->count;
     for (int i = 0; i < count; i++)
         prefixes[i].last_hash = 0;
@@ -253,6 +255,7 @@ static void sample_index(struct survey *survey, const char *name, bool is_key)
     const int64_t rows = index.rows;
     struct prefix prefixes[ROWS_KEY_MAX] = {0};
     int64_t figures[1 + ROWS_KEY_MAX] = {rows}, limit = rows / VALUES_MIN;
+
     sample_end(survey, &index, "ASC", prefixes);
     const int count = sample_end(survey, &index, "DESC", prefixes);
     for (int i = 0; i < count; i++) {
@@ -261,14 +264,17 @@ static void sample_index(struct survey *survey, const char *name, bool is_key)
         if (average < limit) limit = average;
         figures[1 + i] = limit;
     }
+
     /* A sample cannot show that a value has more rows than the sample itself. */
     if (prefixes[0].rows == 2 * SAMPLE_ROWS && prefixes[0].values < FEW_VALUES &&
         figures[1] < rows / FEW_VALUES && has_few_values(survey, &index))
         figures[1] = rows / FEW_VALUES;
+
     /* SQLite estimates IS NULL from the same figure, as in `deleted_at IS NULL`. */
     int64_t nulls = is_key ? 0 : count_nulls(survey, &index);
     if (nulls > rows / FEW_VALUES) nulls = rows / FEW_VALUES;
     if (figures[1] < nulls) figures[1] = nulls;
+
     add_figures(survey, is_key ? survey->table : name, figures, 1 + count);
     buffer_deinit(&index.source);
 }

@@ -34,6 +34,7 @@ static int prepare(sqlite3 *db, const struct sql_table *table, struct sql_prepar
     buffer_append_format(&sql, "SELECT " NAME " FROM " NAME " WHERE %s",
                          SLICE_PRINTF(table->columns[kept->shape / COLUMN_UNIT].name),
                          SLICE_PRINTF(table->name), (kept->shape & EXPIRES) ? "_index <= ?1" : "1");
+
     for (unsigned i = 0; i < table->key_count; i++) {
         const struct slice name = table->columns[table->key[i]].name;
         if (i < key_count)
@@ -43,6 +44,7 @@ static int prepare(sqlite3 *db, const struct sql_table *table, struct sql_prepar
         if (i == key_count && (kept->shape & HAS_TO))
             buffer_append_format(&sql, " AND " NAME " <= ?2", SLICE_PRINTF(name));
     }
+
     const int result =
         sqlite3_prepare_v2(db, (const char *)sql.data, (int)sql.size, &kept->statement, NULL);
     buffer_deinit(&sql);
@@ -79,6 +81,7 @@ static int mark_deleted(struct survey *survey, const struct sql_table *table, ui
         if (mp_read(&bounds, &from) && from.type != MP_NIL) shape |= HAS_FROM;
         if (mp_read(&bounds, &to) && to.type != MP_NIL) shape |= HAS_TO;
     }
+
     struct sql_prepared *kept =
         sql_find_prepared(&survey->statements, table->name, column * COLUMN_UNIT + shape);
     int result = kept->statement != NULL ? SQLITE_OK : prepare(survey->db, table, kept);
@@ -86,6 +89,7 @@ static int mark_deleted(struct survey *survey, const struct sql_table *table, ui
     if (result == SQLITE_OK)
         result = sql_bind_values(rows, values, change->count, (struct slice){0});
     if (result != SQLITE_OK) return result;
+
     while (survey->rows_left >= 0 && sqlite3_step(rows) == SQLITE_ROW) {
         mark(survey, watch_value_slot(table->name, table->columns[column].name, first_value(rows)));
         if (shape / KEY_UNIT < table->key_count) survey->rows_left--;
@@ -101,6 +105,7 @@ static int mark_put(struct survey *survey, const struct sql_table *table, uint32
     struct buffer *parameters = &survey->parameters;
     row_values(table, row, values);
     mark(survey, watch_value_slot(table->name, table->columns[column].name, values[column]));
+
     buffer_clear(parameters);
     mp_write_nil(parameters);
     mp_write_nil(parameters);
@@ -112,6 +117,7 @@ static int mark_put(struct survey *survey, const struct sql_table *table, uint32
         else
             mp_write_integer(parameters, value->integer);
     }
+
     const struct row_change replaced = {
         .kind = ROWS_DELETE, .values = buffer_slice(parameters), .count = 2 + table->key_count};
     return mark_deleted(survey, table, column, &replaced);
@@ -139,6 +145,7 @@ int sql_find_watched(struct sql_connection *writer, struct slice changes, uint64
     struct row_change change;
     struct mp_reader reader = mp_reader_of(changes);
     int result = SQLITE_OK;
+
     mark(&survey, 0); /* An empty report would mean that all slots have changed. */
     const struct buffer *tables = sql_parsed_tables(writer);
     while (result == SQLITE_OK && survey.rows_left >= 0 && change_read(&reader, &change)) {
@@ -146,6 +153,7 @@ int sql_find_watched(struct sql_connection *writer, struct slice changes, uint64
         if (change.kind == ROWS_SCHEMA) survey.rows_left = -1;
         if (table != NULL) result = mark_change(&survey, table, &change);
     }
+
     if (result == SQLITE_OK && survey.rows_left >= 0)
         buffer_append_slice(slots, buffer_slice(&survey.slots));
     buffer_deinit(&survey.slots);

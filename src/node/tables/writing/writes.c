@@ -44,6 +44,7 @@ static int keep_unfinished(sqlite3 *db, struct sql_position position, struct sli
     const uint64_t values[] = {position.index, position.hash,
                                hash_bytes(changes.data, changes.size), done};
     sqlite3_stmt *keep = NULL;
+
     int result = sql_execute(
         db,
         "CREATE TABLE IF NOT EXISTS _unfinished (log_index, state_hash, checksum, done, changes)");
@@ -52,6 +53,7 @@ static int keep_unfinished(sqlite3 *db, struct sql_position position, struct sli
             db,
             "INSERT INTO _unfinished SELECT ?, ?, ?, ?, iif(count(*), NULL, ?) FROM _unfinished",
             -1, &keep, NULL);
+
     for (int i = 0; i < 4 && result == SQLITE_OK; i++)
         result = sqlite3_bind_int64(keep, i + 1, (int64_t)values[i]);
     if (result == SQLITE_OK)
@@ -86,17 +88,20 @@ static int change_in_steps(struct store_sql *tables, struct sql_position positio
     int result = SQLITE_OK;
     int64_t row_pages = LARGE_ROW_PAGES;
     pages_written(db, true);
+
     for (size_t done = tables->done; result == SQLITE_OK;) {
         const int64_t pages = step_pages(tables);
         result =
             sql_change(&tables->writer, changes, &done, pages > 0 ? pages / row_pages : INT64_MAX);
         if (result != SQLITE_OK || done >= changes.size) break;
+
         result = sql_is_stopping(tables) ? SQLITE_INTERRUPT : sqlite3_db_cacheflush(db);
         if (row_pages > ROW_PAGES) row_pages /= 2;
         if (result != SQLITE_OK || pages_written(db, false) < pages) continue;
         result = next_transaction(tables, position, changes, done);
         row_pages = LARGE_ROW_PAGES;
     }
+
     return result == SQLITE_OK && tables->unfinished
                ? sql_execute(db, "DROP TABLE IF EXISTS _unfinished")
                : result;
@@ -131,6 +136,7 @@ static int commit(struct store_sql *tables, const struct sql_job *job, struct sl
     if (result == SQLITE_OK) result = sql_begin(writer->db);
     tables->checked.stamp = sql_select_number(writer->db, "SELECT commits + 1 FROM _moonclave");
     tables->checked.pages = (uint32_t)sql_select_number(writer->db, "PRAGMA page_count");
+
     /* After a part of the write, some old values are gone. */
     if (result == SQLITE_OK && job->watched != 0 && !tables->unfinished)
         result = sql_find_watched(writer, changes, job->watched, slots);
@@ -138,6 +144,7 @@ static int commit(struct store_sql *tables, const struct sql_job *job, struct sl
     if (result == SQLITE_OK) result = sql_release_pages(writer->db, job->release_pages);
     if (result == SQLITE_OK && tables->maintenance.size > 0)
         result = sql_execute(writer->db, (const char *)tables->maintenance.data);
+
     if (result == SQLITE_OK) result = sql_write_position(writer->db, job->position);
     if (result == SQLITE_OK) result = sql_commit(writer->db);
     tables->checked.stamp = tables->checked.pages = 0;
@@ -171,12 +178,15 @@ enum error_code sql_after_commit(struct store_sql *tables, const struct sql_job 
     if ((tables->copy != 0 || job->kind == SQL_THAW) && tables->wal_pages >= CHECKPOINT_PAGES &&
         (uint64_t)tables->wal_pages * SQL_PAGE_BYTES > sql_free_space(tables) / 2)
         return reclaim_wal(tables, report);
+
     int due = (job->kind == SQL_THAW ? 0 : tables->tried_pages) +
               (tables->options.vfs != NULL ? SIMULATED_PAGES : CHECKPOINT_PAGES);
     if (job->copy == 0 && (tables->copy != 0 || tables->wal_pages < due)) return ERROR_OK;
+
     bool insists = (job->copy != 0 || tables->tried_pages > 0) && !tables->blocked &&
                    tables->options.make_way != NULL;
     if (insists && !tables->options.make_way(tables->options.context)) return ERROR_OK;
+
     int mode = job->kind == SQL_THAW ? SQLITE_CHECKPOINT_TRUNCATE : SQLITE_CHECKPOINT_RESTART;
     if (job->copy != 0)
         mode = tables->wal_pages < CHECKPOINT_PAGES ? SQLITE_CHECKPOINT_FULL
@@ -186,6 +196,7 @@ enum error_code sql_after_commit(struct store_sql *tables, const struct sql_job 
         return ERROR_OK;
     if (result != SQLITE_OK || job->copy == 0 || !sql_pin(tables))
         return sql_error_of(tables->names[SQL_OWN], NULL, result, &report->error);
+
     tables->copy = job->copy;
     tables->frozen = sql_tracker_of(tables->writer.db)->version;
     tables->sent = (struct sql_pass){0};
@@ -229,18 +240,21 @@ enum error_code sql_write_own(struct store_sql *tables, const struct sql_job *jo
         return error_set(&report->error, ERROR_CORRUPT, "%s: it was deleted or moved",
                          tables->names[SQL_OWN]);
     if (job->size > 0 && read_queue(tables, job, report) != ERROR_OK) return report->error.code;
+
     struct buffer slots = {0};
     int result =
         commit(tables, job, job->size > 0 ? buffer_slice(&report->bytes) : job->bytes, &slots);
     buffer_deinit(&report->bytes);
     report->bytes = slots;
     report->position = job->position;
+
     if (result == SQLITE_OK && tables->unfinished) {
         tables->unfinished = false;
         tables->done = 0;
         sql_exclude_readers(tables, false);
     }
     if (result == SQLITE_OK) return sql_after_commit(tables, job, report);
+
     enum error_code code = sql_error_of(tables->names[SQL_OWN], writer->db, result, &report->error);
     const bool is_rejected =
         code == ERROR_CORRUPT && result != SQLITE_CORRUPT && result != SQLITE_NOTADB;
@@ -248,6 +262,7 @@ enum error_code sql_write_own(struct store_sql *tables, const struct sql_job *jo
     result = sqlite3_get_autocommit(writer->db) ? SQLITE_OK : sql_execute(writer->db, "ROLLBACK");
     if (is_rejected) return report->error.code = explain_rejection(tables, &report->error);
     if (code != ERROR_DISK_FULL && code != ERROR_UNAVAILABLE) return code;
+
     /* The writer gets its previous schema back. */
     if (result == SQLITE_OK) result = sql_read_position(writer->db, &report->position, writer);
     if (result == SQLITE_OK && tables->copy == 0) /* so that the WAL's space can be used again */
@@ -268,6 +283,7 @@ enum error_code sql_finish_write(struct store_sql *tables, struct sql_report *re
     tables->unfinished = result != SQLITE_ERROR;
     tables->done = 0;
     if (!tables->unfinished) return ERROR_OK;
+
     if (result == SQLITE_OK && (result = sqlite3_step(row)) == SQLITE_ROW) {
         job.position = (struct sql_position){(uint64_t)sqlite3_column_int64(row, 0),
                                              (uint64_t)sqlite3_column_int64(row, 1)};
@@ -279,11 +295,13 @@ enum error_code sql_finish_write(struct store_sql *tables, struct sql_report *re
             result = SQLITE_CORRUPT;
     }
     sqlite3_finalize(row);
+
     if (result == SQLITE_DONE) result = SQLITE_CORRUPT;
     enum error_code code = result == SQLITE_ROW
                                ? sql_write_own(tables, &job, report)
                                : sql_error_of(tables->names[SQL_OWN], NULL, result, &report->error);
     if (code == ERROR_OK) return code;
+
     sql_exclude_readers(tables, true); /* They are admitted if only the checkpoint has failed. */
     sql_close_own(tables, false);
     return code;

@@ -201,6 +201,7 @@ static void on_tick(const struct rows_step *step)
     struct rows_file *file = step->file;
     const uint64_t now_us = step->owner->now_us;
     if (file->state == ROWS_FILE_UNUSED) return;
+
     freeze_thaw_if_due(step);
     tidy(step, SQL_INCOMING, step->owner->is_fetching);
     if (step->owner->is_fetching) file->purged = 0; /* The copy may have deleted data. */
@@ -208,6 +209,7 @@ static void on_tick(const struct rows_step *step)
         tidy(step, SQL_QUEUE, false);
         file->writes.queue_end = 0;
     }
+
     /* The scan comes first, because under load the next write is always due. */
     if (writes_may_start(file, now_us) && now_us >= file->scan_us) {
         file->scan_us = UINT64_MAX;
@@ -285,16 +287,19 @@ static void on_opened(const struct rows_step *step)
     const bool is_verified = job->kind == SQL_OPEN && position.index != 0 &&
                              position.index == file->verified.index &&
                              position.hash == file->verified.hash;
+
     file->position = position;
     file->verified = (struct sql_position){0};
     file->synced = is_wrong ? 0 : position.index;
     file->generation++;
     if (sql_takes_upload(job)) file->exists[SQL_OF_BACKUP] = false;
+
     writes->expired = 0;
     /* A failed batch that only deletes read records would take a copy back to its own position. */
     if (writes->first == 0) buffer_clear(&writes->batch);
     if (writes->first != 0 && position.index >= writes->first)
         writes_forget(file, step->owner->applied);
+
     rows_become(file, is_wrong ? ROWS_FILE_WRONG : open_state(file, is_verified));
 }
 

@@ -150,6 +150,8 @@ static void begin_batch(const struct rows_step *step)
     writes->batch = writes->pending;
     writes->pending = empty;
     writes->batch_position = next_position(step);
+
+    /* A cut ends the batch early, so that all members compare their rows at the same index. */
     if (writes->first != 0 && writes->first <= writes->cut.index) {
         assert(writes->cut_bytes <= writes->batch.size);
         buffer_append_slice(&writes->pending,
@@ -158,6 +160,7 @@ static void begin_batch(const struct rows_step *step)
         writes->batch_position = writes->cut;
     }
     writes->cut.index = 0;
+
     writes->counted = writes->batch.size;
     if (writes->expired < unneeded)
         change_write_expire(&writes->batch, slice_text(ROWS_RECORDS), unneeded);
@@ -198,19 +201,25 @@ void writes_on_written(const struct rows_step *step)
     const struct sql_job *job = step->event->job;
     const uint64_t index = job->position.index;
     const bool was_queued = job->size > 0;
+
     buffer_clear(&writes->batch);
     if (was_queued && writes->queue.size > 0) buffer_consume(&writes->queue, sizeof *job);
+
+    /* Commands may add half as many bytes as leave the queue, so it empties under any load. */
     const uint64_t allowance = job->size / 2;
     writes->counted =
         writes->queue.size > 0 && allowance < writes->counted ? writes->counted - allowance : 0;
+
     if (is_long(writes, step->owner->now_us))
         writes->long_count += writes->long_count < LONG_DOUBLINGS;
     else if (!was_queued)
         writes->long_count = 0;
+
     if (writes->queue.size == 0 && writes->pending.size == 0)
         writes->first = 0;
     else if (writes->first <= index)
         writes->first = index + 1;
+
     file->position = job->position;
     if (file->base < index) file->base = index;
     if ((job->sync || job->copy != 0) && !rows_file_is_wrong(file)) file->synced = index;
