@@ -26,10 +26,12 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
                                       .fence_offset = entry->fence_offset,
                                       .no_growth = entry->no_growth,
                                       .seed = hash_pair(entry->seed ^ entry->index, timer->id)};
+
     fsm->timer = timer;
     fsm->timer_error = TIMER_UNJUDGED;
     const size_t reply_start = reply->size;
     enum error_code code = fsm_apply(fsm, &own, timer->body, bytes, reply);
+
     /* The host limits the sum of these. A command that a limit has stopped may have been in a
      * walk over a Lua table, whose order differs between nodes, so it is charged all steps. */
     timer->steps = fsm->budget.steps_max;
@@ -38,6 +40,7 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
         timer->steps -= (uint64_t)fsm->budget.steps_left;
     fsm->timer = NULL;
     fsm->entry = last;
+
     /* An interrupted command runs again, and a node without memory stops. */
     if (code != ERROR_TIMEOUT && code != ERROR_INTERNAL)
         timers_settle(fsm, timer, entry->time_ms,
@@ -55,10 +58,13 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
     uint64_t bytes = state_bytes(fsm->state);
     if (fsm->fired->is_postponed)
         return run_timer(fsm, entry, timer, fsm->fired->state_bytes, reply);
+
+    /* Expired rows and keys are deleted first, so that no timer sees them. */
     if (rows_due_ms(fsm) <= entry->time_ms) {
         rows_expire(fsm, entry->index, timer);
         return ERROR_OK;
     }
+
     struct slice key;
     *timer = (struct machine_timer){.due_ms = expiry_first(fsm, &key)};
     if (timer->due_ms <= entry->time_ms) {
@@ -68,6 +74,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
         state_pack(fsm->state);
         return done ? ERROR_OK : ERROR_TIMEOUT;
     }
+
     if (timers_first(fsm, &key) == MACHINE_NEVER) return ERROR_OK;
     timers_take(fsm, key, skip ? MACHINE_NEVER : entry->time_ms, timer);
     if (skip) {
@@ -77,6 +84,7 @@ static enum error_code machine_fire(void *context, const struct machine_entry *e
                           "an operator skipped the entry, which ends this timer");
         return ERROR_COMMAND_FAILED;
     }
+
     return run_timer(fsm, entry, timer, bytes, reply);
 }
 

@@ -158,10 +158,12 @@ static int explain_missing(lua_State *L)
     const char *library = lua_tostring(L, lua_upvalueindex(1));
     if (lua_type(L, 2) != LUA_TSTRING) return 0;
     const char *name = lua_tostring(L, 2);
+
     if (is_probe) {
         const bool is_stdout = library && strcmp(library, "io") == 0 && strcmp(name, "stdout") == 0;
         return is_stdout ? add_stdout(L) : 0;
     }
+
     for (size_t i = 0; i < sizeof omissions / sizeof *omissions; i++) {
         const struct omission *row = &omissions[i];
         if ((row->library == NULL) != (library == NULL)) continue;
@@ -265,16 +267,19 @@ void fsm_open_environment(lua_State *L)
 {
     static const struct pure_host host = {
         .scratch = scratch_of, .encode = fsm_encode_charged, .is_replicated = true};
+
     value_name_null(L);
     sandbox_push_globals(L);
     add_globals(L);
     int globals = lua_gettop(L);
     lua_pushvalue(L, globals);
     lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS); /* The proxy replaces them below. */
+
     lua_newtable(L);
     pure_modules(L, &host);
     lua_getfield(L, -1, "os");
     lua_setfield(L, globals, "os");
+
     for (const char *const *name = libraries; *name; name++, lua_settop(L, globals + 1)) {
         luaL_getsubtable(L, globals, *name);
         push_proxy(L, *name);
@@ -284,11 +289,15 @@ void fsm_open_environment(lua_State *L)
         lua_setfield(L, globals + 1, *name);
     }
     app_keep(L, APP_LOADED_MODULES);
+
     push_proxy(L, NULL);
     lua_pushvalue(L, -1);
     lua_setfield(L, globals, "_G");
     lua_rawseti(L, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
     open_log(L, globals);
+
+    /* The program's own Lua files use this copy, because an app may replace a global such as
+     * next. */
     lua_newtable(L);
     for (lua_pushnil(L); lua_next(L, globals); lua_rawset(L, -4)) {
         lua_pushvalue(L, -2);

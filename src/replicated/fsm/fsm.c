@@ -181,6 +181,7 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
         .heaviest = machine_heaviest,
         .state = machine_state,
     };
+
     fsm_machine_snapshots(machine);
     fsm_machine_upgrade(machine);
     fsm_machine_timers(machine);

@@ -205,15 +205,18 @@ static void make_first_state(lua_State *L, int module, struct slice config)
 {
     struct fsm *fsm = fsm_of(L);
     if (fsm->app->tables.size > 0) rows_change_schema(fsm, NULL);
+
     if (lua_getfield(L, module, "init") == LUA_TNIL) return;
     if (!fsm_push_arguments(L, config, false)) luaL_error(L, "the config is not plain data");
     app_push(L, APP_CONTEXT);
+
     if (app_has(fsm, APP_ON_DEPLOY)) {
         fsm_push_state(L);
         lua_call(L, 3, 0);
         fsm_resolve_links(L);
         return;
     }
+
     lua_call(L, 2, 1);
     if (!lua_istable(L, -1))
         luaL_error(L, "fsm.init must return a table, the first state; it returned %s",
@@ -232,11 +235,13 @@ static int load_app(lua_State *L)
     bool found = bundle_file(call->bundle, "fsm.lua", &source);
     assert(found); /* bundle_verify has checked that the file exists. */
     app->hash = bundle_hash(call->bundle);
+
     sandbox_run_file(L, "fsm", "fsm.lua", source);
     fsm_require_ahead(L);
     int module = lua_gettop(L);
     bool has_commands = lua_istable(L, module) && lua_getfield(L, module, "commands") != LUA_TNIL;
     if (!has_commands) return luaL_error(L, "fsm.lua must return a table with `commands`");
+
     const int assembly = assemble(L, module), checked = push_fields(L, module);
     app->has_modules = lua_getfield(L, assembly, "modules") != LUA_TNIL;
     lua_pop(L, 1);
@@ -245,11 +250,13 @@ static int load_app(lua_State *L)
         return luaL_error(
             L,
             "fsm.lua: `on_deploy` needs this beginning: local fsm = require \"moonclave.fsm\" {}");
+
     const int top = lua_gettop(L);
     take_expected_errors(L, checked);
     const bool has_reset_libraries = select_reset_libraries(L, checked);
     lua_settop(L, top);
     fsm_take_sql(L, checked);
+
     buffer_clear(&app->names);
     struct mp_map map = mp_map_begin(&app->names);
     take_functions(L, checked, APP_COMMANDS, "commands", &map);
@@ -257,6 +264,7 @@ static int load_app(lua_State *L)
     if (lua_getfield(L, assembly, "modules") != LUA_TNIL)
         fsm_encode_plain(L, lua_gettop(L), mp_put(&map, "modules"));
     fsm_take_declarations(L, checked, &map);
+
     app_list_functions(L, APP_COMMANDS, "commands", &app->commands);
     app_list_functions(L, APP_QUERIES, "queries", &app->queries);
     fsm_assign_rules(L);
@@ -264,6 +272,7 @@ static int load_app(lua_State *L)
     fsm_check_parameters(L);
     fsm_find_watches(fsm);
     fsm_note_places(L, assembly);
+
     lua_getfield(L, checked, "version");
     app->version = lua_tointeger(L, -1);
     if (lua_getfield(L, hooks, "migrate") != LUA_TNIL) app_keep(L, APP_MIGRATE);
@@ -272,6 +281,7 @@ static int load_app(lua_State *L)
     fsm_take_health(L, checked, assembly);
     lua_getfield(L, assembly, "failures");
     app_keep(L, APP_FAILURES);
+
     freeze(L, module);
     if (has_reset_libraries) reset_enable(L);
     if (call->config)
@@ -293,9 +303,11 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     enum error_code code = write_guards_verify(error);
     if (code == ERROR_OK) code = bundle_verify(bundle, error);
     if (code) return code;
+
     fsm_begin_entry(fsm, entry);
     fsm->budget.required = &(struct buffer){0};
     struct fsm_call call = {.fsm = fsm, .bundle = bundle, .config = config};
+
     const uint64_t work_max = fsm->budget.work_max;
     /* Restoring a snapshot loads the code in the foreground, and cannot be repeated in the
      * background, so loading must not be interrupted. */
@@ -307,6 +319,7 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
     fsm->budget.work_max = work_max;
     buffer_deinit(fsm->budget.required);
     fsm->budget.required = NULL;
+
     fsm_end_transaction(fsm, code == ERROR_OK);
     if (code) {
         char text[FSM_MESSAGE_MAX];
@@ -314,6 +327,7 @@ enum error_code fsm_load(struct fsm *fsm, const struct machine_entry *entry, str
         return error_set(error, code == ERROR_COMMAND_FAILED ? ERROR_SCRIPT : code, "%s%s", text,
                          load_hint(text));
     }
+
     fsm->loaded = true;
     return ERROR_OK;
 }

@@ -197,19 +197,25 @@ static enum error_code stage_take(void *context, const struct settings *settings
         state_free(next);
         return code;
     }
+
+    /* stage_sweep frees the old state in slices, because freeing millions of items takes longer
+     * than a leader may be silent. */
     stage_end(fsm);
     state_free(snapshots->replaced);
     snapshots->replaced = fsm->state;
     state_observe(snapshots->replaced, NULL);
     fsm->state = state_new();
+
     /* The timers of the replaced state may have read rows in this entry, and may be replayed. */
     const struct read_record record = fsm->rows->record;
     fsm->rows->record.bytes = (struct buffer){0};
     fsm_reset(fsm);
     fsm->rows->record = record;
+
     fsm_set_limits(fsm, settings);
     code = load_again(fsm, entry, bundle, error);
     assert(code == ERROR_OK || code == ERROR_INTERNAL); /* The app did load in stage_begin. */
+
     state_free(fsm->state);
     fsm->state = next;
     fsm->entry = *last;

@@ -189,6 +189,7 @@ static enum error_code run_step(struct conversion step, lua_CFunction function, 
     struct fsm *vm = step.call.fsm;
     uint64_t bytes = state_bytes(vm->state);
     char text[FSM_MESSAGE_MAX];
+
     vm->purpose = function == run_migrate ? FSM_MIGRATION : FSM_DEPLOY;
     vm->budget.steps_max = vm->settings.migrate_steps_max;
     vm->budget.setting_prefix = "migrate";
@@ -197,10 +198,12 @@ static enum error_code run_step(struct conversion step, lua_CFunction function, 
     const char *reason = code != ERROR_OK ? fsm_add_advice(fsm_failure_text(vm, text))
                          : is_full        ? fsm_add_advice(fsm_full_text(vm, text))
                                           : NULL;
+
     vm->purpose = FSM_ORDINARY;
     vm->budget.steps_max = vm->settings.command_steps_max;
     vm->budget.setting_prefix = "command";
     fsm_collect(vm); /* Otherwise the next command would have to, in the foreground. */
+
     if (!reason) return code;
     if (code != ERROR_INTERNAL && code != ERROR_TIMEOUT) code = ERROR_SCRIPT;
     if (!name) return error_set(error, code, "%s", reason);
@@ -292,30 +295,38 @@ static enum error_code convert(struct fsm *fsm, struct fsm *next, struct error *
     struct buffer unfit_ids = {0};
     enum error_code code = list_unfit_timers(fsm, next, &unfit_ids, error);
     if (code == ERROR_OK) code = roll_back(fsm, next, error);
+
     swap_states(fsm, next);
     /* Declaring the schema also gives the rows of a rollback their marks for keep_ms. */
     if (rows_schema_differs(fsm, next) || rows_are_pending(next)) rows_change_schema(next, fsm);
     next->old_tables = &fsm->app->tables;
+
     if (code == ERROR_OK) code = fills_follow_schema(next, error);
     const bool builds = code == ERROR_OK && builds_follow_schema(next);
     if (builds) code = run_step(step, builds_begin_deploy, NULL, error);
+
+    /* Modules return or become dormant before migrate, because it may replace the whole state. */
     const struct conversion with_old_names = {.call = {.fsm = next, .arguments = fsm_names(fsm)}};
     if (code == ERROR_OK && (next->entry.keeps_data || system_root_table(next, PART_DORMANT)))
         code = run_step(with_old_names, dormant_begin_deploy, NULL, error);
+
     if (code == ERROR_OK && app_has(next, APP_MIGRATE) &&
         (next->app->has_modules || next->app->version > fsm->app->version))
         code = run_step(step, run_migrate, next->app->has_modules ? NULL : "migrate", error);
     if (code == ERROR_OK && app_has(next, APP_ON_DEPLOY))
         code = run_step(step, run_on_deploy, NULL, error);
+
     if (code == ERROR_OK && builds) code = run_step(step, builds_end_deploy, NULL, error);
     if (code == ERROR_OK && fsm->app->has_modules && !app_has(next, APP_ON_DEPLOY))
         code = reject_left_modules(next->state, error);
     if (code == ERROR_OK && state_system_root(next->state) && !accepts_same_calls(fsm, next))
         code = check_timers(next, buffer_slice(&unfit_ids), error);
     buffer_deinit(&unfit_ids);
+
     if (code == ERROR_OK) dormant_end_deploy(next);
     if (code == ERROR_OK && next->app->version < fsm->app->version)
         note_undone_version(next, fsm->app->version);
+
     next->old_tables = NULL;
     next->moved_bytes = 0;
     fsm_end_transaction(next, code == ERROR_OK);

@@ -121,14 +121,17 @@ void fsm_take_declarations(lua_State *L, int module, struct mp_map *names)
     const int top = lua_gettop(L);
     const struct value_rules rules = {.foreign = encode_as_null,
                                       .bytes_max = fsm_of(L)->budget.block_max};
+
     buffer_clear(types);
     struct mp_map map = mp_map_begin(types);
     if (lua_getfield(L, module, "declare") != LUA_TNIL)
         value_encode_with(L, lua_gettop(L), mp_put(&map, "declare"), &rules);
     lua_settop(L, top);
     budget_charge_bytes(L, types->size);
+
     if (map.count > 0 && !fsm_convert("moonclave/sandbox/signatures.lua", NULL, types, &value))
         luaL_error(L, "%s", value_push_text(L, value));
+
     if (mp_map_get(buffer_slice(types), "declare", &value))
         mp_write_raw(mp_put(names, "declare"), value);
     if (mp_map_get(buffer_slice(types), "access", &value))
@@ -145,6 +148,7 @@ void fsm_assign_rules(lua_State *L)
             luaL_error(L, "fsm.lua: declare.%s: there is no command and no query of that name",
                        value_push_text(L, name));
     }
+
     uint64_t roots = 0;
     (void)mp_get_u64(buffer_slice(&app->types), "roots", &roots);
     const uint32_t count = mp_get_array(buffer_slice(&app->types), "rules", &rows);
@@ -153,6 +157,7 @@ void fsm_assign_rules(lua_State *L)
         buffer_append(&app->rules, &blank, sizeof blank);
     struct type_rule *rules = (void *)app->rules.data;
     type_rules_read(rules, count, rows);
+
     for (uint32_t i = 0; i < count; i++) {
         if (i < roots) assign_rule(L, &rules[i]);
         if (type_rule_check_default(L, &rules[i])) lua_error(L);

@@ -59,12 +59,14 @@ static void judge_timer_error(lua_State *L, const struct fsm_call *call)
 {
     struct fsm *fsm = call->fsm;
     const int err = lua_gettop(L);
+
     fsm_push_library(L, "moonclave/sandbox/error_kinds.lua");
     lua_call(L, 0, 1);
     lua_getfield(L, -1, "kind_of_timer_error");
     lua_pushvalue(L, err);
     value_push_text(L, call->name);
     fsm_push_state(L);
+
     lua_newtable(L);
     struct mp_reader names = mp_reader_of(buffer_slice(&fsm->app->expected_errors));
     for (struct slice name; mp_read_string(&names, &name);) {
@@ -72,6 +74,7 @@ static void judge_timer_error(lua_State *L, const struct fsm_call *call)
         lua_pushboolean(L, true);
         lua_rawset(L, -3);
     }
+
     lua_call(L, 4, 2);
     const struct slice kind = value_text(L, -2);
     if (slice_is(kind, "rejection"))
@@ -122,6 +125,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     fsm->mode = mode;
     if (mode == FSM_LOADING) lines_report_load(L, call->bundle);
     if (fsm_observer && mode != FSM_IDLE) fsm_observe_begin(fsm, call);
+
     lua_pushcfunction(L, handle_error);
     lua_pushcfunction(L, function);
     lua_pushlightuserdata(L, call);
@@ -136,6 +140,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
         status = lua_pcall(L, 2, 0, 0);
     }
     numbers_use(outer);
+
     if (fsm->budget.until_tick > 0) fsm_observe_end(fsm);
     budget_finish(&fsm->budget, status);
     if (fsm->budget.has_scanned_tables) order_end_call(L);
@@ -146,6 +151,7 @@ enum error_code fsm_run(struct fsm *fsm, lua_CFunction function, struct fsm_call
     fsm_end_handles(fsm);
     if (fsm->budget.has_frozen_writes) frozen_undo_writes(L);
     if (fsm->logged.size > 0) fsm_end_log(fsm, fsm->budget.stop != BUDGET_INTERRUPTED);
+
     if (fsm->budget.exhausted) return ERROR_INTERNAL;
     if (fsm->budget.stop == BUDGET_INTERRUPTED) return ERROR_TIMEOUT;
     return status != LUA_OK || fsm->budget.stop != BUDGET_RUNS ? ERROR_COMMAND_FAILED : call->code;
@@ -179,6 +185,7 @@ static void end_check(lua_State *L, int at, const struct fsm_call *call)
 {
     assert(fsm_of(L)->mode == FSM_QUERY);
     assert(call->function->rule != NULL); /* fsm_mark_checks requires declared arguments. */
+
     if (!lua_toboolean(L, at)) {
         const char *name = value_push_text(L, call->name);
         lua_createtable(L, 0, 3);
@@ -193,6 +200,7 @@ static void end_check(lua_State *L, int at, const struct fsm_call *call)
     if (!lua_isboolean(L, at))
         luaL_error(L, "the check of %s returned a %s: return true to allow the SELECT",
                    value_push_text(L, call->name), luaL_typename(L, at));
+
     /* The check may have changed its own copy of the arguments. */
     const char *objection = fsm_push_declared_arguments(L, call->function, call->arguments);
     if (objection) luaL_error(L, "%s", objection);
@@ -206,6 +214,7 @@ static int run_named(lua_State *L)
     struct fsm *fsm = call->fsm;
     bool query = fsm->mode == FSM_QUERY;
     fsm->caller = call->caller;
+
     const struct fsm_function *function = call->function =
         fsm_find(query ? &fsm->app->queries : &fsm->app->commands, call->name);
     if (!fsm->loaded || !function) {
@@ -217,12 +226,14 @@ static int run_named(lua_State *L)
                         value_push_text(L, call->name));
         return reject(call, ERROR_NO_SUCH_COMMAND, lua_tostring(L, -1));
     }
+
     lua_rawgeti(L, LUA_REGISTRYINDEX, function->reference);
     fsm_push_state(L);
     fsm_charge_unpacked(L, call->arguments);
     if (fsm_push_declared_arguments(L, function, call->arguments)) return reject_arguments(L, call);
     app_push(L, APP_CONTEXT);
     lua_call(L, 3, 2);
+
     if (!lua_toboolean(L, -2) && !lua_isnil(L, -1)) {
         /* A command may pass on the results of a parser, which are nil and an error table. */
         const int err = lua_gettop(L);
@@ -231,6 +242,7 @@ static int run_named(lua_State *L)
                           value_push_text(L, call->name), lua_isnil(L, err - 1) ? "nil" : "false",
                           luaL_typename(L, err));
     }
+
     if (function->is_check) end_check(L, lua_gettop(L) - 1, call);
     fsm_resolve_links(L);
     if (function->result && !function->is_select)
@@ -335,14 +347,17 @@ static enum error_code run_transaction(struct fsm_call *call, uint64_t before)
 {
     struct fsm *fsm = call->fsm;
     const size_t reply_start = call->reply->size, bugs_start = fsm->bugs.size;
+
     state_begin(fsm->state);
     fsm->obeys_locks =
         system_root_table(fsm, PART_IMPORTS) && fsm->purpose != FSM_IMPORT && locks_exist(fsm);
     enum error_code code = run_call(call, FSM_COMMAND);
     fsm->obeys_locks = false;
+
     const uint64_t steps = fsm->budget.steps_max - (uint64_t)fsm->budget.steps_left;
     if (call->function && (fsm->heaviest.index != fsm->entry.index || steps > fsm->heaviest.steps))
         fsm->heaviest = (struct fsm_heaviest){fsm->entry.index, steps, call->function->name};
+
     bool stopped = code == ERROR_COMMAND_FAILED && fsm->budget.stop == BUDGET_STATE;
     if (stopped || (code == ERROR_OK && fsm_is_full(fsm, before))) {
         char text[FSM_MESSAGE_MAX];
@@ -350,6 +365,7 @@ static enum error_code run_transaction(struct fsm_call *call, uint64_t before)
         call->reply->size = reply_start;
         reply_write_error(call->reply, code, fsm_full_text(fsm, text));
     }
+
     const bool commits = code == ERROR_OK && !call->is_dry_run;
     fsm_end_transaction(fsm, commits);
     if (!commits) fsm->bugs.size = bugs_start;
@@ -373,6 +389,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
     const uint64_t began_ns = budget_clock_ns(CLOCK_MONOTONIC);
     fsm->rollback_hooks = 0;
     enum error_code code = run_transaction(call, before);
+
     if (fsm->rollback_hooks > 0 && !call->skips_rollback_hooks &&
         (code == ERROR_REJECTED || code == ERROR_COMMAND_FAILED || code == ERROR_STATE_FULL)) {
         const enum budget_stop stop = fsm->budget.stop;
@@ -382,6 +399,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
                                  .reply = &error};
         const enum error_code failure = run_transaction(&hooks, before);
         fsm->budget.steps_left = steps_left; /* A timer is charged for the command. */
+
         if (failure == ERROR_OK) {
             fsm->budget.stop = stop;
         } else {
@@ -391,6 +409,7 @@ enum error_code fsm_call_command(struct fsm_call *call, uint64_t before)
         }
         buffer_deinit(&error);
     }
+
     return end_call(call, began_ns, code);
 }
 

@@ -86,6 +86,7 @@ static void hook(lua_State *L, lua_Debug *where)
     struct fsm_observer *observer = fsm_observer;
     if (where->event == LUA_HOOKCOUNT) count_instruction(observer, L, where);
     if (where->event == LUA_HOOKCOUNT || observer->failed) return;
+
     if (where->event == LUA_HOOKLINE) {
         lua_pushinteger(observer->L, where->currentline);
         /* Lua counts the first instruction of a line before it reports the line. */
@@ -186,15 +187,19 @@ static int inside(lua_State *L)
     struct fsm *fsm = fsm_observer ? fsm_observer->fsm : NULL;
     struct buffer message = {0};
     if (!fsm) return luaL_error(L, "no call of a state machine is being observed");
+
     value_encode(L, 1, &message);
     value_encode(L, 2, &message);
+
     lua_sethook(fsm->L, NULL, 0, 0);
     fsm->budget.steps_left = INT64_MAX;
     fsm->budget.stop = BUDGET_RUNS;
     fsm->rows->record.is_replayed = false; /* The record has only the entry's own reads. */
+
     lua_pushcfunction(fsm->L, run_inside);
     lua_pushlightuserdata(fsm->L, &message);
     const int status = lua_pcall(fsm->L, 1, 0, 0);
+
     struct mp_reader reader = mp_reader_of(buffer_slice(&message));
     if (status != LUA_OK || !value_push_data(L, &reader))
         lua_pushstring(L, lua_tostring(fsm->L, -1));

@@ -59,12 +59,15 @@ static int run_with_rollback(struct fsm *fsm, uint64_t *written)
     /* fsm->expiries->detached is in no undo log, so a rollback needs a copy of it. */
     struct state_table *detached =
         fsm->expiries->detached ? state_copy(fsm->expiries->detached) : NULL;
+
     const int status = sandbox_xpcall_run(fsm->L);
     *written = state_written(fsm->state);
     state_savepoint_end(fsm->state, begun, status == LUA_OK);
+
     struct state_table *unused = status == LUA_OK ? detached : fsm->expiries->detached;
     if (unused) state_discard(unused);
     if (status == LUA_OK) return status;
+
     fsm->expiries->detached = detached;
     fsm->excess_percent = excess_percent;
     rows_roll_back(fsm, changes, puts);
@@ -89,6 +92,7 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_deferrable)
     if (fsm->expiries->detached) /* run_with_rollback copies fsm->expiries->detached. */
         budget_charge(L, FSM_ITEM_STEPS * state_count(fsm->expiries->detached) +
                              state_weight(fsm->expiries->detached) / BYTES_PER_STEP);
+
     const struct budget_share share = budget_begin_share(&fsm->budget, steps);
     const bool may_write = fsm->mode != FSM_QUERY;
     const int hooks = fsm->rollback_hooks;
@@ -97,6 +101,7 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_deferrable)
     const int status = may_write ? run_with_rollback(fsm, &written) : sandbox_xpcall_run(L);
     fsm->caller = caller;
     budget_end_share(&fsm->budget, share);
+
     const bool is_limited = steps < INT64_MAX, is_violation = fsm->budget.stop == BUDGET_VIOLATION;
     if (is_limited) violation_forgive(L, status);
     const bool is_deferred =
@@ -108,12 +113,14 @@ static int run_savepoint(lua_State *L, int64_t steps, bool is_deferrable)
         fsm_failure_text(fsm, reason);
         budget_resume(L);
     }
+
     const bool goes_on = status != LUA_ERRMEM && fsm->budget.stop == BUDGET_RUNS;
     if (may_write && status != LUA_OK && goes_on) {
         fsm_charge_written(L, written);
         if (!is_limited) fsm_call_rollback_hooks(L, hooks); /* Its caller may repeat the work. */
     }
     if (is_violation && goes_on) call_handler_late(L);
+
     if (!is_deferred) return sandbox_xpcall_results(L, status);
     lua_pushnil(L);
     lua_pushstring(L, reason);

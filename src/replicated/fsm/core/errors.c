@@ -31,10 +31,12 @@ static void trace_frame(struct buffer *out, lua_State *L, lua_Debug *frame)
     lua_pop(L, 1);
     const bool is_library = *frame->what != 'C' && frame->currentline < 0; /* fsm_push_library */
     if (is_event || is_library) return;
+
     if (frame->currentline > 0)
         buffer_append_format(out, "\n%s:%d: in ", frame->short_src, frame->currentline);
     else
         buffer_append_format(out, "\n%s: in ", frame->short_src);
+
     if (frame->name) {
         buffer_append_format(out, "function '%s'", frame->name);
     } else if (*frame->what == 'm') {
@@ -204,10 +206,12 @@ void fsm_write_portable(struct buffer *out, struct slice message)
     static const char *const notes[] = {" (metamethod '", " (for iterator '"};
     char text[FAILURE_MESSAGE_MAX];
     size_t size = 0;
+
     if (find_text(message, " steps (command_steps_max)") || find_text(message, " steps: is there"))
         message = slice_text("it has taken too many steps: the node's log names the line");
     else if (find_text(message, "stack overflow"))
         message = slice_text("stack overflow: the node's log names the line");
+
     for (size_t at = 0; at < message.size && size < sizeof text; at++) {
         const struct slice rest = slice_from(message, at);
         const uint8_t *end = NULL;
@@ -220,6 +224,7 @@ void fsm_write_portable(struct buffer *out, struct slice message)
         else
             text[size++] = (char)message.data[at];
     }
+
     const struct slice kept = slice_of(text, size);
     mp_write_string(out, slice_of(text, utf8_prefix_size(kept, sizeof text - 1)));
 }

@@ -88,12 +88,14 @@ void rows_end(struct fsm *fsm, bool commits)
     if (commits) {
         assert(fsm->mode == FSM_IDLE); /* No script can commit its own transaction. */
         assert(rows_are_pending(fsm));
+
         system_root_extend(fsm, PART_MARKS);
         uint64_t hash = rows_hash(fsm);
         const struct slice added =
             buffer_from(&rows->overlay.changes, rows->overlay.committed_size);
         hash = hash_seeded(added.data, added.size, hash);
         system_root_put(fsm, PART_ROWS_HASH, state_integer((int64_t)hash));
+
         if (rows->has_live_readers)
             overlay_visit_keys(&rows->overlay, &fsm->app->tables, notify_readers, fsm->state);
         overlay_commit(&rows->overlay);
@@ -101,10 +103,12 @@ void rows_end(struct fsm *fsm, bool commits)
     } else {
         rows_truncate(rows, rows->overlay.committed_size);
     }
+
     FOR_EACH_TABLE (table, &fsm->app->tables) {
         if (commits && table->needs_mark && table->keep_ms > 0) set_mark(fsm, table);
         table->needs_mark = false;
     }
+
     assert(!rows_are_pending(fsm));
     rows->puts = 0;
 }

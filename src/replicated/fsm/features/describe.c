@@ -19,11 +19,13 @@ static void note_functions(lua_State *L, enum app_value functions, const char *k
     struct buffer *out = &fsm_of(L)->app->places;
     app_push(L, functions);
     int table = lua_gettop(L);
+
     for (lua_pushnil(L); lua_next(L, table); lua_settop(L, table + 1)) {
         lua_Debug where;
         lua_pushvalue(L, -1);
         if (lua_rawget(L, wrapped) != LUA_TFUNCTION) lua_pop(L, 1);
         if (lua_iscfunction(L, -1)) continue;
+
         const char *parameter = lua_getlocal(L, NULL, PARAMETER_TAKES_ARGUMENTS);
         lua_getinfo(L, ">S", &where);
         mp_write_text(out, kind);
@@ -53,12 +55,14 @@ static int find(lua_State *reader)
     struct mp_reader places = mp_reader_of(buffer_slice(&fsm->app->places));
     struct slice kind, name, file, parameter;
     int64_t first, last;
+
     while (mp_read_string(&places, &kind) && mp_read_string(&places, &name) &&
            mp_read_string(&places, &file) && mp_read_integer(&places, &first) &&
            mp_read_integer(&places, &last) && mp_read_string(&places, &parameter)) {
         if (!slice_equal(kind, value_text(reader, 1)) || !slice_equal(name, value_text(reader, 2)))
             continue;
         if (first <= 0) return 0;
+
         value_push_text(reader, file);
         lua_pushinteger(reader, first);
         lua_pushinteger(reader, last);
@@ -76,6 +80,7 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct bu
     /* The heap has no limit, so no call raises an error. */
     lua_State *reader = lua_newstate(heap_allocate, &heap);
     library_open_pure(reader, true);
+
     library_push(reader, "moonclave/worker/about.lua");
     lua_pushlightuserdata(reader, fsm);
     lua_pushcclosure(reader, find, 1);
@@ -83,6 +88,7 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct bu
     (void)mp_map_get(bundle, "files", &files);
     value_push_bytes(reader, files);
     lua_call(reader, 3, 1);
+
     value_push_bytes(reader, fsm_names(fsm));
     struct mp_reader declare = mp_reader_of(fsm_declarations(fsm));
     value_push_data(reader, &declare);
@@ -91,6 +97,7 @@ void fsm_about(struct fsm *fsm, struct slice bundle, struct slice api, struct bu
     lua_pushinteger(reader, fsm->app->version);
     value_push_bytes(reader, buffer_slice(&fsm->app->watches));
     lua_call(reader, 6, 1);
+
     value_encode(reader, -1, out);
     lua_close(reader);
 }

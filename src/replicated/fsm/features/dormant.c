@@ -71,6 +71,7 @@ static void use_schema(struct fsm *fsm, struct slice schema)
     struct fsm_app *app = fsm->app;
     struct buffer sql = {0};
     struct mp_map map = mp_map_begin(&sql);
+
     struct mp_reader pairs = mp_reader_of(app->sql.size > 0 ? fsm_sql(fsm) : slice_text("\x80"));
     struct slice key, value;
     for (mp_read_map(&pairs, &(uint32_t){0});
@@ -80,9 +81,11 @@ static void use_schema(struct fsm *fsm, struct slice schema)
     }
     if (app->sql.size == 0) mp_write_map(mp_put(&map, "queries"), 0);
     mp_write_raw(mp_put(&map, "tables"), schema);
+
     buffer_deinit(&app->sql);
     app->sql = sql;
     app->has_stored_schema = true;
+
     buffer_clear(&app->tables);
     rows_parse_schema(fsm_schema(fsm), &app->tables);
     rows_note_rules(&app->tables);
@@ -92,6 +95,7 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
 {
     const bool may_retire = rows_schema_differs(fsm, next);
     if (!fsm->app->has_stored_schema && !next->entry.keeps_data && !may_retire) return ERROR_OK;
+
     struct buffer change = {0};
     struct mp_map map = mp_map_begin(&change);
     struct slice why;
@@ -104,6 +108,7 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
     mp_put_boolean(&map, "is_rollback", next->entry.is_rollback);
     mp_put_boolean(&map, "keep_data", next->entry.keeps_data);
     mp_write_raw(mp_put(&map, "old"), rows_schema_map(fsm));
+
     enum error_code code = ERROR_OK;
     if (!fsm_convert("moonclave/sandbox/dormant.lua", "stored_schema", &change, &why)) {
         code = error_set(error, ERROR_SCRIPT, "%.*s", SLICE_PRINTF(why));
@@ -113,6 +118,7 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
             !slice_equal(buffer_slice(&change), fsm_schema(next)))
             use_schema(next, buffer_slice(&change));
     }
+
     buffer_deinit(&change);
     return code;
 }
@@ -162,12 +168,14 @@ static void set_module_aside(lua_State *L, struct state_key name, int64_t versio
     struct state_table *root = state_root(fsm->state);
     const struct state_table *data = state_get_table(root, name);
     if (!data) return;
+
     struct state_table *module = state_make_table(fsm->state, make_part(fsm, "modules"), name);
     put_copy(L, module, state_key_text("data"), data);
     expiry_copy_from(fsm, data);
     state_put(fsm->state, module, state_key_text("expiries"),
               state_string(buffer_slice(&fsm->expiries->carried)));
     buffer_clear(&fsm->expiries->carried);
+
     put_integer(fsm, module, state_key_text("downtime_ms"), fsm->entry.downtime_ms);
     put_integer(fsm, module, state_key_text("since_ms"),
                 system_root_stored_ms(fsm, fsm->entry.time_ms));
@@ -175,6 +183,7 @@ static void set_module_aside(lua_State *L, struct state_key name, int64_t versio
     struct slice declared, kind;
     if (find_module(old_names, name.string, &declared) && mp_get_string(declared, "kind", &kind))
         state_put(fsm->state, module, state_key_text("kind"), state_string(kind));
+
     expiry_detach(fsm, root, name);
     state_put(fsm->state, root, name, state_nil());
 }
@@ -213,12 +222,14 @@ static void revive_module(lua_State *L, struct state_key name, const struct stat
                    "the dormant module %s needs state.%s, which now holds the app's own data: "
                    "move that data first, or drop the dormant data",
                    lua_tostring(L, -1), lua_tostring(L, -1));
+
     put_copy(L, root, name, state_get_table(module, state_key_text("data")));
     buffer_clear(&fsm->expiries->carried);
     buffer_append_slice(&fsm->expiries->carried, get(module, "expiries").string);
     expiry_copy_to(L, state_get_table(root, name));
     state_put(fsm->state, state_make_table(fsm->state, root, state_key_text(MODULE_VERSIONS)), name,
               get(module, "version"));
+
     /* The outages of that time are in ctx.downtime already. */
     const int64_t dormant_ms =
         (int64_t)(system_root_stored_ms(fsm, fsm->entry.time_ms) - fsm->entry.downtime_ms) -

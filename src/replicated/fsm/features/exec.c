@@ -135,6 +135,7 @@ static struct state_value push_path(lua_State *L, struct slice path)
     mp_read(&keys, &root);
     struct state_value value =
         state_of_table(root.boolean ? state_root(state) : state_system_root(state));
+
     lua_pushboolean(L, root.boolean);
     lua_newtable(L);
     for (lua_Integer i = 1; !mp_at_end(&keys); i++) {
@@ -143,6 +144,7 @@ static struct state_value push_path(lua_State *L, struct slice path)
             lua_rawseti(L, -2, i);
             return state_boolean(value.type == STATE_TABLE && !state_is_object(value.table));
         }
+
         const struct state_key key = tree_read_key(&keys);
         budget_charge(L, FSM_ITEM_STEPS);
         tree_push_key(L, key);
@@ -247,6 +249,7 @@ static int each_written_row(lua_State *L)
     if (!rows_are_pending(fsm_of(L))) return 0;
     lua_newtable(L);
     lua_newtable(L);
+
     buffer_append_slice(&exec->changes,
                         buffer_from(&rows->overlay.changes, rows->overlay.committed_size));
     rows_truncate(rows, rows->overlay.committed_size);
@@ -254,6 +257,7 @@ static int each_written_row(lua_State *L)
     for (struct row_change change; change_read(&changes, &change);)
         note_old_rows(L, exec, &change);
     buffer_append_slice(&rows->overlay.changes, buffer_slice(&exec->changes));
+
     for (lua_Integer i = 1; lua_rawgeti(L, KEYS, i) != LUA_TNIL; i++, lua_settop(L, OLD_ROWS)) {
         const struct slice key = value_text(L, -1);
         lua_rawget(L, OLD_ROWS);
@@ -324,11 +328,13 @@ static bool has_strayed_in_table(struct exec *exec)
     struct slice name;
     mp_read_string(&path, &name);
     const struct sql_table *table = rows_find_table(&fsm->app->tables, name);
+
     key_begin(&exec->path, table);
     for (struct mp_item value; mp_read(&path, &value);)
         key_append(&exec->path, value);
     buffer_append_byte(&exec->path, KEY_ABOVE);
     const struct slice high = buffer_slice(&exec->path), low = slice_of(high.data, high.size - 1);
+
     struct mp_reader changes =
         mp_reader_of(buffer_from(&fsm->rows->overlay.changes, exec->changes_start));
     for (struct row_change change; change_read(&changes, &change);) {
@@ -521,9 +527,11 @@ static int run(lua_State *L)
                                          {"runs", push_runs},
                                          {"keep_runs", keep_runs},
                                          {NULL, NULL}};
+
     struct exec *exec = lua_touserdata(L, 1);
     struct fsm *fsm = fsm_of(L);
     fsm->caller = exec->call.caller;
+
     fsm_push_library(L, "moonclave/sandbox/exec.lua");
     fsm_charge_unpacked(L, exec->call.arguments);
     if (!fsm_push_arguments(L, exec->call.arguments, false)) lua_pushnil(L);
@@ -535,10 +543,12 @@ static int run(lua_State *L)
     lua_pushboolean(L, exec->call.is_dry_run);
     lua_pushinteger(L, fsm->app->version);
     lua_pushinteger(L, (lua_Integer)fsm->settings.value_bytes_max);
+
     state_before_writes(fsm->state, before_write, exec);
     lua_call(L, 7, 1);
     state_before_writes(fsm->state, NULL, NULL);
     fsm_set_limits(fsm, &fsm->settings);
+
     fsm_encode_plain(L, lua_gettop(L), exec->call.reply);
     /* `health` warns about commands that come near the limit, but this one never runs again. */
     fsm->budget.steps_left = (int64_t)fsm->budget.steps_max;
@@ -580,16 +590,19 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
 {
     struct fsm *fsm = call->fsm;
     if (fsm_in_foreground(fsm)) return ERROR_TIMEOUT;
+
     const size_t reply_start = call->reply->size;
     struct exec exec = {.call = *call, .saved = state_build(true), .before = before};
     exec.call.run = run;
     /* This must agree with events_exec, even if the map has the key twice. */
     exec.call.is_dry_run = mp_is_true(call->arguments, "dry_run");
     exec.call.skips_rollback_hooks = true;
+
     const enum error_code code = fsm_call_command(&exec.call, before);
     state_before_writes(fsm->state, NULL, NULL);
     fsm_set_limits(fsm, &fsm->settings);
     if (code != ERROR_OK) rows_end(fsm, false); /* The changes may have been taken back. */
+
     if (code == ERROR_COMMAND_FAILED && exec.is_reporting && fsm->budget.stop == BUDGET_STEPS) {
         call->reply->size = reply_start;
         reply_write_error(call->reply, code, TOO_MUCH);
@@ -597,11 +610,13 @@ enum error_code exec_call(const struct fsm_call *call, uint64_t before)
         /* Only this shows the line of the code at which a command has rejected its call. */
         add_text(&exec, reply_start, "traceback", fsm_traceback(fsm));
     }
+
     if (code != ERROR_OK && code != ERROR_TIMEOUT) {
         add_text(&exec, reply_start, "output", buffer_slice(&exec.output));
         if (exec.is_in_code && exec.given.size > 0)
             add_field(&exec, reply_start, "stopped_at", buffer_slice(&exec.given));
     }
+
     state_discard(exec.saved);
     buffer_deinit(&exec.given);
     buffer_deinit(&exec.path);

@@ -275,6 +275,7 @@ static void push_work(lua_State *L, const struct fsm_call *call, const luaL_Reg 
     fsm->caller = call->caller;
     fsm_push_library(L, "moonclave/sandbox/failures.lua");
     const int file = lua_gettop(L);
+
     fsm_charge_unpacked(L, call->arguments);
     if (!fsm_push_arguments(L, call->arguments, false)) lua_pushnil(L);
     fsm_push_state(L);
@@ -283,6 +284,7 @@ static void push_work(lua_State *L, const struct fsm_call *call, const luaL_Reg 
     app_push(L, APP_FAILURES);
     lua_newtable(L);
     luaL_setfuncs(L, fills, 0);
+
     const int last = lua_gettop(L);
     for (int at = file; at <= last; at++)
         lua_pushvalue(L, at);
@@ -323,18 +325,22 @@ int failures_list(lua_State *L)
                                       {"has_command", timers_has_command},
                                       {"next", timers_next},
                                       {NULL, NULL}};
+
     const struct fsm_call *call = lua_touserdata(L, 1);
     struct fsm *fsm = call->fsm;
     assert(fsm->mode == FSM_QUERY);
     if (state_reading) state_read_anything(); /* Reads of the system root are not recorded. */
+
     fsm_push_library(L, "moonclave/node/failures.lua");
     const int file = lua_gettop(L);
     push_work(L, call, timers, fills_listing_functions);
     lua_pushcfunction(L, share_of);
+
     buffer_clear(&fsm->scratch);
     fsm_write_builds(fsm, &fsm->scratch);
     fsm_charge_unpacked(L, buffer_slice(&fsm->scratch));
     value_push_bytes(L, buffer_slice(&fsm->scratch));
+
     lua_call(L, lua_gettop(L) - file, 1);
     return reply_with_top(L, call);
 }

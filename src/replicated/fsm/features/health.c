@@ -85,16 +85,19 @@ static void run_function(struct fsm *fsm, lua_Integer position, struct mp_map *m
     struct budget *budget = &fsm->budget;
     const struct budget before = *budget;
     struct error error;
+
     budget->steps_max = budget->share = HEALTH_STEPS;
     budget->work_max = 2 * HEALTH_STEPS;
     budget->work_us_max = 0;
     budget_begin_work(budget);
+
     if (fsm_run(fsm, call_function, &health.call, FSM_QUERY) != ERROR_OK)
         put_failure(fsm, map);
     else if (mp_check(buffer_slice(&health.result), &result_limits, &error) != ERROR_OK)
         mp_put_text(map, "error", error.text);
     else
         mp_write_raw(mp_put(map, "result"), buffer_slice(&health.result));
+
     budget->steps_max = before.steps_max;
     budget->share = 0;
     budget->work_max = before.work_max;
@@ -170,14 +173,17 @@ void fsm_health(struct fsm *fsm, uint64_t time_ms, struct buffer *out)
     struct mp_map map = mp_map_begin(out);
     const uint64_t applied_ms = fsm->entry.time_ms;
     if (!fsm->loaded || fsm->successor) return;
+
     if (system_root_table(fsm, PART_BUILDS)) fsm_write_builds(fsm, mp_put(&map, "builds"));
     write_failed_timers(fsm, mp_put_map(&map, "failed_timers"));
     if (system_root_table(fsm, PART_FILLS)) fsm_write_fills(fsm, mp_put(&map, "fills"));
+
     fsm->entry.time_ms = time_ms;
     fsm->purpose = FSM_HEALTH;
     write_functions(fsm, mp_put_map(&map, "functions"));
     fsm->purpose = FSM_ORDINARY;
     fsm->entry.time_ms = applied_ms;
+
     if (system_root_table(fsm, PART_IMPORTS)) unfinished_write(fsm, mp_put(&map, "imports"));
     failures_write_codes(fsm, mp_put_map(&map, "kept_codes"));
     failures_write_counts(fsm, mp_put_map(&map, "kept_timers"));

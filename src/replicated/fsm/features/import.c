@@ -106,6 +106,7 @@ static bool find_parent(lua_State *L, struct slice path, bool is_optional, struc
     if (parent->table && path.size > parent->path.size &&
         memcmp(path.data, parent->path.data, parent->path.size) == 0)
         return true;
+
     struct mp_reader keys = mp_reader_of(path);
     uint32_t depth = 0;
     check_form(L, mp_read_array(&keys, &depth));
@@ -118,6 +119,7 @@ static bool find_parent(lua_State *L, struct slice path, bool is_optional, struc
         tree_push_key(L, key);
         luaL_error(L, "the state has no table at the key '%s' of the path", lua_tostring(L, -1));
     }
+
     parent->path = slice_of(path.data, (size_t)(keys.at - path.data));
     return true;
 }
@@ -143,16 +145,19 @@ static void import_key(lua_State *L, const struct slice *write, struct parent *p
     struct mp_reader path = mp_reader_of(write[PATH]);
     path.at += parent->path.size;
     const struct state_key key = read_key(L, &path);
+
     if (write[ABSENT].size) {
         if (state_get(table, key).type == STATE_NIL) return;
         reject_written_key(L);
     }
+
     if ((has_value || !expires) && !fsm_assign_record(L, table, key, mp_reader_of(write[VALUE]))) {
         parent->table = NULL; /* New handles may end old ones, and so pack their records. */
         push_field(L, write[VALUE]);
         fsm_assign(L, table, key, lua_gettop(L));
         lua_pop(L, 1);
     }
+
     if (!expires) return;
     parent->table = NULL;
     lua_pushcfunction(L, fsm_expire);
@@ -213,17 +218,20 @@ static int import_lines(lua_State *L)
     struct slice lines;
     if (!mp_get_string(call->arguments, IMPORT_NAME, &lines))
         return luaL_error(L, "the writes are not a string");
+
     struct mp_reader reader = mp_reader_of(lines);
     struct parent parent = {0};
     uint64_t last_id = 0;
     bool lists_records = false;
     uint32_t count = 0;
     check_form(L, mp_read_array(&reader, &count));
+
     while (count-- > 0) {
         struct slice write[FIELDS] = {0};
         read_write(L, &reader, write);
         budget_charge(L, WRITE_STEPS);
         lists_records |= write[FENCE].size > 0;
+
         if (write[LAST_ID].size)
             last_id = pass_id(L, mp_reader_of(write[LAST_ID]));
         else if (write[UNFINISHED].size)
@@ -240,6 +248,7 @@ static int import_lines(lua_State *L)
             import_rows(L, write);
     }
     check_form(L, mp_at_end(&reader));
+
     rows_check_imported(L);
     struct mp_map reply = mp_map_begin(call->reply);
     mp_put_u64(&reply, "index", fsm_of(L)->entry.index);

@@ -308,6 +308,7 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     buffer_clear(&fsm->fired->stored);
     buffer_append_slice(&fsm->fired->stored, value);
     fsm->fired->queued_ms = system_root_replicated_ms(fsm, get_big_endian(key.data));
+
     *timer = (struct machine_timer){
         .id = get_big_endian(key.data + 9),
         .due_ms = system_root_replicated_ms(fsm, get_big_endian(value.data)),
@@ -315,8 +316,11 @@ static void take_timer(struct fsm *fsm, struct slice key, struct slice value, ui
     struct mp_reader reader = mp_reader_of(timer->body);
     mp_read_array(&reader, &count);
     mp_read_string(&reader, &timer->command);
+
     store(fsm, timer->id, get_big_endian(key.data), state_nil());
     if (period_ms == 0 || now_ms == MACHINE_NEVER) return;
+
+    /* A periodic timer is set again for its first time after now_ms. */
     uint64_t next_ms = now_ms + period_ms - (now_ms - timer->due_ms) % period_ms;
     next_ms = system_root_stored_ms(fsm, next_ms);
     put_big_endian(fsm->fired->stored.data, next_ms);
@@ -380,6 +384,7 @@ static void keep_failed(struct fsm *fsm, const struct machine_timer *timer, uint
     mp_get_string(body, "message", &message);
     mp_get_string(body, "code", &code);
     mp_get_string(body, "traceback", &traceback);
+
     uint64_t status;
     if (is_bug && mp_get_u64(body, "status", &status) && (status < 400 || status > 499)) {
         buffer_append_format(&name, "%.*s: %.*s", SLICE_PRINTF(code), SLICE_PRINTF(message));
@@ -389,6 +394,7 @@ static void keep_failed(struct fsm *fsm, const struct machine_timer *timer, uint
         buffer_append_format(&name, "%.*s.%.*s", SLICE_PRINTF(module), SLICE_PRINTF(code));
         code = buffer_slice(&name);
     }
+
     if (is_bug) fsm_note_bug(fsm, slice_text("timer"), timer->command, message, traceback);
     failures_keep(fsm, timer, time_ms, code, message);
     buffer_deinit(&name);

@@ -56,6 +56,7 @@ static struct state_table *build_record(struct builder *builder, int at, enum va
     struct state_field fields[STATE_RECORD_KEYS_MAX];
     struct builder trial = *builder;
     unsigned count = 0;
+
     for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
         struct state_field *field = &fields[count];
         bool good = count++ < STATE_RECORD_KEYS_MAX && tree_to_key(L, -2, &field->key) &&
@@ -64,9 +65,11 @@ static struct state_table *build_record(struct builder *builder, int at, enum va
         if (good && field->value.type == STATE_STRING)
             good = spend(&trial, field->value.string.size);
         if (good && field->value.type != STATE_TABLE) continue;
+
         lua_pop(L, 2);
         return NULL;
     }
+
     if (count == 0 && tag != VALUE_OBJECT && tag != VALUE_ARRAY) return state_build_undecided();
     struct state_table *record = state_build_record(fields, count, tag == VALUE_OBJECT);
     if (record) builder->steps = trial.steps;
@@ -79,6 +82,7 @@ static struct state_table *build_keys(struct builder *builder, int at, enum valu
     lua_State *L = builder->L;
     struct state_table *table = state_build(tag == VALUE_OBJECT);
     int top = lua_gettop(L);
+
     lua_pushnil(L);
     while (lua_next(L, at)) {
         struct state_key key;
@@ -91,6 +95,7 @@ static struct state_table *build_keys(struct builder *builder, int at, enum valu
             state_discard(table);
             return NULL;
         }
+
         state_put(NULL, table, key, value);
         lua_pop(L, 1);
     }
@@ -196,14 +201,17 @@ void fsm_assign(lua_State *L, struct state_table *table, struct state_key key, i
     struct state_value value = tree_value(L, at);
     if (fsm_of(L)->obeys_locks) locks_check_whole(L, table, &key);
     fsm_expect_value(L, table, key);
+
     if (value.type != STATE_TABLE) {
         if (value.type != STATE_NIL) reject_duplicate(L, table, key);
         put(L, table, key, value);
         return;
     }
+
     const bool is_handle = sandbox_is_handle(L, at);
     struct state_table *there = is_handle ? state_get_table(table, key) : NULL;
     if (there && fsm_follow_link(fsm_of(L), there) == fsm_table_of(L, at)) return;
+
     reject_duplicate(L, table, key);
     struct state_table *built = fsm_build(L, at, state_depth(table) + 1);
     /* Without a reference, a record would be packed at once. */

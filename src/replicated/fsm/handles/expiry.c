@@ -143,11 +143,13 @@ static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes,
 {
     struct fsm_expiries *expiries = fsm->expiries;
     if (expiries->carried.size == from) return 0;
+
     struct mp_reader reader = mp_reader_of(buffer_from(&expiries->carried, from));
     const size_t size = expiries->path.size;
     struct slice rest;
     struct mp_item time;
     uint64_t written = 0;
+
     while (mp_read(&reader, &time) && mp_read_string(&reader, &rest)) {
         struct mp_reader keys = mp_reader_of(rest);
         struct state_key first = tree_read_key(&keys);
@@ -155,6 +157,7 @@ static uint64_t write_carried(struct fsm *fsm, size_t from, bool removes,
         buffer_append_slice(&expiries->path, mp_rest(&keys));
         set(fsm, buffer_slice(&expiries->path),
             removes ? state_nil() : state_integer(time.integer));
+
         written += EXPIRY_BYTES + expiries->path.size;
         expiries->path.size = size;
         if (written > bytes_max) break;
@@ -316,9 +319,11 @@ int fsm_expire(lua_State *L)
     struct state_table *table = fsm_check_writable(L, 1);
     struct state_key key = check_key(L);
     if (fsm->obeys_locks) locks_check_whole(L, table, &key);
+
     luaL_argexpected(L, !lua_isnone(L, 3), 3, "a time in milliseconds since 1970, or nil,");
     struct state_value time =
         lua_isnil(L, 3) ? state_nil() : state_integer((int64_t)fsm_check_time_ms(L, 3, "expire"));
+
     bool there = state_get(table, key).type != STATE_NIL;
     uint64_t before = state_written(fsm->state);
     if (there && time.type != STATE_NIL && (uint64_t)time.integer <= fsm->entry.time_ms) {
@@ -331,6 +336,7 @@ int fsm_expire(lua_State *L)
         budget_charge_bytes(L, fsm->expiries->path.size);
         fsm_charge_written(L, before);
     }
+
     lua_pushboolean(L, there);
     return 1;
 }

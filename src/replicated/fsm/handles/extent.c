@@ -62,6 +62,7 @@ static void price_handle(struct price *price, int at, int depth)
         price_stored(price, table, depth);
         return;
     }
+
     price->steps += state_weight(table) / BYTES_PER_STEP;
     struct state_cursor cursor;
     struct state_key key;
@@ -74,6 +75,7 @@ static void price_handle(struct price *price, int at, int depth)
             price_stored(price, value.table, depth + 1);
             continue;
         }
+
         fsm_push_table(fsm_of(L), value.table);
         price_value(price, lua_gettop(L), depth + 1);
         lua_pop(L, 1);

@@ -43,6 +43,7 @@ struct fsm_handles *handles_new(lua_State *L)
         {"__len", fsm_handle_length},
         {NULL, NULL},
     };
+
     struct fsm_handles *handles = memory_zero(1, sizeof *handles);
     lua_newtable(L);
     luaL_setfuncs(L, events, 0);
@@ -51,6 +52,7 @@ struct fsm_handles *handles_new(lua_State *L)
     lua_pushboolean(L, false);
     lua_setfield(L, -2, "__metatable");
     handles->metatable = luaL_ref(L, LUA_REGISTRYINDEX);
+
     push_new_anchors(L, 0);
     handles->anchors = luaL_ref(L, LUA_REGISTRYINDEX);
     return handles;
@@ -157,6 +159,7 @@ static void sweep(struct fsm *fsm, struct state_table *spared)
         lua_pop(fsm->L, 1);
         /* A record keeps its handle until it can be packed. */
         if (is_used || state_record_is_used_within(handle->table)) continue;
+
         state_table_drop(handle->table);
         state_table_release(handle->table);
         *handle = (struct fsm_handle){.next = handles->first_free};
@@ -164,6 +167,7 @@ static void sweep(struct fsm *fsm, struct state_table *spared)
         ended++;
     }
     state_table_drop(spared); /* before resize_anchors, which may raise an error */
+
     const uint32_t sweep_at =
         handles->count + (ended < handles->count / 4 ? handles->count / 2 : 0);
     if (sweep_at > handles->sweep_at) resize_anchors(fsm, sweep_at);
@@ -202,12 +206,14 @@ void fsm_push_table(struct fsm *fsm, struct state_table *table)
     lua_State *L = fsm->L;
     const struct fsm_handle *handle = fsm_handle_of(fsm, table);
     lua_rawgeti(L, LUA_REGISTRYINDEX, handles->anchors);
+
     if (!handle) {
         if (handles->count >= SWEEP_MIN && handles->count >= handles->sweep_at &&
             handles->first_free == 0)
             sweep(fsm, table);
         handle = add_handle(fsm, table);
     }
+
     uint32_t number = state_table_tag(handle->target ? handle->target : table);
     if (lua_rawgeti(L, -1, number) == LUA_TNIL) {
         lua_pop(L, 1);
@@ -267,11 +273,13 @@ void fsm_adopt(lua_State *L, int at, struct state_table *copy)
         fsm_add_link(fsm, copy, fsm_check_handle(L, at)->table);
         return;
     }
+
     const bool is_frozen = frozen_has(L, lua_topointer(L, at));
     if (is_frozen && reset_is_enabled(L) && has_resettable(L, at, copy)) {
         adopt_nested(L, at, copy); /* It may contain handles, which need their links. */
         return;
     }
+
     fsm_keep_handle(fsm, copy)->is_adopted = true;
     const uint32_t number = state_table_tag(copy);
     lua_rawgeti(L, LUA_REGISTRYINDEX, fsm->handles->anchors);
@@ -279,6 +287,7 @@ void fsm_adopt(lua_State *L, int at, struct state_table *copy)
     lua_rawseti(L, -2, number);
     lua_pop(L, 1);
     if (is_frozen) return;
+
     if (state_height(copy) > 1) adopt_nested(L, at, copy);
     for (lua_pushnil(L); lua_next(L, at); lua_rawset(L, at)) {
         lua_copy(L, -2, -1);
@@ -316,6 +325,7 @@ void fsm_end_handles(struct fsm *fsm)
         if (handles->all[i].is_adopted) drop_anchor(fsm, i + 1);
         if (handles->all[i].table) state_table_drop(handles->all[i].table);
     }
+
     if (handles->count > ANCHORS_KEPT) {
         lua_pushcfunction(fsm->L, drop_anchors);
         if (lua_pcall(fsm->L, 0, 0, 0) != LUA_OK) lua_pop(fsm->L, 1);
@@ -325,6 +335,7 @@ void fsm_end_handles(struct fsm *fsm)
         handles->all = NULL;
         handles->capacity = 0;
     }
+
     handles->count = handles->first_free = handles->first_link = handles->last_link =
         handles->sweep_at = 0;
     if (fsm->expiries->detached) state_discard(fsm->expiries->detached);

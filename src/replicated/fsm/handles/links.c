@@ -123,12 +123,14 @@ void fsm_replace_root(lua_State *L, int at)
     if (source == state_root(fsm->state)) return;
     if (source && !resolve_within(L, fsm_handle_of(fsm, source), 1))
         luaL_error(L, "the new state is nested too deep, or within itself");
+
     uint64_t before = state_written(fsm->state);
     struct state_table *root = source ? copy_within_limits(L, source) : fsm_build(L, at, 1);
     expiry_detach_root(fsm);
     state_put_root(fsm->state, root);
     fsm_check_growth(L, state_size_deep(root));
     fsm_charge_written(L, before);
+
     if (source) {
         expiry_copy_from(fsm, source);
         expiry_copy_to(L, root);

@@ -63,6 +63,7 @@ static void copy_out(lua_State *L, struct state_table *table, int depth)
 {
     check_depth(L, depth);
     if (state_reading) state_read_range(table, NULL);
+
     int64_t length = state_length(table);
     uint64_t count = state_count(table);
     bool object = state_is_object(table);
@@ -72,6 +73,7 @@ static void copy_out(lua_State *L, struct state_table *table, int depth)
         value_set_tag(L, -1, VALUE_UNDECIDED);
     else if (object || count == 0)
         value_set_tag(L, -1, object ? VALUE_OBJECT : VALUE_ARRAY);
+
     struct state_cursor cursor;
     struct state_key key;
     struct state_value value;
@@ -99,6 +101,7 @@ static void copy_value(lua_State *L, int at, int depth)
         lua_pushvalue(L, at);
         return;
     }
+
     check_depth(L, depth);
     lua_newtable(L);
     enum value_tag tag = value_tag_of(L, at);
@@ -106,6 +109,7 @@ static void copy_value(lua_State *L, int at, int depth)
     /* The copy keeps the check of value_check_missing_keys. */
     if (tag == VALUE_OBJECT && value_has_own_tag(L, at) && lua_getmetatable(L, at))
         lua_setmetatable(L, -2);
+
     int copy = lua_gettop(L);
     for (lua_pushnil(L); lua_next(L, at); lua_pop(L, 1)) {
         if (fsm_is_class_field(L, at)) continue;
@@ -136,11 +140,13 @@ void fsm_make_plain(lua_State *L, int at)
 bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
 {
     if (!sandbox_is_handle(L, at)) return false;
+
     const struct fsm *fsm = fsm_of(L);
     const struct fsm_handle *handle = fsm_check_handle(L, at);
     const bool has_links = handle->has_links;
     struct state_table *table = read_all_keys(L, handle->table);
     fsm_expect_table(L, table);
+
     if (has_links) {
         fsm_charge_copy(L, at);
         copy_out(L, table, depth);
@@ -149,6 +155,7 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
         lua_pop(L, 1);
         return true;
     }
+
     if (state_reading) state_read_deep(table);
     if ((unsigned)depth + state_height(table) > VALUE_DEPTH_MAX)
         luaL_error(L, "nested too deep, or within itself");
@@ -272,6 +279,7 @@ static int fields_next(lua_State *L)
     struct state_key key;
     struct state_value value;
     const struct packed *record;
+
     budget_charge(L, (uint64_t)walk->field_count);
     if (walk->options.limit <= 0 || !state_scan_packed(&walk->cursor, &key, &value, &record)) {
         lua_pushnil(L);
@@ -279,10 +287,12 @@ static int fields_next(lua_State *L)
     }
     if (walk->options.after && state_key_compare(key, *walk->options.after) == 0)
         return fields_next(L);
+
     walk->options.limit--;
     luaL_checkstack(L, walk->field_count + HANDLE_SLOTS, "in range");
     tree_push_key(L, key);
     if (!record && value.type != STATE_TABLE) return ranges_raise_no_fields(L, -1);
+
     for (int i = 0; i < walk->field_count; i++) {
         const struct state_key field = walk->fields[i];
         if (state_reading) state_read_field(walk->cursor.table, key, field);
@@ -290,6 +300,7 @@ static int fields_next(lua_State *L)
             record ? packed_get(record, field)
                    : state_get(fsm_follow_link(fsm_of(L), value.table), field);
         if (tree_push_plain(L, found)) continue;
+
         if (record) value = state_get(walk->cursor.table, key);
         record = NULL;
         push_table_field(fsm_of(L), value.table, field);

@@ -242,6 +242,7 @@ static void check_batch(lua_State *L, struct rule rule, struct build *build)
     struct row_page page = {.size = PAGE_ROWS};
     assert(build->stage != RULE_BUILDING);
     assert(build->stage != RULE_READY);
+
     lua_settop(L, OFFENDERS - 1);
     lua_pushliteral(L, "");
     if (build->high.size == 0) { /* Otherwise the pass might never catch up with new rows. */
@@ -249,6 +250,7 @@ static void check_batch(lua_State *L, struct rule rule, struct build *build)
                                                &(struct row_page){.size = 2}, true);
         if (last.size > 0) build->high = keep_bound(L, HIGH, rule.table, last, true);
     }
+
     build->stage = RULE_VALIDATING;
     struct slice next = build->low;
     for (size_t count = 0, bytes = 0; count < BATCH_ROWS && bytes < BATCH_BYTES; count++) {
@@ -257,14 +259,17 @@ static void check_batch(lua_State *L, struct rule rule, struct build *build)
         const struct slice row = value_text(L, ROW);
         if (row.size == 0 && build->stage == RULE_VALIDATING) build->stage = RULE_READY;
         if (row.size == 0 || lua_rawlen(L, OFFENDERS) >= OFFENDERS_BYTES) break;
+
         const size_t recorded = fsm->rows->record.bytes.size;
         const bool passes = check_row(L, rule, row, OFFENDERS);
         bytes += row.size + fsm->rows->record.bytes.size - recorded; /* A parent may be large. */
         next = keep_bound(L, NEXT, rule.table, row, true);
+
         if (build->stage == RULE_FAILED) continue;
         build->low = keep_bound(L, LOW, rule.table, row, passes);
         if (!passes) build->stage = RULE_FAILED;
     }
+
     build->offenders = value_text(L, OFFENDERS);
     assert((build->stage == RULE_FAILED) == (build->offenders.size > 0));
 }
@@ -371,9 +376,11 @@ int builds_end_deploy(lua_State *L)
     struct rule rule;
     char name[NAME_LENGTH];
     assert(fsm_is_deploying(fsm));
+
     for (struct rule_cursor at = {0}; next_rule(fsm, &at, &rule);) {
         struct build build = build_of(fsm, rule);
         if (build.stage != RULE_DEPLOYING) continue;
+
         while (build.stage != RULE_READY && build.stage != RULE_FAILED)
             check_batch(L, rule, &build);
         if (build.stage == RULE_FAILED && !admits_offenders(fsm, rule))
@@ -381,6 +388,7 @@ int builds_end_deploy(lua_State *L)
                               name_of(rule, name),
                               rule.index ? "duplicate rows" : "rows without a parent",
                               value_push_text(L, build.offenders));
+
         save(fsm, rule, &(struct build){build.stage, .offenders = build.offenders});
     }
     return 0;
@@ -402,6 +410,7 @@ bool builds_next_unproven(void *context, size_t *position, struct unproven_rule 
         if (++count <= *position) continue;
         const struct build build = build_of(fsm, rule);
         if (!is_unproven(build)) continue;
+
         *position = count;
         *found = (struct unproven_rule){
             .table = rule.table, .index = rule.index, .offenders = build.offenders};

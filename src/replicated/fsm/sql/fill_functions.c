@@ -61,6 +61,7 @@ static void strip(lua_State *L, const char *const *path, const char *prefix, int
         lua_pushboolean(L, is_function);
         return;
     }
+
     if (!copy_table(L)) return;
     const int copy = lua_gettop(L);
     const bool is_any = strcmp(*path, "*") == 0;
@@ -70,6 +71,7 @@ static void strip(lua_State *L, const char *const *path, const char *prefix, int
         char name[1 + NAME_LENGTH];
         const bool is_named = slice_is(key, *path) || (!path[1] && slice_is(key, "computed"));
         if (is_any ? key.size >= ROWS_NAME_MAX : !is_named) continue;
+
         if (is_any) snprintf(name, sizeof name, "%s.%.*s", prefix, SLICE_PRINTF(key));
         strip(L, path + 1, is_any ? name : prefix, functions);
         lua_pushvalue(L, copy + 1);
@@ -136,6 +138,7 @@ static void push_inputs(lua_State *L, struct fill fill, struct slice row, int mo
     struct mp_reader reader = mp_reader_of(row);
     budget_charge(L, 2 * (2 + table->column_count));
     lua_createtable(L, 0, (int)table->column_count);
+
     mp_skip(&reader, NULL); /* `_index` */
     mp_skip(&reader, NULL); /* `_number` */
     for (uint32_t i = 0; i < table->column_count; i++) {
@@ -147,6 +150,7 @@ static void push_inputs(lua_State *L, struct fill fill, struct slice row, int mo
         value_push(L, &reader);
         lua_rawset(L, -3);
     }
+
     lua_getmetatable(L, model);
     lua_setmetatable(L, -2);
 }

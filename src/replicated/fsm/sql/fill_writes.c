@@ -133,6 +133,7 @@ static void write_filled(lua_State *L, struct write *write, struct fill fill)
     const struct mp_item stored = write->old_values[fill.column];
     char name[NAME_LENGTH];
     if (write->values[fill.column].type != MP_NIL) return;
+
     /* A salvage can bring a row that lacks a required value. */
     if (write->old.size == 0 || (stored.type == MP_NIL && !column_of(fill)->optional)) {
         if (is_import)
@@ -142,10 +143,12 @@ static void write_filled(lua_State *L, struct write *write, struct fill fill)
                        fill_compute(L, fill, write->row, fill_prepare_call(L, fill)));
         return;
     }
+
     if (stored.type == MP_NIL) {
         const struct pass pass = fill_pass(fsm_of(L), fill);
         if (!is_ahead(pass, write->key) || needs_consent(fill, pass)) return;
     }
+
     if (write->is_set[fill.column] && !is_import)
         luaL_error(L, "%s has a fill, so it cannot be cleared", fill_name(fill, name));
     write->values[fill.column] = stored;
@@ -290,15 +293,18 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
     struct fsm *fsm = fsm_of(L);
     struct mp_item old_values[ROWS_COLUMNS_MAX];
     struct write write = {table, .values = values, .old_values = old_values, .is_set = is_set};
+
     write.row = push_row(L, table, values);
     write.old = *old = push_copy(L, *old);
     if (is_set && write.old.size == 0) write.old = push_copy(L, rows_read_row_of(L, table, values));
     for (uint32_t i = 0; i < table->column_count; i++)
         old_values[i] = (struct mp_item){.type = MP_NIL};
     if (write.old.size > 0) row_values(table, write.old, old_values);
+
     struct fill fill = {table, 0};
     key_of_row(&fsm->sql->temporary[0], table, write.row);
     write.key = push_copy(L, without_name(&fsm->sql->temporary[0], fill));
+
     for (; fill.column < table->column_count; fill.column++) {
         if (!column_of(fill)->is_filled) continue;
         if (!column_of(fill)->is_computed)
@@ -308,6 +314,7 @@ void fills_complete(lua_State *L, const struct sql_table *table, struct mp_item 
         else
             write_computed(L, &write, fill);
     }
+
     check_claims(L, &write);
 }
 
@@ -330,13 +337,16 @@ static int complete_line(lua_State *L)
     const struct sql_table *table = rows_find_table(&call->fsm->app->tables, call->name);
     struct mp_item values[ROWS_COLUMNS_MAX];
     struct slice given;
+
     lua_settop(L, 0);
     value_push_text(L, call->name);
     if (!table || !mp_map_get(call->arguments, "row", &given))
         return luaL_error(L, "the line has no row of a table of the app");
+
     struct mp_reader reader = mp_reader_of(given);
     rows_read_columns(L, table, &reader, values, false);
     const struct slice row = push_row(L, table, values);
+
     mp_write_map(call->reply, 1);
     mp_write_text(call->reply, "row");
     mp_write_map(call->reply, table->column_count - table->dormant_count);

@@ -110,6 +110,7 @@ static void put(struct state *state, struct state_table *passes, struct fill fil
     char name[NAME_LENGTH];
     if (pass.stage == ENDED)
         pass = (struct pass){.stage = ENDED, .gap = pass.gap, .may_have_gaps = pass.may_have_gaps};
+
     mp_write_u64(&bytes, pass.stage);
     mp_write_u64(&bytes, pass.touched);
     mp_write_u64(&bytes, pass.checked);
@@ -120,12 +121,14 @@ static void put(struct state *state, struct state_table *passes, struct fill fil
     mp_write_string(&bytes, pass.high);
     mp_write_string(&bytes, pass.gap);
     mp_write_string(&bytes, pass.error);
+
     if (pass.is_check || pass.has_returned || pass.may_have_gaps || pass.skipped.size > 0) {
         mp_write_boolean(&bytes, pass.is_check);
         mp_write_boolean(&bytes, pass.has_returned);
         mp_write_boolean(&bytes, pass.may_have_gaps);
         mp_write_string(&bytes, pass.skipped);
     }
+
     state_put(state, passes, state_key_text(fill_name(fill, name)),
               is_complete(pass) ? state_nil() : state_string(buffer_slice(&bytes)));
     buffer_deinit(&bytes);
@@ -175,20 +178,24 @@ static void fill_row(lua_State *L, struct batch *batch, int function)
     struct fsm *fsm = fsm_of(L);
     const struct sql_table *table = batch->fill.table;
     const struct slice row = buffer_slice(&batch->row);
+
     struct mp_reader reader = mp_reader_of(row);
     struct mp_item stored;
     for (uint32_t i = 0; i < 2 + batch->fill.column; i++)
         mp_skip(&reader, NULL);
     const struct slice before = slice_of(row.data, (size_t)(reader.at - row.data));
     mp_read(&reader, &stored);
+
     if (stored.type != MP_NIL && !column_of(batch->fill)->is_computed) return;
     if (batch->needs_consent)
         luaL_error(L, "a command may have cleared this value while the column had no fill: a "
                       "retry fills all rows without a value, and a dismissal leaves them all");
+
     const struct mp_item value = fill_compute(L, batch->fill, row, function);
     if (value.type == MP_NIL && batch->gap.size == 0)
         key_set(&batch->gap, buffer_slice(&batch->low));
     if (fill_is_same(L, column_of(batch->fill), value, stored)) return;
+
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     change_begin_row(out, ROWS_PUT, table->name, table->column_count);
@@ -199,6 +206,7 @@ static void fill_row(lua_State *L, struct batch *batch, int function)
         out->size = start;
         luaL_error(L, TOO_LARGE, lua_tostring(L, 1));
     }
+
     if (table->has_rules) rows_check_put(L, table, start, row);
 }
 
@@ -244,10 +252,12 @@ static int run_batch(lua_State *L)
     const struct pass pass = fill_pass(fsm, batch->fill);
     struct row_page page = {.size = PAGE_ROWS};
     batch->needs_consent = needs_consent(batch->fill, pass);
+
     lua_settop(L, 0);
     value_push_text(L, table->name);
     fill_push_function(L, batch->fill);
     fill_push_model(L, batch->fill);
+
     with_name(&batch->low, batch->fill, pass.low);
     with_name(&batch->high, batch->fill, pass.high);
     if (pass.high.size == 0) { /* Otherwise the pass might never catch up with new rows. */
@@ -256,13 +266,16 @@ static int run_batch(lua_State *L)
         if (last.size > 0) key_of_row(&batch->high, table, last);
         if (last.size > 0) buffer_append_byte(&batch->high, KEY_ABOVE);
     }
+
     for (size_t bytes = 0; batch->count < batch->count_max && bytes < BATCH_BYTES; batch->count++) {
         const struct slice row = scan(L, batch, &page, false);
         batch->has_ended = row.size == 0;
         if (batch->has_ended) break;
+
         const size_t used = bytes_used(fsm); /* A value or a parent may be large. */
         key_set(&batch->row, row);
         key_of_row(&batch->low, table, row);
+
         fsm->budget.steps_left = (int64_t)fsm->budget.steps_max;
         batch->is_in_row = true;
         if (batch->may_skip)
@@ -271,6 +284,7 @@ static int run_batch(lua_State *L)
             fill_row(L, batch, FUNCTION);
         budget_rethrow(L, LUA_OK);
         batch->is_in_row = false;
+
         lua_settop(L, MODEL);
         buffer_append_byte(&batch->low, KEY_ABOVE);
         bytes += batch->row.size + bytes_used(fsm) - used;
@@ -305,11 +319,15 @@ static void save_batch(struct fsm *fsm, const struct batch *batch, struct slice 
     pass.failures = has_failed + (slice_equal(failed_key, pass.low) ? pass.failures : 0);
     pass.failed_ms = has_failed ? system_root_stored_ms(fsm, fsm->entry.time_ms) : 0;
     pass.rows_hash = rows_hash(fsm);
+
     pass.low = has_failed ? failed_key : without_name(&batch->low, batch->fill);
     pass.high = without_name(&batch->high, batch->fill);
     if (pass.gap.size == 0) pass.gap = without_name(&batch->gap, batch->fill);
     if (pass.stage == ENDED && pass.gap.size == 0) pass.may_have_gaps = false;
     pass.error = error;
+
+    /* One bad row must not keep a correction from the others, so the pass returns to the skipped
+     * rows only at its end. */
     const struct slice skipped = without_name(&batch->skipped, batch->fill);
     if (skipped.size > 0 && (pass.skipped.size == 0 || slice_compare(skipped, pass.skipped) < 0))
         pass.skipped = skipped;
@@ -318,6 +336,7 @@ static void save_batch(struct fsm *fsm, const struct batch *batch, struct slice 
         pass.low = pass.skipped;
         pass.has_returned = true;
     }
+
     state_begin(fsm->state);
     if (pass.stage == ENDED) /* Live queries may be waiting for an index. */
         state_readers_touch(fsm->state, state_system_root(fsm->state),
@@ -335,6 +354,7 @@ static enum error_code take_step(struct fsm *fsm, struct fill fill,
     struct buffer failed_key = {0}, message = {0};
     struct slice error = {0};
     assert(!rows_are_pending(fsm));
+
     fsm->entry = *entry;
     budget_begin_work(&fsm->budget);
     enum error_code code = try_batch(fsm, &batch, BATCH_ROWS);
@@ -346,9 +366,11 @@ static enum error_code take_step(struct fsm *fsm, struct fill fill,
         mp_read_string(&(struct mp_reader){message.data, message.data + message.size}, &error);
         code = try_batch(fsm, &batch, batch.count);
     }
+
     if (code == ERROR_OK) save_batch(fsm, &batch, without_name(&failed_key, fill), error);
     record_end_call(&fsm->rows->record, code == ERROR_TIMEOUT);
     fsm->entry = last;
+
     buffer_deinit(&failed_key);
     buffer_deinit(&message);
     buffer_deinit(&batch.low);
@@ -377,6 +399,7 @@ static enum error_code admit(const struct fsm *fsm, struct fill old, struct erro
     const struct pass pass = fill_pass(fsm, old);
     char name[NAME_LENGTH];
     if (!next.table || !is_declared(next.table, next.column)) return ERROR_OK;
+
     const bool is_computed = column_of(old)->is_computed;
     const bool becomes_required = column_of(old)->optional && !column_of(next)->optional;
     const bool must_be_current = is_computed && (becomes_required || !column_of(next)->is_computed);
@@ -385,17 +408,21 @@ static enum error_code admit(const struct fsm *fsm, struct fill old, struct erro
                          "the computed column %s cannot become ordinary or required until all its "
                          "rows are current: `moonclave health` shows the progress",
                          fill_name(old, name));
+
+    /* Dismissed rows are not current, and their inputs may be the only copy of the data. */
     if (must_be_current && pass.may_have_gaps)
         return error_set(error, ERROR_SCRIPT,
                          "the computed column %s cannot become ordinary or required, because "
                          "failing rows were dismissed. Deploy any change that keeps it computed, "
                          "which lists them again, and correct the rows or the function",
                          fill_name(old, name));
+
     if (pass.stage != ENDED && becomes_required)
         return error_set(error, ERROR_SCRIPT,
                          "the column %s cannot become required before its fill has finished: "
                          "`moonclave health` shows the progress",
                          fill_name(old, name));
+
     const bool needs_inputs = pass.stage != ENDED && !is_computed && !fsm->entry.is_rollback;
     for (uint32_t i = 0; needs_inputs && i < old.table->column_count; i++) {
         if (fill_has_input(old, i) &&
@@ -405,6 +432,7 @@ static enum error_code admit(const struct fsm *fsm, struct fill old, struct erro
                              "that column until `moonclave health` no longer lists the fill",
                              fill_name(old, name), SLICE_PRINTF(old.table->columns[i].name));
     }
+
     if (pass.gap.size == 0 || !becomes_required) return ERROR_OK;
     struct buffer key = {0};
     describe_key(&key, old, pass.gap);
@@ -427,11 +455,13 @@ static struct pass inherit(const struct fsm *fsm, struct fill fill)
     const bool is_new_table = !rows_match_table(&fsm->app->tables, fill.table, fsm->old_tables);
     if (is_new_table) return (struct pass){.stage = ENDED};
     if (!old.table) return (struct pass){.stage = RUNNING};
+
     struct pass pass = fill_pass(fsm, old);
     if (column_of(fill)->is_computed)
         return (struct pass){.stage = RUNNING,
                              .is_check = !old.table->is_dormant && !is_first(pass)};
     if (!column_of(old)->optional) return (struct pass){.stage = ENDED};
+
     const bool was_declared = is_declared(old.table, old.column);
     const bool was_kept = was_declared && old.table->is_dormant && !is_complete(pass);
     if (!column_of(old)->is_filled && !was_kept) {
@@ -440,6 +470,7 @@ static struct pass inherit(const struct fsm *fsm, struct fill fill)
         return (struct pass){
             .stage = RUNNING, .is_check = may_have_gaps, .may_have_gaps = may_have_gaps};
     }
+
     if (pass.stage != ENDED) pass.stage = RUNNING; /* The function may have been corrected. */
     return pass;
 }
@@ -472,18 +503,22 @@ enum error_code fills_follow_schema(struct fsm *fsm, struct error *error)
     assert(fsm->old_tables != NULL);
     /* The app stays the same, so its computed columns need no check. */
     if (fsm->entry.drops_dormant) return ERROR_OK;
+
     for (struct fill old = {0}; next_fill(fsm->old_tables, &old);) {
         if (admit(fsm, old, error) != ERROR_OK) return ERROR_SCRIPT;
     }
+
     struct state_table *passes = state_build(true);
     for (struct fill fill = {0}; next_fill(&fsm->app->tables, &fill);)
         put(NULL, passes, fill, inherit(fsm, fill));
     keep_dormant_passes(fsm, passes);
+
     if (state_count(passes) > 0) {
         system_root_extend(fsm, PART_FILLS);
         system_root_put(fsm, PART_FILLS, state_of_table(passes));
         return ERROR_OK;
     }
+
     state_discard(passes);
     if (system_root_table(fsm, PART_FILLS)) system_root_remove(fsm, PART_FILLS);
     return ERROR_OK;
@@ -506,6 +541,7 @@ enum error_code fills_step(void *context, const struct machine_entry *entry,
         builds_take_verdict(fsm, verdict);
         return ERROR_OK;
     }
+
     struct fill chosen = {0};
     uint64_t oldest = UINT64_MAX;
     for (struct fill fill = {0}; !entry->no_growth && next_fill(&fsm->app->tables, &fill);) {
@@ -515,6 +551,7 @@ enum error_code fills_step(void *context, const struct machine_entry *entry,
         oldest = pass.touched;
         chosen = fill;
     }
+
     if (!chosen.table || builds_count(fsm).building > 0) return builds_step(context, entry);
     return take_step(fsm, chosen, entry,
                      column_of(chosen)->is_computed && !fill_pass(fsm, chosen).has_returned);
@@ -584,12 +621,14 @@ void fsm_write_fills(const struct fsm *fsm, struct buffer *out)
     for (struct fill fill = {0}; next_fill(&fsm->app->tables, &fill);) {
         const struct pass pass = fill_pass(fsm, fill);
         if (pass.stage == ENDED) continue;
+
         mp_write_text(mp_put_pair(&all), fill_name(fill, name));
         struct mp_map map = mp_map_begin(out);
         mp_put_u64(&map, "checked_rows", pass.checked);
         if (column_of(fill)->is_computed)
             mp_put_text(&map, "computed", pass.is_check ? "again" : "first");
         if (needs_consent(fill, pass)) mp_write_boolean(mp_put(&map, "needs_consent"), true);
+
         if (pass.stage != FAILED) continue;
         struct buffer row = {0};
         describe_key(&row, fill, pass.low);
@@ -635,9 +674,11 @@ static int describe_failure(lua_State *L)
     struct fill fill;
     struct key_parts key;
     const struct pass pass = check_failed(L, &fill);
+
     lua_pushinteger(L, (lua_Integer)pass.failures);
     lua_pushinteger(L, (lua_Integer)system_root_replicated_ms(fsm, pass.failed_ms));
     value_push_text(L, pass.error);
+
     key_decode(with_name(&fsm->sql->temporary[0], fill, pass.low), &key);
     lua_newtable(L);
     for (unsigned i = 0; i < key.count; i++) {
@@ -657,6 +698,7 @@ static int resume(lua_State *L)
     struct buffer *low = &fsm_of(L)->sql->temporary[0];
     struct fill fill;
     struct pass pass = check_failed(L, &fill);
+
     pass.stage = RUNNING;
     if (needs_consent(fill, pass)) {
         const struct pass dismissed = {.stage = ENDED, .gap = pass.low, .may_have_gaps = true};
@@ -670,6 +712,7 @@ static int resume(lua_State *L)
         pass.checked++;
         pass.failures = 0;
     }
+
     fill_save_pass(fsm_of(L), fill, pass);
     return 0;
 }

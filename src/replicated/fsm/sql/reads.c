@@ -75,6 +75,7 @@ static struct slice read_row(lua_State *L, struct iterator *scan)
     struct slice row = {0};
     if (fsm->purpose == FSM_HEALTH) sandbox_raise(L, "a health function cannot read rows");
     budget_charge(L, READ_STEPS);
+
     const struct row_read read = {
         .tables = &fsm->app->tables,
         .table = scan->table,
@@ -93,6 +94,7 @@ static struct slice read_row(lua_State *L, struct iterator *scan)
     if (result == OVERLAY_NO_FILE)
         sandbox_raise(L, "the rows of the SQL tables are not available here");
     if (result != OVERLAY_DONE) postpone(L);
+
     budget_charge_bytes(L, row.size);
     buffer_clear(&fsm->sql->row);
     buffer_append_slice(&fsm->sql->row, row);
@@ -154,17 +156,20 @@ int rows_push_row(lua_State *L, const struct sql_table *table, struct slice row)
         lua_pushnil(L);
         return 1;
     }
+
     budget_charge(L, 2 * (2 + table->column_count));
     lua_createtable(L, 0, (int)table->column_count);
     mp_skip(&reader, NULL); /* `_index` */
     mp_skip(&reader, NULL); /* `_number` */
     for (uint32_t i = 0; i < table->dormant_count; i++)
         mp_skip(&reader, NULL);
+
     for (uint32_t i = table->dormant_count; i < table->column_count; i++) {
         value_push_text(L, table->columns[i].name);
         value_push(L, &reader);
         lua_rawset(L, -3);
     }
+
     rows_guard_old_columns(L, table);
     return 1;
 }
@@ -185,6 +190,7 @@ bool fsm_first_row(struct fsm *fsm, struct slice low, struct slice high, bool re
     key_decode(low, &parts);
     key_set(&sql->low, low);
     key_set(&sql->high, high);
+
     const struct row_read read = {
         .tables = &fsm->app->tables,
         .table = rows_find_table(&fsm->app->tables, parts.table),
@@ -196,6 +202,7 @@ bool fsm_first_row(struct fsm *fsm, struct slice low, struct slice high, bool re
         .expect = ignore_steps,
     };
     if (!read.table || overlay_find(&fsm->rows->overlay, &read, row) != OVERLAY_DONE) return false;
+
     buffer_clear(&sql->low);
     if (row->size > 0) key_of_row(&sql->low, read.table, *row);
     *key = buffer_slice(&sql->low);
@@ -342,6 +349,7 @@ static uint32_t read_index_prefix(lua_State *L, const struct iterator *scan,
     const struct mp_reader prefix = *reader;
     const uint32_t count = rows_open_fields(L, &(struct mp_reader){prefix.at, prefix.end});
     rows_read_columns(L, scan->table, reader, values, false);
+
     if (count > index->column_count)
         luaL_error(L, "%s: rows are found by the columns of the index", lua_tostring(L, 1));
     for (uint32_t i = 0; i < count || i < count_min; i++) {
@@ -350,6 +358,7 @@ static uint32_t read_index_prefix(lua_State *L, const struct iterator *scan,
             luaL_error(L, "%s needs a value for the column '%s'", lua_tostring(L, 1),
                        value_push_text(L, name));
     }
+
     write_bound(L, scan, values, count);
     key_set(&fsm->sql->high, buffer_slice(&fsm->sql->low));
     depend_on_prefix(fsm, scan->table);
@@ -417,12 +426,14 @@ static struct slice read_replaced(lua_State *L, const struct iterator *scan,
     const struct sql_table *table = scan->table;
     if (state_reading) /* The built index may show a duplicate. */
         state_read_key(state_system_root(fsm->state), state_key_integer(PART_BUILDS));
+
     value_push_text(L, buffer_slice(&fsm->sql->low));
     struct detour detour = {table, scan->index, .wanted = value_text(L, -1)};
     for (uint32_t i = 0; i < table->named_count; i++) {
         detour.via = &table->named[i];
         const uint32_t count = detour.via->was_unique ? count_shared(scan->index, detour.via) : 0;
         if (count == 0) continue;
+
         write_bound(L, &(struct iterator){table, .index = detour.via}, values, count);
         value_push_text(L, buffer_slice(&fsm->sql->low));
         detour.via_prefix = value_text(L, -1);
@@ -432,6 +443,7 @@ static struct slice read_replaced(lua_State *L, const struct iterator *scan,
             lua_pop(L, 1);
             continue;
         }
+
         value_push_text(L, found);
         key_of_row(&fsm->sql->low, table, value_text(L, -1));
         value_push_text(L, buffer_slice(&fsm->sql->low));
@@ -439,6 +451,7 @@ static struct slice read_replaced(lua_State *L, const struct iterator *scan,
         if (rows_find_by_detour(L, &detour).size == 0) return value_text(L, -2);
         break;
     }
+
     rows_require_index(L, table, scan->index, true); /* This raises. */
     return (struct slice){0};
 }
@@ -582,6 +595,7 @@ static struct slice read_options(lua_State *L, struct mp_reader *reader, struct 
     struct sql_buffers *sql = fsm_of(L)->sql;
     assert(count < indexed_count(scan) + scan->table->key_count);
     struct slice after = {0};
+
     for (uint32_t left = rows_open_fields(L, reader); left > 0; left--) {
         struct mp_item value;
         struct slice bytes, name = rows_read_field(L, reader, &value, &bytes);
@@ -590,6 +604,7 @@ static struct slice read_options(lua_State *L, struct mp_reader *reader, struct 
         if (value.type == MP_FLOAT && isinf(value.number) &&
             slice_is(name, value.number < 0 ? "from" : "to"))
             continue;
+
         if (slice_is(name, "from") || slice_is(name, "to"))
             append_option(L, slice_is(name, "from") ? &sql->low : &sql->high, scan, count, value);
         else if (slice_is(name, "column"))
@@ -612,15 +627,18 @@ static int range(lua_State *L)
     struct sql_buffers *sql = fsm_of(L)->sql;
     struct mp_reader reader;
     struct mp_item values[ROWS_COLUMNS_MAX];
+
     const bool is_all = rows_take_all(L, 2);
     lua_settop(L, 3);
     luaL_argexpected(L, !lua_isnil(L, 2), 2, "the first columns of a key, or \"all\"");
     lua_newtable(L);
     if (lua_isnil(L, 3) || rows_take_all(L, 3)) lua_copy(L, -1, 3);
+
     const struct iterator order = begin_read(L, 2, &reader);
     const struct sql_table *table = order.table;
     if (order.index) rows_require_index(L, table, order.index, false);
     if (order.index) fills_require_index(L, table, order.index);
+
     const uint32_t count = order.index
                                ? read_index_prefix(L, &order, &reader, values, is_all ? 0 : 1)
                                : read_prefix(L, table, &reader, values, true);
@@ -628,6 +646,7 @@ static int range(lua_State *L)
     if (count == 0 && table->key_count > 1 && !is_all)
         luaL_error(L, "%s.%s is missing from the prefix", lua_tostring(L, 1),
                    value_push_text(L, table->columns[table->key[0]].name));
+
     struct iterator *scan = lua_newuserdatauv(L, sizeof *scan, 0);
     *scan = (struct iterator){table, order.index, .page.size = FIRST_PAGE_ROWS, .left = INT64_MAX};
     struct mp_reader after = mp_reader_of(read_options(L, &reader, scan, count)), head = after;
@@ -635,6 +654,7 @@ static int range(lua_State *L)
     buffer_append_byte(&sql->high, KEY_ABOVE);
     value_push_text(L, buffer_slice(&sql->low));
     value_push_text(L, buffer_slice(&sql->high));
+
     if (!mp_at_end(&after)) { /* It is a row, or the value of the key's next column. */
         struct mp_item value;
         mp_read(&head, &value);
@@ -647,6 +667,7 @@ static int range(lua_State *L)
         }
         advance(L, lua_gettop(L) - !scan->reverse, scan->reverse);
     }
+
     if (scan->index != NULL) lua_newtable(L);
     lua_pushcclosure(L, next_row, scan->index != NULL ? RETURNED : HIGH);
     return 1;

@@ -201,16 +201,19 @@ struct slice rows_find_by_detour(lua_State *L, const struct detour *detour)
     key_set(low, detour->via_prefix);
     key_set(high, detour->via_prefix);
     buffer_append_byte(high, KEY_ABOVE);
+
     for (;;) {
         const struct key_range range = {buffer_slice(low), buffer_slice(high)};
         budget_charge(L, detour->table->column_count);
         budget_charge_bytes(L, range.low.size + range.high.size);
         const struct slice row = rows_scan(L, detour->table, detour->via, range, &page, false);
         if (row.size == 0) return row;
+
         if (write_unique_prefix(found, detour->table, detour->index, row) &&
             slice_equal(buffer_slice(found), detour->wanted) &&
             !slice_equal(write_primary_key(found, detour->table, row), detour->except))
             return row;
+
         index_key_of_row(low, detour->table, detour->via, row);
         buffer_append_byte(low, KEY_ABOVE);
     }
@@ -273,6 +276,7 @@ static bool breaks_both(lua_State *L, const struct sql_table *table, const struc
     if (!write_unique_prefix(&keys[0], table, index, row) ||
         !write_unique_prefix(&keys[1], table, via, row))
         return false;
+
     key_of_row(&keys[2], table, row);
     for (int i = 0; i < 3; i++)
         value_push_text(L, buffer_slice(&keys[i]));
@@ -451,10 +455,12 @@ static void add_to_nulled(lua_State *L, const struct search *search, const struc
 {
     assert(search->purpose == FIND_REMAINING); /* The cascade is complete. */
     if (is_deleted(L, search, child->key)) return;
+
     if (lua_isnil(L, search->nulled)) {
         lua_newtable(L);
         lua_replace(L, search->nulled);
     }
+
     value_push_text(L, child->key);
     lua_rawget(L, search->nulled);
     bool *is_nulled = lua_touserdata(L, -1);
@@ -467,6 +473,7 @@ static void add_to_nulled(lua_State *L, const struct search *search, const struc
         is_nulled = memset(lua_newuserdatauv(L, size, 0), 0, size);
         lua_rawset(L, search->nulled);
     }
+
     is_nulled[child->column - child->table->columns] = true;
 }
 
@@ -504,6 +511,7 @@ static bool existed_before(lua_State *L, struct slice key)
     const struct slice taken =
         copy_to(&fsm->sql->change, buffer_from(&overlay->changes, overlay->committed_size));
     budget_charge_bytes(L, taken.size);
+
     lua_pushcfunction(L, has_row);
     value_push_text(L, key);
     rows_truncate(fsm->rows, overlay->committed_size);
@@ -513,6 +521,7 @@ static bool existed_before(lua_State *L, struct slice key)
         budget_rethrow(L, status);
         lua_error(L);
     }
+
     const bool existed = lua_toboolean(L, -1);
     lua_pop(L, 1);
     return existed;
@@ -565,18 +574,22 @@ static void search_column(lua_State *L, struct search *search, const struct pare
     locks_check_rows(L, table->name); /* An import may still bring children. */
     struct fsm_child_scan *scan = &fsm_of(L)->sql->child_scan;
     const struct sql_index *index = index_of_children(L, table, column);
+
     struct row_page page = {.size = 2}; /* It grows with each lookup. */
     buffer_clear(&scan->parent);
     write_bound(&scan->low, table, index, parents->from, false);
     write_bound(&scan->high, table, index, parents->to, true);
+
     for (;;) {
         const struct key_range range = {buffer_slice(&scan->low), buffer_slice(&scan->high)};
         budget_charge_bytes(L, range.low.size + range.high.size);
         if (slice_compare(range.low, range.high) >= 0) return;
+
         const struct slice row = rows_scan(L, table, index, range, &page, false);
         if (row.size > 0) scan->children = table;
         blame_children(fsm_of(L));
         if (row.size == 0) return;
+
         const struct child child = {table, &table->columns[column], row,
                                     write_primary_key(&scan->key, table, row)};
         if (index != NULL)
@@ -584,6 +597,7 @@ static void search_column(lua_State *L, struct search *search, const struct pare
         else
             key_set(&scan->low, child.key);
         buffer_append_byte(&scan->low, KEY_ABOVE);
+
         visit_child(L, search, &child, &scan->parent);
     }
 }
@@ -643,15 +657,18 @@ static int update_nulled(lua_State *L)
         struct sql_table *table = rows_find_table(&fsm_of(L)->app->tables, key.table);
         value_push_text(L, table->name);
         lua_replace(L, TABLE_NAME);
+
         lua_pushvalue(L, KEY);
         lua_rawget(L, NULLED);
         const bool *is_nulled = lua_touserdata(L, -1);
+
         budget_charge(L, FSM_ITEM_STEPS * (1 + table->column_count));
         const struct slice row = rows_read_key(L, table, value_text(L, KEY));
         row_values(table, row, values);
         for (uint32_t j = 0; j < table->column_count; j++) {
             if (is_nulled[j]) values[j].type = MP_NIL;
         }
+
         rows_write(L, table, ROWS_PUT, values, row, is_nulled);
         lua_settop(L, NULLED);
     }

@@ -87,6 +87,7 @@ void fsm_mark_checks(lua_State *L)
     struct fsm_app *app = fsm_of(L)->app;
     struct slice queries, name, sql;
     if (!mp_map_get(fsm_sql(fsm_of(L)), "queries", &queries)) return;
+
     buffer_append_slice(&app->selects, queries);
     struct mp_reader reader = mp_reader_of(buffer_slice(&app->selects));
     (void)mp_read(&reader, &(struct mp_item){0});
@@ -98,6 +99,7 @@ void fsm_mark_checks(lua_State *L)
         query->sql = sql;
         query->is_check = lua_tocfunction(L, -1) != return_arguments;
         lua_pop(L, 1);
+
         if (query->result && (query->result->kind != TYPE_LIST))
             luaL_error(L, "%s: a SELECT returns a list of rows: write types.list { COLUMN = TYPE }",
                        value_push_text(L, query->result->place));

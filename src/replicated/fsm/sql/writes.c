@@ -164,6 +164,7 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
         if (is_set[i]) values[i].type = MP_NIL; /* Only "set_null" names a dormant column. */
     }
     check_required(L, table, values);
+
     struct buffer *out = rows_begin_change(fsm, fsm->entry.index);
     const size_t start = out->size;
     assert(kind == ROWS_PUT || kind == ROWS_ADD);
@@ -172,10 +173,12 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
     mp_write_u64(out, fsm->rows->committed_puts + fsm->rows->puts + 1);
     for (uint32_t i = 0; i < table->column_count; i++)
         rows_write_value(L, out, start, &table->columns[i], values[i]);
+
     if (out->size - start > ROW_BYTES_MAX) { /* Updates can enlarge one column after another. */
         out->size = start;
         luaL_error(L, TOO_LARGE, lua_tostring(L, 1));
     }
+
     if (table->has_rules && !rows_check_put(L, table, start, old)) return;
     fsm->rows->puts++;
     table->needs_mark = true;
@@ -230,6 +233,7 @@ static bool read_range(lua_State *L, struct mp_reader *reader, struct slice colu
                        value_push_text(L, utf8_for_message(name, ROWS_NAME_MAX)));
         }
     }
+
     if (ends < 2) luaL_error(L, "ctx.sql.delete needs both `from` and `to`");
     return is_named;
 }
@@ -258,6 +262,7 @@ uint32_t rows_check_key(lua_State *L, const struct sql_table *table, const struc
         count++;
     for (uint32_t i = 0; i < table->column_count; i++)
         given += values[i].type != MP_NIL;
+
     if (count == table->key_count) {
         if (given > count) luaL_error(L, "%s: rows are found by their key", name);
         if (has_range) luaL_error(L, "%s: a whole key is one row", name);
