@@ -222,14 +222,18 @@ enum error_code apply_deploy(struct replica *replica)
     struct deploy_payload deploy;
     if (!deploy_payload_decode(replica->entry.payload.bytes, &deploy))
         return outcome_fail_unknown(replica);
+
     if (entry_is_skipped(replica)) return reject_skipped(replica);
     if (!system->initialised)
         return outcome_reject(replica, ERROR_CONFLICT, "the cluster has no app yet");
+
+    /* The running bundle gets the reply of its first DEPLOY, so that a request may be repeated. */
     const bool is_same = replica->app_loaded && slice_equal(deploy.bundle, system_bundle(system));
     if (is_same && !deploy.drop_dormant) return reply_deployed(replica, NULL);
     if (!is_same && deploy.drop_dormant)
         return outcome_reject(replica, ERROR_CONFLICT,
                               "drop_dormant needs the app that is running");
+
     if (!deploy.any && deploy.replaces != system->app_hash)
         return outcome_reject(replica, ERROR_CONFLICT,
                               "it is meant to follow the app %016" PRIx64
@@ -287,15 +291,18 @@ enum error_code apply_level(struct replica *replica)
     const struct slice payload = replica->entry.payload.bytes;
     struct error error;
     uint64_t level = 0;
+
     if (mp_check(payload, &limits, NULL) != ERROR_OK || !mp_get_u64(payload, "level", &level) ||
         !system->initialised || level != system->level + 1)
         return outcome_fail_unknown(replica);
     if (replica_check_level(replica, level, "raises the cluster to", &error) != ERROR_OK)
         return replica_fail(replica, error.code, "entry %" PRIu64 " %.400s", replica->entry.index,
                             error.text);
+
     if (entry_is_skipped(replica)) return reject_skipped(replica);
     if (!replica->app_loaded || replica->machine.reload == NULL)
         return level_returned(replica, ERROR_OK);
+
     call_machine(replica, REPLICA_CALL_LEVEL);
     replica->call.stamps = system_app_entry(system);
     replica->call.bundle = system_bundle(system);

@@ -60,14 +60,18 @@ enum error_code apply_rewind(struct replica *replica)
     uint64_t total_ms, forward_ms;
     if (mp_get_u64(payload, "forward_ms", &forward_ms))
         return reply_number(replica, "forward_ms", forward_ms);
+
+    /* The entry has a total, so it sets the time back only once if it is proposed twice. */
     if (!mp_get_u64(payload, "total_ms", &total_ms)) return outcome_fail_unknown(replica);
     if (total_ms <= system->rewind_ms || total_ms > system->clock_ms)
         return reply_number(replica, "back_ms", 0);
+
     const uint64_t back_ms = total_ms - system->rewind_ms;
     set_time_back(replica, total_ms);
     if (replica->app_loaded && replica->machine.rewind != NULL)
         replica->machine.rewind(replica->machine.context, back_ms);
     replica->invalidations++; /* ctx.time has changed. */
+
     replica_log(replica, LOG_LEVEL_WARN,
                 "the replicated time is set back by %.1f s, at index %" PRIu64,
                 (double)back_ms / 1000, replica->entry.index);

@@ -54,17 +54,20 @@ enum error_code import_admit(struct replica *replica)
     if (!import_read_header(replica->entry.payload.bytes, &header)) return ERROR_OK;
     const char *event = obstacle(&replica->system, &header);
     if (event != NULL) return reject_ended(replica, event);
+
     if (header.last_id > replica->system.fence_offset + ID_LEAD_MAX &&
         header.last_id > header.fence)
         header.fence = header.last_id;
     if (header.fence >= IMPORT_FENCE_LIMIT)
         return outcome_reject(replica, ERROR_COMMAND_FAILED,
                               "an import's fence must be below 2^52");
+
     if (header.begins)
         system_set_import(&replica->system,
                           header.abandons ? ABANDONED_INDEX : replica->entry.index);
     /* A SELECT that has begun before the locks must not see the import's writes. */
     if (header.begins) replica->invalidations++;
+
     if (header.fence > 0) {
         system_pass_fence(&replica->system, header.fence);
         replica->invalidations++; /* ctx.epoch has changed. */

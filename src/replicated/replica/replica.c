@@ -173,16 +173,20 @@ static void finish_entry(struct replica *replica, enum error_code code)
     const uint64_t state_hash = replica->app_loaded ? machine->hash(machine->context) : 0;
     system_chain(&replica->system, entry->index, code, buffer_slice(&replica->reply), state_hash);
     hashes_add(&replica->hashes, entry->index, state_hash);
+
     replica->code = code;
     replica->applied = entry->index;
     replica->applied_term = entry->term;
     replica->log_chain = entry->chain;
+
     if (replica->timers_firing) effect_add(replica, REPLICA_EFFECT_TIMERS_ENDED);
     replica->timers_firing = false;
+
     replica->changes = machine->changes != NULL && replica->app_loaded
                            ? machine->changes(machine->context, entry->index)
                            : (struct slice){0};
     if (replica->changes.size > 0) replica->has_sql = true;
+
     timers_update(replica);
     if (entry->type == RAFT_NOOP) run_noop(replica, AFTER_ENTRY);
 }

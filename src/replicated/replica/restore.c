@@ -3,10 +3,11 @@
  * same index. The payload of a RESTORE entry is a canonical msgpack array:
  *
  *   ["begin", nonce, cluster, meta]   meta: of the backup (raft/types/snapshot_meta.h); cluster:
- * where it comes from, as a signed 64-bit integer. The index of the entry is the id of the restore.
- * The same nonce again continues the same restore. A fifth element, {name: n}, has the replicated
- * settings that the commit changes. The leader of a cluster without an app adds a sixth: its first
- * level
+ *                                     where it comes from, as a signed 64-bit integer. The index of
+ *                                     the entry is the id of the restore. The same nonce again
+ *                                     continues the same restore. A fifth element, {name: n}, has
+ *                                     the replicated settings that the commit changes. The leader
+ *                                     of a cluster without an app adds a sixth: its first level
  *   ["chunk", id, offset, bytes]      the data, in order; repeated bytes are ignored
  *   ["commit", id]                    the data is complete: replace the state by it
  *   ["abort", id]                     end the restore; id 0: any
@@ -62,17 +63,20 @@ bool restore_payload_decode(struct slice bytes, struct restore_payload *payload)
     struct mp_reader reader = mp_reader_of(bytes);
     struct slice name = {0};
     uint32_t count = 0;
+
     *payload = (struct restore_payload){.step = RESTORE_STEPS};
     if (!mp_read_array(&reader, &count) || !mp_read_string(&reader, &name)) return false;
     for (unsigned i = 0; i < RESTORE_STEPS; i++) {
         if (slice_is(name, step_names[i])) payload->step = (enum restore_step)i;
     }
+
     bool has_settings = payload->step == RESTORE_BEGIN && count > counts[RESTORE_BEGIN];
     bool has_level = has_settings && count > counts[RESTORE_BEGIN] + 1;
     if (payload->step == RESTORE_STEPS ||
         count != counts[payload->step] + has_settings + has_level ||
         !mp_read_u64(&reader, &payload->id))
         return false;
+
     if (count >= 4 && (!read_number(&reader, payload) || !mp_read_string(&reader, &payload->bytes)))
         return false;
     if (has_settings && !read_settings(&reader, &payload->change)) return false;
@@ -167,6 +171,7 @@ static enum error_code feed_system(struct replica *replica, struct slice bytes, 
     const struct system_restored *restored = &staged->intake.restored;
     staged->intake.reads_settings = !replica->system.initialised;
     enum error_code code = system_feed(&staged->system, &staged->intake, bytes, used, error);
+
     /* No node runs these levels, so all of them reject the chunk instead of halting. */
     if (staged->system.level != 0 && staged->system.level < LEVEL_1_0)
         return error_set(error, ERROR_BAD_REQUEST, "it has level %" PRIu64 ", which is too old: %s",
@@ -176,10 +181,12 @@ static enum error_code feed_system(struct replica *replica, struct slice bytes, 
                          "it needs level %" PRIu64 ", the cluster runs level %" PRIu64
                          ": upgrade all nodes, and run `moonclave upgrade finalize`",
                          staged->system.level, staged->level);
+
     if (code != ERROR_OK) return code;
     if (restored->app_error.size > 0)
         return error_set(error, ERROR_SCRIPT, "its app did not load there either: %.*s",
                          SLICE_PRINTF(restored->app_error));
+
     if (staged->intake.tree != NULL) return ERROR_OK;
     const struct settings settings = coming_settings(replica);
     return replica->machine.stage_begin(replica->machine.context, &settings, &restored->init,
@@ -235,6 +242,7 @@ static enum error_code apply_commit(struct replica *replica, const struct restor
     if (payload->id != 0 && payload->id == system->restored_id) /* a repeated commit */
         return reply_number(replica, "index", system->restored_index);
     if (staged->id == 0 || staged->id != payload->id) return unknown_restore(replica);
+
     if (staged->offset != staged->meta.size)
         return outcome_reject(replica, ERROR_CONFLICT,
                               "only %" PRIu64 " of its %" PRIu64 " bytes are there", staged->offset,
@@ -243,6 +251,7 @@ static enum error_code apply_commit(struct replica *replica, const struct restor
         error_set(&error, ERROR_CORRUPT, "it ends in the middle");
         return give_up(replica, &error);
     }
+
     if (system->initialised && system->level != staged->level) {
         error_set(&error, ERROR_CONFLICT, "the cluster's level was set meanwhile: begin again");
         return give_up(replica, &error);
@@ -251,6 +260,7 @@ static enum error_code apply_commit(struct replica *replica, const struct restor
     if (system->initialised &&
         settings_check_change(&replica->settings, &settings, true, &error) != ERROR_OK)
         return give_up(replica, &error);
+
     call_machine(replica, REPLICA_CALL_RESTORE);
     replica->call.stamps = commit_stamps(replica);
     return ERROR_OK;
@@ -278,17 +288,20 @@ static void take_over(struct replica *replica)
     } else if (staged->change.count > 0) {
         change_settings(replica, &staged->change);
     }
+
     replica->system.clock_ms = stamps->time_ms + replica->system.rewind_ms;
     system_replace(&replica->system, &staged->system, stamps, staged->id);
     replica_log(replica, LOG_LEVEL_WARN,
                 "the state of index %" PRIu64 " of cluster %016" PRIx64
                 " is restored at index %" PRIu64,
                 staged->meta.index, staged->cluster, stamps->index);
+
     replica->has_sql |= staged->meta.has_sql_tables;
     struct replica_effect *effect = effect_add(replica, REPLICA_EFFECT_BACKUP_RESTORED);
     effect->rows = staged->meta.has_sql_tables
                        ? (struct sql_position){staged->meta.index, staged->meta.state_hash}
                        : (struct sql_position){0};
+
     restore_drop(replica);
     replica->has_garbage = replica->machine.stage_sweep != NULL;
     app_runs(replica);
@@ -310,6 +323,7 @@ static enum error_code apply_begin(struct replica *replica, const struct restore
     struct staged_restore *staged = &replica->staged;
     struct raft_snapshot_meta meta;
     struct error error;
+
     if (replica->staged.id != 0 && staged->nonce == payload->id)
         return reply_number(replica, "id", replica->staged.id);
     if (replica->staged.id != 0)
@@ -318,6 +332,7 @@ static enum error_code apply_begin(struct replica *replica, const struct restore
             "another restore is under way, begun at index %" PRIu64 ", with %" PRIu64 " of %" PRIu64
             " bytes: wait until it is done, or give it up with `moonclave restore --abort`",
             replica->staged.id, staged->offset, staged->meta.size);
+
     enum error_code code = raft_snapshot_meta_decode(payload->bytes, &meta, &error);
     const uint64_t level = replica->system.initialised ? replica->system.level : payload->level;
     if (code == ERROR_OK) code = replica_check_level(replica, level, "the log begins at", &error);
@@ -326,6 +341,7 @@ static enum error_code apply_begin(struct replica *replica, const struct restore
     if (code != ERROR_OK)
         return outcome_reject(replica, ERROR_BAD_REQUEST, "the backup's head is damaged: %s",
                               error.text);
+
     *staged = (struct staged_restore){
         .id = replica->entry.index,
         .nonce = payload->id,
@@ -339,6 +355,7 @@ static enum error_code apply_begin(struct replica *replica, const struct restore
                    .tree = state_restore_begin()},
     };
     system_init(&staged->system);
+
     replica_log(replica, LOG_LEVEL_INFO,
                 "a backup of %" PRIu64 " bytes, of index %" PRIu64
                 ", is being restored: no snapshots until that is done",
@@ -354,6 +371,7 @@ static enum error_code apply_chunk(struct replica *replica, const struct restore
     struct slice bytes = payload->bytes;
     if (replica->staged.id == 0 || replica->staged.id != payload->id)
         return unknown_restore(replica);
+
     staged->active_ms = replica->system.clock_ms;
     if (payload->number > staged->offset)
         return outcome_reject(replica, ERROR_CONFLICT,
@@ -362,6 +380,7 @@ static enum error_code apply_chunk(struct replica *replica, const struct restore
     uint64_t had = staged->offset - payload->number;
     bytes =
         had < bytes.size ? slice_of(bytes.data + had, bytes.size - (size_t)had) : slice_of(NULL, 0);
+
     enum error_code code = ERROR_OK;
     if (bytes.size > staged->meta.size - staged->offset)
         code = error_set(&error, ERROR_CORRUPT, "there are bytes after its end");
@@ -371,6 +390,7 @@ static enum error_code apply_chunk(struct replica *replica, const struct restore
     /* Other nodes may know the format, so this node must not reject the chunk. */
     if (code == ERROR_VERSION) return replica_fail(replica, code, "%s", error.text);
     if (code != ERROR_OK) return give_up(replica, &error);
+
     staged->offset += bytes.size;
     assert(staged->offset <= staged->meta.size);
     return reply_number(replica, "bytes", staged->offset);

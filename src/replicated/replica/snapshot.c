@@ -57,6 +57,7 @@ void replica_load_begin(struct replica *replica, const struct raft_snapshot_meta
     replica->timers_firing = false;
     replica->timers_due_ms = MACHINE_NEVER;
     restore_drop(replica); /* A staged restore lies entirely in the log after the snapshot. */
+
     replica->is_loading = true;
     replica->hashes.first = meta->index;
     hashes_add(&replica->hashes, meta->index, meta->state_hash);
@@ -64,6 +65,7 @@ void replica_load_begin(struct replica *replica, const struct raft_snapshot_meta
     replica->app_loaded = false;
     replica->app_error.code = ERROR_OK;
     replica->applied_term = 0;
+
     system_deinit(&replica->system);
     system_init(&replica->system);
     state_restore_free(replica->load.intake.tree);
@@ -170,16 +172,19 @@ enum error_code replica_load_finish(struct replica *replica, struct error *error
     assert(replica->is_loading);
     assert(load->offset == load->meta.size);
     effects_clear(replica);
+
     if (load->intake.tree != NULL)
         code = error_set(&why, ERROR_CORRUPT, "it ends in the middle");
     else if (has_app(load))
         code = replica->machine.restore_finish(replica->machine.context, &replica->system.entry,
                                                load->meta.state_hash, &why);
     if (code != ERROR_OK) return fail_load(replica, &why, error);
+
     replica->is_loading = false;
     replica->applied = load->meta.index;
     replica->applied_term = load->meta.term;
     replica->log_chain = load->meta.chain;
+
     if (has_app(load)) app_runs(replica);
     timers_update(replica);
     return ERROR_OK;

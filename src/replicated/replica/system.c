@@ -69,6 +69,7 @@ enum error_code settings_payload_decode(struct slice bytes, struct settings_chan
     *change = (struct settings_change){0};
     if (mp_check(bytes, &limits, error) != ERROR_OK || !mp_read_map(&reader, &count))
         return error_set(error, ERROR_CORRUPT, "the change of settings is not readable");
+
     for (uint32_t i = 0; i < count; i++) {
         struct slice name;
         uint64_t value;
@@ -370,6 +371,8 @@ void system_replace(struct system *system, struct system *other, const struct ma
         state_of_table(state_copy(state_get_table(from, state_key_text("app")))));
     put(system, state_get_table(root, state_key_text("app")), "index",
         state_integer((int64_t)entry->index));
+
+    /* A new cluster with the old secret would otherwise accept the backup's revoked names again. */
     const struct state_table *revoked = state_get_table(from, state_key_text("revoked"));
     if (revoked != NULL) {
         struct state_cursor cursor;
@@ -378,10 +381,12 @@ void system_replace(struct system *system, struct system *other, const struct ma
         while (state_scan_next(&cursor, &name, &(struct state_value){0}))
             revoke(system, name, entry->index);
     }
+
     struct state_table *restored = state_make_table(system->tree, root, state_key_text("restored"));
     put(system, restored, "id", state_integer((int64_t)id));
     put(system, restored, "index", state_integer((int64_t)entry->index));
     state_commit(system->tree);
+
     if (!system->initialised) system->session_offset = session_offset_of(entry->seed);
     system->initialised = true;
     system->fence_offset = entry->fence_offset;
@@ -390,6 +395,8 @@ void system_replace(struct system *system, struct system *other, const struct ma
     system->app_index = system->restored_index = entry->index;
     system->restored_id = id;
     system->entry = *entry;
+
+    /* The backup's idempotency keys are adopted, because their effects are in its state. */
     struct sessions before = system->sessions;
     system->sessions = other->sessions;
     other->sessions = before;
@@ -611,10 +618,12 @@ enum error_code system_restored(struct system *system, bool reads_settings, uint
     const struct state_table *root = state_root(system->tree);
     const struct state_table *app = state_get_table(root, state_key_text("app"));
     const struct state_table *settings = state_get_table(root, state_key_text("settings"));
+
     if (!get_u64_of(root, "level", &system->level) || system->level == 0)
         return error_set(error, ERROR_CORRUPT, "its first tree has no level");
     if (system->level < LEVEL_1_0 || system->level > level_max)
         return level_check(system->level, level_oldest(), level_max, "it has", error);
+
     if (app == NULL || settings == NULL || !get_app(system, app, restored) ||
         !get_u64_of(root, "clock_ms", &system->clock_ms) ||
         !get_u64_of(root, "chain", &system->chain) ||
@@ -622,6 +631,7 @@ enum error_code system_restored(struct system *system, bool reads_settings, uint
         !get_u64_of(root, "fence_offset", &system->fence_offset) ||
         !get_u64_of(root, "session_offset", &system->session_offset) || !get_restored(system, root))
         return error_set(error, ERROR_CORRUPT, "its first tree lacks a part");
+
     get_u64_of(root, "level_index", &system->level_index);
     get_u64_of(root, "rewind_ms", &system->rewind_ms);
     get_u64_of(root, "downtime_ms", &system->downtime_ms);
@@ -629,6 +639,7 @@ enum error_code system_restored(struct system *system, bool reads_settings, uint
     get_u64_of(root, "timer_surcharge_ms", &system->timer_surcharge_ms);
     get_u64_of(root, "import_index", &system->import_index);
     get_u64_of(root, "purge_index", &system->purge_index);
+
     system->initialised = true;
     if (!reads_settings) return ERROR_OK;
     return get_settings(settings, system->level, &restored->settings, error);

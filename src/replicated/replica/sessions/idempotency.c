@@ -70,6 +70,7 @@ static void write_record(struct buffer *out, const uint8_t *name, uint64_t age_m
     uint8_t head[RECORD_HEAD + 8 + 5];
     size_t size = RECORD_HEAD;
     assert(kept->code < HAS_CALL);
+
     memcpy(head, name, KEY_NAME_SIZE);
     put_u64(head + AGE_AT, age_ms & AGE_MASK);
     head[CODE_AT] = (uint8_t)(kept->code | (kept->call_hash != 0 ? HAS_CALL : 0));
@@ -78,11 +79,13 @@ static void write_record(struct buffer *out, const uint8_t *name, uint64_t age_m
         put_u64(head + size, kept->call_hash);
         size += 8;
     }
+
     head[size++] = kept->reply.size < LONG_REPLY ? (uint8_t)kept->reply.size : LONG_REPLY;
     if (kept->reply.size >= LONG_REPLY) {
         put_u32(head + size, (uint32_t)kept->reply.size);
         size += 4;
     }
+
     buffer_append(out, head, size);
     buffer_append_slice(out, kept->reply);
 }
@@ -100,6 +103,7 @@ static struct record record_at(const struct idempotency_keys *keys, const struct
     struct record record = {.name = bytes};
     if (left <= at || !error_from_number(bytes[CODE_AT] & (HAS_CALL - 1), &record.kept.code))
         return invalid;
+
     record.age_ms = (keys->age_ms - get_u64(bytes + AGE_AT)) & AGE_MASK;
     record.kept.command_hash = get_u64(bytes + HASH_AT);
     if (bytes[CODE_AT] & HAS_CALL) {
@@ -107,6 +111,7 @@ static struct record record_at(const struct idempotency_keys *keys, const struct
         record.kept.call_hash = get_u64(bytes + at);
         at += 8;
     }
+
     size_t size = bytes[at++];
     if (size == LONG_REPLY) {
         if (left < at + 4) return invalid;
@@ -114,6 +119,7 @@ static struct record record_at(const struct idempotency_keys *keys, const struct
         at += 4;
     }
     if (left - at < size) return invalid;
+
     record.kept.reply = slice_of(bytes + at, size);
     record.size = at + size;
     return record;
@@ -224,6 +230,7 @@ static struct key_mark first_promised(const struct idempotency_keys *keys)
             low = block_end(&block);
         }
     }
+
     if (mark.position == low) return mark;
     const struct block block = block_at(keys, mark.position);
     while (mark.position < low) {
@@ -407,19 +414,23 @@ void idempotency_add(struct idempotency_keys *keys, const struct settings *setti
 {
     assert(idempotency_indexed(keys)); /* idempotency_find has looked for this key */
     if (is_empty(keys)) keys->seed = seed;
+
     if (keys->newest.size == 0) {
         uint8_t head[BLOCK_HEAD];
         put_u64(head, keys->end.number);
         buffer_append(&keys->newest, head, sizeof head);
     }
+
     size_t at = keys->newest.size;
     write_record(&keys->newest, name, keys->age_ms, kept);
     size_t size = keys->newest.size - at;
     keys->chain = hash_seeded(keys->newest.data + at, size, keys->chain);
     keys->end = (struct key_mark){keys->end.position + size, keys->end.number + 1};
+
     index_block(keys);
     if (sharer != 0) charge(keys, sharer, size + KEY_INDEX_COST);
     if (OWNER_IS_ADDRESS(sharer)) charge(keys, OWNER_ANONYMOUS, size + KEY_INDEX_COST);
+
     if (keys->newest.size >= BLOCK_BYTES) close_newest(keys);
     forget_slice(keys, settings);
 }
@@ -520,16 +531,19 @@ bool idempotency_restored(struct idempotency_keys *keys, struct slice head,
         uint64_t number = get_u64(head.data + 8 * i);
         memcpy((char *)keys + numbers[i], &number, sizeof number);
     }
+
     struct slice newest = slice_from(head, NUMBERS_SIZE);
     if (newest.size > 0 &&
         (newest.size <= BLOCK_HEAD || newest.size - BLOCK_HEAD > keys->end.position))
         return false;
     if (keys->end.position > INT64_MAX / 2 || keys->first.number > keys->end.number) return false;
+
     buffer_append_slice(&keys->newest, newest);
     keys->blocks = blocks;
     keys->indexed = keys->first.position;
     if (!blocks_fit(keys)) return false;
     if (newest.size == 0) return true;
+
     /* The records of the newest block are checked, because more will be appended to them. */
     const struct block block = block_of(newest_position(keys), newest);
     uint64_t position =

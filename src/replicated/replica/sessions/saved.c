@@ -68,6 +68,7 @@ static bool read_session(const struct sessions *sessions, struct state_key key,
                          struct state_value value, struct found *found)
 {
     if (key.is_string || key.integer < 1 || value.type != STATE_TABLE) return false;
+
     struct state_table *table = value.table;
     struct state_value active = state_get(table, state_key_text("active"));
     struct state_value floor = state_get(table, state_key_text("floor"));
@@ -78,6 +79,7 @@ static bool read_session(const struct sessions *sessions, struct state_key key,
         floor.integer < 0 || owner.type != STATE_INTEGER || rank.type != STATE_INTEGER ||
         replies == NULL || (uint64_t)active.integer > sessions->clock_ms)
         return false;
+
     struct state_cursor cursor;
     struct state_key sequence;
     struct state_value reply;
@@ -88,6 +90,7 @@ static bool read_session(const struct sessions *sessions, struct state_key key,
             !kept_read(reply.string, &kept))
             return false;
     }
+
     *found = (struct found){(uint64_t)active.integer, (uint64_t)rank.integer, (uint64_t)key.integer,
                             table};
     return true;

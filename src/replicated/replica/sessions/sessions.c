@@ -215,6 +215,7 @@ void sessions_attach(struct sessions *sessions, uint64_t id, struct state_table 
                                       &sessions->slot_capacity, sizeof *sessions->slots);
         slot = ++sessions->slot_count;
     }
+
     struct session *session = &sessions->slots[slot - 1];
     *session = (struct session){.id = id, .table = table};
     session->replies = state_get_table(table, state_key_text("replies"));
@@ -224,11 +225,13 @@ void sessions_attach(struct sessions *sessions, uint64_t id, struct state_table 
     session->rank = (uint64_t)state_get(table, state_key_text("rank")).integer;
     session->highest = session->floor;
     session->bytes = SESSION_COST + bytes_below(session, INT64_MAX);
+
     struct state_cursor cursor;
     struct state_key last;
     struct state_value value;
     state_scan(&cursor, session->replies, &(struct state_range){.reverse = true});
     if (state_scan_next(&cursor, &last, &value)) session->highest = (uint64_t)last.integer;
+
     state_table_set_tag(table, slot);
     link_newest(sessions, session);
     shares_add(&sessions->count, session->owner, 1);
@@ -390,6 +393,7 @@ static bool reject_handler(const struct raft_entry *entry, const struct kept *ke
     char text[TEXT_MAX];
     (void)call_name(entry->payload.bytes, &name);
     name = utf8_for_message(name, NAME_SHOWN_MAX);
+
     if (sessions_is_key_check(entry))
         snprintf(text, sizeof text,
                  "%s has had an effect. The app does not accept the request as it is now. Check "
@@ -409,6 +413,7 @@ static bool reject_handler(const struct raft_entry *entry, const struct kept *ke
             "another request with this idempotency key has had an effect, so '%.*s' was not "
             "applied. If this was meant as a retry, check the outcome before you use a new key",
             SLICE_PRINTF(name));
+
     *code = ERROR_IDEMPOTENCY_CONFLICT;
     struct mp_map map = mp_map_begin(reply);
     mp_put_text(&map, "code", error_name(*code));
@@ -473,11 +478,13 @@ static bool admit_keyed(struct sessions *sessions, const struct settings *settin
     if (idempotency_find(&sessions->keys, name, &kept)) return replay(entry, &kept, code, reply);
     if (sessions_is_key_check(entry))
         return outcome_reject(code, reply, ERROR_BAD_REQUEST, "the idempotency key is not used");
+
     if (idempotency_share_is_full(&sessions->keys, settings, sharer_of(entry)))
         return outcome_reject(code, reply, ERROR_OVERLOADED,
                               "this client's recent idempotency keys fill its share of "
                               "idempotency_bytes_max: the command was not applied. %s",
                               limit_way_out(LIMIT_IDEMPOTENCY_KEYS));
+
     if (!idempotency_full(&sessions->keys, settings)) return true;
     return outcome_reject(code, reply, ERROR_OVERLOADED,
                           "the idempotency keys of the last %" PRIu64
@@ -513,6 +520,7 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
     if (sequence == 0 || sequence > INT64_MAX)
         return outcome_reject(code, reply, ERROR_BAD_REQUEST,
                               "a sequence in a session is from 1 to 2^63 - 1");
+
     struct state_value value = state_get(session->replies, state_key_integer((int64_t)sequence));
     if (value.type == STATE_STRING) {
         struct kept kept;
@@ -520,14 +528,18 @@ static bool admit_in_session(struct sessions *sessions, const struct settings *s
         assert(valid);
         return replay(entry, &kept, code, reply);
     }
+
+    /* Nobody knows whether such an old sequence was executed. */
     if (sequence <= session->floor)
         return outcome_reject(code, reply, ERROR_SEQUENCE_TOO_OLD,
                               "session %" PRIu64 " keeps no replies up to sequence %" PRIu64
                               ": %" PRIu64 " was not applied now",
                               entry->session, session->floor, sequence);
+
     const uint64_t max = settings->session_bytes_max;
     if (sessions->bytes.total < max && !fills_share(&sessions->bytes, session->owner, max))
         return true;
+
     uint64_t highest = sequence > session->highest ? sequence : session->highest;
     uint64_t window = settings->session_window;
     size_t freed = highest > window ? bytes_below(session, highest - window) : 0;
@@ -598,18 +610,21 @@ void sessions_keep(struct sessions *sessions, const struct settings *settings,
     if (!reply_is_final(&(struct reply){code, .body = reply})) return;
     /* The handler uses this key for its next command (node/script/api/retries.c). */
     if (code == ERROR_BAD_REQUEST && entry->provenance.request_hash != 0) return;
+
     struct kept kept = {
         .command_hash = command_hash(entry),
         .call_hash = entry->provenance.call_hash,
         .code = code,
         .reply = reply,
     };
+
     if (keyed) {
         uint8_t name[KEY_NAME_SIZE];
         name_of(entry, name);
         idempotency_add(&sessions->keys, settings, name, &kept, entry->seed, sharer_of(entry));
         return;
     }
+
     struct buffer bytes = {0};
     kept_write(&kept, &bytes);
     state_begin(sessions->tree);
@@ -638,6 +653,7 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
         return reject_share(LIMIT_SESSIONS, code, reply);
     if (!free_share(sessions, &sessions->bytes, owner, settings->session_bytes_max))
         return reject_share(LIMIT_SESSION_REPLIES, code, reply);
+
     while (sessions->count.total >= settings->sessions_max) {
         if (close_idle(sessions, SESSION_IDLE_MS)) continue;
         return outcome_reject(
@@ -648,10 +664,12 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
     }
     if (!free_space(sessions, settings->session_bytes_max))
         return reject_bytes(settings, code, reply);
+
     /* A session from before a recovery was opened with another offset, so it may already have this
      * id. */
     while (find(sessions, id) != NULL)
         id++;
+
     state_begin(sessions->tree);
     struct state_table *table =
         state_make_table(sessions->tree, sessions->open, state_key_integer((int64_t)id));
@@ -661,6 +679,7 @@ static bool open_session(struct sessions *sessions, const struct settings *setti
     put(sessions, table, state_key_text("rank"), state_integer((int64_t)next_rank(sessions)));
     state_make_table(sessions->tree, table, state_key_text("replies"));
     state_commit(sessions->tree);
+
     sessions_attach(sessions, id, table);
     write_session(sessions, settings, id, reply);
     return true;
