@@ -38,6 +38,7 @@ static void finish_string(struct buffer *out, struct slice text)
         uint8_t byte = text.data[i];
         if (i > plain) buffer_append(out, text.data + plain, i - plain);
         plain = i + 1;
+
         char letter = byte >= 0x20              ? (char)byte
                       : byte >= 8 && byte <= 13 ? short_escapes[byte - 8]
                                                 : '\0';
@@ -53,6 +54,7 @@ static void finish_string(struct buffer *out, struct slice text)
             escape[5] = (uint8_t) "0123456789abcdef"[byte % 16];
         }
     }
+
     buffer_append(out, text.data + plain, text.size - plain);
     buffer_append_byte(out, '"');
 }
@@ -142,6 +144,7 @@ static bool print_value(struct mp_reader *reader, struct buffer *out, int depth)
 {
     struct mp_item item;
     if (!mp_read(reader, &item)) return false;
+
     switch (item.type) {
     case MP_NIL: buffer_append_text(out, "null"); return true;
     case MP_BOOLEAN: buffer_append_text(out, item.boolean ? "true" : "false"); return true;

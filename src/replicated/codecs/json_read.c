@@ -119,6 +119,7 @@ static bool explain_characters(struct reader *reader)
     const struct slice text = reader->text;
     const size_t valid_size = utf8_valid_size(text);
     size_t opening = 0, closing = 0;
+
     for (size_t at = 0; at < valid_size; at++) {
         const uint8_t byte = text.data[at];
         const char *problem = NULL;
@@ -138,6 +139,7 @@ static bool explain_characters(struct reader *reader)
         }
         if (problem) return !reject(reader, at, problem);
     }
+
     if (valid_size < text.size) return !reject(reader, valid_size, "invalid UTF-8");
     return closing > 0 && closing == text.size &&
            !reject(reader, opening, "the string is not closed");
@@ -157,6 +159,7 @@ static void explain_syntax(struct reader *reader, enum json_outcome outcome, siz
         [JSON_TRAILING_TEXT] = "unexpected text after the value",
         [JSON_TOO_LONG] = "the text is too long",
     };
+
     size_t before = offset;
     while (before > 0 && is_one_of(reader->text.data[before - 1], " \t\r\n"))
         before--;
@@ -299,6 +302,7 @@ static bool write_object(struct reader *reader, struct member *members, uint32_t
         return write_tagged_bytes(reader, members->offset);
     if (count == 1 && is_tag(reader, members, "$float"))
         return write_tagged_float(reader, members->offset);
+
     for (uint32_t i = 0; i < count; i++) {
         members[i].end = i + 1 < count ? members[i + 1].start : start + reader->scratch.size;
         if (!members[i].is_binary) continue;
@@ -306,6 +310,7 @@ static bool write_object(struct reader *reader, struct member *members, uint32_t
             mp_reader_of(buffer_from(&reader->scratch, members[i].start - start));
         mp_read_string(&key, &members[i].key);
     }
+
     qsort(members, count, sizeof *members, compare_members);
     uint32_t kept = 0;
     for (uint32_t i = 0; i < count; i++) {
@@ -313,6 +318,7 @@ static bool write_object(struct reader *reader, struct member *members, uint32_t
             return reject(reader, members[i].offset, "duplicate object key");
         kept += !is_left_out(reader, &members[i]);
     }
+
     mp_write_map(reader->out, kept);
     for (const struct member *member = members; member < members + count; member++) {
         if (!is_left_out(reader, member))
@@ -352,6 +358,7 @@ static bool visit(void *context, const struct json_token *token)
         parent->count++;
         if (parent->is_object) reader->members[reader->member_count - 1].type = token->type;
     }
+
     switch (token->type) {
     case JSON_NULL: mp_write_nil(reader->out); break;
     case JSON_FALSE:
