@@ -115,6 +115,9 @@ void reply_write_uncertain(struct buffer *out, struct slice body)
         reply_with_message(body, buffer_slice(&text), &copy);
         body = buffer_slice(&copy);
     }
+
+    /* The statuses 429, 503 and 507 promise that a request has had no effect, so the client would
+     * send it again. */
     if (mp_map_get(body, "status", &status)) {
         const size_t status_at = (size_t)(status.data - body.data);
         buffer_append(out, body.data, status_at);
@@ -122,6 +125,7 @@ void reply_write_uncertain(struct buffer *out, struct slice body)
         body = slice_from(body, status_at + status.size);
     }
     buffer_append_slice(out, body);
+
     buffer_deinit(&text);
     buffer_deinit(&copy);
 }
@@ -286,14 +290,17 @@ struct slice http_traceparent(const struct http_request *request)
     struct slice value;
     if (http_single_header(request, "traceparent", &value, NULL) != ERROR_OK || value.size < size)
         return none;
+
     for (size_t i = 0; i < size; i++) {
         const uint8_t byte = value.data[i];
         const bool is_hex = (byte >= '0' && byte <= '9') || (byte >= 'a' && byte <= 'f');
         if (zeros[i] == '-' ? byte != '-' : !is_hex) return none;
     }
+
     /* Only later versions may have more fields. */
     if (value.size > size && (memcmp(value.data, "00", 2) == 0 || value.data[size] != '-'))
         return none;
+
     const bool is_reserved =
         memcmp(value.data, "ff", 2) == 0 ||
         memcmp(value.data + TRACE_ID_AT, zeros + TRACE_ID_AT, TRACE_ID_SIZE) == 0 ||
@@ -311,14 +318,17 @@ enum error_code http_check_charset(struct slice content_type, struct error *erro
            (text[at + size - 1] != '=' || strncasecmp(text + at, parameter, size) != 0))
         at++;
     if (at + size > content_type.size) return ERROR_OK;
+
     at += size;
     if (at < content_type.size && text[at] == '"') at++;
     size_t end = at;
     while (end < content_type.size && memchr("\"; \t", text[end], 4) == NULL)
         end++;
+
     for (size_t i = 0; i < sizeof fine / sizeof *fine; i++) {
         if (slice_is_word(slice_of(text + at, end - at), fine[i])) return ERROR_OK;
     }
+
     struct slice shown = utf8_for_message(slice_of(text + at, end - at), 64);
     return error_set(error, ERROR_BAD_REQUEST,
                      "JSON is read as UTF-8, and the content-type says %.*s", SLICE_PRINTF(shown));
@@ -362,16 +372,19 @@ const char *live_tag_read(struct slice text, struct live_tag *tag)
     int64_t index;
     *tag = (struct live_tag){0};
     if (text.size == 0) return NULL;
+
     if (text.size < TAG_DIGITS + 2 || text.size >= LIVE_TAG_MAX) return wrong;
     size_t dot = text.size - TAG_DIGITS - 1;
     if (text.data[dot] != '.' || !slice_integer(slice_of(text.data, dot), &index) || index < 0)
         return wrong;
+
     for (size_t i = 0; i < TAG_DIGITS; i++) {
         uint8_t digit = text.data[dot + 1 + i];
         if ((digit < '0' || digit > '9') && (digit < 'a' || digit > 'f')) return wrong;
         parts[i / 16] =
             parts[i / 16] << 4 | (uint64_t)(digit <= '9' ? digit - '0' : digit - 'a' + 10);
     }
+
     *tag = (struct live_tag){(uint64_t)index, parts[0], (uint32_t)parts[1]};
     return NULL;
 }
