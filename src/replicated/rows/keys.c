@@ -98,6 +98,7 @@ void key_append_indexed(struct buffer *key, const struct sql_table *table,
 {
     assert(position < index->column_count);
     const char *type = table->columns[index->columns[position]].type->name;
+
     if (value.type == MP_NIL) {
         buffer_append_byte(key, KEY_NULL);
     } else if (value.type == MP_BOOLEAN) {

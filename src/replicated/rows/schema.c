@@ -147,6 +147,7 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
     if (mp_get_string(declared, "tokenizer", &item))
         table.tokenizer = slice_is(item, "unaccented") ? TOKENIZER_UNACCENTED : TOKENIZER_SYMBOLS;
     (void)mp_get_u64(declared, "keep_ms", &table.keep_ms);
+
     table.column_count = mp_get_array(declared, "columns", &list);
     assert(table.column_count <= ROWS_COLUMNS_MAX);
     for (uint32_t i = 0; i < table.column_count && mp_skip(&list, &item); i++) {
@@ -159,6 +160,7 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
             column->cascades = slice_is(action, "cascade");
             column->sets_null = slice_is(action, "set_null");
         }
+
         column->former_names = elements_of(item, "renamed_from");
         table.dormant_count += column->name.size > 0 && column->name.data[0] == '_';
         column->is_computed = mp_is_true(item, "computed");
@@ -169,13 +171,16 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
         while (!slice_is(type, column->type->name))
             column->type++;
     }
+
     table.key_count = mp_get_array(declared, "key", &list);
     for (uint32_t i = 0; i < table.key_count && mp_read_string(&list, &item); i++)
         table.key[i] = (uint16_t)rows_find_column(&table, item);
+
     table.named_count = mp_get_array(declared, "named_indexes", &list);
     assert(table.named_count <= ROWS_INDEXES_MAX);
     for (uint32_t i = 0; i < table.named_count && mp_skip(&list, &item); i++)
         table.named[i] = index_of(&table, item);
+
     buffer_append(tables, &table, sizeof table);
 }
 
@@ -257,12 +262,16 @@ static bool have_same_contents(const struct sql_table *own, const struct sql_ind
     if (index->column_count != match->column_count || index->ignore_case != match->ignore_case ||
         left != conditions_of(match, &other_pairs))
         return false;
+
+    /* A dormant column that returns with a default changes the contents of its index, because that
+     * default replaces its NULLs. */
     for (uint32_t i = 0; i < index->column_count; i++) {
         const uint32_t column = index->columns[i], earlier = match->columns[i];
         if (rows_match_column(own, column, other) != earlier ||
             rows_gets_default(&other->columns[earlier], &own->columns[column]))
             return false;
     }
+
     for (; left > 0 && mp_read_string(&pairs, &name) && mp_skip(&pairs, &values); left--) {
         const uint32_t position = rows_match_column(own, rows_find_column(own, name), other);
         if (!has_condition(other, match, position, values)) return false;

@@ -41,11 +41,13 @@ static struct slice resolve(struct overlay *overlay, const struct row_read *read
     const struct slot *slot = slot_at(overlay, number);
     struct slice row = bytes_of(overlay, slot->loaded);
     size_t written_at = overlay->first, oldest = 0;
+
     for (size_t i = slot->newest; i != 0; i = version_at(overlay, i)->previous) {
         version_at(overlay, i)->next = oldest;
         oldest = i;
         if (version_at(overlay, i)->kind != ROWS_ADD) break;
     }
+
     for (size_t i = oldest; i != 0; i = version_at(overlay, i)->next) {
         const struct version *version = version_at(overlay, i);
         assert(version->slot == number);
@@ -57,6 +59,7 @@ static struct slice resolve(struct overlay *overlay, const struct row_read *read
         row = change_at(overlay, written_at).values;
         if (version->kind == ROWS_DELETE) row.size = 0;
     }
+
     if (is_removed(overlay, read, key, row, written_at, SIZE_MAX)) return (struct slice){0};
     return overlay_convert(overlay, read->tables, read->table, row, written_at);
 }
@@ -121,6 +124,7 @@ static bool look_up(struct overlay *overlay, const struct row_read *read, struct
                                 .limit = skips ? SKIPPED_KEYS_MAX : read->page->size,
                                 .keys_only = skips,
                                 .may_block = read->may_block};
+
     /* The page begins after a range whose rows in the file are all deleted. */
     struct slice *start = reverse ? &lookup.high : &lookup.low;
     FOR_EACH (deletion, overlay->deletions, deletion) {
@@ -129,9 +133,11 @@ static bool look_up(struct overlay *overlay, const struct row_read *read, struct
         if (deletion->index_max == UINT64_MAX && key_is_between(*start, low, high))
             *start = reverse ? low : high;
     }
+
     lookup.low = with_names(&overlay->low, lookup.low, stored);
     lookup.high = with_names(&overlay->high, lookup.high, stored);
     read->expect(read->context, LOOKUP_STEPS + (uint64_t)lookup.limit * CHANGE_STEPS);
+
     if (overlay->answer.bytes.capacity > KEPT_BYTES) buffer_deinit(&overlay->answer.bytes);
     buffer_clear(&overlay->answer.bytes);
     overlay->answer.error.code = ERROR_OK;
@@ -224,9 +230,11 @@ static void load_page(struct overlay *overlay, const struct row_read *read, stru
     const uint64_t expired_below = filters ? merge_deletions(overlay, read) : 0;
     struct mp_reader rows = mp_reader_of(buffer_slice(&overlay->answer.bytes));
     struct slice obsolete = {0};
+
     /* An index lacks `_index`, so its keys do not show which rows have expired. */
     page->was_deleted =
         filters && read->index != NULL && expired_below == 0 && page->size >= PAGE_ROWS_MAX;
+
     for (struct slice row; next_stored(&rows, &row);) {
         if (filters &&
             is_obsolete(overlay, key_of_stored(overlay, read, stored, row), row, expired_below)) {
@@ -239,6 +247,7 @@ static void load_page(struct overlay *overlay, const struct row_read *read, stru
         load_row(overlay, read, stored, row);
     }
     if (obsolete.size > 0) load_row(overlay, read, stored, obsolete);
+
     if (!overlay->answer.has_more || page->size == 1) page->last = 0;
     if (page->size > 1 && page->size < PAGE_ROWS_MAX) page->size *= 2;
     page->generation = overlay->generation;
@@ -346,12 +355,14 @@ static enum overlay_result collect_index_keys(struct overlay *overlay, const str
     struct row_page page = {.size = PAGE_ROWS_MAX};
     const struct row_read all = by_primary_key(overlay, *read, &page);
     buffer_clear(&overlay->collected);
+
     for (size_t count = 0;; count++) {
         struct slice row;
         const enum overlay_result result = overlay_find(overlay, &all, &row);
         if (result != OVERLAY_DONE || find_stored(overlay, read).index != NULL) return result;
         if (row.size == 0) break;
         if (count == COLLECTED_ROWS_MAX && can_wait_for_schema(overlay)) return OVERLAY_RETRY;
+
         key_of_row(all.low, read->table, row);
         if (index_key_of_row(&overlay->index_key, read->table, read->index, row)) {
             mp_write_string(&overlay->collected, buffer_slice(&overlay->index_key));
@@ -359,9 +370,11 @@ static enum overlay_result collect_index_keys(struct overlay *overlay, const str
         }
         buffer_append_byte(all.low, KEY_ABOVE);
     }
+
     /* Otherwise one of the next lookups might clear the map, and all this would be repeated. */
     if (overlay->loaded_bytes > LOADED_BYTES / 2) overlay_clear_map(overlay);
     overlay_update_map(overlay, read);
+
     struct mp_reader keys = mp_reader_of(buffer_slice(&overlay->collected));
     for (struct mp_item key, primary; mp_read(&keys, &key) && mp_read(&keys, &primary);)
         overlay_add_index_key(overlay, key.string, primary.string);
@@ -424,6 +437,7 @@ enum overlay_result overlay_find(struct overlay *overlay, const struct row_read 
     enum overlay_result result = OVERLAY_DONE;
     size_t passed = 0; /* keys without rows */
     *row = (struct slice){0};
+
     while (result == OVERLAY_DONE) {
         overlay_update_map(overlay, read);
         const size_t known = page->size == 1 ? known_slot(overlay, buffer_slice(read->low)) : 0;
@@ -431,18 +445,21 @@ enum overlay_result overlay_find(struct overlay *overlay, const struct row_read 
             *row = resolve(overlay, read, buffer_slice(read->low), known);
             break;
         }
+
         /* A gap may end beyond the page, so skipping it must be worth another lookup. */
         const bool may_skip = page->generation != overlay->generation || passed > page->size;
         if (page->size > 1 && may_skip && gaps_skip(&overlay->gaps, start, read->reverse)) {
             page->generation = 0;
             passed = 0;
         }
+
         const struct stored stored = find_stored(overlay, read);
         if (!is_loaded(overlay, read, stored)) {
             result = read->index && !stored.index ? collect_index_keys(overlay, read)
                                                   : fetch_page(overlay, read, stored);
             continue;
         }
+
         struct slice key;
         const size_t slot = next_slot(overlay, read, &key);
         if (slot == 0) break;
@@ -450,6 +467,7 @@ enum overlay_result overlay_find(struct overlay *overlay, const struct row_read 
             result = resolve_index_key(overlay, read, &key, slot, row);
         else
             *row = resolve(overlay, read, key, slot);
+
         if (slot == page->last) page->generation = 0;
         if (result != OVERLAY_DONE || row->size > 0 || page->size == 1) break;
         gaps_pass(&overlay->gaps, start, read->reverse, key, overlay->changes.size);

@@ -48,10 +48,12 @@ static bool key_of_change(struct overlay *overlay, const struct buffer *tables, 
     struct buffer *key = &overlay->key;
     struct mp_reader reader = mp_reader_of(change.values);
     uint32_t count = 0;
+
     if (change.kind == ROWS_PUT || change.kind == ROWS_ADD) {
         key_of_row(key, table, change.values);
         return true;
     }
+
     key_begin(key, table);
     if (change.kind == ROWS_EXPIRE) return false;
     mp_read(&reader, &bounds[0]);
@@ -193,6 +195,7 @@ static void map_change(struct overlay *overlay, const struct buffer *tables, siz
         follow_table(overlay, tables, change.table, schema_before(overlay, at),
                      COUNT(overlay->schemas, old_schema));
     if (present == NULL || !(overlay->tables & sql_bit(present->name))) return;
+
     const bool is_one = key_of_change(overlay, tables, at, change, bounds);
     key_rename(&overlay->key, present->name);
     if (is_one) {
@@ -207,6 +210,7 @@ static void map_change(struct overlay *overlay, const struct buffer *tables, siz
         slot_at(overlay, number)->newest = COUNT(overlay->versions, version);
         return;
     }
+
     struct deletion deletion = {.at = at, .index_max = UINT64_MAX};
     struct mp_reader values = mp_reader_of(change.values);
     deletion.low = keep_bound(overlay, bounds[0], false);
@@ -222,11 +226,13 @@ void overlay_update_map(struct overlay *overlay, const struct row_read *read)
     if (tables != overlay->tables || indexes != overlay->indexes) overlay_clear_map(overlay);
     overlay->indexes = indexes;
     overlay->tables = tables;
+
     if (overlay->map == NULL) {
         overlay->map = state_build(true);
         overlay->generation++;
         overlay->loaded_bytes = 0;
     }
+
     assert(overlay->mapped >= overlay->first); /* A written change must not count twice. */
     while (overlay->mapped < overlay->changes.size) {
         read->expect(read->context, CHANGE_STEPS);
@@ -250,6 +256,7 @@ void overlay_truncate(struct overlay *overlay, size_t size)
 {
     assert(size >= overlay->committed_size);
     assert(size <= overlay->changes.size);
+
     if (size < overlay->gaps.seen) gaps_clear(&overlay->gaps);
     if (size < overlay->deleted.seen) gaps_clear(&overlay->deleted);
     overlay->changes.size = size;
@@ -257,12 +264,14 @@ void overlay_truncate(struct overlay *overlay, size_t size)
         overlay->mapped = size;
         overlay->generation++;
     }
+
     while (overlay->versions.size > 0 && LAST(overlay->versions, version).at >= size) {
         const struct version version = LAST(overlay->versions, version);
         assert(slot_at(overlay, version.slot)->newest == COUNT(overlay->versions, version));
         slot_at(overlay, version.slot)->newest = version.previous;
         overlay->versions.size -= sizeof version;
     }
+
     while (overlay->deletions.size > 0 && LAST(overlay->deletions, deletion).at >= size)
         overlay->deletions.size -= sizeof(struct deletion);
     while (overlay->schemas.size > 0 && LAST(overlay->schemas, old_schema).at >= size) {
@@ -302,15 +311,18 @@ size_t overlay_follow(struct overlay *overlay, const struct row_source *file)
     overlay->file.base = base;
     overlay->entry_index = 0;
     if (overlay->first == 0) return overlay->changes.size;
+
     FOR_EACH (entry, overlay->entries, entry)
         entry->at -= overlay->first;
     FOR_EACH (schema, overlay->schemas, old_schema)
         schema->at -= overlay->first;
+
     struct buffer kept = {0};
     buffer_append_slice(&kept, buffer_from(&overlay->changes, overlay->first));
     buffer_deinit(&overlay->changes);
     overlay->changes = kept;
     overlay->first = 0;
+
     gaps_clear(&overlay->gaps);
     overlay_clear_map(overlay);
     return overlay->committed_size = kept.size;
@@ -322,6 +334,7 @@ void overlay_deinit(struct overlay *overlay)
         free_schema(schema);
     gaps_clear(&overlay->gaps);
     overlay_clear_map(overlay);
+
     buffer_deinit(&overlay->changes);
     buffer_deinit(&overlay->answer.bytes);
     buffer_deinit(&overlay->entries);
