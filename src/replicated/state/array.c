@@ -82,6 +82,7 @@ void array_shrink(struct state_table *table)
         else
             btree_insert(&table->integers, item_new(state_key_integer(table->span), *last));
     }
+
     if (table->span == 0) {
         assert(!table->holes);
         assert(table->length == 0);

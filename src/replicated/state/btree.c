@@ -118,6 +118,7 @@ static uint32_t bound_by_heads(const struct state_node *node, struct slice key, 
             if ((*exact = order == 0)) return middle;
             below = order < 0;
         }
+
         if (below) {
             low = middle + 1;
         } else {
@@ -170,22 +171,26 @@ struct btree_position btree_seek(const struct state_node *root, const struct sta
     struct btree_position nowhere = {NULL, 0};
     const struct state_node *node = root;
     if (!node) return nowhere;
+
     if (!key) {
         while (node->height > 0)
             node = children_of(node)[reverse ? node->count - 1 : 0];
         return (struct btree_position){node, reverse ? node->count - 1u : 0};
     }
+
     uint8_t integer[8];
     struct slice bytes = key_bytes(*key, integer);
     node = descend(node, bytes);
     bool exact;
     struct btree_position position = {node, bound(node, bytes, &exact)};
     if (exact && !beyond) return position;
+
     if (reverse) {
         if (position.at > 0) return (struct btree_position){node, position.at - 1};
         position.at = 0;
         return btree_step(position, true);
     }
+
     if (exact) return btree_step(position, false);
     if (position.at < node->count) return position;
     return node->next ? (struct btree_position){node->next, 0} : nowhere;
@@ -352,12 +357,14 @@ static struct state_node *split(struct state_node *node, unsigned keep)
     struct state_node *right = node_new(node->height, NODE_MAX);
     size_t moved = node->count - keep;
     move_entries(right, 0, node, keep, moved);
+
     if (node->height == 0) {
         right->next = node->next;
         right->previous = node;
         if (node->next) node->next->previous = right;
         node->next = right;
     }
+
     right->count = (uint16_t)moved;
     node->count = (uint16_t)keep;
     right->prefix = node->prefix;
@@ -374,17 +381,20 @@ static struct state_node *add_entry(struct state_node **at, uint32_t i, struct s
         insert_entry(node, i, item, child);
         return NULL;
     }
+
     if (node->capacity < NODE_MAX) {
         *at = grow(node);
         insert_entry(*at, i, item, child);
         return NULL;
     }
+
     struct state_node *right = split(node, i == node->count ? i : NODE_MAX / 2);
     if (i <= node->count && node->count < NODE_MAX) {
         insert_entry(node, i, item, child);
     } else {
         insert_entry(right, i - node->count, item, child);
     }
+
     if (node->height > 0) {
         right->total = total_before(right, right->count);
         node->total -= right->total;
@@ -400,6 +410,7 @@ static bool spill(struct state_node *node, uint32_t i)
     bool left = i > 0 && children[i - 1]->count <= NODE_MAX - SPILL_FREE_MIN;
     if (!left && (i + 1 == node->count || children[i + 1]->count > NODE_MAX - SPILL_FREE_MIN))
         return false;
+
     assert(full->height == 0);
     assert(full->count == NODE_MAX);
     struct state_node *other = children[left ? i - 1 : i + 1];
@@ -410,6 +421,7 @@ static bool spill(struct state_node *node, uint32_t i)
     if (left) move_entries(full, 0, full, moved, kept);
     full->count = (uint16_t)kept;
     lengthen_prefix(full);
+
     uint32_t second = left ? i : i + 1;
     set_item(node, second, items_of(children[second])[0]);
     return true;
@@ -521,11 +533,13 @@ static struct state_item *remove_below(struct state_node *node, struct slice key
         remove_entry(node, i);
         return item;
     }
+
     assert(exact || i > 0); /* the key is not below the first key of the node */
     if (!exact) i--;
     node->total--;
     struct state_node *child = children_of(node)[i];
     struct state_item *item = remove_below(child, key);
+
     if (child->count == 0) {
         free_child(node, i);
     } else {

@@ -95,10 +95,12 @@ static struct found first_with_prefix(const struct state_table *table,
         if (range->from && state_key_compare(*range->from, begin) > 0) begin = *range->from;
         return seek(table, &begin, false, false);
     }
+
     size_t size = range->prefix.size;
     while (size > 0 && range->prefix.data[size - 1] == 0xff)
         size--;
     if (size == 0) return seek(table, range->to, false, true);
+
     uint8_t *above = memory_alloc(size);
     memcpy(above, range->prefix.data, size);
     above[size - 1]++;
@@ -163,6 +165,7 @@ static bool next_in_proxy(struct state_cursor *cursor, struct state_key *key,
     struct state_field field;
     if (cursor->begun) reader.bytes.at = packed->bytes + cursor->at;
     if (cursor->begun && !reader.object) reader.done = (uint32_t)cursor->last.integer;
+
     while (packed_next(&reader, &field)) {
         if (!in_range(&cursor->range, field.key)) continue;
         cursor->begun = true;
@@ -173,6 +176,7 @@ static bool next_in_proxy(struct state_cursor *cursor, struct state_key *key,
             *value = state_of_table(proxy_open_inner(cursor->table, &field));
         return true;
     }
+
     cursor->ended = true;
     return false;
 }

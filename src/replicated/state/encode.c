@@ -38,8 +38,10 @@ bool state_encode_within(const struct state_table *table, struct buffer *out, si
         packed_encode(table->packed, out);
         return table->count == 0 || out->size <= bytes_max; /* an empty table always fits */
     }
+
     bool object = state_is_object(table);
     encode_head(object, table->count, out);
+
     struct state_cursor cursor;
     struct state_key key;
     struct state_slot slot;

@@ -81,6 +81,7 @@ struct packed *packed_new(const struct state_field *fields, unsigned count, bool
         if (field->value.type == STATE_STRING) totals.strings += field->value.string.size;
     }
     if (counted_size(&totals) > RECORD_SIZE_MAX) return NULL;
+
     uint8_t bytes[BYTES_MAX];
     struct buffer out = {.data = bytes, .capacity = sizeof bytes};
     encode_head(object, count, &out);
@@ -166,10 +167,12 @@ static bool decode_table(struct decoder *decoder, unsigned level)
         !packed_read_long_head(&table))
         return false;
     if (table.count > STATE_RECORD_KEYS_MAX) return false;
+
     decoder->bytes = table.bytes;
     count_table(totals, &table, level);
     if (counted_size(totals) > RECORD_SIZE_MAX) return false;
     encode_kind(packed_kind(&table), table.count, &decoder->out);
+
     struct state_key last = state_key_integer(0);
     for (uint32_t i = 1; i <= table.count; i++) {
         struct state_field field = {.key = state_key_integer(i)};
@@ -177,8 +180,10 @@ static bool decode_table(struct decoder *decoder, unsigned level)
         if (i > 1 && state_key_compare(last, field.key) >= 0) return false;
         if (!decode_value(&decoder->bytes, &field.value)) return false;
         last = field.key;
+
         count_field(totals, &field);
         if (counted_size(totals) > RECORD_SIZE_MAX) return false;
+
         if (table.object) encode_key(field.key, &decoder->out);
         if (field.value.type != STATE_TABLE) {
             write_plain(&field.value, &decoder->out);
@@ -257,6 +262,7 @@ MP_INLINE const uint8_t *find(const struct packed *packed, const struct state_ke
             mp_skip_valid(&reader.bytes);
         return reader.bytes.at;
     }
+
     /* No function gets a pointer to `bytes`, so that it can stay in registers. */
     for (struct mp_reader bytes = reader.bytes; bytes.at < bytes.end; mp_skip_valid(&bytes)) {
         struct slice name;
@@ -265,6 +271,7 @@ MP_INLINE const uint8_t *find(const struct packed *packed, const struct state_ke
             *found = state_key_string(name);
             return bytes.at;
         }
+
         reader.bytes = bytes;
         packed_read_key(&reader.bytes, found);
         bytes = reader.bytes;

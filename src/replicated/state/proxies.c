@@ -152,10 +152,12 @@ __attribute__((noinline)) void proxy_expand(struct state_table *proxy)
     struct state_field field;
     assert(proxy->is_proxy);
     if (proxy->is_inner) proxy_expand((struct state_table *)proxy->parent);
+
     struct state_table *inner = proxy->first_inner;
     proxy->first_inner = NULL;
     proxy->is_proxy = false;
     proxy->sums[0] = proxy->sums[1] = proxy->count = proxy->length = proxy->string_keys = 0;
+
     struct packed_reader reader = packed_read(packed_bytes(proxy->packed));
     while (packed_next(&reader, &field)) {
         const struct state_slot slot = slot_of_field(inner, &field);
@@ -163,11 +165,13 @@ __attribute__((noinline)) void proxy_expand(struct state_table *proxy)
         struct state_item *item = table_append(proxy, field.key, slot, 0);
         if (slot.type == STATE_TABLE && item) slot.table->key = item_key(item);
     }
+
     for (struct state_table *next; inner; inner = next) {
         next = inner->next_inner;
         inner->next_inner = NULL;
         inner->is_inner = false;
     }
+
     proxy->digest = digest_of_sums(proxy);
     if (proxy->status == TABLE_ATTACHED) pack_queue_add(proxy);
 }

@@ -89,11 +89,13 @@ static void add_dependency(struct state_reader *reader, struct read_hashes hashe
     if (readers->count == readers->slot_count) grow(readers);
     struct state_dependency **at = find(readers, hash), *dependency = *at;
     if (dependency && dependency->reads->reader == reader) return;
+
     if (!dependency) {
         dependency = *at = pool_alloc(sizeof *dependency);
         *dependency = (struct state_dependency){.hash = hash};
         readers->count++;
     }
+
     struct state_read *read = pool_alloc(sizeof *read);
     *read = (struct state_read){.reader = reader,
                                 .dependency = dependency,
@@ -258,6 +260,7 @@ void state_reader_forget(struct state_reader *reader)
     reader->granularity = GRANULARITY_KEYS;
     reader->prefix_sizes = 0;
     reader->everything = false;
+
     for (; reader->reads; reader->count--) {
         struct state_read *read = reader->reads;
         struct state_dependency *dependency = read->dependency;
@@ -267,6 +270,7 @@ void state_reader_forget(struct state_reader *reader)
         if (read->next) read->next->back = read->back;
         pool_free(read, sizeof *read);
         if (dependency->reads) continue;
+
         *find(reader->readers, dependency->hash) = dependency->next;
         reader->readers->count--;
         pool_free(dependency, sizeof *dependency);

@@ -89,6 +89,7 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
                                   struct slice head)
 {
     if (restore->depth == VALUE_DEPTH_MAX) return fail(restore, "tables within tables too deep");
+
     struct state_table *table;
     if (restore->depth == 0 && restore->has_root) {
         table = restore->state->system_root = state_build(item->type == MP_MAP);
@@ -113,6 +114,7 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
         table_set_parent(table, outer->table, holder ? item_key(holder) : key);
     }
     table->undecided = slice_equal(head, slice_of(UNDECIDED_HEAD, UNDECIDED_HEAD_SIZE));
+
     struct reading *reading = &restore->stack[restore->depth++];
     struct buffer key_bytes = reading->key_bytes;
     *reading = (struct reading){.table = table,
@@ -120,6 +122,7 @@ static enum error_code open_table(struct state_restore *restore, const struct mp
                                 .left = item->count,
                                 .map = item->type == MP_MAP,
                                 .key_bytes = key_bytes};
+
     close_tables(restore);
     return ERROR_OK;
 }
@@ -223,6 +226,7 @@ enum error_code state_restore_feed(struct state_restore *restore, struct slice b
         buffer_append_slice(&restore->rest, bytes);
         bytes = buffer_slice(&restore->rest);
     }
+
     struct mp_reader reader = mp_reader_of(bytes);
     struct mp_item item;
     bool malformed = false;
@@ -236,6 +240,7 @@ enum error_code state_restore_feed(struct state_restore *restore, struct slice b
     }
     if (!code && malformed) code = fail(restore, "malformed msgpack");
     if (code) return error_set(error, code, "%s", restore->failure.text);
+
     size_t left = mp_rest(&reader).size;
     assert(!restore->whole || left <= given);
     *used = restore->whole ? given - left : given;
@@ -261,6 +266,7 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
                          "release of Moonclave probably wrote the data: use that release. "
                          "Otherwise, suspect faulty memory");
     if (code) return error_set(error, code, "%s", restore->failure.text);
+
     assert(restore->depth == 0);
     struct state *old = restore->state;
     const struct state before = *state;
@@ -269,6 +275,7 @@ enum error_code state_restore_finish(struct state_restore *restore, uint64_t has
     state->hash = old->hash;
     state->pack_queue = old->pack_queue;
     state->pack_queue->state = state;
+
     old->pack_queue = before.pack_queue;
     old->pack_queue->state = old;
     old->root = before.root;

@@ -216,6 +216,7 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open,
     struct overlay *overlay = open->table->overlay;
     struct state_item *saved = overlay ? first_saved(overlay) : NULL;
     if (!saved && open->left == 0) return false;
+
     if (overlay && open->begun) open->cursor.last = current_key(overlay, open->last);
     struct state_cursor ahead, *cursor = &open->cursor;
     if (saved) {
@@ -227,6 +228,7 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open,
     while (slot->type != STATE_NIL && !to_original(overlay, key));
     bool there = slot->type != STATE_NIL;
     if (!saved && !there) return false;
+
     int order = !saved ? 1 : there ? state_key_compare(item_key(saved), *key) : -1;
     if (order > 0) {
         if (saved) open->cursor = ahead;
@@ -234,12 +236,14 @@ static bool next_key(struct state_snapshot *snapshot, struct open_table *open,
         open->last = *key;
         return true;
     }
+
     *key = item_key(saved);
     settle(open, *key);
     if (order == 0) {
         open->cursor = ahead;
         open->cursor.last = open->last;
     }
+
     *item = btree_remove(tree_of(overlay, *key), *key);
     assert(snapshot->saved > 0);
     snapshot->saved--;
@@ -286,6 +290,7 @@ static size_t write_next(struct state_snapshot *snapshot, struct buffer *out)
     struct state_key key;
     struct state_slot slot;
     struct state_item *item = NULL;
+
     if (!next_key(snapshot, open, &key, &slot, &item)) {
         assert(open->left == 0);
         close_table(snapshot);
@@ -295,6 +300,7 @@ static size_t write_next(struct state_snapshot *snapshot, struct buffer *out)
         }
         return ITEM_WORK;
     }
+
     if (slot.type != STATE_NIL) {
         assert(open->left > 0);
         open->left--;
@@ -315,20 +321,24 @@ static size_t write_string(struct state_snapshot *snapshot, struct buffer *out)
     assert(string->at < size);
     uint32_t end = size - string->at > LONG_STRING ? string->at + LONG_STRING : size;
     uint32_t work = end - string->at;
+
     if (!string->checked) {
         for (int back = 0; back < 3 && end < size && (bytes[end] & 0xc0) == 0x80; back++)
             end--;
         string->valid = utf8_valid(slice_of(bytes + string->at, end - string->at));
         string->at = end;
         if (string->valid && end < size) return work;
+
         string->checked = true;
         string->at = 0;
         mp_write_string_head(out, size, string->valid);
         return work;
     }
+
     buffer_append(out, bytes + string->at, end - string->at);
     string->at = end;
     if (end < size) return work;
+
     if (string->owned) text_free(string->text);
     *string = (struct long_string){0};
     return work;

@@ -129,15 +129,18 @@ static uint64_t measure(struct state *state, struct state_table *table, struct s
         const uint64_t after = size_around(table, 0);
         return after > before.bytes ? after - before.bytes : 0;
     }
+
     for (uint64_t gained = 0;; before = size_of(table)) {
         const uint64_t old_size = table->size, nested_size = old_size - before.bytes + nested;
         table->size = size_around(table, nested_size);
         state->gap_growth += gap_size(table) - before.of_gaps;
         const uint64_t after = table->size - nested_size;
         if (after > before.bytes) gained += after - before.bytes;
+
         const bool was_record = old_size <= RECORD_SIZE_MAX,
                    involves_record = was_record || is_record(table);
         if (!was_record && is_record(table)) pack_queue_add(table);
+
         nested = table->size - old_size;
         table = (struct state_table *)table->parent;
         if (!table || nested == 0) return gained;
@@ -266,6 +269,7 @@ static void change(struct state *state, struct state_table *table, struct state_
         snapshot_before(state->snapshot, table, key);
         if (value.type == STATE_TABLE && !owner) snapshot_joins(state->snapshot, value.table);
     }
+
     if (value.type == STATE_NIL) {
         if (table_find(table, key, &item).type == STATE_NIL) return;
         item = remove_attached(state, table, key, &old);
@@ -276,12 +280,14 @@ static void change(struct state *state, struct state_table *table, struct state_
         own(state, &old);
         return;
     }
+
     struct state_slot slot = slot_of(value);
     state->written += ITEM_BYTES + (key.is_string ? key.string.size : 0) + slot_bytes(&slot);
     put_attached(state, table, key, slot, &old, &item);
     if (!owner && old.type == STATE_NIL && !key.is_string &&
         extend_last_record(state, table, key.integer))
         return;
+
     assert(owner <= state->undo_count);
     if (owner) state->undo_log[owner - 1].given = true;
     if (owner) value.table->last_undo = UNDO_PINNED;
@@ -368,17 +374,21 @@ bool state_put(struct state *state, struct state_table *table, struct state_key 
         assert((value.table->status == TABLE_LOOSE && value.table != table) || returns);
         if (!returns) fix_kind(value.table);
     }
+
     const bool is_attached_proxy = table->is_proxy && table->status == TABLE_ATTACHED;
     if (is_attached_proxy && change_in_place(table, (struct state_field){key, value})) return true;
+
     const bool was_proxy = prepare_change(state, table);
     if (table->status < TABLE_ATTACHED) {
         assert(!table->undecided);
         change_loose(table, key, value);
         return true;
     }
+
     assert(state->open);
     if (value.type == STATE_TABLE && table->depth + state_height(value.table) > VALUE_DEPTH_MAX)
         return false;
+
     const size_t first_undo = state->undo_count;
     if (table->undecided && value.type != STATE_NIL) decide(state, table, true);
     change(state, table, key, value);
@@ -576,11 +586,13 @@ static void undo_put(struct state *state, const struct undo_record *record, stru
         assert(fits);
         return;
     }
+
     bool added = record->old.type == STATE_NIL;
     if (added)
         item = remove_attached(state, record->table, key, &put);
     else
         put_attached(state, record->table, key, record->old, &put, &item);
+
     /* A table that was put back belongs to an earlier undo record again. */
     if (!record->returned) slot_deinit(&put);
     if (added) item_free(item);
@@ -675,15 +687,18 @@ void state_savepoint_end(struct state *state, size_t savepoint, bool keeps)
     assert(savepoint > 0);
     assert(savepoint <= state->undo_count);
     assert(state->undo_log[savepoint - 1].kind == UNDO_NONE);
+
     const uint64_t grown = state->grown;
     state_write_hook *const hook = state->hook; /* It has seen the writes that are reversed. */
     state->hook = NULL;
+
     for (size_t number = state->undo_count; !keeps && number > savepoint; number--) {
         const struct undo_record record = state->undo_log[number - 1];
         if (record.kind == UNDO_NONE && record.undone_from > 0) number = record.undone_from;
         reverse(state, record);
     }
     if (!keeps) undo_add(state, UNDO_NONE, NULL)->undone_from = savepoint;
+
     state->grown = grown;
     state->hook = hook;
     state->savepoints--;
@@ -762,12 +777,14 @@ void state_commit(struct state *state)
 {
     assert(state->open);
     if (state->observer) notify_observer(state);
+
     for (size_t i = 0; i < state->undo_count; i++) {
         struct undo_record *record = &state->undo_log[i];
         if (record->kind <= UNDO_REMOVE && record->table) settle(record->table);
         if (record->unfit) refit(record);
         unlink_record(record);
     }
+
     for (size_t i = 0; i < state->undo_count; i++) {
         struct undo_record *record = &state->undo_log[i];
         if (!record->given) release_value(state, &record->old);

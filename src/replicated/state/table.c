@@ -198,11 +198,13 @@ struct state_item *table_put(struct state_table *table, struct state_key key,
     struct state_item *item;
     *old = table_find(table, key, &item);
     count_values(table, old, &slot);
+
     if (old->type != STATE_NIL) {
         if (item) *old = item_take(item);
         table_set(table, key, item, slot);
         return key.is_string ? item : NULL;
     }
+
     table->count++;
     table->wide_keys += is_wide_key(key);
     table->revision++;
@@ -210,6 +212,7 @@ struct state_item *table_put(struct state_table *table, struct state_key key,
         array_add(table, key.integer, slot);
         return NULL;
     }
+
     item = item_new(key, slot);
     if (key.is_string) {
         insert_string(table, item);
@@ -228,6 +231,7 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
     table->count--;
     table->wide_keys -= is_wide_key(key);
     table->revision++;
+
     if (array_spans(table, key)) {
         *old = array_remove(table, key.integer);
     } else {
@@ -243,6 +247,7 @@ struct state_item *table_remove(struct state_table *table, struct state_key key,
             array_shrink(table);
         }
     }
+
     count_values(table, old, &nothing);
     return item;
 }
