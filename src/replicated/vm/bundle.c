@@ -100,6 +100,7 @@ static enum error_code read_path(const char *path, int depth, struct files *file
     struct stat info;
     if (stat(path, &info) != 0)
         return error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
+
     if (!S_ISDIR(info.st_mode)) {
         const char *relative = depth == 0 ? MAIN_FILE : path + files->root_size;
         if (strcmp(relative, "secrets.lua") == 0)
@@ -110,11 +111,13 @@ static enum error_code read_path(const char *path, int depth, struct files *file
         if (files->left_out != NULL) buffer_append_format(files->left_out, "%s\n", relative);
         return ERROR_OK;
     }
+
     if (depth > FOLDERS_DEEP_MAX)
         return error_set(error, ERROR_SCRIPT, "%s: more than %d levels of folders", path,
                          FOLDERS_DEEP_MAX);
     DIR *folder = opendir(path);
     if (!folder) return error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
+
     enum error_code code = ERROR_OK;
     for (struct dirent *entry; !code && (entry = readdir(folder)) != NULL;) {
         if (is_ignored(entry->d_name, depth)) continue;
@@ -252,6 +255,7 @@ enum error_code bundle_read(const char *path, struct buffer *out, struct buffer 
         }
         path = single;
     }
+
     struct files files = {.root_size = strlen(path) + 1, .left_out = left_out};
     enum error_code code = read_path(path, 0, &files, error);
     if (!code && !has_file(&files, MAIN_FILE))
@@ -259,6 +263,7 @@ enum error_code bundle_read(const char *path, struct buffer *out, struct buffer 
                          "%s has no " MAIN_FILE ": an app is a folder with one", path);
     if (!code) code = add_pinned(path, &files, error);
     if (!code) bundle_make(files.list, files.count, out);
+
     files_deinit(&files);
     return code;
 }
@@ -294,11 +299,13 @@ enum error_code bundle_verify(struct slice bundle, struct error *error)
     struct error why = {0};
     if (mp_check(bundle, &limits, &why))
         return error_set(error, ERROR_SCRIPT, "the bundle is damaged: %s", why.text);
+
     struct slice files, contents;
     uint64_t version;
     if (!mp_get_u64(bundle, "version", &version))
         return error_set(error, ERROR_SCRIPT, "the bundle has no version");
     if (format_check(version, "the bundle", error) != ERROR_OK) return ERROR_VERSION;
+
     if (!mp_map_get(bundle, "files", &files))
         return error_set(error, ERROR_SCRIPT, "the bundle has no files");
     if (hash_bytes(files.data, files.size) != bundle_hash(bundle))

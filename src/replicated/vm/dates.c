@@ -51,13 +51,16 @@ static struct date split(lua_State *L, int64_t seconds)
         luaL_error(L, "the time is not within the years 1000 to 9999: os.date and os.time count "
                       "seconds, not ms");
     const int64_t in_day = seconds - days * DAY_S;
+
     int64_t year = 1971 + divide(days * 400, 146097); /* There are 146097 days in 400 years. */
     while (days_until(year, 1) > days)
         year--;
+
     const int64_t yday = days - days_until(year, 1) + 1;
     int64_t month = yday / 29 + 1;
     while (days_until(year, month) > days)
         month--;
+
     return (struct date){{[YEAR] = year,
                           [MONTH] = month,
                           [DAY] = days - days_until(year, month) + 1,
@@ -113,6 +116,7 @@ static bool add_conversion(luaL_Buffer *out, uint8_t letter, const struct date *
     static const char *const months[] = {"January",   "February", "March",    "April",
                                          "May",       "June",     "July",     "August",
                                          "September", "October",  "November", "December"};
+
     const int64_t *of = date->of;
     switch (letter) {
     case 'a': luaL_addlstring(out, days[of[WDAY] - 1], 3); break;
@@ -221,18 +225,21 @@ static int os_date(lua_State *L)
         return luaL_error(L, "the format of os.date must be a string");
     struct slice format = lua_isnoneornil(L, 1) ? slice_text("%c") : value_text(L, 1);
     charge(L, DATE_CALL_STEPS + (uint64_t)format.size * FORMAT_BYTE_STEPS);
+
     int64_t seconds;
     if (lua_isnoneornil(L, 2))
         seconds = now(L, "os.date without a time");
     else if (!to_integer(L, 2, &seconds))
         return luaL_error(L, "the time for os.date must be an integer, in seconds");
     const struct date date = split(L, seconds);
+
     slice_take_prefix(&format, "!");
     if (slice_is(format, "*t")) {
         lua_createtable(L, 0, FIELD_COUNT);
         set_fields(L, &date);
         return 1;
     }
+
     luaL_Buffer out;
     luaL_buffinit(L, &out);
     add_format(&out, format, &date);
@@ -288,11 +295,13 @@ static int os_time(lua_State *L)
         lua_pushinteger(L, now(L, "os.time()"));
         return 1;
     }
+
     if (!lua_istable(L, 1) && !(is_sandbox(L) && sandbox_is_handle(L, 1)))
         return luaL_error(L, "the date for os.time must be a table");
     int64_t given[YDAY];
     for (enum field field = YEAR; field < YDAY; field++)
         given[field] = check_field(L, field);
+
     const int64_t days = days_until(given[YEAR], given[MONTH]) + given[DAY] - 1;
     const int64_t seconds = days * DAY_S + given[HOUR] * 3600 + given[MIN] * 60 + given[SEC];
     const struct date date = split(L, seconds);

@@ -47,12 +47,14 @@ static void write_float(char *out, double number)
         snprintf(text, sizeof text, "%.*e", decimals, number);
         if (strtod(text, NULL) == number) break;
     }
+
     const char *at = text;
     int count = 0;
     for (; *at != 'e'; at++)
         if (*at >= '0' && *at <= '9') digits[count++] = *at;
     while (count > 1 && digits[count - 1] == '0')
         count--;
+
     int whole = atoi(at + 1) + 1;
     for (int i = whole > 0 ? 0 : whole - 1; i < count || i < whole; i++) {
         if (i == whole) *out++ = '.';
@@ -68,6 +70,7 @@ static void add_number(lua_State *L, int at, luaL_Buffer *out)
     unsigned long long integer = (unsigned long long)lua_tointegerx(L, at, &is_integer);
     double number = lua_tonumber(L, at);
     if (isnan(number)) luaL_error(L, "key: part %d is NaN, which has no order", at);
+
     digits[0] = '\0';
     if (is_integer) {
         numbers_text_whole(digits, false, number < 0 ? 0 - integer : integer);
@@ -75,12 +78,15 @@ static void add_number(lua_State *L, int at, luaL_Buffer *out)
         ranges_charge(L, FLOAT_STEPS);
         write_float(digits, fabs(number));
     }
+
     size_t begin = luaL_bufflen(out), whole = isinf(number) ? 999 : strcspn(digits, ".");
     luaL_addchar(out, whole <= 25 ? (char)('a' + whole - 1) : 'z');
     for (size_t unit = 100; whole > 25 && unit > 0; unit /= 10)
         luaL_addchar(out, hex[whole / unit % 10]);
     luaL_addstring(out, digits);
     luaL_addchar(out, '!');
+
+    /* A negative number is the mirror image of its absolute value, which reverses the order. */
     char *text = luaL_buffaddr(out);
     for (size_t i = begin; number < 0 && i < luaL_bufflen(out); i++)
         text[i] = mirror(text[i]);

@@ -174,8 +174,10 @@ void pure_modules(lua_State *L, const struct pure_host *host)
         {"moonclave.json", "encode_plain", encode_json, true},
         {"moonclave.json", "decode_plain", decode_json, true},
     };
+
     add_rows(L, host, rows, sizeof rows / sizeof *rows);
     if (!host->is_replicated) add_rows(L, host, plain, sizeof plain / sizeof *plain);
+
     dates_add_module(L, "os", host->is_replicated);
     /* moonclave.timezones needs these functions in tests too, where `os` is Lua's own. */
     dates_add_module(L, "moonclave.dates", host->is_replicated);

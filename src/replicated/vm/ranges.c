@@ -66,11 +66,13 @@ static struct keys keys_of(lua_State *L, const char *name)
         keys.count = (lua_Integer)state_count(keys.table);
         return keys;
     }
+
     /* This table keeps the strings, in case a weak table or a finalizer drops them. */
     lua_newtable(L);
     for (lua_pushnil(L); lua_next(L, 1); lua_rawseti(L, -3, ++keys.count))
         lua_copy(L, -2, -1);
     ranges_charge(L, (uint64_t)keys.count * SORT_STEPS);
+
     keys.sorted = lua_newuserdatauv(L, (size_t)keys.count * sizeof *keys.sorted, 0);
     uint64_t bytes = 0;
     for (lua_Integer i = 0; i < keys.count; i++, lua_pop(L, 1)) {
@@ -78,6 +80,7 @@ static struct keys keys_of(lua_State *L, const char *name)
         if (!tree_to_key(L, -1, &keys.sorted[i]))
             luaL_error(L, "%s: the table has a key that is not a string or an integer", name);
     }
+
     ranges_charge(L, bytes / BYTES_PER_STEP);
     qsort(keys.sorted, (size_t)keys.count, sizeof *keys.sorted, tree_compare_keys);
     return keys;

@@ -119,21 +119,25 @@ void tree_read_range(lua_State *L, int at, const char *function, struct tree_ran
     struct state_range *range = &options->range;
     struct state_key prefix;
     *options = (struct tree_range){.limit = LUA_MAXINTEGER};
+
     range->from = read_key(L, at, function, "from", &options->keys[0]);
     range->to = read_key(L, at, function, "to", &options->keys[1]);
     if (read_key(L, at, function, "prefix", &prefix)) {
         if (!prefix.is_string) luaL_error(L, "%s: prefix is a string", function);
         range->prefix = prefix.string;
     }
+
     lua_getfield(L, at, "reverse");
     range->reverse = lua_toboolean(L, -1);
     if (lua_getfield(L, at, "limit") != LUA_TNIL) {
         if (!lua_isinteger(L, -1)) luaL_error(L, "%s: limit is an integer", function);
         options->limit = lua_tointeger(L, -1);
     }
+
     const struct state_key *after = read_key(L, at, function, "after", &options->keys[2]);
     const struct state_key **start = range->reverse ? &range->to : &range->from;
     int order = after && *start ? state_key_compare(*after, **start) : 0;
     if (after && (range->reverse ? order <= 0 : order >= 0)) *start = options->after = after;
+
     lua_settop(L, top);
 }

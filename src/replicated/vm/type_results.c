@@ -125,12 +125,14 @@ static bool shape(struct type_shaping *shaping, const struct type_rule *rule, st
     struct mp_item item = {.type = MP_NIL};
     (void)mp_read(&reader, &item);
     shaping->visited++;
+
     if (shaping->out->size > shaping->bytes_max) {
         error_set(&shaping->error, ERROR_TOO_LARGE, "with its defaults, it is too large");
         return false;
     }
     if (item.type == MP_NIL && rule->kind != TYPE_ANY && rule->initial.size > 0)
         return shape(shaping, rule, rule->initial, step);
+
     const bool is_empty = (item.type == MP_ARRAY || item.type == MP_MAP) && item.count == 0;
     bool fits = item.type == MP_NIL && rule->is_optional;
     switch (rule->kind) {
@@ -165,6 +167,7 @@ static bool shape(struct type_shaping *shaping, const struct type_rule *rule, st
         if (is_empty || item.type == MP_MAP) return shape_fields(shaping, rule, reader, step);
         break;
     }
+
     if (!fits) return reject(shaping, rule, step, given[item.type]);
     mp_write_raw(shaping->out, value);
     return true;

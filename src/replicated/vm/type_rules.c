@@ -180,12 +180,14 @@ static void push_mistake(struct walk *walk, const struct place *place, const cha
         lua_newtable(L);
         lua_replace(L, walk->fields);
     }
+
     lua_createtable(L, 0, 4);
     const int mistake = lua_gettop(L);
     lua_pushstring(L, broken);
     lua_setfield(L, mistake, "rule");
     const char *path = push_path(L, place);
     lua_setfield(L, mistake, "path");
+
     int at = ++walk->count;
     for (; at > 1; at--) {
         lua_rawgeti(L, walk->fields, at - 1);
@@ -306,6 +308,7 @@ static void check_unknown(struct walk *walk, const struct type_rule *rule,
     const size_t count = (size_t)value_count_keys(L, table);
     const struct slice *names = push_names(L, rule, count);
     if (!names) report_wrong(walk, rule, place, "type", "a table with numbers as keys");
+
     const struct type_rule *field = rule->inner, *end = field + rule->count;
     for (size_t i = 0; names && i < count && !is_full(walk); i++) {
         while (field < end && slice_compare(field->name, names[i]) < 0)
@@ -319,6 +322,7 @@ static void check_unknown(struct walk *walk, const struct type_rule *rule,
             report_unknown(walk, rule, &(struct place){place, names[i], 0});
         }
     }
+
     lua_settop(L, table);
 }
 
@@ -349,6 +353,7 @@ static void check_fields(struct walk *walk, const struct type_rule *rule, const 
     const int table = lua_gettop(L);
     lua_Integer unknown = keys, kept = 0;
     if (rule->is_sandboxed) budget_charge(L, (uint64_t)keys + rule->count);
+
     for (const struct type_rule *field = rule->inner;
          field < rule->inner + rule->count && !is_full(walk); field++, lua_settop(L, table)) {
         const struct place inner = {place, field->name, 0};
@@ -356,11 +361,13 @@ static void check_fields(struct walk *walk, const struct type_rule *rule, const 
         const int given = lua_rawget(L, table);
         const bool is_kept = given == types[field->kind].accepted ||
                              (field->kind == TYPE_INTEGER && lua_isinteger(L, -1));
+
         unknown -= given != LUA_TNIL;
         if (given == LUA_TNIL || (given == LUA_TLIGHTUSERDATA && field->kind != TYPE_ANY))
             check_absent(walk, rule, field, &inner);
         else
             check(walk, field, &inner);
+
         kept += is_kept;
         if (!is_kept && (given != LUA_TNIL || !lua_isnil(L, -1))) {
             value_push_text(L, field->name);
@@ -369,7 +376,9 @@ static void check_fields(struct walk *walk, const struct type_rule *rule, const 
             lua_rawset(L, table);
         }
     }
+
     if (unknown > 0 && !is_full(walk)) check_unknown(walk, rule, place);
+
     /* Without the tag, an empty table would be a list. */
     if (kept > 0 || (keys > 0 && value_count_keys(L, table) > 0)) return;
     value_set_tag(L, table, VALUE_OBJECT);
@@ -382,17 +391,20 @@ static void check_entries(struct walk *walk, const struct type_rule *rule,
     const int table = lua_gettop(L);
     const struct slice *names = push_names(L, rule, (size_t)count);
     if (!names) report_wrong(walk, rule, place, "type", "a table with numbers as keys");
+
     for (lua_Integer i = 0; names && i < count && !is_full(walk); i++) {
         if (!is_text(names[i])) {
             report_wrong(walk, rule, place, "type", "a table with a key that is not text");
             break;
         }
+
         value_push_text(L, names[i]);
         lua_pushvalue(L, -1);
         lua_rawget(L, table);
         check(walk, rule->inner, &(struct place){place, names[i], 0});
         lua_rawset(L, table);
     }
+
     lua_settop(L, table);
     if (count == 0) value_set_tag(L, table, VALUE_OBJECT);
 }
@@ -428,6 +440,7 @@ static void check_range(struct walk *walk, const struct type_rule *rule, const s
         lua_pushinteger(L, size);
     else
         lua_pushvalue(L, value);
+
     const bool is_below = value_push_bytes(L, rule->min) && lua_compare(L, measure, -1, LUA_OPLT);
     if (is_below || (value_push_bytes(L, rule->max) && lua_compare(L, -1, measure, LUA_OPLT))) {
         push_mistake(walk, place, is_below ? "min" : "max");
@@ -438,6 +451,7 @@ static void check_range(struct walk *walk, const struct type_rule *rule, const s
         const char *side = is_below ? "a smaller one" : "a larger one";
         explain(walk, rule, place, size >= 0 ? lua_pushfstring(L, "one of %I", size) : side);
     }
+
     lua_settop(L, value);
 }
 
@@ -477,6 +491,7 @@ static bool check_type(struct walk *walk, const struct type_rule *rule, const st
         fits = type->convert(L, text);
         if (fits) lua_replace(L, -2);
     }
+
     if (fits && rule->kind == TYPE_STRING) {
         if (rule->is_sandboxed) budget_charge_bytes(L, lua_rawlen(L, -1));
         fits = is_text(value_text(L, -1));
@@ -484,6 +499,7 @@ static bool check_type(struct walk *walk, const struct type_rule *rule, const st
     if (fits && rule->kind == TYPE_NUMBER) fits = isfinite(lua_tonumber(L, -1));
     const bool is_wrong_table = fits && given == LUA_TTABLE && is_other_table(L, rule);
     if (fits && !is_wrong_table) return true;
+
     const char *shown = is_wrong_table && rule->kind != TYPE_LIST ? "a list" : NULL;
     if (rule->kind == TYPE_INTEGER && may_be_rounded(L))
         shown = "a float of 2^53 or more in size, which may have been rounded: send a 64-bit "
@@ -498,6 +514,7 @@ static void check(struct walk *walk, const struct type_rule *rule, const struct 
     if (rule->kind == TYPE_ANY || !check_type(walk, rule, place)) return;
     if (rule->one_of.size > 0 && !is_choice(L, rule))
         report_wrong(walk, rule, place, "one_of", "another value");
+
     const bool has_range = rule->min.size + rule->max.size > 0;
     lua_Integer size = -1;
     if (rule->kind == TYPE_RECORD || rule->kind == TYPE_MAP)
@@ -509,6 +526,7 @@ static void check(struct walk *walk, const struct type_rule *rule, const struct 
     /* A number, which has no size, is always below size_min here. */
     if (has_range && (size < rule->size_min || size > rule->size_max))
         check_range(walk, rule, place, size);
+
     if (rule->kind != TYPE_RECORD && rule->kind != TYPE_MAP && rule->kind != TYPE_LIST) return;
     luaL_checkstack(L, LUA_MINSTACK, NULL);
     if (rule->kind == TYPE_RECORD) check_fields(walk, rule, place, size);
@@ -551,12 +569,14 @@ static void read_rule(struct type_rule *rule, const struct type_rule *rules, str
     (void)mp_get_string(row, "type", &type);
     while (!slice_is(type, types[rule->kind].name))
         rule->kind++;
+
     (void)mp_get_string(row, "name", &rule->name);
     (void)mp_get_string(row, "place", &rule->place);
     (void)mp_get_string(row, "text", &rule->text);
     (void)mp_get_string(row, "takes", &rule->takes);
     (void)mp_map_get(row, "default", &rule->initial);
     (void)mp_map_get(row, "one_of", &rule->one_of);
+
     (void)mp_map_get(row, "min", &rule->min);
     (void)mp_map_get(row, "max", &rule->max);
     uint64_t size_min = 0, size_max = INT64_MAX;
@@ -564,9 +584,11 @@ static void read_rule(struct type_rule *rule, const struct type_rule *rules, str
     (void)mp_get_u64(row, "max", &size_max);
     rule->size_min = (int64_t)size_min;
     rule->size_max = (int64_t)size_max;
+
     (void)mp_get_u64(row, "first", &first);
     (void)mp_get_u64(row, "count", &rule->count);
     rule->inner = rules + first;
+
     rule->is_optional = mp_is_true(row, "optional");
     rule->is_patch = mp_is_true(row, "patch");
     rule->is_result = mp_is_true(row, "is_result");

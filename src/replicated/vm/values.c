@@ -129,6 +129,7 @@ void value_push_rejection(lua_State *L, int index, const char *message)
         lua_insert(L, -2);
         lua_rawset(L, -4);
     }
+
     /* Readers ignore a status that is not an integer, so 429.0 would lose its meaning. */
     int is_whole = false;
     lua_Integer status =
@@ -138,6 +139,7 @@ void value_push_rejection(lua_State *L, int index, const char *message)
         lua_pushinteger(L, status);
         lua_setfield(L, -2, "status");
     }
+
     default_field(L, "code", error_name(ERROR_REJECTED));
     default_field(L, "message", message);
 }
@@ -169,14 +171,17 @@ static bool is_list_with_methods(lua_State *L, int index)
               luaL_getmetafield(L, index, "__concat") != LUA_TNIL &&
               luaL_getmetafield(L, index, "__index") == LUA_TTABLE &&
               luaL_getmetafield(L, class, "__index") == LUA_TNIL;
+
     for (lua_pushnil(L); is && lua_next(L, class); lua_pop(L, 1)) {
         is = ++count <= METHODS_MAX && lua_type(L, -2) == LUA_TSTRING &&
              (lua_isfunction(L, -1) || lua_rawequal(L, -1, class) || *lua_tostring(L, -2) == '_');
     }
+
     for (count = 0, lua_pushnil(L); is && lua_next(L, index); lua_pop(L, 1), count++) {
         is = lua_isinteger(L, -2) && lua_tointeger(L, -2) > 0;
         if (is && lua_tointeger(L, -2) > last) last = lua_tointeger(L, -2);
     }
+
     lua_settop(L, top);
     return is && last == count;
 }
@@ -329,6 +334,7 @@ static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int
             return false;
         bool is_name = item.type == MP_STRING;
         tree_push_key(L, is_name ? state_key_string(item.string) : state_key_integer(item.integer));
+
         if (!mp_read(reader, &item)) return false;
         if (is_name && (item.type != MP_NIL || depth >= nulls_from)) has_name = true;
         if (item.type == MP_NIL && depth >= nulls_from)
@@ -337,6 +343,7 @@ static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int
             return false;
         lua_rawset(L, -3);
     }
+
     if (!has_name) value_set_tag(L, -1, VALUE_OBJECT);
     return true;
 }
@@ -523,6 +530,7 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
     luaL_checkstack(L, 2 * FEW_KEYS + 12, "in a nested value");
     const struct value_rules *rules = encoder->rules;
     const int top = lua_gettop(L);
+
     const bool has_metatable = lua_getmetatable(L, index);
     const enum value_tag tag = has_metatable ? value_tag_of(L, index) : VALUE_UNTAGGED;
     if (has_metatable) lua_pop(L, 1);
@@ -531,6 +539,7 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
         reject(encoder, where, "%s is not plain data",
                tag == VALUE_METATABLE ? "a metatable" : "a table with a metatable");
     }
+
     struct member few[FEW_KEYS];
     size_t count = 0;
     int64_t last = 0;
@@ -549,6 +558,7 @@ static void encode_table(struct encoder *encoder, int index, int depth, const st
     }
     if (count > UINT32_MAX) reject(encoder, where, "a table of over 2^32 keys is too large", NULL);
     if (!valid) reject(encoder, where, "a key is a string or an integer, nothing else", NULL);
+
     if (array && last == (int64_t)count && tag != VALUE_OBJECT &&
         !(tag == VALUE_UNDECIDED && count == 0))
         encode_array(encoder, index, last, depth, where);
@@ -569,6 +579,7 @@ static void encode(struct encoder *encoder, int index, int depth, const struct s
         snprintf(limit, sizeof limit, "%zu", rules->bytes_max - encoder->size_before);
         reject(encoder, where, "the value is too large: value_bytes_max is %s", limit);
     }
+
     if (type == LUA_TSTRING) {
         if (text.size > UINT32_MAX)
             reject(encoder, where, "a string of over 4 GiB is too large", NULL);

@@ -240,6 +240,7 @@ static int base_load(lua_State *L)
     if (!is_string) luaL_checktype(L, 1, LUA_TFUNCTION);
     lua_settop(L, 4);
     if (!is_string) gather_pieces(L);
+
     size_t size;
     const char *text = lua_tolstring(L, 1, &size);
     numbers_prepare_text(L, 2);
@@ -247,6 +248,7 @@ static int base_load(lua_State *L)
     budget_charge(L, size + strlen(name) / BYTES_PER_STEP);
     /* The name is checked here because Lua may have it already, and not allocate it. */
     if (STRING_HEAD_BYTES + strlen(name) > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
+
     if (text[0] != LUA_SIGNATURE[0] && !lua_isnil(L, 3)) {
         const struct slice mode = sandbox_check_text(L, 3);
         budget_charge_bytes(L, mode.size);
@@ -256,6 +258,7 @@ static int base_load(lua_State *L)
             return 2;
         }
     }
+
     int status = bytecode_load(L, slice_of(text, size), name);
     budget_rethrow(L, status);
     if (status != LUA_OK) {
@@ -263,6 +266,7 @@ static int base_load(lua_State *L)
         lua_insert(L, -2);
         return 2;
     }
+
     if (has_environment) {
         lua_pushvalue(L, 4);
         if (!lua_setupvalue(L, -2, 1)) lua_pop(L, 1);
@@ -294,18 +298,23 @@ int sandbox_require(lua_State *L, struct slice bundle, int modules, const char *
     int known = lua_rawget(L, 2);
     bool has_begun = known == LUA_TLIGHTUSERDATA && lua_touserdata(L, -1) == L;
     if (known != LUA_TNIL && !has_begun) return 1;
+
     if (why_not) return luaL_error(L, "module '%s' %s", name, why_not);
     if (has_begun)
         return luaL_error(L, "module '%s' requires itself, or has failed to load before", name);
     if (!library_find(L, bundle, name, &source))
         return luaL_error(L, "the app has no module '%s'", name);
+
+    /* Until the module returns, its entry is a mark that reveals a cycle or a failed load. */
     lua_pushvalue(L, 1);
     lua_pushlightuserdata(L, L);
     lua_rawset(L, 2);
+
     const char *path = lua_tostring(L, -1);
     const size_t first = origins_count(L);
     sandbox_run_file(L, name, path, source);
     origins_claim(L, first, name, path);
+
     if (lua_isnil(L, -1)) {
         lua_pushboolean(L, true);
         lua_replace(L, -2);
@@ -335,6 +344,7 @@ void sandbox_base_functions(lua_State *L)
         {NULL, NULL},
     };
     luaL_setfuncs(L, functions, 0);
+
     for (int type = LUA_TNIL; type < LUA_NUMTYPES; type++)
         lua_pushstring(L, type_name(L, type));
     lua_pushcclosure(L, base_type, LUA_NUMTYPES);

@@ -140,6 +140,7 @@ static int raise_spent(lua_State *L, const struct budget *budget)
     else
         lua_pushfstring(L, "more than %I steps (%s_steps_max)", (LUAI_UACINT)budget->steps_max,
                         budget->setting_prefix);
+
     lua_concat(L, 2);
     return lua_error(L);
 }
@@ -201,12 +202,14 @@ static __attribute__((noinline)) void *resize(struct budget *budget, void *block
         budget->block_rejected = true;
         return NULL;
     }
+
     if (budget->memory_max > 0 && size > before && budget->running &&
         budget->memory_used + (size - before) > budget->memory_before + budget->memory_max) {
         /* Lua now collects all garbage and tries again, which a query could cause endlessly. */
         spend(budget, budget->memory_used / COLLECTED_PER_STEP);
         return NULL;
     }
+
     if (size > before && budget->fail_in > 0 && --budget->fail_in == 0) budget->exhausted = true;
     void *resized = size > before && budget->exhausted ? NULL : block_try_resize(block, size);
     if (!resized) {
@@ -214,6 +217,7 @@ static __attribute__((noinline)) void *resize(struct budget *budget, void *block
         if (size > before) return NULL;
         resized = block; /* Lua relies on shrinking to succeed. */
     }
+
     budget->memory_used = budget->memory_used - before + size;
     if (!is_string && size >= LARGE_BYTES) budget->had_large_block = true;
     if (is_string && size > SHORT_STRING_BYTES && budget->L && !budget->compiling)

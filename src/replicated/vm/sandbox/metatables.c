@@ -144,6 +144,7 @@ int metatables_assign(lua_State *L)
             lua_replace(L, 4);
             continue;
         }
+
         lua_settop(L, 3);
         if (next == LUA_TNIL)
             metatables_rawset(L, 1);
@@ -151,6 +152,7 @@ int metatables_assign(lua_State *L)
             lua_settable(L, 1);
         return 0;
     }
+
     return sandbox_raise(L, "'__newindex' chain too long; possible loop");
 }
 

@@ -125,12 +125,14 @@ static double logarithm(double x, double base)
         mpfr_log(high, high, MPFR_RNDN);
         mpfr_div(low, low, high, MPFR_RNDN);
         mpfr_set(high, low, MPFR_RNDN);
+
         /* Three roundings err by less than 4 units of the last place; below a power of two the
          * units are halved. */
         for (int i = 0; i < 8 && mpfr_regular_p(low); i++) {
             mpfr_nextbelow(low);
             mpfr_nextabove(high);
         }
+
         double below = mpfr_get_d(low, MPFR_RNDN), above = mpfr_get_d(high, MPFR_RNDN);
         mpfr_clears(low, high, (mpfr_ptr)NULL);
         if (below == above || isnan(below)) return below;

@@ -117,6 +117,7 @@ lua_Integer sandbox_push_keys(lua_State *L, int at)
     bool sorted = true;
     uint64_t highest = 0;
     lua_Integer count = 0;
+
     lua_newtable(L);
     for (lua_pushnil(L); lua_next(L, at); lua_rawseti(L, -3, ++count)) {
         lua_copy(L, -2, -1);
@@ -127,6 +128,7 @@ lua_Integer sandbox_push_keys(lua_State *L, int at)
             key.kind == SORT_NUMBER && key.integer > 0 ? (uint64_t)key.integer : UINT64_MAX;
         if (index > highest) highest = index;
     }
+
     budget_charge(L, (uint64_t)count * (highest > (uint64_t)count ? 12 : 4));
     if (!sorted) sort_list(L, count);
     return count;
@@ -169,6 +171,7 @@ static int pairs_step(lua_State *L)
     lua_Integer at = frozen_position(L);
     lua_rawgeti(L, lua_upvalueindex(2), at);
     if (has_table && !lua_rawequal(L, 2, 3)) return sandbox_next(L);
+
     for (;;) {
         if (lua_rawgeti(L, lua_upvalueindex(2), ++at) == LUA_TNIL) return 1;
         lua_pushvalue(L, -1);
@@ -180,6 +183,7 @@ static int pairs_step(lua_State *L)
         lua_pop(L, 2);
         budget_charge(L, 1);
     }
+
     lua_pushinteger(L, at);
     lua_replace(L, lua_upvalueindex(3));
     return 2;
@@ -193,6 +197,7 @@ int sandbox_pairs(lua_State *L)
         lua_call(L, 1, 3);
         return 3;
     }
+
     luaL_checktype(L, 1, LUA_TTABLE);
     lua_settop(L, 1);
     if (is_proxy(L)) {
@@ -201,6 +206,7 @@ int sandbox_pairs(lua_State *L)
         lua_pushnil(L);
         return 3;
     }
+
     sandbox_push_keys(L, 1);
     lua_pushinteger(L, 0);
     lua_pushvalue(L, 1);
@@ -307,6 +313,7 @@ static int next_by_scan(lua_State *L, const struct sort_key *last)
         lua_replace(L, 1);
         may_index = false; /* An assignment through the proxy would not discard the index. */
     }
+
     lua_pushnil(L); /* The smallest key so far. */
     for (lua_pushnil(L); lua_next(L, 1); count++) {
         lua_pop(L, 1);
@@ -317,8 +324,10 @@ static int next_by_scan(lua_State *L, const struct sort_key *last)
         smallest = key;
         lua_copy(L, -1, -2);
     }
+
     budget_charge(L, count);
     if (count >= INDEXED_KEYS_MIN && may_index) count_scan(L, 1);
+
     if (!found) return 1;
     lua_pushvalue(L, -1);
     lua_rawget(L, 1);

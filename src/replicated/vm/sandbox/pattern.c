@@ -109,6 +109,7 @@ static const uint8_t *class_end(struct pattern *p, const uint8_t *t)
         return t + 1;
     }
     if (first != '[') return t;
+
     if (t < p->pattern_end && *t == '^') t++;
     for (bool member = true; member || t == p->pattern_end || *t != ']'; member = false) {
         if (t - start > SHORT_SET) step(p);
@@ -127,6 +128,7 @@ static bool in_set(struct pattern *p, int c, const uint8_t *t, const uint8_t *en
     bool negated = t[1] == '^';
     const uint8_t *last = end - 1;
     t += negated ? 2 : 1;
+
     while (t < last) {
         step(p);
         if (*t == '%') {
@@ -256,6 +258,7 @@ static const uint8_t *match_items(struct pattern *p, const uint8_t *s, const uin
         if (*t == '(') return match_capture(p, s, t);
         if (*t == ')') return match_capture_end(p, s, t);
         if (*t == '$' && t + 1 == p->pattern_end) return s == p->subject_end ? s : NULL;
+
         int escaped = *t == '%' && t + 1 < p->pattern_end ? t[1] : 0;
         if (escaped == 'f') {
             t = match_frontier(p, s, t + 2);
@@ -267,10 +270,12 @@ static const uint8_t *match_items(struct pattern *p, const uint8_t *s, const uin
             t += escaped == 'b' ? 4 : 2;
             continue;
         }
+
         const uint8_t *end = class_end(p, t);
         uint8_t quantifier = end < p->pattern_end ? *end : 0;
         if (quantifier == '*' || quantifier == '+') return match_greedy(p, s, t, end);
         if (quantifier == '-') return match_lazy(p, s, t, end);
+
         bool one = single(p, s, t, end);
         if (quantifier == '?') {
             const uint8_t *result = one ? match(p, s + 1, end + 1) : NULL;

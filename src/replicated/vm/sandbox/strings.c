@@ -66,6 +66,7 @@ static int find_or_match(lua_State *L, bool find)
     if (start > subject.size) return push_nil(L);
     if (find && (lua_toboolean(L, 4) || !has_specials(L, text)))
         return find_plain(L, subject, text, start);
+
     struct pattern pattern;
     pattern_init(&pattern, L, subject, text);
     bool anchored = text.size > 0 && text.data[0] == '^';
@@ -75,6 +76,7 @@ static int find_or_match(lua_State *L, bool find)
         if (end || anchored || at == pattern.subject_end) break;
     }
     pattern_finish(&pattern);
+
     if (!end) return push_nil(L);
     if (!find) return pattern_push_captures(&pattern, at, end, true);
     lua_pushinteger(L, at - subject.data + 1);
@@ -102,6 +104,7 @@ static int gmatch_next(lua_State *L)
     const uint8_t *at = subject.data + frozen_position(L);
     lua_Integer last_end = lua_tointeger(L, lua_upvalueindex(4));
     const uint8_t *last = last_end < 0 ? NULL : subject.data + last_end;
+
     struct pattern pattern;
     pattern_init(&pattern, L, subject, text);
     for (; at <= pattern.subject_end; at++) {
@@ -113,6 +116,7 @@ static int gmatch_next(lua_State *L)
         lua_copy(L, -1, lua_upvalueindex(4));
         return pattern_push_captures(&pattern, at, end, true);
     }
+
     pattern_finish(&pattern);
     lua_pushinteger(L, (lua_Integer)subject.size + 1);
     lua_copy(L, -1, lua_upvalueindex(3));
@@ -139,12 +143,14 @@ static void add_expanded(struct pattern *pattern, luaL_Buffer *out, const uint8_
     lua_State *L = pattern->L;
     struct slice text = sandbox_check_text(L, 3);
     budget_charge_bytes(L, text.size);
+
     for (size_t i = 0; i < text.size; i++) {
         uint8_t c = text.data[i];
         if (c != '%') {
             luaL_addchar(out, (char)c);
             continue;
         }
+
         c = ++i < text.size ? text.data[i] : 0;
         if (c == '0') {
             budget_charge_text(L, out, (size_t)(end - start));
@@ -177,11 +183,13 @@ static void add_computed(struct pattern *pattern, luaL_Buffer *out, const uint8_
         pattern_push_capture(pattern, 0, start, end);
         lua_gettable(L, 3);
     }
+
     if (!lua_toboolean(L, -1)) {
         lua_pop(L, 1);
         luaL_addlstring(out, (const char *)start, (size_t)(end - start));
         return;
     }
+
     if (!lua_isstring(L, -1))
         luaL_error(L, "invalid replacement value (a %s)",
                    lua_type(L, -1) == LUA_TUSERDATA ? "table" : luaL_typename(L, -1));
@@ -201,11 +209,13 @@ static int string_gsub(lua_State *L)
     bool anchored = text.size > 0 && text.data[0] == '^';
     lua_settop(L, 3);
     if (type == LUA_TNUMBER) sandbox_check_text(L, 3);
+
     struct pattern pattern;
     luaL_Buffer out;
     pattern_init(&pattern, L, subject, text);
     luaL_buffinit(L, &out);
     const uint8_t *at = subject.data, *last = NULL;
+
     while (done < count_max) {
         const uint8_t *end = pattern_match(&pattern, at, text.data + anchored);
         if (end && end != last) {
@@ -219,6 +229,7 @@ static int string_gsub(lua_State *L)
         }
         if (anchored) break;
     }
+
     pattern_finish(&pattern);
     luaL_addlstring(&out, (const char *)at, (size_t)(pattern.subject_end - at));
     luaL_pushresult(&out);
@@ -237,10 +248,12 @@ static int string_rep(lua_State *L)
         lua_pushliteral(L, "");
         return 1;
     }
+
     uint64_t count_max = budget_of(L)->block_max / (text.size + separator.size);
     if ((lua_Unsigned)count > count_max)
         return luaL_error(L, "resulting string too large: value_bytes_max is %I",
                           (LUAI_UACINT)budget_of(L)->block_max);
+
     luaL_Buffer out;
     luaL_buffinitsize(L, &out, (size_t)count * (text.size + separator.size));
     for (lua_Integer i = 0; i < count; i++) {
@@ -301,6 +314,7 @@ static void check_conversion(lua_State *L, const char *from, const char *letter)
                         : strchr("oxX", *letter)  ? "-#0"
                         : *letter == 'u'          ? "-0"
                                                   : "-+ #0";
+
     const char *at = from + strspn(from, flags);
     bool valid = at - from <= 5 && *at != '0';
     for (int i = 0; i < 2 && isdigit((uint8_t)*at); i++)
@@ -310,6 +324,7 @@ static void check_conversion(lua_State *L, const char *from, const char *letter)
         for (int i = 0; i < 2 && isdigit((uint8_t)*at); i++)
             at++;
     }
+
     if (valid && at == letter) return;
     luaL_error(L, "invalid conversion specification: '%%%s'",
                lua_pushlstring(L, from, (size_t)(letter - from) + 1));
@@ -329,6 +344,7 @@ static int string_format(lua_State *L)
         while (i < format.size && format.data[i] && strchr("-+ #0123456789.", format.data[i]))
             i++;
         int conversion = i < format.size ? format.data[i] : 0;
+
         const bool is_address =
             conversion == 'p' && at < arguments && addresses_apply_to(L, at + 1);
         if ((conversion == 'p' && !is_address) || conversion == 'a' || conversion == 'A') {
@@ -336,10 +352,12 @@ static int string_format(lua_State *L)
                                    conversion);
         }
         check_conversion(L, from, (const char *)format.data + i);
+
         if (++at > arguments) continue;
         make_printable(L, at, conversion);
         bool is_cut = memchr(from, '.', (size_t)((const char *)format.data + i - from)) != NULL;
         if (lua_type(L, at) == LUA_TSTRING && !is_cut) bytes += lua_rawlen(L, at);
+
         bool is_subnormal =
             lua_type(L, at) == LUA_TNUMBER && fpclassify(lua_tonumber(L, at)) == FP_SUBNORMAL;
         if (is_subnormal && conversion == 'q' && *from == 'q')
@@ -349,6 +367,9 @@ static int string_format(lua_State *L)
             format = print_as_text(L, at, format, i);
         }
     }
+
+    /* The allocator limits only finished strings, so the size is checked before the text is
+     * made. */
     if (bytes > budget_of(L)->block_max) budget_end(L, BUDGET_BLOCK);
     return lua_tocfunction(L, lua_upvalueindex(1))(L);
 }

@@ -34,11 +34,13 @@ static lua_Integer find_border(lua_State *L, int at)
             lua_settop(L, top);
             return low;
         }
+
         uint64_t steps = 4;
         for (low += stride, stride = 1; low < INT32_MAX && has_item(L, at, low + stride); steps++) {
             low += stride;
             stride *= stride < 16 ? 2 : 8;
         }
+
         while ((stride /= 2) > 0)
             low += has_item(L, at, low + stride) ? stride : 0;
         lua_settop(L, top);
@@ -107,10 +109,12 @@ static int table_insert(lua_State *L)
         luaL_argcheck(L, (lua_Unsigned)at - 1u < (lua_Unsigned)length + 1u, 2,
                       "position out of bounds");
     }
+
     if (sandbox_is_handle(L, 1)) {
         budget_of(L)->handles->insert(L, length, at);
         return 0;
     }
+
     /* A negative __len allows a position beyond the end, where nothing moves. */
     if (at <= length) budget_charge(L, (uint64_t)(length + 1 - at));
     for (lua_Integer i = length + 1; i > at; i--) {
@@ -149,6 +153,7 @@ static int table_concat(lua_State *L)
     const char *separator = luaL_optlstring(L, 2, "", &separator_size);
     lua_Integer first = luaL_optinteger(L, 3, 1);
     last = luaL_optinteger(L, 4, last);
+
     luaL_Buffer text;
     luaL_buffinit(L, &text);
     for (lua_Integer i = first; i <= last; i++) {
@@ -163,6 +168,7 @@ static int table_concat(lua_State *L)
         if (i == last) break; /* i + 1 could overflow */
         luaL_addlstring(&text, separator, separator_size);
     }
+
     luaL_pushresult(&text);
     return 1;
 }
@@ -225,12 +231,14 @@ static int table_move(lua_State *L)
     int target = lua_isnoneornil(L, 5) ? 1 : 5;
     lua_Integer length = check_moved(L, 1);
     check_moved(L, target);
+
     if (last >= first) {
         luaL_argcheck(L, first > 0 || last < LUA_MAXINTEGER + first, 3,
                       "too many elements to move");
         lua_Integer count = last - first + 1;
         luaL_argcheck(L, to <= LUA_MAXINTEGER - count + 1, 4, "destination wrap around");
         bool backward = to > first && to <= last && equals_source(L, target);
+
         /* The elements whose destination is within a list of the state are shifted in one
          * operation, after those that extend the list have been assigned. */
         bool may_shift = sandbox_is_handle(L, 1) && lua_rawequal(L, 1, target) && first >= 1 &&
@@ -239,6 +247,7 @@ static int table_move(lua_State *L)
                              : to + count - 1 <= length ? count
                              : backward                 ? length + 1 - to
                                                         : 0;
+
         for (lua_Integer i = 0; i < count; i++) {
             if (count - i == within && budget_of(L)->handles->shift(L, first, within, to)) break;
             lua_Integer at = backward ? count - 1 - i : i;
@@ -247,6 +256,7 @@ static int table_move(lua_State *L)
             set(L, target, to + at);
         }
     }
+
     lua_pushvalue(L, target);
     return 1;
 }
@@ -291,6 +301,7 @@ static int table_sort(lua_State *L)
     if (!is_sorted && !lua_isnoneornil(L, 2)) luaL_checktype(L, 2, LUA_TFUNCTION);
     if (sandbox_is_handle(L, 1)) budget_of(L)->handles->permute(L, NULL, 0);
     if (is_sorted) return 0;
+
     lua_settop(L, 2);
     uint32_t count = (uint32_t)length;
     budget_charge(L, (uint64_t)count * 4);
@@ -299,10 +310,12 @@ static int table_sort(lua_State *L)
         lua_geti(L, 1, i);
         lua_rawseti(L, 3, i);
     }
+
     uint32_t *order = lua_newuserdatauv(L, (count + 1u) * 2 * sizeof *order, 0);
     for (uint32_t i = 0; i < count; i++)
         order[i] = i;
     merge_sort(L, order, count, order + count + 1);
+
     if (sandbox_is_handle(L, 1)) {
         budget_of(L)->handles->permute(L, order, count);
         return 0;

@@ -193,6 +193,7 @@ static void read_debug(const uint8_t **at, struct function *f)
         f->code[pc].line = line =
             steps[pc] == LINE_ABSOLUTE ? read_number(at) : line + (int8_t)steps[pc];
     }
+
     f->locals = *at;
     for (int left = read_number(at); left > 0; left--) {
         read_string(at);
@@ -201,6 +202,7 @@ static void read_debug(const uint8_t **at, struct function *f)
     }
     for (int pc = 1; pc < f->count; pc++)
         f->code[pc].locals += f->code[pc - 1].locals;
+
     for (int i = 1, count = read_number(at); i <= count; i++) {
         /* with its size in front */
         if (slice_is(read_string(at), "\x88require")) f->require = i;
@@ -221,18 +223,22 @@ static struct function read_function(struct pass *pass)
     *at += 2;        /* the number of parameters, and whether there is a `...` */
     f.head = slice_between(start, *at);
     f.registers = *(*at)++;
+
     f.count = read_number(at);
     f.code = memory_zero((size_t)f.count + 1, sizeof *f.code);
     for (int pc = 0; pc < f.count; pc++, *at += 4)
         memcpy(&f.code[pc].word, *at, 4);
+
     read_constants(at, &f);
     size_t upvalues = (size_t)read_number(at);
     f.upvalues = slice_of(*at, 3 * upvalues);
     *at += f.upvalues.size;
+
     int inner = read_number(at);
     write_number(&f.inner, inner);
     for (; inner > 0; inner--)
         buffer_append_byte(&f.captures, rewrite_function(pass, &f.inner));
+
     read_debug(at, &f);
     return f;
 }
@@ -501,9 +507,11 @@ static void write_debug(const struct function *f, struct buffer *out)
         write_number(&absolute, line);
         count++;
     }
+
     write_number(out, count);
     buffer_append_slice(out, buffer_slice(&absolute));
     buffer_deinit(&absolute);
+
     const uint8_t *at = f->locals;
     for (write_number(out, count = read_number(&at)); count > 0; count--) {
         buffer_append_slice(out, read_string(&at));
@@ -545,11 +553,13 @@ static uint8_t rewrite_function(struct pass *pass, struct buffer *out)
     uint8_t upvalues = (uint8_t)(f.upvalues.size / 3);
     if (pass->lines) write_lines(&f, pass->lines);
     if (pass->required && f.line > 0) find_required(&f, pass->required);
+
     repair(&f);
     find_targets(&f);
     find_writes(&f);
     lay_out_code(pass, &f);
     if (f.code[f.count].new_pc > JUMP_ZERO) pass->too_long = f.code[0].line;
+
     buffer_append_slice(out, f.head);
     write_byte(out, f.registers + 1); /* the compiler uses at most 254 */
     write_code(pass, &f, out);
@@ -558,6 +568,7 @@ static uint8_t rewrite_function(struct pass *pass, struct buffer *out)
     buffer_append_slice(out, f.upvalues);
     buffer_append_slice(out, buffer_slice(&f.inner));
     write_debug(&f, out);
+
     function_deinit(&f);
     return upvalues;
 }
@@ -636,17 +647,20 @@ int bytecode_find_write(lua_State *L, int *upvalue)
     if (lua_iscfunction(L, -1)) return 0;
     lua_dump(L, collect, &dump, false);
     struct function f = read_function(&(struct pass){.at = dump.data + HEADER_BYTES});
+
     int line = 0;
     for (int pc = 0; pc < f.count && line == 0; pc++) {
         int op = op_of(f.code[pc]), top = lua_gettop(L);
         bool is_guard = op_of(f.code[pc + 1]) == MMBINI && c_of(f.code[pc + 1]) == (int)METHOD_MODE;
         if (op != SETUPVAL && !(op == GETUPVAL && is_guard)) continue;
+
         *upvalue = 1 + b_of(f.code[pc]);
         lua_getupvalue(L, top, *upvalue);
         if (op == SETUPVAL || (lua_istable(L, -1) && !lua_getmetatable(L, -1)))
             line = f.code[pc].line;
         lua_settop(L, top);
     }
+
     function_deinit(&f);
     buffer_deinit(&dump);
     return line;

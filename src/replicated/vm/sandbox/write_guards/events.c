@@ -30,6 +30,7 @@ static int guard_event(lua_State *L)
     if (type == LUA_TTABLE && frozen_target_of(L, 2) != TARGET_ORDINARY)
         metatables_push_checker(L, 2);
     if (type != LUA_TNUMBER || lua_tointeger(L, 1) == 0) return 1;
+
     lua_Debug caller;
     int upvalue = (int)lua_tointeger(L, 2) % 256;
     lua_getstack(L, 1, &caller);
@@ -39,9 +40,11 @@ static int guard_event(lua_State *L)
         reset_save_upvalue(L, 3, upvalue);
         return 0;
     }
+
     const char *name = lua_getupvalue(L, 3, upvalue);
     bool is_same = lua_getlocal(L, &caller, (int)lua_tointeger(L, 2) / 256 + 1) && are_identical(L);
     if (is_same) return 0;
+
     const char *module = reset_unselected_module(L, lua_upvalueid(L, 3, upvalue));
     if (module) return violation_error(L, "'%s' of the module " FROZEN_VARIABLE, name, module);
     return violation_error(L, FROZEN_VARIABLE, name);
@@ -72,10 +75,12 @@ static int equality_event(lua_State *L)
     enum { REGISTER = 1, LEFT, RIGHT };
     const int type = lua_type(L, LEFT);
     if (type != LUA_TUSERDATA && (type != LUA_TTABLE || !lua_getmetatable(L, LEFT))) return 1;
+
     lua_settop(L, LEFT);
     lua_Debug caller;
     lua_getstack(L, 1, &caller);
     lua_getlocal(L, &caller, (int)lua_tointeger(L, REGISTER) + BYTECODE_REGISTER_BIAS + 1);
+
     const int table = type == LUA_TTABLE ? LEFT : RIGHT, handle = table == LEFT ? RIGHT : LEFT;
     bool is_equal = false;
     if (lua_istable(L, table) && lua_type(L, handle) == LUA_TUSERDATA &&
@@ -85,6 +90,7 @@ static int equality_event(lua_State *L)
         lua_call(L, 2, 1);
         is_equal = lua_toboolean(L, -1);
     }
+
     lua_settop(L, is_equal ? RIGHT : LEFT);
     return 1;
 }

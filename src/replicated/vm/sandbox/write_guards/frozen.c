@@ -83,11 +83,13 @@ enum frozen_target frozen_target_of(lua_State *L, int at)
         if (target == TARGET_ORDINARY && metatables_has(L, at)) target = TARGET_METATABLE;
         if (budget_of(L)->has_scanned_tables && target != TARGET_FROZEN && order_has_index(L, at))
             target = TARGET_INDEXED;
+
         bool is_frozen = frozen_has(L, lua_topointer(L, at));
         if (luaL_getmetafield(L, at, "__newindex") == LUA_TNIL) {
             if (is_frozen) target = TARGET_FROZEN;
             break;
         }
+
         int next = lua_gettop(L);
         lua_pushnil(L);
         if (is_frozen && lua_next(L, at)) target = TARGET_FROZEN;
@@ -95,6 +97,7 @@ enum frozen_target frozen_target_of(lua_State *L, int at)
         lua_settop(L, at);
         budget_charge(L, 1);
     }
+
     lua_settop(L, top);
     return target;
 }
@@ -141,6 +144,7 @@ void frozen_rawset(lua_State *L, int at)
         reset_rawset(L, at);
         return;
     }
+
     const int key = lua_gettop(L) - 1, value = key + 1, old_value = key + 2;
     budget_charge(L, LAZY_STEPS);
     lua_pushvalue(L, key);
@@ -157,6 +161,7 @@ void frozen_rawset(lua_State *L, int at)
         lua_rawsetp(L, LUA_REGISTRYINDEX, &lazy_key);
         budget_of(L)->has_frozen_writes = true;
     }
+
     lua_pop(L, 1);
     lua_rawset(L, at);
 }

@@ -121,6 +121,7 @@ void origins_push_selected(lua_State *L)
         lua_pushboolean(L, true);
         lua_rawset(L, -3);
     }
+
     /* The address of a collected value may have been used again, so its last record decides. */
     for (size_t i = 0, count = origins_count(L); i < count; i++) {
         const struct record record = *record_at(origins, i);

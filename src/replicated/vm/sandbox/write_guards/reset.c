@@ -100,6 +100,7 @@ static void save_field(lua_State *L, int at)
         lua_copy(L, -1, saved);
         lua_rawset(L, log);
     }
+
     lua_pushvalue(L, key);
     if (lua_rawget(L, saved) == LUA_TNIL) {
         budget_charge(L, RESET_SAVE_STEPS);
@@ -107,6 +108,7 @@ static void save_field(lua_State *L, int at)
         lua_isnil(L, value) ? lua_pushlightuserdata(L, &nil_value) : lua_pushvalue(L, value);
         lua_rawset(L, saved); /* This raises Lua's error for the keys nil and NaN. */
     }
+
     lua_settop(L, key - 1);
 }
 
@@ -236,6 +238,7 @@ static void push_current_fields(lua_State *L, int at, int saved)
             lua_pushvalue(L, key);
             lua_rawget(L, at);
         }
+
         if (lua_isnil(L, -1)) {
             lua_pop(L, 1);
             lua_pushlightuserdata(L, &nil_value);
@@ -278,21 +281,27 @@ static void push_redo_log(lua_State *L)
 int reset_pcall(lua_State *L, int arguments, int results)
 {
     if (!reset_is_enabled(L)) return lua_pcall(L, arguments, results, 0);
+
+    /* The function must find the libraries as they were loaded. */
     const int log = lua_gettop(L) - arguments, redo = log + 1;
     luaL_checkstack(L, LUA_MINSTACK, NULL);
     lua_rawgetp(L, LUA_REGISTRYINDEX, &log_key);
     push_redo_log(L);
     lua_rotate(L, log, 2);
     restore_all(L);
+
     const int status = lua_pcall(L, arguments, results, 0);
     luaL_checkstack(L, LUA_MINSTACK, NULL);
     restore_all(L);
+
+    /* The caller must find the libraries as it had left them. */
     if (!lua_isnil(L, log)) {
         lua_pushvalue(L, log);
         lua_rawsetp(L, LUA_REGISTRYINDEX, &log_key);
         lua_pushvalue(L, redo);
         apply_log(L);
     }
+
     lua_remove(L, redo);
     lua_remove(L, log);
     return status;
