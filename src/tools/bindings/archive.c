@@ -147,6 +147,7 @@ static int finish(lua_State *L)
     const struct system *system = &trees->system;
     struct raft_configuration members = {0};
     struct error error;
+
     enum error_code code = trees_finish(trees, &error);
     if (code == ERROR_OK && trees->restored.app_error.size == 0)
         code = bundle_verify(system_bundle(system), &error);
@@ -154,6 +155,7 @@ static int finish(lua_State *L)
     if (code == ERROR_OK && trees->meta->configuration.size > 0)
         code = raft_configuration_decode(trees->meta->configuration, &members, &error);
     if (code != ERROR_OK) return push_failure(L, &error);
+
     lua_newtable(L);
     set_configuration(L, &members);
     raft_configuration_deinit(&members);
@@ -236,9 +238,11 @@ static int decode_meta(lua_State *L)
     struct error error;
     if (raft_snapshot_meta_decode(check_slice(L, 1), &meta, &error) != ERROR_OK)
         return push_failure(L, &error);
+
     meta.has_sql_tables &= !lua_toboolean(L, 2);
     if (lua_isinteger(L, 3)) meta.size = (uint64_t)lua_tointeger(L, 3);
     raft_snapshot_meta_encode(&meta, &encoded);
+
     lua_newtable(L);
     set_buffer(L, "bytes", &encoded);
     set_u64(L, "chain", meta.chain);
@@ -382,18 +386,21 @@ static int check_log(lua_State *L)
     struct error error = {0};
     struct raft_entry entry;
     size_t at = 0, size;
+
     lua_newtable(L);
     lua_newtable(L);
     for (; at < bytes.size; at += size, index++, chain = entry.chain, chained = true) {
         if (raft_entry_decode(slice_from(bytes, at), &entry, &size, &error) != ERROR_OK) break;
         foreign = entry.index != index + 1 || (chained && !raft_entry_follows(&entry, chain));
         if (foreign) break;
+
         if (entry.type != RAFT_SKIP && entry.type != RAFT_REWIND && entry.type != RAFT_RESTORE &&
             entry.type != RAFT_LEVEL)
             continue;
         push_slice(L, slice_of(bytes.data + at, size));
         append_item(L);
     }
+
     lua_setfield(L, -2, "unusual");
     set_u64(L, "size", at);
     set_u64(L, "index", index);
@@ -500,6 +507,7 @@ int luaopen_moonclave_archive(lua_State *L)
                                          {"pack_tables", pack_tables},
                                          {"seen_keys", new_seen_keys},
                                          {NULL, NULL}};
+
     define_type(L, CONTENTS, methods);
     define_type(L, READER, reader_methods);
     define_type(L, PACKED, packed_methods);

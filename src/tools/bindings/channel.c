@@ -157,15 +157,18 @@ static int resolve(lua_State *L)
     char host[ADDRESS_MAX + 1];
     uint16_t port;
     struct addrinfo *list = NULL;
+
     lua_settop(L, 2);
     lua_newtable(L);
     lua_pushvalue(L, 1);
     append_item(L);
     if (unix_path(address)) return 1;
+
     if (!raft_address_split(address, host, &port) || port == 0)
         return push_reason(
             L,
             "not an address: it is HOST:PORT, as in 127.0.0.1:5001, or the path of a unix socket");
+
     int status = lookup(address, AI_NUMERICHOST, &list);
     if (status != 0 && lua_toboolean(L, 2)) {
         lua_pushnil(L), lua_pushnil(L);
@@ -177,6 +180,7 @@ static int resolve(lua_State *L)
     if (status != 0)
         return push_reason(L,
                            lua_pushfstring(L, "the host is not known: %s", gai_strerror(status)));
+
     lua_Integer count = 0;
     for (const struct addrinfo *at = list; at != NULL; at = at->ai_next) {
         char number[NI_MAXHOST], service[NI_MAXSERV];
@@ -217,12 +221,14 @@ static int open_channel(lua_State *L)
     lua_settop(L, 2);
     struct channel *channel = new_object(L, CHANNEL, sizeof *channel, 0);
     *channel = (struct channel){.state = CONNECTING, .fd = -1, .set = -1};
+
     if (!path && !lua_isnoneornil(L, 2)) {
         struct credential credential;
         if (!token_read(check_slice(L, 2), &credential))
             return push_reason(L, "its token is not valid");
         channel->tls = tls_connect(&credential);
     }
+
     if (path) {
         struct sockaddr_un at = {.sun_family = AF_UNIX};
         if (strlen(path) >= sizeof at.sun_path)
@@ -314,6 +320,7 @@ static void read_input(struct channel *channel)
         drop_front(&channel->input, &channel->input_taken);
         buffer_reserve(into, READ_SIZE);
         size_t capacity = into->capacity - into->size;
+
         ssize_t size = recv(channel->fd, into->data + into->size, capacity, 0);
         if (size > 0) {
             into->size += (size_t)size;
@@ -487,15 +494,18 @@ static int next_answer(lua_State *L)
 {
     struct channel *channel = to_channel(L, 1);
     if (channel->input.size == channel->input_taken) return 0;
+
     struct slice bytes = buffer_from(&channel->input, channel->input_taken);
     struct mp_limits limits = rpc_limits(ANSWER_BYTES_MAX);
     struct rpc_message message;
     struct error error;
     size_t size;
     limits.elements = ELEMENTS_MAX;
+
     lua_settop(L, 1);
     enum error_code code = rpc_next(&channel->parser, bytes, &limits, &message, &size, &error);
     if (code == ERROR_OK && size == 0) return 0;
+
     if (code == ERROR_OK && message.type == RPC_RESPONSE) {
         struct mp_reader reason = mp_reader_of(message.error),
                          result = mp_reader_of(message.result);
@@ -505,6 +515,7 @@ static int next_answer(lua_State *L)
             return 3;
         }
     }
+
     disconnect(channel, code == ERROR_TOO_LARGE ? error.text
                                                 : "the server does not speak msgpack-RPC: is this "
                                                   "the node's --addr, and not its HTTP port?");
@@ -581,13 +592,16 @@ int luaopen_moonclave_channel(lua_State *L)
         {"upgrade_steps", upgrade_steps},
         {NULL, NULL},
     };
+
     define_type(L, CHANNEL, methods);
     define_type(L, CHANNEL_SET, set_methods);
     luaL_newlib(L, functions);
+
     define_type(L, PACKED, (const luaL_Reg[]){{"__gc", packed_free}, {NULL, NULL}});
     new_object(L, PACKED, sizeof(struct buffer), 0);
     lua_pushcclosure(L, pack, 1);
     lua_setfield(L, -2, "pack");
+
     value_add_constructors(L);
     set_text(L, "version", MOONCLAVE_VERSION);
     set_u64(L, "level_min", level_oldest());

@@ -107,6 +107,7 @@ static int open_folder(lua_State *L)
     struct error error;
     if (store_inspect_open(path, &folder->inspection, &error) != ERROR_OK)
         raise_if_failed(L, &error);
+
     const struct store_overview *overview = folder->overview =
         store_inspect_overview(folder->inspection);
     const struct raft_snapshot_meta *snapshot = &overview->meta.snapshot;
@@ -117,6 +118,7 @@ static int open_folder(lua_State *L)
         folder->members_index = snapshot->configuration_index;
         raft_configuration_decode(snapshot->configuration, &folder->members, NULL);
     }
+
     store_inspect_rows(folder->inspection, base + 1, INT64_MAX, true, note_end, folder, NULL);
     raft_index since = folder->members_index > base ? folder->members_index : base;
     store_inspect_rows(folder->inspection, since + 1, INT64_MAX, true, note_configuration, folder,
@@ -150,6 +152,7 @@ static int about(lua_State *L)
     set_text(L, "folder", overview->folder);
     set_boolean(L, "exposed", store_is_exposed(overview->folder));
     set_text(L, "volatile", store_why_volatile(overview->folder));
+
     if (overview->has[STORE_META_IDENTITY]) {
         set_text(L, "id", overview->meta.identity.id);
         set_u64(L, "incarnation", overview->meta.identity.incarnation);
@@ -159,6 +162,7 @@ static int about(lua_State *L)
         set_u64(L, "term", overview->meta.hard_state.term);
         set_text(L, "voted_for", overview->meta.hard_state.vote.text);
     }
+
     if (overview->last_index > 0) {
         set_u64(L, "first_entry", overview->first_index);
         set_u64(L, "last_entry", overview->last_index);
@@ -166,6 +170,7 @@ static int about(lua_State *L)
     set_u64(L, "committed", overview->committed);
     set_u64(L, "last_index", folder->end.index);
     set_u64(L, "last_term", folder->end.term);
+
     if (overview->has[STORE_META_SNAPSHOT] && overview->meta.snapshot.index > 0) {
         lua_createtable(L, 0, 3);
         set_u64(L, "index", overview->meta.snapshot.index);
@@ -174,6 +179,7 @@ static int about(lua_State *L)
         set_hex(L, "state_hash", overview->meta.snapshot.state_hash);
         lua_setfield(L, -2, "snapshot");
     }
+
     uint64_t free_bytes = store_free_bytes(overview->folder);
     if (free_bytes != UINT64_MAX) set_u64(L, "free_bytes", free_bytes);
     set_configuration(L, &folder->members);
@@ -190,12 +196,14 @@ static int check_tables(lua_State *L)
     struct sql_digest digest;
     struct error error = {.text = SQL_FILE ": it is missing"};
     if (!needs && !exists) return 0;
+
     lua_createtable(L, 0, 4);
     set_u64(L, "needed", needs ? snapshot->index : 0);
     if (!exists || store_sql_inspect(overview->folder, &digest, &error) != ERROR_OK) {
         set_text(L, "damage", error.text);
         return 1;
     }
+
     set_u64(L, "index", digest.position.index);
     set_u64(L, "rows", digest.rows);
     set_hex(L, "hash", digest.hash);
@@ -226,11 +234,13 @@ static bool set_command(lua_State *L, struct slice payload)
     struct slice name, arguments, caller, client;
     call_split(payload, &caller);
     const struct slice user = caller_user(caller);
+
     uint32_t count;
     if (!mp_read_array(&reader, &count) || count < 2 || !mp_read_string(&reader, &name) ||
         !utf8_valid(name) || !mp_skip(&reader, &arguments) ||
         (caller.size == 0 && !mp_at_end(&reader)))
         return false;
+
     lua_createtable(L, 0, 2);
     set_slice(L, "command", name);
     reader.at += user.size;
@@ -248,12 +258,14 @@ static void push_entry(lua_State *L, const struct raft_entry *entry)
     struct slice payload = entry->payload.bytes;
     struct raft_configuration configuration = {0};
     char key[33];
+
     lua_createtable(L, 0, 10);
     set_u64(L, "index", entry->index);
     set_u64(L, "term", entry->term);
     set_text(L, "type", raft_entry_type_name(entry->type));
     set_u64(L, "time_ms", entry->time_ms);
     set_hex(L, "chain", entry->chain);
+
     if (entry->flags & RAFT_ENTRY_KEYED) {
         snprintf(key, sizeof key, "%016" PRIx64 "%016" PRIx64, entry->session, entry->sequence);
         set_text(L, "key", key);
@@ -262,11 +274,13 @@ static void push_entry(lua_State *L, const struct raft_entry *entry)
         /* Without a session, the field only identifies a forwarded request. */
         set_u64(L, "sequence", entry->session != 0 ? entry->sequence : 0);
     }
+
     if (payload.size == 0 || (entry->type == RAFT_COMMAND && set_command(L, payload))) return;
     if (!set_value(L, "payload", payload)) {
         set_slice(L, "payload", payload);
         set_boolean(L, "raw", true);
     }
+
     if (entry->type != RAFT_CONFIGURATION) return;
     if (raft_configuration_decode(payload, &configuration, NULL) == ERROR_OK)
         set_configuration(L, &configuration);
@@ -296,6 +310,7 @@ static bool take_entry(void *context, raft_index index, const struct raft_entry 
 {
     struct reading *reading = context;
     lua_State *L = reading->L;
+
     lua_pushvalue(L, 4);
     if (entry != NULL) {
         push_entry(L, entry);
@@ -309,6 +324,7 @@ static bool take_entry(void *context, raft_index index, const struct raft_entry 
         set_u64(L, "index", index);
         set_text(L, "damaged", damage->text);
     }
+
     reading->result = lua_pcall(L, 1, 1, 0);
     if (reading->result != LUA_OK) return false;
     bool continues = !lua_toboolean(L, -1);
@@ -416,6 +432,7 @@ static void check_trees(const struct folder *folder, struct checking *checking)
     if (checking->snapshot || !overview->has[STORE_META_SNAPSHOT] ||
         overview->meta.snapshot.index == 0)
         return;
+
     trees_init(&feeding.trees, &overview->meta.snapshot);
     enum error_code code =
         store_inspect_snapshot(folder->inspection, false, feed, &feeding, &feeding.error);
@@ -425,6 +442,7 @@ static void check_trees(const struct folder *folder, struct checking *checking)
         level_check(feeding.trees.system.level, level_oldest(), level_newest(), "it has",
                     &feeding.error);
     trees_deinit(&feeding.trees);
+
     finding.code = feeding.error.code;
     snprintf(finding.text, sizeof finding.text, "%s", feeding.error.text);
     if (finding.code == ERROR_OK) return;
@@ -507,11 +525,16 @@ static void plan(const struct folder *folder, const struct raft_server *self,
     struct raft_configuration own;
     struct timespec now;
     uint64_t nonce = 0;
+
     recovery->folder = memory_copy_text(overview->folder);
     recovery->identity = overview->meta.identity;
     recovery->end = *end;
+
     only_self(folder, self, &own);
     raft_configuration_encode(&own, &recovery->next);
+
+    /* The cluster's name is a hash of this configuration, so no two recoveries may make the same
+     * one. */
     own.previous = 0;
     if (getrandom(&nonce, sizeof nonce, 0) != (ssize_t)sizeof nonce) nonce = end->chain;
     set_label(&own, HOST_RECOVERED_FROM, overview->meta.identity.cluster);
@@ -519,6 +542,7 @@ static void plan(const struct folder *folder, const struct raft_server *self,
     raft_configuration_encode(&own, &recovery->first);
     raft_configuration_deinit(&own);
     recovery->cluster = host_cluster_of(buffer_slice(&recovery->first));
+
     clock_gettime(CLOCK_REALTIME, &now);
     uint64_t now_ms = (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
     recovery->entry = (struct raft_entry){
@@ -541,9 +565,11 @@ static enum error_code write_recovery(const struct recovery *recovery, struct er
                                     .first_configuration = buffer_slice(&recovery->first),
                                     .hard_state = {.term = recovery->entry.term},
                                     .entry = &recovery->entry};
+
     struct store *store;
     enum error_code code = store_open(&options, &store, error);
     if (code != ERROR_OK) return code;
+
     const struct raft_durable *durable = store_durable(store);
     change.hard_state.promise_us = durable->hard_state.promise_us;
     if (durable->last_index != recovery->end.index || durable->last_chain != recovery->end.chain ||
@@ -552,6 +578,7 @@ static enum error_code write_recovery(const struct recovery *recovery, struct er
                          recovery->folder);
     else
         code = store_recover(store, &change, error);
+
     store_close(store);
     return code;
 }
@@ -566,6 +593,7 @@ static int recover(lua_State *L)
     struct error error, why;
     if (self == NULL || self->incarnation != folder->overview->meta.identity.incarnation)
         return luaL_error(L, "the folder's node is not a member");
+
     signal(SIGXFSZ, SIG_IGN); /* a limit on file sizes becomes an error, like a full disk */
     enum error_code code = store_copy_folder(folder->overview->folder, &recovery.copy, &error);
     if (code == ERROR_OK) {
@@ -576,6 +604,7 @@ static int recover(lua_State *L)
             error_set(&error, code, "%.240s; the original folder is in %.240s", why.text,
                       recovery.copy);
     }
+
     if (code == ERROR_OK) {
         lua_createtable(L, 0, 4);
         set_text(L, "copy", recovery.copy);
@@ -583,6 +612,7 @@ static int recover(lua_State *L)
         set_u64(L, "index", recovery.entry.index);
         set_u64(L, "term", recovery.entry.term);
     }
+
     buffer_deinit(&recovery.first);
     buffer_deinit(&recovery.next);
     memory_free(recovery.folder);
@@ -607,6 +637,7 @@ int luaopen_moonclave_folders(lua_State *L)
         {"__close", close_folder},
         {NULL, NULL},
     };
+
     define_type(L, FOLDER, methods);
     luaL_newlib(L, functions);
     return 1;

@@ -37,6 +37,7 @@ static int make_bundle(lua_State *L)
     bool lists = lua_toboolean(L, 2);
     struct error error;
     enum error_code code = ERROR_OK;
+
     if (lua_isstring(L, 1)) {
         code = bundle_read(lua_tostring(L, 1), &out, lists ? &left_out : NULL, &error);
     } else {
@@ -44,6 +45,7 @@ static int make_bundle(lua_State *L)
         luaL_checktype(L, 1, LUA_TTABLE);
         for (lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1))
             count++;
+
         struct bundle_source *files = lua_newuserdatauv(L, count * sizeof *files, 0);
         for (count = 0, lua_pushnil(L); lua_next(L, 1); lua_pop(L, 1)) {
             luaL_argcheck(L, lua_type(L, -2) == LUA_TSTRING && lua_type(L, -1) == LUA_TSTRING, 1,
@@ -53,6 +55,7 @@ static int make_bundle(lua_State *L)
         }
         bundle_make(files, count, &out);
     }
+
     int results = code == ERROR_OK ? push_buffer(L, &out) : push_failure(L, &error);
     return lists ? results + push_buffer(L, &left_out) : results;
 }
@@ -131,6 +134,7 @@ static int machine_advance(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 2);
+
     lua_newtable(L);
     while (entry.time_ms != MACHINE_NEVER &&
            self->machine.advance(self->fsm, entry.time_ms, entry.downtime_ms, 0) <= entry.time_ms) {
@@ -138,6 +142,7 @@ static int machine_advance(lua_State *L)
         struct buffer reply = {0};
         enum error_code code = self->machine.fire(self->fsm, &entry, false, &timer, &reply);
         if (timer.id == 0) continue;
+
         lua_createtable(L, 0, 4);
         set_slice(L, "command", timer.command);
         set_data(L, "body", timer.body);
@@ -147,6 +152,7 @@ static int machine_advance(lua_State *L)
                  reply_with_advice(&(struct reply){code, .body = buffer_slice(&reply)}, &advised));
         buffer_deinit(&advised);
         buffer_deinit(&reply);
+
         if (code == ERROR_TIMEOUT) return 0;
         append_item(L);
     }
@@ -596,6 +602,7 @@ int luaopen_moonclave_fsmcore(lua_State *L)
         {"__gc", machine_gc},
         {NULL, NULL},
     };
+
     static const luaL_Reg functions[] = {{"new", new_machine},
                                          {"bundle", make_bundle},
                                          {"verify", verify},
@@ -605,20 +612,24 @@ int luaopen_moonclave_fsmcore(lua_State *L)
                                          {"library_search", library_search},
                                          {"public_names", names_public},
                                          {NULL, NULL}};
+
     define_type(L, MACHINE, methods);
     define_type(L, "moonclave.fsmcore.buffer",
                 (const luaL_Reg[]){{"__gc", free_buffer}, {NULL, NULL}});
     new_object(L, "moonclave.fsmcore.buffer", sizeof(struct buffer), 0);
     lua_setfield(L, LUA_REGISTRYINDEX, "moonclave.fsmcore.scratch");
+
     luaL_newlib(L, functions);
     static const struct pure_host host = {.scratch = scratch_of, .encode = value_encode};
     lua_newtable(L);
     pure_modules(L, &host);
     lua_setfield(L, -2, "pure");
+
     static const struct ranges_host plain = {0};
     lua_newtable(L);
     ranges_functions(L, &plain);
     lua_setfield(L, -2, "ranges");
+
     value_add_constructors(L);
     fsm_observe_functions(L);
     set_text(L, "LUA", library_lua_release());

@@ -54,6 +54,7 @@ static int from_json(lua_State *L)
     const size_t first = (size_t)luaL_checkinteger(L, 2) - 1,
                  size = (size_t)luaL_checkinteger(L, 3);
     luaL_argcheck(L, first <= text.size, 2, "out of range");
+
     struct buffer lines = {0}, line = {0};
     struct error error;
     lua_Integer count = 0;
@@ -63,12 +64,14 @@ static int from_json(lua_State *L)
         const uint8_t *end = memchr(text.data + at, '\n', text.size - at);
         if (end == NULL) break;
         const struct slice json = slice_of(text.data + at, (size_t)(end - text.data) - at);
+
         bool rounded = false;
         buffer_clear(&line);
         const bool is_blank = strspn((const char *)json.data, " \t\v\f\r") == json.size;
         if (!is_blank &&
             (json_to_data_noting(json, &rounded, &line, &error) != ERROR_OK || rounded))
             break;
+
         mp_write_string(&lines, buffer_slice(&line));
         at += json.size + 1;
         count++;
@@ -76,6 +79,7 @@ static int from_json(lua_State *L)
         lua_pushboolean(L, true);
         lua_rawseti(L, -2, count);
     }
+
     buffer_deinit(&line);
     push_buffer(L, &lines);
     lua_pushinteger(L, count);
@@ -188,6 +192,7 @@ static bool convert_values(struct checker *checker)
         else if (!column->type->write(&checker->row, value))
             return false;
     }
+
     struct mp_reader stored = mp_reader_of(buffer_slice(&checker->row));
     for (uint32_t i = 0; i < table->column_count; i++)
         mp_read(&stored, &checker->values[i]);
@@ -261,14 +266,17 @@ static int rule_keys(lua_State *L)
     struct checker *checker = luaL_checkudata(L, 1, CHECKER);
     const struct sql_table *table = checker->table;
     luaL_argcheck(L, read_argument(L, checker), 2, "the row does not fit its table");
+
     lua_createtable(L, 1 + (int)table->named_count, 0);
     push_primary_key(L, checker);
     append_item(L);
+
     for (uint32_t i = 0; i < table->named_count; i++) {
         if (!table->named[i].unique) continue;
         push_unique_key(L, checker, &table->named[i]);
         append_item(L);
     }
+
     for (uint32_t i = 0; i < table->column_count; i++) {
         if (table->columns[i].references.size == 0) continue;
         push_key(L, checker->values[i]);
@@ -302,12 +310,14 @@ static bool push_shape(lua_State *L, struct mp_reader *reader, struct mp_item he
 {
     const bool is_table = head.type == MP_MAP || head.type == MP_ARRAY;
     if (depth > VALUE_DEPTH_MAX || !lua_checkstack(L, 3)) return false;
+
     lua_pushboolean(L, is_table);
     for (uint32_t i = 0; is_table && i < head.count; i++) {
         struct mp_item key = {.type = MP_INTEGER, .integer = i + 1}, inner;
         if (head.type == MP_MAP && (!mp_read(reader, &key) || first_byte(key) == '$')) return false;
         if (!mp_read(reader, &inner)) return false;
         note_number(L, key);
+
         if (inner.type != MP_MAP && inner.type != MP_ARRAY) continue;
         if (!lua_istable(L, -1)) {
             lua_pop(L, 1);
@@ -390,6 +400,7 @@ static int rows_to_json(lua_State *L)
     struct error error = {0};
     uint32_t count = 0;
     luaL_argexpected(L, mp_read_array(&rows, &count), 1, "a list");
+
     for (uint32_t i = 0; i < count && error.code == ERROR_OK; i++) {
         last = mp_rest(&rows);
         buffer_clear(&row);
@@ -398,6 +409,7 @@ static int rows_to_json(lua_State *L)
         error.code = json_from_value(buffer_slice(&row), &text, &error);
         buffer_append_slice(&text, after);
     }
+
     buffer_deinit(&row);
     push_buffer(L, &text);
     raise_if_failed(L, &error);

@@ -56,10 +56,12 @@ static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_
     if (mp_scan(scan, bytes, &limits, &size, NULL) != ERROR_OK) return -1;
     if (size == 0) return 0;
     *scan = (struct mp_scan){0};
+
     struct mp_reader reader = {bytes.data + 2, bytes.data + size};
     uint64_t id;
     if (size < 5 || bytes.data[0] != 0x94 || bytes.data[1] != RPC_RESPONSE) return -1;
     if (!mp_read_u64(&reader, &id) || id > UINT32_MAX || reader.at >= reader.end) return -1;
+
     answer->id = (uint32_t)id;
     answer->failed = reader.at[0] != 0xc0;
     answer->empty = reader.end - reader.at == 2 && reader.at[1] == 0xc0;
@@ -152,6 +154,7 @@ static int open_load(lua_State *L)
 {
     static const struct load_protocol rpc = {.has_ids = true, .stamp = rpc_stamp, .scan = rpc_scan};
     static const struct load_protocol http = {.scan = http_scan};
+
     lua_settop(L, 1);
     struct load_options options = {
         .protocol = field_boolean(L, 1, "http") ? &http : &rpc,
@@ -162,13 +165,16 @@ static int open_load(lua_State *L)
         .reads = field_u64(L, 1, "reads"),
         .unverified_tls = field_boolean(L, 1, "unverified_tls"),
     };
+
     if (lua_getfield(L, 1, "protocol") == LUA_TLIGHTUSERDATA)
         options.protocol = lua_touserdata(L, -1);
     lua_pop(L, 1);
     read_servers(L, &options);
+
     struct generator *self = new_object(L, LOAD, sizeof *self, 1);
     lua_pushvalue(L, 1);
     lua_setiuservalue(L, -2, 1);
+
     if (token_read(field_slice(L, 1, "token"), &self->credential) && !field_boolean(L, 1, "http"))
         options.credential = &self->credential;
     self->load = load_new(&options, &self->state);
@@ -204,6 +210,7 @@ static int push_state(lua_State *L, const struct load_state *state)
     set_boolean(L, "wrong_protocol", state->wrong_protocol);
     set_figures(L, "put", &state->figures[LOAD_PUT]);
     set_figures(L, "get", &state->figures[LOAD_GET]);
+
     lua_createtable(L, (int)state->error_count, 0);
     for (size_t i = 0; i < state->error_count; i++) {
         lua_createtable(L, 0, 2);

@@ -144,6 +144,7 @@ static int start_child(lua_State *L, void (*body)(lua_State *L, int messages, in
 {
     struct child *child = new_object(L, CHILD, sizeof *child, 0);
     *child = (struct child){.messages = -1, .output = -1};
+
     int messages[2], output[2];
     if (pipe2(messages, O_CLOEXEC) != 0)
         return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
@@ -151,17 +152,20 @@ static int start_child(lua_State *L, void (*body)(lua_State *L, int messages, in
         close(messages[0]), close(messages[1]);
         return luaL_error(L, "no pipe for a child process: %s", strerror(errno));
     }
+
     fflush(NULL);
     pid_t pid = fork();
     if (pid == 0) {
         close(messages[0]), close(output[0]);
         body(L, messages[1], output[1]);
     }
+
     int reason = errno;
     close(messages[1]), close(output[1]);
     child->messages = messages[0];
     child->output = output[0];
     if (pid < 0) return luaL_error(L, "no child process can be started: %s", strerror(reason));
+
     child->pid = pid;
     fcntl(child->messages, F_SETFL, O_NONBLOCK);
     fcntl(child->output, F_SETFL, O_NONBLOCK);
@@ -311,6 +315,7 @@ static int wait_for(lua_State *L)
     int timeout_ms = (int)(luaL_checknumber(L, 2) * 1000);
     lua_Integer children = luaL_len(L, 1);
     luaL_argcheck(L, children <= CHILDREN_MAX, 1, "too many children");
+
     for (lua_Integer i = 1; i <= children; i++) {
         lua_geti(L, 1, i);
         const struct child *child = to_child(L, -1);
@@ -321,6 +326,7 @@ static int wait_for(lua_State *L)
         lua_pop(L, 1);
     }
     if (count > 0) (void)poll(polls, count, timeout_ms);
+
     for (lua_Integer i = 1; i <= children; i++) {
         lua_geti(L, 1, i);
         pump(to_child(L, -1));

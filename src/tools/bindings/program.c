@@ -242,6 +242,7 @@ static int protect_output(lua_State *L)
         lua_rawseti(L, -2, i + 1);
     }
     lua_setfield(L, LUA_REGISTRYINDEX, "moonclave.program.partial");
+
     signal(SIGPIPE, SIG_IGN);
     signal(SIGXFSZ, SIG_IGN);
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
@@ -287,6 +288,7 @@ int luaopen_moonclave_program(lua_State *L)
         {"protect_output", protect_output},
         {NULL, NULL},
     };
+
     luaL_newlib(L, functions);
     set_u64(L, "EEXIST", EEXIST);
     return 1;

@@ -150,10 +150,12 @@ static void apply_entry(struct replay *replay, const struct raft_entry *entry)
         replica_check_level(replica, replica->system.level, "the log after the snapshot has",
                             &replay->error) != ERROR_OK)
         return;
+
     do {
         progress = replica_apply(replica, entry);
         carry_out_effects(replay);
         if (progress != REPLICA_CALLING) break;
+
         const enum error_code code = replica_call(replica);
         if (code == ERROR_TIMEOUT) {
             replica_cancel_call(replica);
@@ -162,9 +164,11 @@ static void apply_entry(struct replay *replay, const struct raft_entry *entry)
                           "entry %" PRIu64 " reads rows that are not available", entry->index);
             return;
         }
+
         progress = replica_continue(replica, code);
         carry_out_effects(replay);
     } while (progress == REPLICA_FIRED);
+
     if (progress == REPLICA_FAILED) fail(replay, &replica->failure);
 }
 
@@ -219,11 +223,13 @@ static int restore(lua_State *L)
     struct raft_snapshot_meta meta;
     raft_snapshot_meta_decode(check_slice(L, 2), &meta, &replay->error);
     raise_if_failed(L, &replay->error);
+
     buffer_append_slice(&replay->configuration, meta.configuration);
     replay->configuration_index = meta.configuration_index;
     replica_load_begin(replica, &meta, LEVEL_1_0); /* The apps of later levels stay loadable. */
     if (!lua_isnoneornil(L, 4))
         replica_load_substitute(replica, check_slice(L, 4), (uint32_t)luaL_checkinteger(L, 5));
+
     for (lua_Integer i = 1; i == 1 || replica->load.offset < meta.size; i++) {
         const struct slice bytes =
             lua_geti(L, 3, i) != LUA_TNIL ? check_slice(L, -1) : (struct slice){0};
@@ -231,6 +237,7 @@ static int restore(lua_State *L)
         raise_if_failed(L, &replay->error);
         lua_pop(L, 1);
     }
+
     replica_load_finish(replica, &replay->error);
     raise_if_failed(L, &replay->error);
     return 0;
@@ -330,16 +337,21 @@ static int apply(lua_State *L)
     struct buffer written = {0};
     const struct state_observer observer = {
         .wrote = note_write, .context = &written, .exact = true};
+
     check_follows(replay, &entry);
     raise_if_failed(L, &replay->error);
+
+    /* A deploy from the log would replace the app that `upgrade` has loaded. */
     if (replay->upgraded && entry.type == RAFT_DEPLOY) {
         entry.type = RAFT_NOOP;
         entry.payload.bytes.size = 0;
     }
+
     state_observe(fsm_state(replay->fsm), &observer);
     replay->loaded = false;
     buffer_clear(&replay->logged);
     value_push_bytes(L, fsm_schema(replay->fsm));
+
     uint64_t began_us = processor_us();
     apply_entry(replay, &entry);
     const enum error_code code = replica->code;
@@ -347,6 +359,7 @@ static int apply(lua_State *L)
         reload_upgraded(replay);
     uint64_t took_us = processor_us() - began_us;
     state_observe(fsm_state(replay->fsm), NULL);
+
     lua_createtable(L, 0, 7);
     lua_insert(L, -2);
     lua_setfield(L, -2, "schema");
@@ -356,6 +369,7 @@ static int apply(lua_State *L)
     set_list(L, "timers", &replay->fired);
     set_list(L, "logged", &replay->logged);
     raise_if_failed(L, &replay->error);
+
     free_replaced_state(replay);
     set_text(L, "code", error_name(code));
     set_u64(L, "took_us", took_us);
@@ -391,6 +405,7 @@ static int upgrade(lua_State *L)
     struct machine_versions versions;
     struct error error = {0};
     if (!replica->app_loaded) return 0;
+
     struct machine_entry entry = replica->system.entry;
     const struct slice bundle = check_slice(L, 2);
     entry.shortens_retention = true; /* A replica's data is only a copy. */
@@ -401,6 +416,7 @@ static int upgrade(lua_State *L)
         error.code = replica->machine.upgrade(replay->fsm, &entry, bundle, &versions, &error);
     }
     raise_if_failed(L, &error);
+
     fsm_skip_builds(replay->fsm); /* The log has no steps for this app's new indexes. */
     replay->upgraded = true;
     replay->bundle_stamps = entry;
@@ -408,6 +424,7 @@ static int upgrade(lua_State *L)
     buffer_append_slice(&replay->bundle, bundle);
     replay->replica.machine.reload = NULL; /* It would bring the cluster's app back. */
     replay->ignores_hashes = true;         /* The recorded hashes are another app's. */
+
     lua_pushinteger(L, versions.from);
     lua_pushinteger(L, versions.to);
     return 2 + push_slice(L, replica->machine.changes(replay->fsm, entry.index));
@@ -453,6 +470,7 @@ static int advance(lua_State *L)
     uint64_t last = check_u64(L, 3), before_ms = check_u64(L, 4);
     raft_index timed_after = (raft_index)luaL_checkinteger(L, 5);
     const char *folder = luaL_checkstring(L, 6);
+
     struct buffer rows = {0};
     struct raft_entry entry;
     bool stopped = false, restored = false;
@@ -461,6 +479,7 @@ static int advance(lua_State *L)
     struct row_source file = has_reader
                                  ? check_row_source(L, 7, 0, replica->applied)
                                  : (struct row_source){look_up, replay, .base = replica->applied};
+
     replay->tables = store_sql_new(&(struct store_sql_options){.folder = folder});
     for (size_t size; bytes.size > 0 && !restored; bytes = slice_from(bytes, size)) {
         if (raft_entry_decode(bytes, &entry, &size, &replay->error) != ERROR_OK) break;
@@ -472,6 +491,7 @@ static int advance(lua_State *L)
         replica->machine.follow_rows(replay->fsm, &file);
         if (!stopped && !has_failed(replay)) apply_entry(replay, &entry);
         if (stopped || has_failed(replay)) break;
+
         buffer_append_slice(&rows, replica->machine.changes(replay->fsm, entry.index));
         const struct slice record = replica->machine.reads(replay->fsm, entry.index);
         if (has_reader && record.size > 0) change_write_record(&rows, entry.index, record);
@@ -479,15 +499,18 @@ static int advance(lua_State *L)
         buffer_clear(&replay->logged);
         free_replaced_state(replay);
         restored = has_restored_rows(replica);
+
         if (entry.type != RAFT_CONFIGURATION) continue;
         buffer_clear(&replay->configuration);
         buffer_append_slice(&replay->configuration, entry.payload.bytes);
         replay->configuration_index = entry.index;
     }
+
     store_sql_free(replay->tables);
     if (replica->has_sql && !restored) write_rows(replay, folder, buffer_slice(&rows));
     buffer_deinit(&rows);
     raise_if_failed(L, &replay->error);
+
     lua_createtable(L, 0, 4);
     set_u64(L, "time_ms", system_now_ms(&replica->system));
     set_u64(L, "index", replica->applied);
@@ -502,6 +525,9 @@ static int redeploy(lua_State *L)
     struct replica *replica = &replay->replica;
     const char *folder = luaL_checkstring(L, 2);
     const struct system *system = &replica->system;
+
+    /* The real time keeps new ids above those that the original cluster may have given out
+     * since. */
     const struct history_end end = {system->fence_offset, replica->applied, replica->applied_term,
                                     system_now_ms(system)};
     const uint64_t now_ms = check_u64(L, 3) > end.time_ms ? check_u64(L, 3) : end.time_ms;
@@ -514,6 +540,7 @@ static int redeploy(lua_State *L)
                                         .shortens_retention = true,
                                         .keeps_data = true,
                                         .is_substitute = true};
+
     const struct row_source file = {look_up, replay, .applied = replica->applied,
                                     .base = replica->applied};
     struct machine_versions versions;
@@ -524,6 +551,7 @@ static int redeploy(lua_State *L)
         fail(replay, &error);
     store_sql_free(replay->tables);
     raise_if_failed(L, &replay->error);
+
     system_set_version(&replica->system, versions.to);
     if (replica->has_sql)
         write_rows(replay, folder, replica->machine.changes(replay->fsm, entry.index));
@@ -560,14 +588,17 @@ static int take_snapshot(lua_State *L)
                                       .configuration = buffer_slice(&replay->configuration),
                                       .configuration_index = replay->configuration_index,
                                       .has_sql_tables = replica->has_sql};
+
     replica_snapshot_begin(replica, &snapshot, &meta, &state);
     while (replica_snapshot_step(replica, &snapshot, SNAPSHOT_WORK, &state))
         continue;
     /* If memory was damaged, the hash must be that of the bytes. */
     if (snapshot.has_state) meta.state_hash = replica->machine.snapshot_sum(replay->fsm);
     if (replica_snapshot_end(&snapshot)) replica->machine.snapshot_end(replay->fsm);
+
     meta.size = state.size;
     raft_snapshot_meta_encode(&meta, &encoded);
+
     lua_newtable(L);
     set_buffer(L, "bytes", &state);
     set_buffer(L, "meta", &encoded);
@@ -662,6 +693,7 @@ int luaopen_moonclave_replica(lua_State *L)
         {"__gc", free_replica},
         {NULL, NULL},
     };
+
     define_type(L, REPLICA, methods);
     cache_open(L);
     luaL_newlib(L, functions);

@@ -194,6 +194,7 @@ static int list_changes(lua_State *L, void (*describe)(lua_State *L, const struc
     struct mp_reader reader = mp_reader_of(check_slice(L, 2));
     struct buffer *tables = new_buffer(L);
     if (!lua_isnil(L, 1) && !mp_at_end(&reader)) rows_parse_schema(push_encoded(L, 1), tables);
+
     lua_newtable(L);
     while (!mp_at_end(&reader)) {
         struct row_change change;
@@ -204,6 +205,7 @@ static int list_changes(lua_State *L, void (*describe)(lua_State *L, const struc
             rows_parse_schema(change.values, tables);
             continue;
         }
+
         const struct sql_table *table = rows_find_table(tables, change.table);
         if (table == NULL)
             return luaL_error(L, "the schema has no table '%s'", value_push_text(L, change.table));
@@ -211,6 +213,7 @@ static int list_changes(lua_State *L, void (*describe)(lua_State *L, const struc
         describe(L, table, &change);
         append_item(L);
     }
+
     buffer_deinit(tables);
     return 1;
 }
@@ -300,6 +303,7 @@ static int index_keys(lua_State *L)
     const struct sql_index *index =
         table ? rows_find_index(table, field_slice(L, 2, "index")) : NULL;
     luaL_argcheck(L, index != NULL, 2, "the schema has no such index");
+
     lua_newtable(L);
     for (struct slice row; mp_skip(&rows, &row);) {
         struct mp_reader values = mp_reader_of(row);
@@ -308,6 +312,7 @@ static int index_keys(lua_State *L)
         push_slice(L, buffer_slice(key));
         append_item(L);
     }
+
     buffer_deinit(tables);
     return 1;
 }
@@ -335,6 +340,7 @@ int luaopen_moonclave_rows(lua_State *L)
                                          {"key", encode_key},
                                          {"index_keys", index_keys},
                                          {NULL, NULL}};
+
     define_type(L, BUFFER, buffer_methods);
     luaL_newlib(L, functions);
     set_slice(L, "ABOVE", slice_of(&(uint8_t){KEY_ABOVE}, 1));

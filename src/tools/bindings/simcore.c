@@ -50,10 +50,12 @@ static void push_result(lua_State *L, const struct sim_options *options,
     set_u64(L, "seed", options->seed);
     set_hex(L, "trace_hash", result->trace_hash);
     set_hex(L, "state_hash", result->state_hash);
+
     lua_newtable(L);
     push_fields(L, coverage_fields, &result->coverage);
     lua_setfield(L, -2, "coverage");
     simulation_push_extra(L, options);
+
     if (result->ok) return;
     lua_newtable(L);
     set_text(L, "invariant", result->invariant);
@@ -415,6 +417,7 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {"__gc", simulation_gc},
         {NULL, NULL},
     };
+
     static const luaL_Reg functions[] = {
         {"run", run},
         {"new", simulation_new},
@@ -426,6 +429,7 @@ int luaopen_moonclave_simcore(struct lua_State *L)
         {"watch_lines", lines_watch},
         {NULL, NULL},
     };
+
     define_type(L, SIMULATION, methods);
     cache_open(L);
     luaL_newlib(L, functions);

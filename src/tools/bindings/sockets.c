@@ -57,15 +57,18 @@ static int open_socket(lua_State *L, bool listens)
         luaL_argcheck(L, inet_pton(AF_INET, host, &address.v4.sin_addr) == 1, 1,
                       "not an IP address");
     }
+
     int fd = socket(address.any.sa_family, SOCK_STREAM | SOCKET_FLAGS, 0);
     (void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int));
     /* Accepted sockets inherit this option. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
+
     bool done =
         fd >= 0 &&
         (listens ? bind(fd, (void *)&address, sizeof address) == 0 && listen(fd, SOMAXCONN) == 0
                  : connect(fd, (void *)&address, sizeof address) == 0 || errno == EINPROGRESS);
     done = done && getsockname(fd, (void *)&address, &(socklen_t){sizeof address}) == 0;
+
     int results = push_result(L, done ? fd : -1);
     if (!done && fd >= 0) close(fd);
     return done ? results + push_port(L, &address) : results;

@@ -242,6 +242,7 @@ int luaopen_moonclave_tty(lua_State *L)
         {"survive_interrupts", survive_interrupts},
         {NULL, NULL},
     };
+
     luaL_newlib(L, functions);
     lua_pushlightuserdata(L, (void *)(uintptr_t)&interrupted_value);
     lua_setfield(L, -2, "interrupted");

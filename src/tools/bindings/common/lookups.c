@@ -12,6 +12,7 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
     lua_State *L = context;
     struct key_parts low;
     key_decode(lookup->low, &low);
+
     lua_pushvalue(L, 1);
     lua_newtable(L);
     set_u64(L, "applied", lookup->applied);
@@ -22,6 +23,7 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
     set_slice(L, "low", lookup->low);
     set_boolean(L, "reverse", lookup->reverse);
     set_slice(L, "table", low.table);
+
     if (lua_pcall(L, 1, 3, 0) == LUA_OK && lua_isstring(L, 3)) {
         answer->index = (uint64_t)lua_tointeger(L, 2);
         buffer_append_slice(&answer->bytes, value_text(L, 3));

@@ -43,6 +43,7 @@ static enum error_code finish_tree(struct trees *trees, struct error *error)
         code = state_restore_finish(trees->tree, trees->meta->state_hash, trees->state, error);
     }
     if (code != ERROR_OK) return code;
+
     state_restore_free(trees->tree);
     trees->tree = state_restore_begin();
     trees->stage++;

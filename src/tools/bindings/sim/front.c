@@ -243,12 +243,16 @@ static void submit(void *context, uint64_t request_id, const struct request *req
         if (held == NULL) return; /* It is being cancelled. */
         struct job *job = held->owner;
         if (job->commands_left > 0 && --job->commands_left == 0) job->last_command = request_id;
+
+        /* A client must not be able to stop a handler between two commands by disconnecting. */
         pending_keep(front->server, front->running);
     }
+
     if (request->kind == REQUEST_ADMIN) {
         tell(front, "admin", 0, request->body, NULL);
         return;
     }
+
     const uint64_t asked =
         pending_submit(front->server, &front->pending,
                        (struct pending){answered, front, .id = request_id}, request);
@@ -329,10 +333,12 @@ static struct front *front_open(struct sim_node *node)
     const struct simulation *simulation = node->sim->options.context;
     struct front *front = memory_zero(1, sizeof *front);
     struct error error;
+
     signal(SIGPIPE, SIG_IGN); /* net.h requires this. */
     uv_loop_init(&front->loop);
     front->node = node;
     front->net = net_new(&front->loop, &(struct net_hooks){front, run_deferred, .lean = true});
+
     const struct server_options options = {
         .loop = &front->loop,
         .net = front->net,
@@ -342,6 +348,7 @@ static struct front *front_open(struct sim_node *node)
         .secret_file = simulation->secret_file,
         .app_only = true,
     };
+
     const struct server_api api = {front, serve, takes_events, send_event, held_bytes};
     const struct api_ports ports = {
         .context = front,
@@ -359,6 +366,7 @@ static struct front *front_open(struct sim_node *node)
         .time_limit_ms = HANDLER_TIME_LIMIT_MS,
         .is_simulated = true,
     };
+
     front->server = server_new(&options, &(struct server_ports){0});
     server_set_api(front->server, &api);
     front->api = api_new(&ports);
@@ -399,11 +407,13 @@ static void load(struct front *front, const struct server_app *app)
 {
     struct buffer outline = {0};
     struct error error;
+
     server_api_loading(front->server);
     api_lead(front->api, front->term = 0);
     mp_write_u64(&outline, DRAIN_MS);
     api_receive(front->api, 0, 0, buffer_slice(&outline)); /* drains the old app's attempts */
     buffer_clear(&outline);
+
     if (api_load(front->api, buffer_slice(&app->bundle), buffer_slice(&app->config),
                  fsm_names(front->node->machine.fsm), &error)) {
         server_api_failed(front->server);
@@ -411,8 +421,11 @@ static void load(struct front *front, const struct server_app *app)
         buffer_deinit(&outline);
         return;
     }
+
+    /* As in a worker, long polls must not keep the old app alive after a deploy. */
     for (struct job *job = LIST_FIRST(&front->jobs); job != NULL; job = LIST_NEXT(job, link))
         pending_interrupt(front->server, job->exchange);
+
     if (api_is_needed(buffer_slice(&app->bundle), fsm_names(front->node->machine.fsm)))
         api_outline(front->api, &outline);
     server_api_loaded(front->server, outline_new(buffer_slice(&outline)));

@@ -161,6 +161,7 @@ int push_moment_names(lua_State *L)
         RAFT_MESSAGE_TABLE(X)
 #undef X
     };
+
     lua_createtable(L, MOMENT_KINDS, 0);
     for (int i = 0; i < MOMENT_KINDS; i++) {
         lua_createtable(L, 2, 0);
@@ -170,6 +171,7 @@ int push_moment_names(lua_State *L)
         lua_rawseti(L, -2, 2);
         append_item(L);
     }
+
     lua_newtable(L);
     for (size_t i = 1; i < sizeof types / sizeof *types; i++) {
         lua_pushstring(L, types[i] ? types[i] : "");

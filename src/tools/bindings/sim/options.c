@@ -44,6 +44,7 @@ void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_
     lua_Integer timeout = luaL_optinteger(L, at + 4, 0);
     luaL_argcheck(L, timeout >= 0 && timeout <= UINT32_MAX, at + 4, "milliseconds");
     ask->timeout_ms = (uint32_t)timeout;
+
     buffer_clear(body);
     if (slice_equal(check_slice(L, at + 1), slice_text(IMPORT_NAME))) {
         /* This stands for the RPC method state/import. The arguments are the packed writes. */
@@ -52,6 +53,7 @@ void simulation_check_ask(lua_State *L, int at, struct buffer *body, struct sim_
         ask->body = buffer_slice(body);
         return;
     }
+
     bool has_user = check_user(L, at + 5);
     const char *caller = luaL_optstring(L, at + 6, has_user ? NULL : "write.test");
     mp_write_array(body, 2u + has_user + (caller != NULL));
@@ -107,6 +109,7 @@ static void on_ended(void *context, const struct sim_operation *operation)
     static const char *const outcomes[] = {"unknown", "ok", "failed", "unknown"};
     lua_State *L = begin_call(context, "ended");
     if (!L) return;
+
     lua_createtable(L, 0, 14);
     set_u64(L, "number", operation->number);
     set_u64(L, "client", operation->client + 1u);
@@ -114,6 +117,7 @@ static void on_ended(void *context, const struct sim_operation *operation)
     bool query = operation->kind == REQUEST_QUERY;
     set_text(L, "kind", query ? "query" : "command");
     if (query) set_text(L, "consistency", consistencies[operation->consistency]);
+
     struct mp_reader reader = mp_reader_of(operation->body);
     uint32_t two;
     struct slice name, arguments;
@@ -123,6 +127,7 @@ static void on_ended(void *context, const struct sim_operation *operation)
         set_data(L, "arguments", arguments);
         set_sender(L, mp_rest(&reader));
     }
+
     set_text(L, "outcome", outcomes[operation->outcome]);
     if (operation->reply.size > 0)
         set_data(L, operation->code == ERROR_OK ? "result" : "error", operation->reply);
@@ -132,6 +137,7 @@ static void on_ended(void *context, const struct sim_operation *operation)
         set_u64(L, "time", operation->time_ms);
     if (operation->index > 0 || (query && operation->consistency != CONSISTENCY_STALE))
         set_u64(L, "index", operation->index);
+
     end_call(context, 1, 0);
 }
 
@@ -297,6 +303,7 @@ static void read_plain_options(lua_State *L, struct sim_options *options)
         {0},
     };
 #undef AT
+
     check_fields(L, 2, fields, options);
     if (options->nodes > SIM_NODES_MAX)
         luaL_error(L, "nodes: 1 to %d, or nil to draw", SIM_NODES_MAX);
