@@ -132,6 +132,7 @@ static int start_node(struct slice map)
     uint32_t count;
     const char *name;
     settings_init(&options.settings);
+
     bool valid = mp_read_map(&reader, &count);
     for (uint32_t i = 0; valid && i < count; i++) {
         size_t at = 0;
@@ -142,6 +143,7 @@ static int start_node(struct slice map)
             valid && at < sizeof rows / sizeof *rows && read_field(&reader, &rows[at], &options);
     }
     assert(valid);
+
     return (int)node_run(&options);
 }
 
@@ -183,19 +185,23 @@ int cli_main(int argc, char **argv)
     struct buffer options = {0}, next = {0};
     struct error error;
     int status = EXIT_DONE;
+
     if (argc == 2 && strcmp(argv[1], "worker") == 0) {
         worker_run();
         return EXIT_USAGE;
     }
+
     if (!check_stack_limit()) return EXIT_FAILED;
     numbers_verify();
     sql_reader_limit_memory();
     if (argc > 0) note_program(argv[0]);
+
     mp_write_map(&options, 1);
     mp_write_text(&options, "words");
     mp_write_array(&options, argc > 1 ? (uint32_t)argc - 1 : 0);
     for (int i = 1; i < argc; i++)
         mp_write_text(&options, argv[i]);
+
     const struct library_command command = {
         .module = "moonclave.cli.main",
         .program = program,
@@ -208,11 +214,15 @@ int cli_main(int argc, char **argv)
         fprintf(stderr, "moonclave: %s\n", error.text);
         status = (int)exit_status_of(error.code);
     }
+
     if (status == EXIT_DONE && (fflush(stdout) != 0 || ferror(stdout))) {
         fprintf(stderr, "moonclave: stdout cannot be written, so the output is not complete\n");
         status = (int)exit_status_of(ERROR_IO);
     }
     buffer_deinit(&options);
+
+    /* The command `start` only returns a node's options, because a node runs without the command's
+     * Lua state. */
     struct mp_reader reader = mp_reader_of(buffer_slice(&next));
     uint32_t one;
     struct slice what, rest;
