@@ -101,6 +101,7 @@ void sim_inject(struct sim *sim, enum sim_injection what, unsigned number, int64
     struct sim_node *node = node_at(sim, number);
     uint64_t until_us = sim->world.now_us + (uint64_t)amount;
     unsigned other = what >= SIM_INJECT_cut ? node_at(sim, (unsigned)amount)->number : number;
+
     switch (what) {
     case SIM_INJECT_crash:
         node_crash(node);

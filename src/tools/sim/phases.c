@@ -15,15 +15,18 @@ static uint64_t patience_us(struct sim *sim)
     const struct sim_plan *plan = &sim->plan;
     uint64_t trip = 2 * plan->latency_max_us + plan->write_max_us + plan->report_max_us +
                     4 * plan->iteration_max_us + 100;
+
     raft_index longest = sim->history.applied;
     FOR_EACH_NODE (node, sim) {
         if (node->disk.intended.count > longest) longest = node->disk.intended.count;
     }
+
     uint64_t state = sim->snapshot_bytes; /* a snapshot may have to be sent in chunks */
     uint64_t pieces = state / plan->settings.snapshot_chunk_bytes + (state > 0 ? 10 : 0);
     /* and a copy of the SQL tables */
     if (sim->sql_bytes > 0) pieces += 20 + sim->sql_bytes / 4096;
     uint64_t transit_us = links_slowest_us(sim, 2 * state + longest * (plan->padding_max + 100));
+
     /* A healed disk still has its share of slow operations, which take half an election timeout
      * on average (disk_takes_us). Each piece is read once and written once. */
     uint64_t slow_us = pieces * plan->slow_write * plan->election_us / 1000;

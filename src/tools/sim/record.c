@@ -97,6 +97,7 @@ static void observe_faults(struct sim_node *node)
         [NODE_WIPED] = {"disk wiped", false, true},
         [NODE_CLOCK] = {"wall clock jumped", false, false},
     };
+
     struct sim *sim = node->sim;
     uint64_t now = sim->world.now_us, *seen = sim->recorder.faults[node->number];
     const uint64_t is[NODE_FAULTS] = {
@@ -105,6 +106,7 @@ static void observe_faults(struct sim_node *node)
         [NODE_DOOMED] = node->crash_after > 0,         [NODE_WIPED] = node->wiped,
         [NODE_CLOCK] = (uint64_t)node->wall_offset_ms,
     };
+
     for (unsigned i = 0; i < NODE_FAULTS; i++) {
         /* a fault with an end time is over by itself */
         uint64_t value = rows[i].ends && is[i] <= now ? 0 : is[i];
@@ -116,6 +118,7 @@ static void observe_faults(struct sim_node *node)
         else if (rows[i].lasts)
             RECORD(sim, node, recovered, .text = rows[i].text);
     }
+
     observe_stop(node);
 }
 

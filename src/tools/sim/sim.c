@@ -22,16 +22,19 @@ struct sim *sim_new(const struct sim_options *options)
     sim->blobs_before = blob_count();
     sim->extension = options->extension;
     sim->extra = options->extra;
+
     world_init(&sim->world, options->seed);
     buffer_append_slice(&sim->bundle, options->bundle);
     buffer_append_slice(&sim->config, options->config);
     if (sim->config.size == 0) mp_write_map(&sim->config, 0);
+
     sim->extension->plan(sim);
     for (unsigned n = 0; n < sim->plan.nodes; n++) {
         node_init(sim, n);
         if (n < sim->plan.founders)
             node_start_after(&sim->nodes[n], world_draw(sim, STREAM_NODES, sim->plan.election_us));
     }
+
     sim->network.stranded = SIM_NOBODY;
     sim->extension->begin(sim);
     if (!options->manual) world_push(&sim->world, sim->plan.safety_us, EVENT_PHASE, 0);
@@ -120,12 +123,14 @@ void sim_finish(struct sim *sim, struct sim_result *result)
     record_changes(sim);
     clients_end(sim);
     sim_so_far(sim);
+
     sim->phase = PHASE_OVER;
     sim->extension->end(sim);
     struct sim_event event;
     while (world_pop(&sim->world, UINT64_MAX, &event))
         discard(&event);
     sim->result.trace_hash = sim->world.trace_hash;
+
     memory_free(sim->world.heap);
     clients_deinit(sim);
     buffer_deinit(&sim->admin.bundle);
@@ -135,10 +140,12 @@ void sim_finish(struct sim *sim, struct sim_result *result)
     memory_free(sim->history.records);
     buffer_deinit(&sim->bundle);
     buffer_deinit(&sim->config);
+
     /* Another cluster may exist beside this one, and hold payloads. */
     if (!sim->options.manual && blob_count() != sim->blobs_before)
         violation_report(sim, NULL, "payload_left", "%zu payloads are left at shutdown",
                          blob_count() - sim->blobs_before);
+
     if (result) *result = sim->result;
     memory_free(sim);
 }

@@ -109,6 +109,7 @@ void agreement_check_end(struct sim *sim, uint32_t members)
     FOR_EACH_NODE (node, sim) {
         if (!(members >> node->number & 1)) continue;
         sim->extension->check_indexes(node);
+
         struct buffer *out = reference ? &other : &first;
         buffer_clear(out);
         node->machine.inner.encode(node->machine.inner.context, out);
@@ -117,18 +118,21 @@ void agreement_check_end(struct sim *sim, uint32_t members)
             reference = node;
             sim->result.state_hash = hash;
         }
+
         bool same = reference == node || slice_equal(buffer_slice(&first), buffer_slice(&other));
         /* While timers keep firing, the nodes may be at different indexes. history.c has compared
          * their hashes at each index. */
         if (!agreement_ticks(node_leading(sim)) && (!same || hash != sim->result.state_hash))
             violation_report(sim, node, "state_agrees", "its state differs from %s's at the end",
                              reference->id.text);
+
         if (node->machine.applied < sim->history.applied) {
             violation_report(sim, node, "nothing_lost",
                              "its last command is %" PRIu64 "; %" PRIu64 " was applied once",
                              node->machine.applied, sim->history.applied);
         }
     }
+
     clients_check_end(sim);
     buffer_deinit(&first);
     buffer_deinit(&other);

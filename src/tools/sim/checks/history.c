@@ -41,6 +41,7 @@ void history_check_command(struct sim_node *node, const struct machine_entry *en
     trace_event(sim, TRACE_APPLY, node->number, entry->index, state_hash);
     TRACE(sim, node, "applies %" PRIu64 ", state %016" PRIx64, entry->index, state_hash);
     RECORD(sim, node, apply, .number = entry->index, .values = {state_hash}, .body = body);
+
     struct sim_record *record = history_at(sim, entry->index);
     if (history_add(sim, entry, state_hash)) {
         record->number = number;

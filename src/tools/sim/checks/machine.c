@@ -42,17 +42,20 @@ static enum error_code checked_upgrade(void *context, const struct machine_entry
     enum error_code code =
         machine->inner.upgrade(machine->inner.context, entry, bundle, versions, error);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
+
     uint64_t hash = checked_hash(machine);
     TRACE(sim, node, "index %llu deploys a version of the app: %s",
           (unsigned long long)entry->index, code == ERROR_OK ? "it runs" : error->text);
     trace_event(sim, TRACE_DEPLOY, node->number, entry->index, hash);
     history_check_load(node, entry->index, code, hash);
+
     /* An attempt without keep_data is repeated with it (faults/admin.c). */
     if (code != ERROR_OK && entry->keeps_data && sim->options.next.size > 0 && !sim->options.manual)
         violation_report(sim, node, "deploy_accepted",
                          "the app's next version is rejected at index %llu: %s",
                          (unsigned long long)entry->index, error->text);
     if (code != ERROR_OK) return code;
+
     if (history_add(sim, entry, hash)) {
         if (sim->options.deployed)
             sim->options.deployed(sim->options.context, sim->world.now_us, entry->index);
@@ -90,10 +93,12 @@ static enum error_code checked_apply(void *context, const struct machine_entry *
     if (machine->due_ms <= entry->time_ms)
         violation_report(sim, machine->node, "timer_on_time",
                          "a command is applied before a timer that is due");
+
     enum error_code code = machine->inner.apply(machine->inner.context, entry, body, reply);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
     struct slice answer = buffer_from(reply, before);
     machine->rejected_busy = judge_is_busy(sim, &(struct reply){code, .body = answer});
+
     if (sim->options.front && number == 0 && entry->index > sim->history.applied) {
         const struct sim_operation operation = {
             .node = machine->node->number,
@@ -106,6 +111,7 @@ static enum error_code checked_apply(void *context, const struct machine_entry *
             .time_ms = entry->time_ms};
         sim->options.workload->ended(sim->options.workload->context, &operation);
     }
+
     history_check_command(machine->node, entry, number, body, machine_reply_hash(code, answer),
                           checked_hash(machine));
     machine->applied = entry->index;
@@ -120,6 +126,7 @@ static enum error_code checked_query(void *context, struct slice body, struct bu
     if (machine->fired > host_applied(machine->node->host).index)
         violation_report(machine->node->sim, machine->node, "timers_whole",
                          "a query runs between the timers of an entry");
+
     uint64_t before = checked_hash(machine);
     /* a live query has none */
     uint64_t number = state_reading ? 0 : take_envelope(machine->node->sim, &body);
@@ -128,6 +135,7 @@ static enum error_code checked_query(void *context, struct slice body, struct bu
         violation_report(machine->node->sim, machine->node, "query_reads_only",
                          "a query changed the state");
     if (code == ERROR_TIMEOUT) return code;
+
     struct slice answer = buffer_from(reply, size);
     if (!state_reading)
         clients_queried(machine->node, number, machine_reply_hash(code, answer),

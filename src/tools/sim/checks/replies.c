@@ -79,10 +79,12 @@ static void judge_query(struct sim_node *node, const struct sim_op *op, uint64_t
                          "query %" PRIu64 " is answered with what no machine gave", number);
         return;
     }
+
     sim->clients.shown_at = newest->version;
     sim->clients.shown_ms = newest->time_ms;
     if (op->consistency != CONSISTENCY_STALE)
         judge_time(node, op, number, newest->stamp_ms, behind);
+
     *shown = op->consistency == CONSISTENCY_STALE ? 0 : newest->version;
     if (op->consistency != CONSISTENCY_STALE && newest->version < op->floor) {
         violation_report(sim, node, "stale_read",

@@ -220,6 +220,7 @@ static size_t model_batch(struct sim_node *node, struct disk_report *report)
             COVER(sim, snapshot_rejections);
         return 0;
     }
+
     if (disk->fail_next) {
         report->code = ERROR_IO; /* a failed transaction may be durable or not */
         node->expects_fatal = true;
@@ -283,22 +284,26 @@ static void take_batch(struct sim_node *node)
     report->number = first->kind == DISK_READ ? first->token : first->persist.sequence;
     if (first->job) report->job = first->job->kind;
     if (first->job) report->number = first->job->token;
+
     const struct sim_store *store = node->sim->extension->store;
     size_t done = store->run_batch(node, report);
     const struct disk_report result = *report;
     for (size_t i = 0; i < done; i++)
         finish(node, &disk->ops[i], report);
+
     struct host_snapshot_job *files = NULL;
     if (first->kind == DISK_COMPACT) {
         files = first->job;
         first->job = NULL;
     }
+
     for (size_t i = 0; i < disk->batch; i++)
         op_free(&disk->ops[i]);
     disk->count -= disk->batch;
     memmove(disk->ops, disk->ops + disk->batch, disk->count * sizeof *disk->ops);
     disk->batch = 0;
     if (writes && report->code != ERROR_OK) drop_writes(disk);
+
     bool full = report->code == ERROR_DISK_FULL;
     if (files && (report->code == ERROR_OK || full)) {
         /* on a full disk the log keeps its beginning for now */
@@ -325,6 +330,7 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
     struct error error = {.code = report->code};
     if (report->code != ERROR_OK)
         error_set(&error, report->code, "simulated: %s", error_help(report->code));
+
     trace_event(sim, TRACE_DISK_REPORT, node->number, report->number,
                 (uint64_t)report->kind << 32 | (uint64_t)report->code);
     TRACE(sim, node, "disk: %s %" PRIu64 " %s, log %zu",
@@ -335,6 +341,7 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
     if (report->kind < DISK_MAINTAIN) /* snapshots have their own moments */
         RECORD(node->sim, node, reported, .number = report->number, .values = {report->kind},
                .text = error_name(report->code));
+
     node_enter(node);
     bool of_job =
         report->kind == DISK_FILE || report->kind == DISK_ADOPT || report->kind == DISK_INSTALL;
@@ -346,6 +353,7 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
         node->disk.rejecting = false;
         intend_durable(&node->disk);
     }
+
     if (report->kind == DISK_PERSIST) {
         host_persisted(node->host, report->number, report->code, &error);
     } else if (report->kind == DISK_BOOTSTRAP) {
@@ -358,6 +366,7 @@ void disk_on_report(struct sim *sim, struct sim_event *event)
                                                   &error,      report->offset, report->bytes};
         host_snapshot_done(node->host, &done);
     }
+
     node_leave(node);
     disk_report_free(report);
 }
@@ -387,6 +396,7 @@ static void model_start_host(struct sim_node *node)
     size_t run_count = 0, configuration_count = 0, skip_count = 0;
     const struct sim_snapshots *snapshots = &disk->snapshots;
     raft_index base = snapshots->base;
+
     for (size_t i = base; i < log->count; i++) {
         const struct raft_entry *entry = &log->entries[i];
         if (run_count == 0 || runs[run_count - 1].term != entry->term) {
@@ -397,6 +407,7 @@ static void model_start_host(struct sim_node *node)
             push_entry(&configurations, &configuration_count, entry);
         if (entry->type == RAFT_SKIP) push_entry(&skips, &skip_count, entry);
     }
+
     const struct raft_entry *last = log->count ? &log->entries[log->count - 1] : NULL;
     struct raft_durable durable = {
         .hard_state = disk->hard_state,
@@ -412,6 +423,7 @@ static void model_start_host(struct sim_node *node)
         .committed =
             disk->committed > snapshots->meta.index ? disk->committed : snapshots->meta.index,
     };
+
     if (base > 0)
         durable.base =
             (struct raft_log_base){base, log->entries[base - 1].term, log->entries[base - 1].chain};
@@ -419,6 +431,7 @@ static void model_start_host(struct sim_node *node)
         durable.snapshot = snapshots->meta;
     else
         durable.snapshot.configuration = disk_configuration(disk);
+
     host_start(node->host, &durable);
     memory_free(runs);
     memory_free(configurations);
@@ -450,6 +463,7 @@ static void switch_snapshot(struct sim_node *node, const struct sim_disk_op *op)
         RECORD(sim, node, compacted, .number = snapshots->base);
         return;
     }
+
     meta_free(&snapshots->meta);
     snapshots->meta = raft_snapshot_meta_copy(meta);
     RECORD(sim, node, snapshot, .number = meta->index,
@@ -459,6 +473,7 @@ static void switch_snapshot(struct sim_node *node, const struct sim_disk_op *op)
         COVER(sim, snapshots_taken);
         return;
     }
+
     COVER(sim, snapshots_installed);
     snapshots->base = meta->index;
     /* The log now ends with the snapshot. Placeholders stand for the entries that it lacks. */

@@ -261,16 +261,19 @@ void disk_on_file_done(struct sim *sim, struct sim_event *event)
     struct host_snapshot_job *job = snapshots->jobs[0];
     memmove(snapshots->jobs, snapshots->jobs + 1, --snapshots->count * sizeof job);
     snapshots->busy = false;
+
     struct disk_report *report = memory_zero(1, sizeof *report);
     report->kind = DISK_FILE;
     report->job = job->kind;
     report->number = job->token;
+
     const struct sim_store *store = sim->extension->store;
     enum error_code code = report->code = store->run_file_job(node, job, report);
     TRACE(sim, node, "snapshot %" PRIu64 ": %s %s", job->meta.index, job_names[job->kind],
           error_name(code));
     trace_event(sim, TRACE_FILE_DONE, node->number, job->token,
                 (uint64_t)job->kind << 32 | (uint64_t)report->code);
+
     bool switches = job->kind == HOST_SNAPSHOT_FINISH || job->kind == HOST_SNAPSHOT_INSTALL;
     if (switches && report->code == ERROR_OK) {
         disk_note_switch(node, job->kind == HOST_SNAPSHOT_FINISH ? DISK_ADOPT : DISK_INSTALL, job);
@@ -284,6 +287,7 @@ void disk_on_file_done(struct sim *sim, struct sim_event *event)
             disk_report_free(report);
         snapshot_job_free(job);
     }
+
     if (store->maintain) store->maintain(node, DISK_FILE, code);
     kick(node);
 }
@@ -302,6 +306,7 @@ void snapshots_begin(struct sim_node *node)
 {
     struct sim_snapshots *snapshots = &node->disk.snapshots;
     assert(snapshots->count == 0);
+
     struct sim_file *own = NULL, *incoming = NULL;
     for (int i = 0; i < SIM_FILES; i++) {
         struct sim_file *file = &snapshots->files[i];
@@ -318,6 +323,7 @@ void snapshots_begin(struct sim_node *node)
             snapshot_file_free(file);
         }
     }
+
     assert(own || snapshots->meta.index == 0 || node->sim->over);
     snapshots->busy = false;
     snapshots->report_us = 0;

@@ -31,6 +31,7 @@ void sql_note(void *context, const struct sql_job *job)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
+
     struct sim_sql *tables = &node->disk.tables;
     if (!tables->vfs) {
         static unsigned made; /* names are global in SQLite, and no run depends on them */
@@ -42,6 +43,7 @@ void sql_note(void *context, const struct sql_job *job)
                                                                   .context = tables->vfs,
                                                                   .vfs = tables->name,
                                                                   .rename = rename_file});
+
     struct sql_lane *lane = &tables->lanes[job->file == SQL_QUEUE];
     lane->queue = memory_grow(lane->queue, lane->count, &lane->capacity, sizeof *lane->queue);
     struct sql_work *work = &lane->queue[lane->count++];
@@ -49,6 +51,7 @@ void sql_note(void *context, const struct sql_job *job)
     buffer_append_slice(&work->bytes, job->bytes);
     work->job.bytes = buffer_slice(&work->bytes);
     if (lane->count == 1) schedule(node, job->file == SQL_QUEUE);
+
     if (node->sim->sql_bytes <= vfs_lossy_size(tables->vfs))
         node->sim->sql_bytes = vfs_lossy_size(tables->vfs) + 1;
 }
@@ -77,19 +80,25 @@ static void run(struct sim_node *node, struct sql_work *work)
     vfs_lossy_quota(tables->vfs, node->disk.full_until_us > sim->world.now_us
                                      ? vfs_lossy_size(tables->vfs) + 1
                                      : 0);
+
+    /* SQLite's salts come from this disk's seed, so that the written bytes depend on nothing
+     * else. */
     vfs_lossy_seed_sqlite(tables->vfs);
     store_sql_run(tables->store, &work->job, &work->report);
     vfs_lossy_seed_sqlite(NULL);
     vfs_lossy_fail(tables->vfs, fault, 0);
+
     const struct error *error = &work->report.error;
     TRACE(sim, node, "tables: job %d at index %" PRIu64 ", offset %" PRIu64 ": %s",
           (int)work->job.kind, work->report.position.index, work->job.offset,
           error->code == ERROR_OK ? "done" : error->text);
     trace_mix(sim, (uint64_t)work->job.kind << 8 | error->code);
+
     if (vfs_lossy_crashed(tables->vfs)) {
         node_crash(node);
         return;
     }
+
     if (error->code == ERROR_IO && strikes) node->expects_fatal = true;
     if (sql_changes_file(work->job.kind) && error->code == ERROR_OK)
         tables->index = work->report.position.index;

@@ -457,6 +457,7 @@ static int file_sync(sqlite3_file *base, int flags)
     struct vfs_lossy *disk = handle->disk;
     (void)flags;
     if (dead(handle)) return SQLITE_IOERR_FSYNC;
+
     if (lossy_call(disk, false)) {
         if (disk->crashed) return SQLITE_IOERR_FSYNC;
         /* The page cache considers the data clean after a failed sync, so no later sync writes
@@ -465,6 +466,7 @@ static int file_sync(sqlite3_file *base, int flags)
         forget_changes(handle->file);
         return SQLITE_IOERR_FSYNC;
     }
+
     disk->counts.syncs++;
     lossy_sync(handle->file);
     if (handle->syncs_names) lossy_sync_names(disk);
@@ -544,12 +546,14 @@ static int vfs_open(sqlite3_vfs *vfs, const char *name, sqlite3_file *base, int 
     base->pMethods = NULL;
     /* temporary files have no name, and stay in memory */
     if (disk->crashed || !name) return SQLITE_CANTOPEN;
+
     struct lossy_file *file = lossy_find(disk, name);
     if (!file) {
         if (!(flags & SQLITE_OPEN_CREATE)) return SQLITE_CANTOPEN;
         if (lossy_call(disk, false)) return SQLITE_CANTOPEN;
         file = lossy_make(disk, name);
     }
+
     int covers = SQLITE_OPEN_MAIN_JOURNAL | SQLITE_OPEN_SUPER_JOURNAL | SQLITE_OPEN_WAL;
     file->handles++;
     *handle = (struct handle){
@@ -621,6 +625,7 @@ struct vfs_lossy *vfs_lossy_new(const char *name, uint64_t seed)
     struct vfs_lossy *disk = memory_zero(1, sizeof *disk);
     disk->name = memory_copy_text(name);
     random_init(&disk->random, seed);
+
     disk->vfs = (sqlite3_vfs){
         .iVersion = 1,
         .pAppData = disk,
@@ -635,6 +640,7 @@ struct vfs_lossy *vfs_lossy_new(const char *name, uint64_t seed)
         .xSleep = vfs_sleep,
         .xCurrentTime = vfs_current_time,
     };
+
     int result = sqlite3_vfs_register(&disk->vfs, 0);
     assert(result == SQLITE_OK);
     return disk;

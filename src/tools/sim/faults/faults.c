@@ -367,6 +367,7 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
 {
     (void)event;
     if (sim->phase != PHASE_SAFETY || sim->checks_off) return;
+
     /* Each fault has its own random stream, so that leaving one out does not change the next. */
     random_init(&sim->world.random[STREAM_FAULTS],
                 hash_pair(hash_pair(sim->options.seed, STREAM_FAULTS), ++sim->strikes));
@@ -375,11 +376,13 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
     while (at >= sim->plan.weight[fault])
         at -= sim->plan.weight[fault++];
     const struct sim_fault_kind *kind = &sim->extension->faults[fault];
+
     const struct sim_trim *trim = &sim->options.trim;
     bool left_out =
         (trim->kinds >> fault & 1) != 0 ||
         trim_leaves_out(trim->faults, trim->fault_count, trim->only_faults, sim->strikes);
     trace_event(sim, TRACE_FAULT, 0, fault, left_out);
+
     if (!left_out) {
         TRACE(sim, NULL, "--- fault %" PRIu64 ": %s", sim->strikes, kind->name);
         RECORD(sim, NULL, fault, .text = kind->name);
@@ -391,6 +394,7 @@ void faults_on_fault(struct sim *sim, struct sim_event *event)
             options->struck(options->context, sim->strikes, kind->name, sim->world.now_us,
                             (char *)sim->struck.data);
     }
+
     schedule(sim);
 }
 

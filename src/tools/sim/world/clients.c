@@ -76,6 +76,7 @@ static void count_outcome(struct sim *sim, const struct sim_op *op)
         coverage->commands_failed += op->outcome == OUTCOME_DEFINITE;
         coverage->commands_unknown += op->outcome == OUTCOME_UNKNOWN;
     }
+
     /* Progress is an answered command; for an app that may have none, a linearizable query counts,
      * too. */
     bool counts = op->kind == REQUEST_COMMAND ||
@@ -153,6 +154,7 @@ uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned clien
         memory_grow(clients->ops, clients->count, &clients->capacity, sizeof *clients->ops);
     uint64_t election_ms = sim->plan.election_us / 1000;
     uint64_t timeout_ms = world_draw_between(sim, STREAM_CLIENTS, election_ms, election_ms * 8);
+
     struct sim_op *op = &clients->ops[clients->count++];
     /* the host reads session requests itself */
     size_t envelope = ask->kind == REQUEST_SESSION ? 0 : SIM_ENVELOPE;
@@ -174,6 +176,7 @@ uint64_t clients_send(struct sim *sim, const struct sim_ask *ask, unsigned clien
         .min_ms = clocks_min_ms(sim),
         .min_term = sim->clocks.term,
     };
+
     if (envelope > 0) put_u64(op->body, first);
     memcpy(op->body + envelope, ask->body.data, ask->body.size);
     clients->ops[first - 1].live_attempts++;
@@ -346,12 +349,14 @@ void clients_reply(struct sim_node *node, uint64_t request_id, const struct repl
         buffer_append_slice(&sim->clients.live.reply, reply->body);
     }
     if (request_id >= SIM_LIVE) return;
+
     struct sim_op *op = clients_find(sim, request_id);
     trace_event(sim, TRACE_REPLY, node->number, request_id, (uint64_t)reply->code);
     trace_mix(sim, hash_bytes(reply->body.data, reply->body.size));
     TRACE(sim, node, "answers %" PRIu64 ": %s", request_id, error_name(reply->code));
     RECORD(node->sim, node, reply, .number = request_id, .text = error_name(reply->code),
            .body = reply->body);
+
     if (!op || op->outcome != OUTCOME_PENDING || op->node != node->number ||
         op->boot_id != node->boot_id || !op->submitted || request_id == sim->clients.submitting) {
         violation_report(sim, node, "answered_once",
@@ -360,6 +365,7 @@ void clients_reply(struct sim_node *node, uint64_t request_id, const struct repl
                          request_id);
         return;
     }
+
     raft_index shown = 0;
     enum sim_outcome outcome = sim->extension->judge(node, op, request_id, reply, &shown);
     if (shown > sim->clients.floor) sim->clients.floor = shown;
@@ -405,6 +411,7 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
     struct sim *sim = node->sim;
     struct sim_op *op = clients_find(sim, number);
     if (!op && node->front) return; /* the front has asked */
+
     bool command =
         op && (op->kind == REQUEST_COMMAND || op->kind == REQUEST_KEYED) && op->first == number;
     if (!command || !op->submitted || op->body_hash != hash_bytes(body.data, body.size)) {
@@ -412,6 +419,7 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
                          "index %" PRIu64 " applies a command nobody asked for", index);
         return;
     }
+
     if (node->machine.rejected_busy) return; /* it was not applied */
     if (op->applied &&
         op->kind != REQUEST_KEYED) { /* which may run again once its key is forgotten */
@@ -425,6 +433,7 @@ void clients_applied(struct sim_node *node, raft_index index, uint64_t number, s
                          "; its client was told it was not applied",
                          number, index);
     }
+
     op->applied = index;
     sim->clients.applied++;
     const struct sim_workload *workload = sim->options.workload;

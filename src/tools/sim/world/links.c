@@ -27,6 +27,7 @@ void links_draw(struct sim *sim)
     const struct sim_options *options = &sim->options;
     bool some = world_chance(sim, STREAM_LINKS, SLOW_LINKS) || options->slow_links;
     if (!some || options->manual || options->trim.disabled >> SIM_DISTURBANCE_bandwidth & 1) return;
+
     uint64_t shape = world_draw(sim, STREAM_LINKS, 4),
              node = world_draw(sim, STREAM_LINKS, plan->founders);
     for (unsigned from = 0; from < plan->nodes; from++) {
@@ -36,6 +37,7 @@ void links_draw(struct sim *sim)
             sim->network.links[from][to].bytes_per_timeout = slow[shape] ? bytes : 0;
         }
     }
+
     plan->backlog_max_us = BACKLOG_TIMEOUTS * plan->election_us;
     plan->late_max_us += plan->backlog_max_us;
     plan->large = 50;

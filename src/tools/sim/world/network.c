@@ -79,6 +79,7 @@ static void trace_packet(struct sim *sim, const struct sim_packet *packet, bool 
         trace_message(sim, from, to, &packet->message, sent);
         return;
     }
+
     unsigned route = from->number << 8 | to->number;
     uint64_t hash = hash_bytes(packet->body.data, packet->body.size);
     if (packet->kind == PACKET_STATE_NOTE || packet->kind == PACKET_CLOCK_REQUEST) {
@@ -88,6 +89,7 @@ static void trace_packet(struct sim *sim, const struct sim_packet *packet, bool 
                     route, packet->request_id, sent);
         trace_mix(sim, hash);
     }
+
     TRACE(sim, sent ? from : to, "%s %s %s %" PRIu64 " %s", sent ? "sends to" : "receives from",
           sent ? to->id.text : from->id.text, packet_names[packet->kind], packet->request_id,
           packet->kind == PACKET_REPLY ? error_name(packet->reply.code) : "");
@@ -141,11 +143,13 @@ static void dispatch(struct sim *sim, struct sim_packet *packet)
     RECORD(sim, &sim->nodes[packet->from], send, .peer = packet->to, .number = packet->number,
            .message = packet->kind == PACKET_MESSAGE ? &packet->message : NULL,
            .text = packet_names[packet->kind]);
+
     if (sim->network.blocked[packet->from][packet->to] ||
         (!reliable && world_chance(sim, STREAM_NETWORK, sim->plan.drop))) {
         lose(sim, packet, sim->network.blocked[packet->from][packet->to] ? "cut off" : "dropped");
         return;
     }
+
     if (!reliable && packet->kind == PACKET_MESSAGE &&
         world_chance(sim, STREAM_NETWORK, sim->plan.duplicate)) {
         COVER(sim, duplicated);
@@ -163,6 +167,7 @@ static struct sim_packet *packet_new(struct sim_node *from, const struct raft_id
 {
     const struct sim_node *to = node_find(from->sim, id);
     assert(to && to != from);
+
     uint64_t number = ++from->sim->recorder.messages;
     if (!reaches(from, to->number)) {
         RECORD(from->sim, from, send, .peer = to->number, .number = number, .message = message,
@@ -171,6 +176,7 @@ static struct sim_packet *packet_new(struct sim_node *from, const struct raft_id
                .text = "no connection");
         return NULL;
     }
+
     struct sim_packet *packet = memory_alloc(sizeof *packet + entries * sizeof(struct raft_entry));
     *packet = (struct sim_packet){
         .references = 1,
@@ -191,11 +197,13 @@ void network_send(struct sim_node *node, const struct raft_message *message)
     COVER(sim, messages);
     size_t count = message->type == RAFT_APPEND ? message->append.entry_count : 0;
     sim->result.coverage.message_entries += count;
+
     struct sim_packet *packet = packet_new(node, &message->to, PACKET_MESSAGE, count, message);
     if (!packet) {
         COVER(sim, dropped);
         return;
     }
+
     packet->message = *message;
     for (size_t i = 0; i < count; i++) {
         packet->entries[i] = message->append.entries[i];
@@ -207,6 +215,7 @@ void network_send(struct sim_node *node, const struct raft_message *message)
         install->meta.configuration = keep(packet, install->meta.configuration);
         install->chunk = payload_keep(install->chunk);
     }
+
     dispatch(sim, packet);
 }
 
@@ -327,15 +336,18 @@ void network_on_deliver(struct sim *sim, struct sim_event *event)
         world_push(&sim->world, delay, EVENT_DELIVER, packet->to)->data = packet;
         return;
     }
+
     if (!receivable(sim, packet)) {
         lose(sim, packet, "not accepted");
         return;
     }
+
     trace_packet(sim, packet, false);
     RECORD(sim, &sim->nodes[packet->from], receive, .peer = packet->to, .number = packet->number);
     if (packet->to_boot_id != node->boot_id ||
         packet->from_boot_id != sim->nodes[packet->from].boot_id)
         COVER(sim, across_restarts);
+
     struct identity from = {.incarnation = packet->incarnation,
                             .cluster = node->heard_cluster[packet->from]};
     memcpy(from.id, sim->nodes[packet->from].id.text, sizeof from.id);
@@ -353,6 +365,7 @@ void network_on_deliver(struct sim *sim, struct sim_event *event)
         host_receive_state_note(node->host, &from, buffer_slice(&packet->body));
         break;
     }
+
     node_leave(node);
     network_packet_drop(packet);
 }
@@ -406,6 +419,7 @@ static bool say_hello(struct sim_node *from, struct sim_node *to)
     host_hello(from->host, &hello);
     buffer_append_slice(&configuration, hello.configuration);
     hello.configuration = buffer_slice(&configuration);
+
     COVER(sim, hellos);
     node_enter(to);
     enum error_code code = host_receive_hello(to->host, &hello, &error);
@@ -415,12 +429,14 @@ static bool say_hello(struct sim_node *from, struct sim_node *to)
     }
     node_leave(to);
     buffer_deinit(&configuration);
+
     trace_event(sim, TRACE_HELLO, from->number << 8 | to->number, hello.identity.cluster, code);
     TRACE(sim, to, "hears hello of %s cluster %" PRIx64 ": %s %s", from->id.text,
           hello.identity.cluster, error_name(code), code == ERROR_OK ? "" : error.text);
     RECORD(sim, to, hello, .peer = from->number,
            .text = code == ERROR_OK ? "accepted" : error.text);
     if (code == ERROR_OK) return true;
+
     COVER(sim, hellos_rejected);
     if (node_up(from)) {
         node_enter(from);

@@ -80,6 +80,7 @@ static void draw_settings(struct sim *sim)
 {
     struct settings *settings = &sim->plan.settings;
     settings_init(settings);
+
     uint64_t election_ms = ONE_OF(sim, 20, 50, 100, 300);
     /* Nearly all durations are drawn in election timeouts. Apps use time for leases and expiry, so
      * their runs get realistic timeouts. */
@@ -89,10 +90,12 @@ static void draw_settings(struct sim *sim)
     sim->plan.election_us = election_ms * 1000;
     settings->election_timeout_ms = election_ms;
     settings->heartbeat_ms = election_ms / ONE_OF(sim, 3, 4, 5, 10);
+
     settings->append_bytes_max = ONE_OF(sim, 1, 300, 1024, 1048576);
     settings->append_window = ONE_OF(sim, 1, 2, 4, 128);
     settings->uncommitted_bytes_max = ONE_OF(sim, 4096, 8192, 67108864);
     settings->log_cache_bytes_max = ONE_OF(sim, 0, 400, 67108864);
+
     settings->disk_retry_ms = 1 + world_draw(sim, STREAM_PLAN, election_ms);
     settings->request_timeout_ms = election_ms * 5;
     settings->stop_timeout_ms = election_ms * 5;
@@ -156,10 +159,12 @@ static void draw_disk_and_nodes(struct sim *sim)
                          world_draw(sim, STREAM_PLAN, plan->election_us / ONE_OF(sim, 3, 8, 8, 50));
     plan->report_max_us = ONE_OF(sim, 0, 20, plan->election_us / 20);
     plan->slow_write = (unsigned)ONE_OF(sim, 0, 0, 10, 100);
+
     plan->store_dies = (unsigned)ONE_OF(sim, 0, 1, 5);
     plan->open_fails = (unsigned)ONE_OF(sim, 0, 0, 50, 200);
     plan->page_size = (uint32_t)ONE_OF(sim, 512, 1024, 4096);
     plan->checkpoint_pages = (uint32_t)ONE_OF(sim, 4, 16, 60);
+
     plan->iteration_max_us = ONE_OF(sim, 0, 0, 50, plan->election_us / 40);
     plan->reading_clock_us = ONE_OF(sim, 0, 0, 3);
     plan->apply_slice_us = ONE_OF(sim, 0, 1, 500);
@@ -188,12 +193,14 @@ static void draw_faults(struct sim *sim)
     const struct sim_options *options = &sim->options;
     plan->fault_min_us = plan->election_us / 8;
     plan->fault_max_us = plan->election_us * world_draw_between(sim, STREAM_PLAN, 1, 5);
+
     for (unsigned i = 0; sim->extension->faults[i].name; i++) {
         const struct sim_fault_kind *kind = &sim->extension->faults[i];
         bool in = world_chance(sim, kind->stream, kind->in_seed);
         uint64_t weight = world_draw_between(sim, kind->stream, 1, kind->weight_max);
         if (in) plan->weight[i] = (unsigned)weight;
         if (options->frequent >> i & 1) plan->weight[i] = FREQUENT_WEIGHT;
+
         /* Nodes that learn of refused connections seldom compete for votes. So in a third of the
          * seeds they do not learn of them, and only the election timeouts decide. */
         if (strcmp(kind->name, "refuse") == 0)
@@ -241,11 +248,13 @@ void plan_draw(struct sim *sim)
     /* the rest of the plan is unchanged */
     if (sim->options.nodes) plan->founders = sim->options.nodes;
     assert(plan->founders <= SIM_NODES_MAX);
+
     plan->spares = (unsigned)ONE_OF(sim, 1, 2, 3);
     if (!world_chance(sim, STREAM_PLAN, OPERATED) || sim->options.manual || !sim->extra)
         plan->spares = 0;
     plan->nodes = plan->founders + plan->spares;
     if (plan->nodes > SIM_NODES_MAX) plan->nodes = SIM_NODES_MAX;
+
     draw_settings(sim);
     draw_snapshots(sim);
     draw_network(sim);
@@ -253,14 +262,17 @@ void plan_draw(struct sim *sim)
     draw_clients(sim);
     if (sim->options.clients) plan->clients = sim->options.clients;
     assert(plan->clients <= SIM_CLIENTS_MAX);
+
     draw_faults(sim);
     plan->safety_us =
         plan->election_us * world_draw_between(sim, STREAM_PLAN, 20, ONE_OF(sim, 60, 150, 500));
     if (sim->options.safety_us) plan->safety_us = sim->options.safety_us;
     plan->slowest_us = plan->election_us;
+
     draw_sluggish(sim);
     draw_clocks(sim);
     links_draw(sim);
+
     disable_disturbances(plan, sim->options.trim.disabled);
     plan->settings.state_bytes_max = sim->options.state_bytes_max;
     settings_change_apply(&sim->options.settings, &plan->settings);

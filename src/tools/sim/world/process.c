@@ -31,6 +31,7 @@ void node_end_process(struct sim_node *node)
     else
         RECORD(sim, node, crash, .number = node->boot_id,
                .text = node->dying && !node->expects_fatal ? "in the middle of its effects" : NULL);
+
     sim->extension->free_host(node);
     node->role = RAFT_FOLLOWER;
     node->term = node->checked = 0;
@@ -42,6 +43,7 @@ void node_end_process(struct sim_node *node)
     node->paused_until_us = 0;
     node->timer_generation++;
     node->timer_at_us = 0;
+
     if (sim->options.manual) node->held = true;
     node_restart(node);
 }

@@ -29,15 +29,18 @@ void selects_note(void *context, const struct host_select *select)
 {
     struct sim_node *node = node_port(context);
     if (!node) return;
+
     struct sim *sim = node->sim;
     struct sim_sql *tables = &node->disk.tables;
     struct select_outcome outcome;
     vfs_lossy_seed_sqlite(tables->vfs);
     sql_select_on(store_sql_connection(tables->store), select->bytes, select->bytes_max, &outcome);
     vfs_lossy_seed_sqlite(NULL);
+
     TRACE(sim, node, "runs a SELECT at index %llu: %s", (unsigned long long)tables->index,
           error_name(outcome.code));
     clients_selected(node, select->tag, hash_for_client(node, select, &outcome));
+
     outcome.took_us = 1 + world_draw(sim, STREAM_SELECTS, sim->plan.write_max_us + 1);
     struct blob *report = blob_new_empty(sizeof outcome + outcome.body.size);
     memcpy(report->data, &outcome, sizeof outcome);
