@@ -9,12 +9,14 @@
  *   meta(bytes, without_tables, size) -> { bytes, chain, has_tables, index, size, state_hash,
  *                                          term }
  *       Decodes a snapshot's meta (raft/types/snapshot_meta.h). With `without_tables`, the result
- * and its `bytes` describe the same snapshot without SQL tables. With `size`, they have that size.
+ *       and its `bytes` describe the same snapshot without SQL tables. With `size`, they have that
+ *       size.
  *   check_log(bytes, index, chain) -> { size, index, chain, unusual, problem, foreign }
  *       Checks entries (raft/types/entry.h) that should follow the entry with this index and chain,
- * or with any chain if that is nil. Returns the size of the valid part, the index and chain of its
- * last entry, and a list of its SKIP, REWIND, RESTORE and LEVEL entries. If more bytes follow,
- * `problem` is a text, and `foreign` is true if they are a valid entry of another history.
+ *       or with any chain if that is nil. Returns the size of the valid part, the index and chain
+ *       of its last entry, and a list of its SKIP, REWIND, RESTORE and LEVEL entries. If more bytes
+ *       follow, `problem` is a text, and `foreign` is true if they are a valid entry of another
+ *       history.
  *   check_tables(folder) -> true
  *       Checks the tables.db in a folder, as a node does before it restores the file.
  *   complete_tables(folder, is_portable) -> true
@@ -27,10 +29,12 @@
  *       Returns a free page of a tables.db, with its checksum. Pages count from 1.
  *   pack_tables(folder) -> packed
  *       Opens the tables.db in a folder, to read its packed form (node/tables/writing/packed.h). No
- * writer may have it open. Assign the result to a to-be-closed variable. packed:read(offset, size)
- * -> bytes, size of the whole packed form Read each byte once, in order. The last read verifies the
- * file's checksum. select(folder, select, as_msgpack) -> rows Runs a SELECT
- * (replicated/rows/select.h) on the tables.db in a folder. reader(folder) -> reader
+ *       writer may have it open. Assign the result to a to-be-closed variable.
+ *   packed:read(offset, size) -> bytes, size of the whole packed form
+ *       Read each byte once, in order. The last read verifies the file's checksum.
+ *   select(folder, select, as_msgpack) -> rows
+ *       Runs a SELECT (replicated/rows/select.h) on the tables.db in a folder.
+ *   reader(folder) -> reader
  *   reader:select(select, as_msgpack) -> rows
  *       Works like select, but leaves the file open until reader:close().
  *   from_json(text) -> bytes, rounded
@@ -60,7 +64,8 @@
  *   contents:roots() -> state, system, timers
  *       Returns pointers for machine:scan (fsm.c), which are valid until contents:close(). They
  *       point to the app's state, the host's tree (replicated/replica/system.h), and the table with
- * the timers (replicated/fsm/core/system_root.c). The last is false if there is no such table.
+ *       the timers (replicated/fsm/core/system_root.c). The last is false if there is no such
+ *       table.
  */
 #include "base/format.h"
 #include "base/hash.h"

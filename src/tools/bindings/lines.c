@@ -21,15 +21,17 @@
  *       column, and a description of that column's values, or nil if there is no such column.
  *   checker:rule_keys(line) -> list
  *       Takes a line with a valid row. Returns its primary key (replicated/rows/keys.h), then the
- * bound of its values in each unique index, and then the value of each column that has a reference.
- * An element is false if that rule does not apply to the row. checker:scan_rows(lines, first,
- * bytes_max) -> ids, numbers Scans a run of rows of the checker's table. scan_records(path, lines,
- * first, bytes_max) -> ids, numbers, keys, shapes Scans a run of values without tags or expiries,
- * for the table that holds the key at `path`. An id is the msgpack of a path. `keys` has the last
- * key of each path, and `shapes` has the shape of each value (shape.lua). rows_to_json(bytes,
- * before, after) -> text, count, last row Takes the msgpack of a list of rows, as a SELECT returns
- * it. The text has the JSON of each row between two strings, without _index and _number. An empty
- * list has no last row.
+ *       bound of its values in each unique index, and then the value of each column that has a
+ *       reference. An element is false if that rule does not apply to the row.
+ *   checker:scan_rows(lines, first, bytes_max) -> ids, numbers
+ *       Scans a run of rows of the checker's table.
+ *   scan_records(path, lines, first, bytes_max) -> ids, numbers, keys, shapes
+ *       Scans a run of values without tags or expiries, for the table that holds the key at `path`.
+ *       An id is the msgpack of a path. `keys` has the last key of each path, and `shapes` has the
+ *       shape of each value (shape.lua).
+ *   rows_to_json(bytes, before, after) -> text, count, last row
+ *       Takes the msgpack of a list of rows, as a SELECT returns it. The text has the JSON of each
+ *       row between two strings, without _index and _number. An empty list has no last row.
  */
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"

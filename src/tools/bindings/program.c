@@ -2,15 +2,21 @@
  * moonclave.program: what the commands in Lua need from the program and from the system.
  *
  *   settings() -> list               Returns the rows of base/settings/settings.h as { name,
- * initial, unit, help, text = the initial value as people write it, scope = "node" or "cluster",
- * experimental = boolean }. setting(name, text) -> number    Parses a value: "64MiB" is 67108864.
- * Fails with nil and the reason. format(name, number) -> text     Formats a setting's value.
- * Returns nil if there is no such setting. check(values) -> true            Checks that settings {
- * name = number } agree. Fails with nil and the reason. address(text) -> host, port      Splits
- * "127.0.0.1:5001" or "[::1]:5001". Returns nil if it is not an address. event_types() -> names
- * Returns the names of node/host/event.h. nearest(wrong, names) -> name    Returns the name that is
- * closest to a mistyped one, or nil if none is close. path(file) -> text               Returns the
- * absolute path of a file without links, or nil. The default file is the running program.
+ *                                    initial, unit, help, text = the initial value as people write
+ *                                    it, scope = "node" or "cluster", experimental = boolean }.
+ *   setting(name, text) -> number    Parses a value: "64MiB" is 67108864. Fails with nil and the
+ *                                    reason.
+ *   format(name, number) -> text     Formats a setting's value. Returns nil if there is no such
+ *                                    setting.
+ *   check(values) -> true            Checks that settings { name = number } agree. Fails with nil
+ *                                    and the reason.
+ *   address(text) -> host, port      Splits "127.0.0.1:5001" or "[::1]:5001". Returns nil if it is
+ *                                    not an address.
+ *   event_types() -> names           Returns the names of node/host/event.h.
+ *   nearest(wrong, names) -> name    Returns the name that is closest to a mistyped one, or nil if
+ *                                    none is close.
+ *   path(file) -> text               Returns the absolute path of a file without links, or nil. The
+ *                                    default file is the running program.
  *   is_special(path) -> boolean      Returns whether the path exists and is not a regular file.
  *   protect_output(path...)          Turns SIGPIPE and SIGXFSZ into errors of `write`. Until the
  *                                    next call, SIGINT and SIGTERM remove these files and empty

@@ -6,25 +6,35 @@
  *
  *   new() -> replica
  *   path_hash(parent, key) -> hash    Calls state_path_hash (replicated/state/state.h). No
- * arguments stand for the root. replica:restore(meta, pieces, bundle, level) Starts from a
- * snapshot: its encoded meta, and a list of its bytes. The last two arguments are optional, and are
- * those of replica_load_substitute. replica:redeploy(folder, now_ms) Deploys the running app again,
- * without an entry and without firing a timer. Modules convert their data, and the on_deploy
- * functions run. Uses the rows of the tables.db in the folder. The caller must check that the
- * schema is still the same. The replicated time stays. The real time `now_ms` keeps new ids above
- * those that the original cluster may have given out since. replica:skip(entry) Announces a SKIP,
- * before the entry that it skips is applied. replica:apply(entry) -> outcome   Returns { code,
- * answer, bytes (of the response), ran (the app was called), took_us, loaded (it brought an app),
- * written = list of { path_hash, key }, timers = list of { answer, body = { name, argument }, code,
- * due, late_ms, timer }, logged = list of the lines of log(...), changes = the bytes of its changes
- * of SQL tables (replicated/rows/changes.h), schema = theirs before the entry, or nil, restored (as
- * below) } replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code,
- * answer, logged, selects }. replica:upgrade(bundle) -> from, to, changes Switches to another app,
- * and ignores later DEPLOYs. Needs an app. replica:follow_rows(read, base) Call it before each
- * apply, query and upgrade. The function `read` (common/lookups.h) has the rows as of the index
- * `base`. The replica keeps later changes in memory. replica:get(keys) -> value;  replica:hash() ->
- * 16 hexadecimal digits replica:system() -> { bundle, chain, config, level } Returns the app, its
- * level, and the hash of all results so far (replicated/replica/system.h).
+ *                                     arguments stand for the root.
+ *   replica:restore(meta, pieces, bundle, level)
+ *       Starts from a snapshot: its encoded meta, and a list of its bytes. The last two arguments
+ *       are optional, and are those of replica_load_substitute.
+ *   replica:redeploy(folder, now_ms)
+ *       Deploys the running app again, without an entry and without firing a timer. Modules convert
+ *       their data, and the on_deploy functions run. Uses the rows of the tables.db in the folder.
+ *       The caller must check that the schema is still the same.
+ *       The replicated time stays. The real time `now_ms` keeps new ids above those that the
+ *       original cluster may have given out since.
+ *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
+ *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the response), ran (the app
+ *                                     was called), took_us, loaded (it brought an app), written =
+ *                                     list of { path_hash, key }, timers = list of { answer, body =
+ *                                     { name, argument }, code, due, late_ms, timer }, logged =
+ *                                     list of the lines of log(...), changes = the bytes of its
+ *                                     changes of SQL tables (replicated/rows/changes.h), schema =
+ *                                     theirs before the entry, or nil, restored (as below) }
+ *   replica:query(body) -> outcome    Takes [name, arguments] as msgpack. Returns { code, answer,
+ *                                     logged, selects }.
+ *   replica:upgrade(bundle) -> from, to, changes
+ *       Switches to another app, and ignores later DEPLOYs. Needs an app.
+ *   replica:follow_rows(read, base)
+ *       Call it before each apply, query and upgrade. The function `read` (common/lookups.h) has
+ *       the rows as of the index `base`. The replica keeps later changes in memory.
+ *   replica:get(keys) -> value;  replica:hash() -> 16 hexadecimal digits
+ *   replica:system() -> { bundle, chain, config, level }
+ *       Returns the app, its level, and the hash of all results so far
+ *       (replicated/replica/system.h).
  *
  *   replica:advance(entries, last, before_ms, timed_after, folder, read) -> { index, time_ms,
  *   stopped, restored }
@@ -43,8 +53,9 @@
  *       Returns the schema of the SQL tables (replicated/rows/schema.h), or "".
  *   replica:write_rows(folder, changes)
  *       Makes these changes (replicated/rows/changes.h) in the tables.db in the folder, and gives
- * that file the replica's position. replica:snapshot() -> { app, bytes, format_version, meta,
- * time_ms } Takes a snapshot of the state. `app` is the hash of the bundle, and `meta` is encoded
+ *       that file the replica's position.
+ *   replica:snapshot() -> { app, bytes, format_version, meta, time_ms }
+ *       Takes a snapshot of the state. `app` is the hash of the bundle, and `meta` is encoded
  *       (raft/types/snapshot_meta.h).
  *
  * Errors are raised as { code, message }.

@@ -22,12 +22,16 @@
  *       keys from `low` on and below `high`.
  *   key(name, values) -> bytes
  *       Encodes a key, or its first columns (replicated/rows/keys.h). It begins with the table's
- * name. index_keys(schema, lookup, bytes) -> list Takes a lookup in an index, and rows from
- * lookup_answer. Returns the index key of each row, or "" if the index omits it. ABOVE key .. ABOVE
- * follows all keys that begin with `key` lookup_select(schema, lookup, filter) -> statement,
- * arguments Returns the SELECT for a lookup (common/lookups.h), without a LIMIT. `filter` is nil,
- * or a further condition in SQL. lookup_answer(rows) -> bytes           encodes that SELECT's rows,
- * which are lists of values is_well_formed(path) -> boolean        see store_sql_is_well_formed
+ *       name.
+ *   index_keys(schema, lookup, bytes) -> list
+ *       Takes a lookup in an index, and rows from lookup_answer. Returns the index key of each row,
+ *       or "" if the index omits it.
+ *   ABOVE                                  key .. ABOVE follows all keys that begin with `key`
+ *   lookup_select(schema, lookup, filter) -> statement, arguments
+ *       Returns the SELECT for a lookup (common/lookups.h), without a LIMIT. `filter` is nil, or a
+ *       further condition in SQL.
+ *   lookup_answer(rows) -> bytes           encodes that SELECT's rows, which are lists of values
+ *   is_well_formed(path) -> boolean        see store_sql_is_well_formed
  *   RECORDS, PIECES                        the names of the SQL tables of read records
  */
 #include "tools/bindings/common/fields.h"
