@@ -45,7 +45,13 @@ end
 -- ---- in the child ----
 
 local function summary(report)
-  local files, version, state = {}, report.version or {}, report.state
+  local version, state = report.version or {}, report.state
+  local versions = version.from ~= version.to
+    and ("version %d -> %d"):format(version.from, version.to)
+  -- An inconclusive dry run compares nothing, and lets only a lower version through.
+  if not state then return versions .. "; the dry run was inconclusive" end
+
+  local files = {}
   for i, file in ipairs(report.files) do
     files[i] = file.change == "changed" and file.path
       or ("%s (%s)"):format(file.path, file.change)
@@ -61,7 +67,7 @@ local function summary(report)
 
   return ("%s; %s%s%s"):format(
     table.concat(files, ", "),
-    version.from ~= version.to and ("version %d -> %d, "):format(version.from, version.to) or "",
+    versions and versions .. ", " or "",
     state.added + state.removed + state.changed == 0 and "state kept"
       or ("state migrated: %d added, %d removed, %d changed"):format(
         state.added,
