@@ -83,6 +83,17 @@ describe("moonclave dev", function()
     end)
   end)
 
+  cluster.it("does not take the rules of a module with _ in its name for the app's", function()
+    session(function(author)
+      local use = 'fsm.use("my_locks", require "moonclave.locks")'
+      author.edit("fsm.lua", "return fsm", use .. " return fsm")
+      author.start()
+      author.sees "The app's routes"
+      author.screen:expect "#%d+>$"
+      assert.not_matches("Every client is an admin", author.screen:text())
+    end)
+  end)
+
   cluster.it("keeps the state, migrates it and starts afresh, as the guide shows", function()
     session(function(author)
       author.start()

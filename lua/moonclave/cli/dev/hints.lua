@@ -44,7 +44,9 @@ end
 local function has_restriction(app)
   for _, list in ipairs { "commands", "queries", "routes" } do
     for name, role in pairs(app.access[list]) do
-      if (role == "operate" or role == "admin") and not name:find "^%w+%." then return true end
+      if (role == "operate" or role == "admin") and not name:find "^[%w_]+%." then
+        return true
+      end
     end
   end
   return false
