@@ -111,7 +111,7 @@ static void run_function(lua_State *L, int messages, int output)
 static void run_program(lua_State *L, int messages, int output)
 {
     const char *words[WORDS_MAX + 1] = {0};
-    for (int i = 0; i < WORDS_MAX && lua_geti(L, 2, i + 1) == LUA_TSTRING; i++)
+    for (int i = 0; i < WORDS_MAX && lua_geti(L, 2, i + 1) == LUA_TSTRING; i++, lua_pop(L, 1))
         words[i] = lua_tostring(L, -1);
     signal(SIGPIPE, SIG_DFL);
     if (lua_toboolean(L, 3)) {
