@@ -59,18 +59,18 @@ static int open_socket(lua_State *L, bool listens)
     }
 
     int fd = socket(address.any.sa_family, SOCK_STREAM | SOCKET_FLAGS, 0);
+    if (fd < 0) return push_result(L, fd);
     (void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int));
     /* Accepted sockets inherit this option. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
 
-    bool done =
-        fd >= 0 &&
-        (listens ? bind(fd, (void *)&address, sizeof address) == 0 && listen(fd, SOMAXCONN) == 0
-                 : connect(fd, (void *)&address, sizeof address) == 0 || errno == EINPROGRESS);
+    bool done = listens
+                    ? bind(fd, (void *)&address, sizeof address) == 0 && listen(fd, SOMAXCONN) == 0
+                    : connect(fd, (void *)&address, sizeof address) == 0 || errno == EINPROGRESS;
     done = done && getsockname(fd, (void *)&address, &(socklen_t){sizeof address}) == 0;
 
     int results = push_result(L, done ? fd : -1);
-    if (!done && fd >= 0) close(fd);
+    if (!done) close(fd);
     return done ? results + push_port(L, &address) : results;
 }
 
