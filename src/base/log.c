@@ -216,6 +216,7 @@ void log_write_fields(enum log_level level, const char *component, const char *r
                       const char *text, const char *fields)
 {
     if (level < log_threshold) return;
+
     if (!log_as_json || log_sink != NULL) {
         const char *space = *fields != 0 ? " " : "";
         if (strstr(text, request_id) == NULL)
@@ -224,12 +225,14 @@ void log_write_fields(enum log_level level, const char *component, const char *r
             log_write(level, component, "%s%s%s", text, space, fields);
         return;
     }
+
     const bool in_text = strlen(fields) > LOG_FIELDS_MAX;
     int kept = errno;
     char whole[LOG_TEXT_MAX];
     int size =
         snprintf(whole, sizeof whole, "%s%s%s", text, in_text ? " " : "", in_text ? fields : "");
     finish_text(whole, size);
+
     log_report_dropped();
     if (!write_as_json(level, component, request_id, whole, in_text ? "" : fields))
         count_dropped_line();

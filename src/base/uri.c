@@ -36,6 +36,7 @@ enum error_code uri_percent_decode(struct slice text, bool plus, struct buffer *
         }
         out->data[size++] = byte;
     }
+
     out->size = size;
     return ERROR_OK;
 }
@@ -110,6 +111,7 @@ enum error_code uri_query_to_lists(struct slice query, struct buffer *out)
     struct buffer decoded = {0};
     size_t count = 0;
     enum error_code code = read_pairs(query, pairs, &count, &decoded);
+
     if (code == ERROR_OK) {
         if (count > 1) qsort(pairs, count, sizeof *pairs, compare_pairs);
         struct mp_map map = mp_map_begin(out);
@@ -122,6 +124,7 @@ enum error_code uri_query_to_lists(struct slice query, struct buffer *out)
                 mp_write_string(out, pairs[i].value);
         }
     }
+
     buffer_deinit(&decoded);
     return code;
 }

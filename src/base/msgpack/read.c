@@ -77,12 +77,14 @@ static int64_t sign_extend(uint64_t number, unsigned width)
 static enum head_state head_at(const uint8_t *at, size_t available, struct head *head)
 {
     if (available == 0) return HEAD_SHORT;
+
     uint8_t byte = at[0];
     head->string_size = 0;
     if (byte < 0xc0 || byte >= 0xe0) {
         head_of_fixed(byte, head);
         return HEAD_WHOLE;
     }
+
     unsigned width = families[byte - 0xc0].width;
     if (families[byte - 0xc0].family == NEVER) return HEAD_BAD;
     if (available - 1 < width) return HEAD_SHORT;
@@ -90,6 +92,7 @@ static enum head_state head_at(const uint8_t *at, size_t available, struct head 
     for (unsigned i = 1; i <= width; i++)
         number = number << 8 | at[i];
     head->size = 1 + width;
+
     struct mp_item *item = &head->item;
     switch ((enum family)families[byte - 0xc0].family) {
     case NEVER: break;
@@ -336,11 +339,13 @@ static enum error_code check_head(const struct mp_scan *scan, const struct head 
                          "msgpack: more than %" PRIu64 " elements (at byte %zu)", limits->elements,
                          scan->offset);
     }
+
     size_t available_bytes = limits->bytes > scan->offset ? limits->bytes - scan->offset : 0;
     if (head->size > available_bytes || head->string_size > available_bytes - head->size) {
         return error_set(error, ERROR_TOO_LARGE, "msgpack: more than %zu bytes%s", limits->bytes,
                          limits->bytes_note != NULL ? limits->bytes_note : "");
     }
+
     bool container = head->item.type == MP_ARRAY || head->item.type == MP_MAP;
     if (container && scan->depth >= limits->depth) {
         return error_set(error, ERROR_TOO_LARGE,
@@ -367,8 +372,10 @@ enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct m
 {
     assert(limits->depth <= MP_SCAN_DEPTH_MAX);
     assert(scan->offset <= bytes.size);
+
     *size = scan->offset == 0 ? size_of_small(bytes, limits) : 0;
     if (*size > 0) return ERROR_OK;
+
     do {
         struct head head;
         size_t available = bytes.size - scan->offset;
@@ -383,11 +390,13 @@ enum error_code mp_scan(struct mp_scan *scan, struct slice bytes, const struct m
                                    "supported: send a number, a string or nil instead of",
                              bytes.data[scan->offset], scan->offset);
         }
+
         enum error_code code = check_head(scan, &head, limits, error);
         if (code) return code;
         if (head.string_size > available - head.size) return ERROR_OK;
         scan_past(scan, &head);
     } while (scan->depth > 0);
+
     *size = scan->offset;
     return ERROR_OK;
 }

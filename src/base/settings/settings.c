@@ -62,11 +62,14 @@ static bool parse(const struct setting_row *row, const char *text, uint64_t *val
         *value = row->initial;
         return true;
     }
+
     *value = slice_is_listed(slice_text(text), "true, on");
     if (row->max == 1 && (*value || slice_is_listed(slice_text(text), "false, off"))) return true;
+
     size_t digits = parse_number(text, value);
     if (digits == 0) return false;
     if (text[digits] == 0) return true;
+
     for (size_t i = 0; i < SCALES; i++) {
         const struct scale *scale = &scales[i];
         if (strcmp(scale->unit, row->unit) != 0 || strcmp(scale->suffix, text + digits) != 0)
@@ -202,6 +205,7 @@ enum error_code settings_set_text(struct settings *settings, const char *name, c
 {
     const struct setting_row *row = settings_find(name);
     if (!row) return unknown(name, error);
+
     bool derived = row == &rows[SETTING_INDEX_state_bytes_max] ||
                    row == &rows[SETTING_INDEX_idempotency_bytes_max];
     if (derived && strcmp(text, "default") == 0)
@@ -209,6 +213,7 @@ enum error_code settings_set_text(struct settings *settings, const char *name, c
                          "%s has no fixed default, because a new cluster derives it from its "
                          "memory: give a size",
                          row->name);
+
     uint64_t value;
     if (!parse(row, text, &value)) {
         return error_set(error, ERROR_USAGE,
