@@ -444,8 +444,11 @@ enum error_code raft_receive_vote(struct raft *raft, const struct raft_message *
     enum raft_role asking = vote->pre ? RAFT_PRE_CANDIDATE : RAFT_CANDIDATE;
     if (!vote->granted) return ERROR_OK;
     if (message->term != asked) return ERROR_OK;
+
+    /* Storing a vote may take longer than an election timeout, so a late vote still counts. */
     if (!vote->pre && raft->awaits_late_votes) resume_campaign(raft);
     if (raft->role != asking) return ERROR_OK;
+
     struct raft_peer *peer = raft_peers_find(&raft->peers, &message->from);
     const struct raft_id *removed = removed_voter(raft);
     if (peer) {
@@ -455,6 +458,7 @@ enum error_code raft_receive_vote(struct raft *raft, const struct raft_message *
     } else if (removed && raft_id_equal(removed, &message->from)) {
         raft->removed_granted = true;
     }
+
     raft_count_votes(raft);
     return ERROR_OK;
 }

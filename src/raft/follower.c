@@ -153,10 +153,12 @@ static enum error_code skip_known(const struct raft *raft, const struct raft_app
         const struct raft_entry *entry = &append->entries[i];
         if (entry->index <= raft->log.base.index) continue;
         if (entry->index > raft->log.last_index) break;
+
         bool conflict = raft_log_term_at(&raft->log, entry->index) != entry->term;
         bool committed = entry->index <= raft_known_commit(raft);
         if (conflict && committed) return raft_contradicted(raft, entry->index, entry->term);
         if (conflict) break;
+
         uint64_t chain;
         if (raft_log_chain_at(&raft->log, entry->index, &chain) && chain != entry->chain) {
             return error_set(raft->error, ERROR_CORRUPT,
@@ -164,6 +166,7 @@ static enum error_code skip_known(const struct raft *raft, const struct raft_app
                              (unsigned long long)entry->index, (unsigned long long)entry->term);
         }
     }
+
     *known = i;
     return ERROR_OK;
 }

@@ -233,17 +233,20 @@ enum error_code raft_receive_snapshot_result(struct raft *raft, const struct raf
     if (raft->role != RAFT_LEADER || message->term != raft->hard_state.term) return ERROR_OK;
     struct raft_peer *peer = raft_peers_find(&raft->peers, &message->from);
     if (!peer || result->match > raft->log.last_index) return ERROR_OK;
+
     peer->contact_us = peer->answered_us = raft->now_us;
     if (result->status == RAFT_SNAPSHOT_INSTALLED) {
         on_peer_installed(raft, peer, result->match);
         return ERROR_OK;
     }
+
     struct raft_sending *sending = &peer->sending;
     if (peer->progress != RAFT_SNAPSHOT || result->index != sending->index ||
         result->attempt != sending->attempt ||
         result->offset > raft_snapshots_find(raft, sending->index)->size) {
         return ERROR_OK;
     }
+
     if (result->status == RAFT_SNAPSHOT_REJECTED) {
         raft_sending_interrupted(raft, peer);
     } else {

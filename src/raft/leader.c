@@ -127,6 +127,7 @@ enum error_code raft_propose(struct raft *raft, const struct raft_event *event)
                          "leadership is being transferred to %s: try again",
                          raft->transfer.target.text);
     }
+
     /* A single entry always fits when nothing is waiting: a limit smaller than one entry must not
      * block it forever. An operator's admin requests are small, and must not wait for many
      * commands. */
@@ -138,6 +139,7 @@ enum error_code raft_propose(struct raft *raft, const struct raft_event *event)
                          "%zu bytes wait to be committed: uncommitted_bytes_max is %zu",
                          raft->uncommitted_bytes, raft->settings.uncommitted_bytes_max);
     }
+
     for (size_t i = 0; i < count; i++) {
         assert(entries[i].type < RAFT_ENTRY_TYPES && entries[i].type != RAFT_CONFIGURATION);
         raft_append_own(raft, &entries[i]);
@@ -310,12 +312,14 @@ enum error_code raft_log_was_read(struct raft *raft, const struct raft_event *ev
     struct raft_peer *peer = reader_of(raft, event->log_read.token);
     if (!peer) return ERROR_OK;
     peer->log_read_token = 0;
+
     if (count == 0) {
         peer->paused = true;
         return ERROR_OK;
     }
     if (entries[0].index != peer->next || !sendable(raft, peer, raft_last_for(raft, peer)))
         return ERROR_OK;
+
     for (size_t i = 0; i < count; i++) {
         raft_index index = peer->next + i;
         raft_term term = raft_log_term_at(&raft->log, index);
@@ -325,6 +329,7 @@ enum error_code raft_log_was_read(struct raft *raft, const struct raft_event *ev
                          (unsigned long long)entries[i].index, (unsigned long long)entries[i].term,
                          (unsigned long long)index, (unsigned long long)term);
     }
+
     send_run(raft, peer, raft_arena_entries(&raft->arena, entries, count), count);
     return ERROR_OK;
 }
@@ -452,18 +457,21 @@ enum error_code raft_receive_append_result(struct raft *raft, const struct raft_
     struct raft_peer *peer = raft_peers_find(&raft->peers, &message->from);
     if (!peer || result->match > raft->log.last_index || result->round > raft->reads.round)
         return ERROR_OK;
+
     notice_loss(raft, peer, result);
     peer->contact_us = peer->answered_us = raft->now_us;
     peer->fitness = result->fitness;
     peer->longest_write_us = result->longest_write_us;
     peer->round = raft_max(peer->round, result->round);
     if (result->promise_us != 0) raft_lease_answered(raft, peer, result);
+
     if (result->success) {
         on_append_accepted(raft, peer, result);
         raft_advance_commit(raft);
     } else {
         on_append_rejected(raft, peer, result);
     }
+
     /* A follower that needs a snapshot can be sent one, now that it has responded. */
     if (peer->next <= raft->log.base.index) peer->paused = false;
     if (raft_reads_wait(raft)) raft_advance_reads(raft);

@@ -317,6 +317,7 @@ static enum error_code load_runs(struct raft_log *log, const struct raft_durable
         expected = run->first + 1;
         min_term = run->term;
     }
+
     if (log->run_count == 0 && log->last_index > log->base.index)
         return error_set(error, ERROR_CORRUPT, "the log's terms are missing");
     if (min_term > durable->hard_state.term) {
@@ -324,6 +325,7 @@ static enum error_code load_runs(struct raft_log *log, const struct raft_durable
             error, ERROR_CORRUPT, "the log reaches term %llu, but the stored term is %llu",
             (unsigned long long)min_term, (unsigned long long)durable->hard_state.term);
     }
+
     raft_term term = raft_log_term_at(log, durable->snapshot.index);
     if (term != durable->snapshot.term) {
         return error_set(error, ERROR_CORRUPT,
@@ -344,6 +346,7 @@ static enum error_code load_configurations(struct raft_log *log, const struct ra
             raft_configuration_decode(bytes, &log->snapshot_configuration.configuration, error);
         if (code) return code;
     }
+
     raft_index after = log->base.index;
     for (size_t i = 0; i < durable->configuration_count; i++) {
         const struct raft_entry *entry = &durable->configurations[i];
@@ -357,6 +360,7 @@ static enum error_code load_configurations(struct raft_log *log, const struct ra
         enum error_code code = add_configuration(log, entry, error);
         if (code) return code;
     }
+
     log->configuration_changes++;
     return ERROR_OK;
 }
@@ -375,11 +379,13 @@ enum error_code raft_log_load(struct raft_log *log, const struct raft_durable *d
             error, ERROR_CORRUPT, "the log begins after %llu, its snapshot ends at %llu",
             (unsigned long long)durable->base.index, (unsigned long long)snapshot->index);
     }
+
     log->base = durable->base;
     log->last_index = durable->last_index;
     log->last_chain = durable->last_chain;
     log->last_time_ms = durable->last_time_ms;
     log->last_known = log->base_chain_known = true;
+
     enum error_code code = load_runs(log, durable, error);
     return code ? code : load_configurations(log, durable, error);
 }

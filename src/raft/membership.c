@@ -316,15 +316,19 @@ void raft_follow_configuration(struct raft *raft)
     uint64_t changes = raft->log.configuration_changes;
     uint64_t timeout_us = raft->settings.election_timeout_us;
     uint64_t departed_until_us = leads ? raft->now_us + DEPARTED_TIMEOUTS * timeout_us : 0;
+
+    /* A removed server does not expire while the entry that removes it is held back from it. */
     for (size_t i = 0; leads && i < peers->count; i++) {
         struct raft_peer *peer = &peers->peers[i];
         if (peer->departed && raft_held_back(raft, peer))
             peer->departed_until_us = departed_until_us;
     }
+
     while (peers->count > 0 && peers->peers[peers->count - 1].departed &&
            (!leads || peers->peers[peers->count - 1].departed_until_us <= raft->now_us)) {
         memory_free(peers->peers[--peers->count].flights);
     }
+
     if (peers->configuration_changes == changes) return;
     uint64_t answered_us = raft->now_us + timeout_us;
     if (leads) raft->quorum_check_us = raft_max(raft->quorum_check_us, answered_us);

@@ -84,15 +84,18 @@ enum error_code raft_step(struct raft *raft, const struct raft_event *event,
         [RAFT_EVENT_SNAPSHOT_INSTALLED] = raft_snapshot_was_installed,
         [RAFT_EVENT_SNAPSHOT_FAILED] = raft_snapshot_failed,
     };
+
     assert((size_t)event->type < sizeof handlers / sizeof *handlers);
     assert(raft->started == (event->type != RAFT_EVENT_START));
     assert(event->now_us >= raft->now_us);
+
     raft->now_us = event->now_us;
     raft->condition = event->condition;
     raft->error = error;
     arena_reset(&raft->arena);
     enum error_code code = handlers[event->type](raft, event);
     raft->error = NULL;
+
     /* After CORRUPT or VERSION the node stops, so no further effects are emitted. */
     if (code != ERROR_CORRUPT && code != ERROR_VERSION) finish(raft);
     *effects = (struct raft_effects){raft->arena.effects, raft->arena.count};
@@ -243,10 +246,12 @@ static enum error_code on_receive(struct raft *raft, const struct raft_event *ev
         [RAFT_SNAPSHOT_RESULT] = {true, raft_receive_snapshot_result},
         [RAFT_RECEIVING] = {false, raft_receive_receiving},
     };
+
     const struct raft_message *message = event->message;
     if ((size_t)message->type >= sizeof rows / sizeof *rows || !rows[message->type].handle)
         return ERROR_OK;
     if (!raft_is_self(raft, &message->to) || raft_is_self(raft, &message->from)) return ERROR_OK;
+
     const struct message_row *row = &rows[message->type];
     if (raises_term(raft, row, message)) {
         if (from_nonmember(raft, message)) return ERROR_OK;
@@ -316,9 +321,11 @@ static void check_invariants(const struct raft *raft)
     /* Every entry that is not durable is in memory. */
     assert(raft_log_tail_first(&raft->log) <= raft->gate.durable.index + 1);
     assert(raft_log_last_term(&raft->log) <= raft->hard_state.term);
+
     assert(raft->emitted.applied <= raft->commit_index);
     assert(raft->emitted.applied <= raft->gate.durable.index);
     assert(raft->applied_index <= raft->emitted.applied);
+
     assert((raft->role == RAFT_LEADER) == raft_is_self(raft, &raft->leader));
     if (raft->role != RAFT_LEADER) return;
     assert(raft->asking.identity == 0);
@@ -356,16 +363,19 @@ static void finish(struct raft *raft)
         raft_max(raft->settings.log_cache_bytes_max, raft->settings.uncommitted_bytes_max));
     trim_unneeded(raft);
     raft_dropped_forget(raft);
+
     if (raft->role == RAFT_LEADER) raft_follow_membership(raft);
     if (raft->snapshots.count > 0) raft_compact(raft);
     raft_follow_configuration(raft);
     if (raft_transferring(raft)) raft_advance_transfer(raft);
+
     emit_role(raft);
     raft_gate_flush(raft);
     if (raft->role == RAFT_LEADER) raft_replicate(raft);
     emit_apply(raft);
     if (raft->incoming.complete) raft_install(raft);
     emit_deadline(raft);
+
     check_invariants(raft);
 }
 

@@ -242,6 +242,8 @@ enum error_code raft_receive_read_index_result(struct raft *raft,
     struct raft_asking *asking = &raft->asking;
     const struct raft_read_index_result *result = &message->read_index_result;
     if (result->identity > asking->identity) return ERROR_OK;
+
+    /* A response serves only the reads that began before its request was first sent. */
     size_t served = 0;
     while (served < asking->count && asking->reads[served].request <= result->identity)
         served++;
@@ -250,10 +252,12 @@ enum error_code raft_receive_read_index_result(struct raft *raft,
         raft_fail_reads(raft);
         return ERROR_OK;
     }
+
     for (size_t i = 0; i < served; i++)
         emit_read(raft, RAFT_EFFECT_READ_READY, asking->reads[i].context, result->index);
     asking->count -= served;
     memmove(asking->reads, asking->reads + served, asking->count * sizeof *asking->reads);
+
     asking->since_us = raft->now_us;
     if (asking->count == 0) {
         asking->identity = 0;

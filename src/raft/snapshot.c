@@ -135,6 +135,8 @@ void raft_compact(struct raft *raft)
     raft_index up_to = newest->index > trailing ? newest->index - trailing : 0;
     if (keep_from > up_to + 1) up_to = raft_min(keep_from - 1, newest->index);
     up_to = raft_max(up_to, purged_up_to(raft, newest->index));
+
+    /* A follower that receives a snapshot also needs the log after it, until it has caught up. */
     raft_index from = newest->index;
     for (size_t i = 0; i < raft->peers.count; i++) {
         struct raft_peer *peer = &raft->peers.peers[i];
@@ -146,9 +148,11 @@ void raft_compact(struct raft *raft)
         if (peer->match >= newest->index || raft_peer_gone(raft, peer)) peer->returning = false;
         if (peer->returning) up_to = raft_min(up_to, peer->match);
     }
+
     bool shorter = up_to > raft->log.base.index;
     if (shorter) raft_log_compact(&raft->log, up_to);
     if (!shorter && from <= raft->emitted.snapshot_from) return;
+
     raft->emitted.snapshot_from = raft_max(raft->emitted.snapshot_from, from);
     struct raft_effect *effect = raft_emit(raft, RAFT_EFFECT_COMPACT);
     effect->compact.up_to = raft->log.base.index;

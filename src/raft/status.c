@@ -14,6 +14,7 @@ static void fill_peer(const struct raft *raft, const struct raft_peer *peer,
 {
     static const char *const progresses[] = {
         [RAFT_PROBE] = "probe", [RAFT_REPLICATE] = "replicate", [RAFT_SNAPSHOT] = "snapshot"};
+
     *status = (struct raft_peer_status){
         .id = peer->id,
         .membership = membership_of(raft, peer),
@@ -30,6 +31,7 @@ static void fill_peer(const struct raft *raft, const struct raft_peer *peer,
         .fitness = raft_peer_fitness(raft, peer),
         .eligible = raft_eligible(raft, peer),
     };
+
     if (peer->progress != RAFT_SNAPSHOT) return;
     status->snapshot_index = peer->sending.index;
     status->snapshot_offset = peer->sending.acked;
@@ -64,11 +66,13 @@ void raft_status(const struct raft *raft, struct raft_status *status)
         .peers = raft->peers.status,
         .peer_count = leads ? raft->peers.count : 0,
     };
+
     const struct raft_snapshot_meta *snapshot = raft_snapshots_newest(raft);
     if (snapshot) {
         status->snapshot_index = snapshot->index;
         status->snapshot_term = snapshot->term;
     }
+
     status->configuration = raft_log_configuration(&raft->log, &status->configuration_index);
     for (size_t i = 0; i < status->peer_count; i++)
         fill_peer(raft, &raft->peers.peers[i], &raft->peers.status[i]);

@@ -327,6 +327,7 @@ enum error_code raft_configuration_set_address(struct raft_configuration *config
     if (!server) return ERROR_NOT_FOUND;
     enum error_code code = parse_address(address, host, &port, error);
     if (code) return code;
+
     size_t position = 0;
     while (position < server->address_count && strcmp(server->addresses[position].kind, kind) != 0)
         position++;
@@ -336,6 +337,7 @@ enum error_code raft_configuration_set_address(struct raft_configuration *config
         server->addresses[position] = (struct raft_address){.kind = memory_copy_text(kind)};
         server->address_count++;
     }
+
     memory_free(server->addresses[position].host);
     server->addresses[position].host = memory_copy_text(host);
     server->addresses[position].port = port;
@@ -349,6 +351,7 @@ enum error_code raft_configuration_set_label(struct raft_configuration *configur
     struct raft_server *server = server_named(configuration, id, error);
     if (!server) return ERROR_NOT_FOUND;
     if (name[0] == 0) return error_set(error, ERROR_BAD_REQUEST, "a label has a name");
+
     size_t position = 0;
     while (position < server->label_count && strcmp(server->labels[position].name, name) < 0)
         position++;
@@ -358,6 +361,7 @@ enum error_code raft_configuration_set_label(struct raft_configuration *configur
         memory_free(label->value);
         memmove(label, label + 1, (--server->label_count - position) * sizeof *label);
     }
+
     if (!value) return ERROR_OK;
     server->labels = memory_resize(server->labels, server->label_count + 1, sizeof *server->labels);
     label = &server->labels[position];
@@ -569,6 +573,7 @@ static enum error_code read_server_field(struct mp_reader *reader, struct slice 
     if (slice_is(key, "priority")) /* in a file that 1.0.0-rc1 has converted from an older backup */
         return error_set(error, ERROR_VERSION, "configuration: its format is too old: %s",
                          level_upgrade_steps(0));
+
     if (slice_is(key, "role")) {
         uint32_t role;
         if (!read_u32(reader, UINT32_MAX, &role)) return malformed(error, "a role is not a number");
@@ -582,6 +587,7 @@ static enum error_code read_server_field(struct mp_reader *reader, struct slice 
         server->role = (enum raft_server_role)role;
         return ERROR_OK;
     }
+
     return unknown_key(error, "server ", key);
 }
 
@@ -643,6 +649,7 @@ static enum error_code read_configuration(struct mp_reader *reader,
 {
     uint32_t count;
     if (!mp_read_map(reader, &count)) return malformed(error, "it is not a map");
+
     for (; count > 0; count--) {
         struct slice key;
         enum error_code code = ERROR_OK;

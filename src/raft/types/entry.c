@@ -129,6 +129,7 @@ enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, 
     if (bytes.size == 0) return error_set(error, ERROR_CORRUPT, "entry: no bytes");
     const uint8_t *at = bytes.data;
     if (at[AT_FORMAT] != FORMAT_VERSION) return format_check(at[AT_FORMAT], "entry", error);
+
     if (bytes.size < RAFT_ENTRY_HEADER_SIZE) {
         return error_set(error, ERROR_CORRUPT, "entry: cut short: %zu bytes of a header of %d",
                          bytes.size, RAFT_ENTRY_HEADER_SIZE);
@@ -140,6 +141,7 @@ enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, 
                          (unsigned long long)get_u64(at + AT_INDEX),
                          bytes.size - RAFT_ENTRY_HEADER_SIZE, payload_size);
     }
+
     struct raft_entry read = {
         .type = at[AT_TYPE],
         .flags = get_u16(at + AT_FLAGS),
@@ -158,6 +160,7 @@ enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, 
                              (unsigned long long)read.index);
         take_prefix(&read);
     }
+
     read.digest = digest_of(&read);
     if (get_u64(at + AT_CHECKSUM) != hash_header(at, AT_CHECKSUM, read.digest)) {
         return error_set(error, ERROR_CORRUPT, "entry %llu: its checksum does not match",
@@ -169,6 +172,7 @@ enum error_code raft_entry_decode(struct slice bytes, struct raft_entry *entry, 
                          "version %d): a newer one wrote it",
                          (unsigned long long)get_u64(at + AT_INDEX), at[AT_TYPE], FORMAT_VERSION);
     }
+
     *entry = read;
     *size = RAFT_ENTRY_HEADER_SIZE + payload_size;
     return ERROR_OK;

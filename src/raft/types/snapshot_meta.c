@@ -21,6 +21,7 @@ void raft_snapshot_meta_encode(const struct raft_snapshot_meta *meta, struct buf
     uint8_t header[RAFT_SNAPSHOT_META_HEADER_SIZE] = {0};
     header[AT_FORMAT] = FORMAT_VERSION;
     header[AT_TABLES] = meta->has_sql_tables;
+
     const uint64_t fields[] = {meta->index,
                                meta->term,
                                meta->chain,
@@ -30,6 +31,7 @@ void raft_snapshot_meta_encode(const struct raft_snapshot_meta *meta, struct buf
                                meta->configuration_index};
     for (size_t i = 0; i < sizeof fields / sizeof *fields; i++)
         put_u64(header + AT_FIELDS + 8 * i, fields[i]);
+
     put_u32(header + AT_CONFIGURATION_SIZE, (uint32_t)meta->configuration.size);
     put_u64(header + AT_CHECKSUM, checksum_of(header, meta->configuration));
     buffer_append(out, header, sizeof header);
@@ -42,15 +44,18 @@ enum error_code raft_snapshot_meta_decode(struct slice bytes, struct raft_snapsh
     if (bytes.size == 0) return error_set(error, ERROR_CORRUPT, "snapshot meta: no bytes");
     const uint8_t *at = bytes.data;
     if (format_check(at[AT_FORMAT], "snapshot meta", error) != ERROR_OK) return ERROR_VERSION;
+
     if (bytes.size < RAFT_SNAPSHOT_META_HEADER_SIZE ||
         get_u32(at + AT_CONFIGURATION_SIZE) != bytes.size - RAFT_SNAPSHOT_META_HEADER_SIZE) {
         return error_set(error, ERROR_CORRUPT,
                          "snapshot meta: %zu bytes are not the length it says", bytes.size);
     }
+
     struct slice configuration = {at + RAFT_SNAPSHOT_META_HEADER_SIZE,
                                   bytes.size - RAFT_SNAPSHOT_META_HEADER_SIZE};
     if (get_u64(at + AT_CHECKSUM) != checksum_of(at, configuration))
         return error_set(error, ERROR_CORRUPT, "snapshot meta: its checksum does not match");
+
     uint64_t *const fields[] = {&meta->index,
                                 &meta->term,
                                 &meta->chain,
