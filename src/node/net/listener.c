@@ -66,12 +66,14 @@ static int listen_on_all(struct net *net, struct net_addresses *addresses, net_a
             first = made;
             continue;
         }
+
         net_listener_close(made);
         absent = status;
         if (status == UV_EADDRNOTAVAIL || status == UV_EAFNOSUPPORT) continue;
         net_listener_close(first);
         return status;
     }
+
     *listener = first;
     return first != NULL ? 0 : absent;
 }
@@ -117,14 +119,18 @@ static int local_socket(const char *path)
         return -1;
     }
     memcpy(address.sun_path, path, strlen(path) + 1);
+
     int descriptor = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
     if (descriptor < 0) return -1;
     (void)unlink(path);
+
+    /* The umask restricts the socket from its creation, so no other user can connect first. */
     mode_t before = umask(0177);
     int status = bind(descriptor, (const struct sockaddr *)&address, sizeof address);
     int reason = errno;
     umask(before);
     if (status == 0) return descriptor;
+
     close(descriptor);
     errno = reason;
     return -1;
@@ -137,6 +143,7 @@ enum error_code net_listen_local(struct net *net, const char *path, net_accept a
     if (descriptor < 0)
         return error_set(error, ERROR_UNAVAILABLE, "cannot listen on %s: %s", path,
                          strerror(errno));
+
     struct net_listener *made = listener_new(net, accept, context);
     int status = uv_tcp_open(&made->tcp, descriptor); /* any stream socket will do */
     if (status != 0)
@@ -148,6 +155,7 @@ enum error_code net_listen_local(struct net *net, const char *path, net_accept a
         return error_set(error, ERROR_UNAVAILABLE, "cannot listen on %s: %s", path,
                          uv_strerror(status));
     }
+
     *listener = made;
     return ERROR_OK;
 }

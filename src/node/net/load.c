@@ -125,6 +125,7 @@ static bool next_request(struct load *load, enum load_operation *operation, uint
     const struct load_options *options = &load->options;
     *operation = LOAD_PUT;
     if (load->phase == LOAD_CONNECT || load->phase == LOAD_DRAIN) return false;
+
     if (load->phase == LOAD_FILL && load->refill.size > 0) {
         load->refill.size -= sizeof *key;
         memcpy(key, load->refill.data + load->refill.size, sizeof *key);
@@ -135,6 +136,7 @@ static bool next_request(struct load *load, enum load_operation *operation, uint
         *key = (uint32_t)load->fill_next++;
         return true;
     }
+
     uint64_t number = random_next(&load->random);
     *key = (uint32_t)((number >> 32) * options->keys >> 32);
     if ((number & 0xffffffff) * 100 >> 32 < options->reads) *operation = LOAD_GET;
@@ -232,6 +234,7 @@ static void received(void *context)
     uint64_t now_ns = uv_hrtime();
     size_t taken = 0;
     ptrdiff_t size;
+
     do {
         struct load_answer answer;
         struct slice rest = slice_from(bytes, taken);
@@ -244,6 +247,7 @@ static void received(void *context)
         }
         taken += (size_t)size;
     } while (size > 0 && taken < bytes.size);
+
     net_stream_consume(connection->stream, taken);
     fill(connection, now_ns);
 }
@@ -352,24 +356,29 @@ struct load *load_new(const struct load_options *options, struct load_state *sta
     load->state = state;
     load->slots =
         options->reads > 0 && options->pipeline < FILL_DEPTH ? FILL_DEPTH : options->pipeline;
+
     for (int i = 0; i < LOAD_OPERATIONS; i++) {
         struct slice request = options->requests[i];
         const uint8_t *key = memmem(request.data, request.size, LOAD_KEY, sizeof LOAD_KEY - 1);
         assert(key != NULL || options->keys == 1);
         if (key != NULL) load->key_end[i] = (size_t)(key - request.data) + sizeof LOAD_KEY - 1;
     }
+
     (void)net_descriptors(); /* raises the limit; if it stays too low, connecting fails */
     signal(SIGPIPE, SIG_IGN);
     random_init(&load->random, uv_hrtime());
+
     int status = uv_loop_init(&load->loop);
     assert(status == 0);
     load->net = net_new(
         &load->loop,
         &(struct net_hooks){.context = load, .iteration_end = iteration_ends, .lean = true});
+
     uv_timer_init(&load->loop, &load->timer);
     uv_timer_init(&load->loop, &load->retry);
     load->timer.data = load->retry.data = load;
     uv_timer_start(&load->retry, retry, RETRY_MS, RETRY_MS);
+
     load->connections = memory_zero(options->clients, sizeof *load->connections);
     for (size_t i = 0; i < options->clients; i++) {
         struct connection *connection = &load->connections[i];

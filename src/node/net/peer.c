@@ -106,12 +106,14 @@ static void connected(uv_connect_t *request, int status)
 {
     struct net_stream *stream = request->data;
     if (stream->closing) return;
+
     struct net_peer *peer = stream->context;
     size_t index = 0;
     while (peer->streams[index] != stream)
         index++;
     assert(peer->state == PEER_CONNECTING && index < NET_ADDRESSES_MAX);
     peer->streams[index] = NULL;
+
     if (status == 0) status = stream_begin(stream);
     if (status != 0) {
         net_stream_close(stream);
@@ -119,6 +121,7 @@ static void connected(uv_connect_t *request, int status)
         connect_next(peer, status);
         return;
     }
+
     close_streams(peer);
     uv_timer_start(&peer->timer, greeting_timed_out, ATTEMPT_MS_MAX, 0);
     peer->state = PEER_UP;
@@ -146,6 +149,7 @@ static void connect_next(struct net_peer *peer, int status)
 {
     const struct net_addresses *addresses = &peer->addresses;
     peer->state = PEER_CONNECTING;
+
     while (peer->tried < addresses->count) {
         size_t index = (peer->first + peer->tried++) % addresses->count;
         struct net_stream *stream = stream_new(peer->net);
@@ -161,6 +165,7 @@ static void connect_next(struct net_peer *peer, int status)
         }
         net_stream_close(stream);
     }
+
     if (is_connecting(peer))
         uv_timer_start(&peer->timer, attempt_timed_out, ATTEMPT_MS_MAX, 0);
     else
@@ -213,14 +218,17 @@ static void attempt(uv_timer_t *timer)
         wait_and_retry(peer);
         return;
     }
+
     uv_timer_start(&peer->timer, attempt_timed_out, ATTEMPT_MS_MAX, 0);
     peer->tried = 0;
     peer->refused = false;
+
     if (net_address_numeric(peer->host, peer->port, &peer->addresses.items[0])) {
         peer->addresses.count = 1;
         connect_next(peer, 0);
         return;
     }
+
     peer->state = PEER_RESOLVING;
     int status = net_resolve(peer->net, &peer->resolving, resolved, peer->host, peer->port);
     peer->resolver_busy = status == 0;

@@ -287,6 +287,7 @@ static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *mem
     struct net_stream *stream = tcp->data;
     struct net *net = stream->net;
     if (count == 0 || stream->closing) return;
+
     if (count == UV_EOF && stream->events->ended != NULL) {
         net_stream_pause(stream);
         stream->ended = true;
@@ -297,10 +298,12 @@ static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *mem
         stream_fail(stream, count == UV_EOF ? "closed by the other side" : uv_strerror((int)count));
         return;
     }
+
     net->counters.reads++;
     net->counters.read_bytes += (uint64_t)count;
     stream->active_ms = net_loop_ms(net);
     usage_moved(stream, (size_t)count);
+
     if (stream->tls != NULL) {
         if (!decrypt(stream, slice_of(memory->base, (size_t)count))) return;
     } else if (stream->rest.size == 0) {
@@ -308,6 +311,7 @@ static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *mem
     } else {
         stream->rest.size += (size_t)count;
     }
+
     stream->events->received(stream->context);
     keep_rest(stream);
 }
@@ -484,18 +488,21 @@ static bool send_output(struct net_stream *stream)
             tls_end(stream->tls, &stream->output);
     }
     if (stream->output.size == 0) return true;
+
     uv_buf_t bytes = {.base = (char *)stream->output.data, .len = stream->output.size};
     int result = uv_try_write((uv_stream_t *)&stream->tcp, &bytes, 1);
     if (result < 0 && result != UV_EAGAIN) {
         stream_fail(stream, uv_strerror(result));
         return false;
     }
+
     size_t done = result < 0 ? 0 : (size_t)result;
     count_write(stream, done);
     if (done < stream->output.size) {
         write_later(stream, done);
         return false;
     }
+
     trim(stream, &stream->output);
     return true;
 }

@@ -42,6 +42,7 @@ void usage_count(struct net_stream *stream)
     struct stream_usage *usage = &stream->usage;
     struct net *net = stream->net;
     if (usage->tracking == NET_UNTRACKED) return;
+
     size_t needed = needed_bytes(stream);
     size_t counted = needed - stream->backlog_shared + unused_bytes(&stream->rest) +
                      unused_bytes(&stream->plain) + unused_bytes(&stream->output) +
@@ -49,6 +50,7 @@ void usage_count(struct net_stream *stream)
     if (stream->closing) needed = counted = 0;
     net->held_bytes += counted - usage->counted;
     usage->counted = counted;
+
     bool is_holder = usage->tracking == NET_CLIENT && needed >= NET_HOLDER_BYTES;
     if (is_holder == usage->is_holder) return;
     usage->is_holder = is_holder;
