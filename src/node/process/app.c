@@ -70,10 +70,12 @@ void app_try(void *context, uint64_t id, struct slice app)
 void app_open(struct node *node)
 {
     node->fsm = fsm_new(&node->options->settings, log_script_line, "fsm");
+
     node->policy = policy_vm_new(log_script_line, "policy");
     const struct node_options *options = node->options;
     policy_vm_choose(node->policy, options->policy);
     policy_vm_load(node->policy, (struct slice){0}, NULL); /* for a cluster without an app */
+
     const struct server_options server = {
         .loop = &node->loop,
         .net = node->net,
@@ -96,6 +98,7 @@ void app_open(struct node *node)
     };
     const struct server_ports ports = ports_for_server(node);
     node->server = server_new(&server, &ports);
+
     node->workers = workers_new(&(struct workers_options){&node->loop, node->net, node->server,
                                                           &options->settings, node->api_user,
                                                           node->api_group, tried, node});
@@ -114,12 +117,14 @@ void app_review(struct node *node)
     const struct slice bundle = buffer_slice(&server_app(node->server)->bundle);
     if (bundle.size == 0 || !host_ready(node->host)) return;
     node->app_reviewed = true;
+
     if (bundle.size > node->options->settings.entry_bytes_max) {
         log_write(LOG_LEVEL_WARN, "app",
                   "the app has %zu bytes, which is too large for a deploy: raise entry_bytes_max, "
                   "or see `moonclave check` for its largest parts",
                   bundle.size);
     }
+
     struct buffer local = {0};
     const char *path = node->options->app;
     if (path != NULL && bundle_read(path, &local, NULL, NULL) == ERROR_OK &&
@@ -179,6 +184,7 @@ enum error_code app_check(const struct fsm *fsm, const char *id, struct slice bu
         struct mp_map map = mp_map_begin(declared);
         mp_write_string(mp_put(&map, "names"), buffer_slice(&names));
         mp_write_string(mp_put(&map, "sql"), buffer_slice(&sql));
+
         code = select_check_run(buffer_slice(&sql), calls, error);
         if (code == ERROR_SCRIPT && id != NULL) {
             const struct error why = *error;
@@ -187,6 +193,7 @@ enum error_code app_check(const struct fsm *fsm, const char *id, struct slice bu
     } else if (code != ERROR_TIMEOUT) {
         code = ERROR_SCRIPT;
     }
+
     buffer_deinit(&sql);
     buffer_deinit(&names);
     return code;

@@ -47,6 +47,7 @@ uint64_t memory_limit_bytes(const char *root)
     long pages = sysconf(_SC_PHYS_PAGES), page_size = sysconf(_SC_PAGESIZE);
     uint64_t lowest =
         pages > 0 && page_size > 0 ? (uint64_t)pages * (uint64_t)page_size : UINT64_MAX;
+
     snprintf(path, sizeof path, "%s/proc/self/cgroup", root);
     FILE *groups = fopen(path, "r");
     while (groups != NULL && fgets(line, sizeof line, groups) != NULL) {
@@ -55,17 +56,20 @@ uint64_t memory_limit_bytes(const char *root)
         char *group = controllers != NULL ? strchr(controllers + 1, ':') : NULL;
         if (group == NULL) continue;
         *group++ = 0;
+
         bool version_2 = controllers[1] == 0;
         struct slice names = slice_text(controllers + 1); /* such as "cpu,memory" */
         bool has_memory = version_2;
         while (names.size > 0)
             has_memory |= slice_is(slice_split(&names, ','), "memory");
         if (!has_memory) continue;
+
         snprintf(path, sizeof path, "%s/sys/fs/cgroup%s", root, version_2 ? "" : "/memory");
         uint64_t allowed =
             lowest_limit(path, group, version_2 ? "memory.max" : "memory.limit_in_bytes");
         if (allowed < lowest) lowest = allowed;
     }
     if (groups != NULL) fclose(groups);
+
     return lowest != UINT64_MAX ? lowest : 0;
 }

@@ -114,19 +114,23 @@ static bool end_iteration(void *context)
 {
     struct node *node = context;
     if (node->host == NULL || node->workers == NULL) return false;
+
     net_run_deferred(node->net);
     bool more = host_iterate(node->host);
     /* If the host has more work, it continues in the next iteration, after its messages and writes
      * have been sent. */
     for (int i = 0; i < DEFERRED_ROUNDS && net_run_deferred(node->net) && !more; i++)
         more = host_iterate(node->host);
+
     if (host_may_stop(node->host) && !node->stopping)
         node_stop(node, "the cluster can do without this node", true);
     if (node->draining && !workers_hold(node->workers)) stop_host(&node->stop_timer);
     log_thread_set_committed(node->log_thread, host_committed(node->host));
+
     if (server_app(node->server)->load_due) app_load(node);
     if (!node->app_reviewed) app_review(node);
     failing_poll(node);
+
     workers_poll(node->workers,
                  host_ready(node->host) && !node->stopping ? host_fence_term(node->host) : 0);
     server_poll(node->server, node->leader_commit);
@@ -333,6 +337,7 @@ static struct host *make_host(struct node *node, struct slice bundle)
              library_lua_release());
     snprintf(host_options.platform.sqlite, sizeof host_options.platform.sqlite, "%s",
              sql_release());
+
     const struct host_ports ports = ports_for_host(node);
     struct machine machine;
     fsm_machine(node->fsm, &machine);
@@ -351,6 +356,7 @@ static void close_all(struct node *node)
     gather_close(node);
     overview_close(node);
     trim_close(node);
+
     snapshot_thread_stop(node->snapshot_thread);
     log_thread_stop(node->log_thread);
     host_free(node->host);
@@ -358,11 +364,13 @@ static void close_all(struct node *node)
     sql_thread_close(node); /* A call of the machine may have read rows until now. */
     snapshot_thread_free(node->snapshot_thread);
     log_thread_free(node->log_thread);
+
     /* Freeing a large state can take seconds, so a process that is about to exit skips it. */
     if (node->rejoins || __lsan_do_leak_check != NULL) fsm_free(node->fsm);
     divergence_dump_wait(node);
     crash_marker_close(node);
     mapped_page_close(node->last_hash.page);
+
     net_run_deferred(node->net); /* the remaining calls only free their memory */
     uv_close((uv_handle_t *)&node->timer, NULL);
     uv_close((uv_handle_t *)&node->stop_timer, NULL);
@@ -382,8 +390,10 @@ static enum exit_status serve(struct node *node, struct slice bundle)
     peers_open(node);
     app_open(node);
     emit_started(node);
+
     node->host = make_host(node, bundle);
     ports_start_threads(node);
+
     enum error_code code = server_start(node->server, node->host, &error);
     if (code == ERROR_OK) code = listener_open(node, &error);
     catch_signals(node);
@@ -399,17 +409,20 @@ static enum exit_status serve(struct node *node, struct slice bundle)
         if (node->volatile_data != NULL)
             log_write(LOG_LEVEL_WARN, "node", "%s is on %s: put the data folder on a disk",
                       options->data, node->volatile_data);
+
         host_start(node->host, store_durable(node->store));
         net_request_iteration(node->net);
         while (!node->stopped)
             uv_run(&node->loop, UV_RUN_ONCE);
         workers_wait(node->workers);
+
         node->rejoins = options->auto_join && host_was_removed(node->host) && !node->stopping &&
                         !host_leaving(node->host);
         log_write(LOG_LEVEL_INFO, "node", "%s: stopped", options->id);
     } else {
         node->status = print_error(&error);
     }
+
     close_all(node);
     return node->status;
 }
@@ -421,14 +434,18 @@ static enum exit_status run(struct node *node, struct slice bundle)
     if (uv_loop_init(&node->loop) != 0)
         return print_error(
             &(struct error){.code = ERROR_INTERNAL, .text = "the event loop cannot be created"});
+
+    /* libuv aborts if it cannot start its pool, so that must not wait for the first request. */
     thread_pool_start(&node->loop);
     node->net = net_new(&node->loop, &hooks);
     enum exit_status status = serve(node, bundle);
+
     net_close(node->net);
     net_drain(node->net);
     net_free(node->net);
     int busy = uv_loop_close(&node->loop);
     assert(busy == 0);
+
     server_free(node->server);
     memory_free(node->listeners);
     memory_free(node->gather);
@@ -450,6 +467,7 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
     struct error error;
     store_sql_set_temporary_folder(options.folder);
     enum error_code code = store_open(&options, &node->store, &error);
+
     if (code == ERROR_OK) code = mapped_files_prepare(options.folder, &error);
     if (code == ERROR_OK) code = check_first_level(node, &error);
     if (code == ERROR_OK) code = read_last_entries(node, &error);
@@ -459,10 +477,12 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
                          "%s has SQL tables, but no log that they belong to: move %s* away",
                          options.folder, SQL_FILE);
     if (code == ERROR_OK) code = app_check_first(node, bundle, &error);
+
     node->exposed = store_is_exposed(options.folder);
     if (!node->options->temporary_data) node->volatile_data = store_why_volatile(options.folder);
     enum exit_status status = code == ERROR_OK ? run(node, bundle) : print_error(&error);
     if (code == ERROR_CORRUPT) node_suggest_doctor(node);
+
     store_entries_free(&node->last_entries);
     store_close(node->store);
     return status;
@@ -505,6 +525,7 @@ enum exit_status node_run(const struct node_options *options)
     struct node node = {.options = &own};
     struct buffer bundle = {0};
     struct error error;
+
     if (options->log_level != NULL) (void)log_level_from_name(options->log_level, &log_threshold);
     const uint64_t memory_bytes = memory_limit_bytes("");
     memory_set_limit(memory_bytes);
@@ -513,6 +534,7 @@ enum exit_status node_run(const struct node_options *options)
     log_as_json = options->log_json;
     signal(SIGXFSZ, SIG_IGN); /* a write beyond the limit on file sizes fails instead */
     stderr_stop_waiting();
+
     enum error_code code = write_guards_verify(&error);
     if (code == ERROR_OK) code = find_api_user(&node, &error);
     if (code == ERROR_OK && options->app != NULL) {
@@ -524,6 +546,7 @@ enum exit_status node_run(const struct node_options *options)
             if (code != ERROR_OK) error_set(&error, code, "%s: %s", options->app, reason.text);
         }
     }
+
     enum exit_status status =
         code == ERROR_OK ? run_and_rejoin(&node, buffer_slice(&bundle)) : print_error(&error);
     buffer_deinit(&bundle);

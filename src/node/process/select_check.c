@@ -30,12 +30,14 @@ enum error_code select_check_run(struct slice declared, enum forbidden_calls cal
     struct slice schema, name, sql;
     struct error why;
     enum error_code code = ERROR_OK;
+
     if (!mp_map_get(declared, "tables", &schema)) return ERROR_OK;
     if (!sql_search_is_supported(schema))
         return error_set(error, ERROR_SCRIPT,
                          "fsm.lua: a table has `search`, but SQLite %s was built without FTS5: "
                          "install a build that has it",
                          sql_release());
+
     struct mp_reader all = mp_get_pairs(declared, "queries");
     while (code == ERROR_OK && mp_read_string(&all, &name) && mp_read_string(&all, &sql)) {
         const enum error_code found = sql_check_select(schema, sql, &plan, &why);
@@ -44,6 +46,7 @@ enum error_code select_check_run(struct slice declared, enum forbidden_calls cal
         code = error_set(error, ERROR_SCRIPT, "fsm.lua: sql.queries.%.*s: %.300s (SQLite %s)",
                          SLICE_PRINTF(name), why.text, sql_release());
     }
+
     buffer_deinit(&plan);
     return code;
 }

@@ -40,6 +40,7 @@ static void trim(uv_timer_t *timer)
         uv_timer_start(timer, trim, BUSY_PAUSE_MS, 0);
         return;
     }
+
     fsm_collect(node->fsm);
     if (reuses_pages(node)) {
         pause_ms = PAUSE_MIN_MS;
@@ -51,6 +52,7 @@ static void trim(uv_timer_t *timer)
         uint64_t took_ns = budget_clock_ns(CLOCK_THREAD_CPUTIME_ID) - began_ns;
         pause_ms = duty_cycle_rest(TRIM_CYCLE, took_ns) / NS_PER_MS;
     }
+
     uv_timer_start(timer, trim, pause_ms, 0);
 }
 

@@ -100,14 +100,17 @@ struct backup *backup_begin(void *owner, const struct request *options, backup_a
                   "two backups of this node are being made already: try again later");
         return NULL;
     }
+
     struct backup *backup = memory_zero(1, sizeof *backup);
     *backup = (struct backup){
         .node = node, .answer = answer, .context = context, .history = options == NULL};
     LIST_INSERT_HEAD(&node->backups, backup, link);
+
     if (backup->history) {
         snapshot_thread_read_base(node->snapshot_thread, begin_read(backup));
         return backup;
     }
+
     struct buffer body = {0};
     mp_write_array(&body, 2);
     mp_write_text(&body, "backup");
@@ -200,11 +203,13 @@ static void snapshot_taken(const struct pending *pending, const struct reply *re
         backup->answer(backup->context, reply);
         return;
     }
+
     buffer_append_slice(&backup->description, reply->body);
     bool valid = read_number(reply->body, "index", &backup->index);
     assert(valid);
     backup->pinned = true;
     snapshot_thread_pin(backup->node->snapshot_thread, backup->index);
+
     if (read_number(reply->body, "tables_copy", &backup->copy)) {
         host_sql_hold(backup->node->host, backup->copy, +1);
         read_tables(backup, 0); /* This reports their size. */
@@ -236,6 +241,7 @@ void backup_next(struct backup *backup)
 {
     struct node *node = backup->node;
     assert(!backup_is_busy(backup));
+
     if (backup->stage == DONE)
         answer_bytes(backup, DONE, ERROR_OK, NULL);
     else if (backup->stage == FAILED)
@@ -265,10 +271,12 @@ static void open_history(struct backup *backup, struct slice meta)
                      "this node has not loaded its state yet: try again later");
         return;
     }
+
     backup->index = base.index;
     backup->writer.size = base.size;
     backup->entry = base.index + 1;
     backup->last = applied.index;
+
     struct mp_map map = mp_map_begin(&body);
     mp_put_hex(&map, "chain", applied.chain);
     mp_put_u64(&map, "index", base.index);
@@ -276,6 +284,7 @@ static void open_history(struct backup *backup, struct slice meta)
     mp_write_string(mp_put(&map, "meta"), meta);
     mp_put_u64(&map, "size", base.size);
     mp_put_hex(&map, "state_hash", applied.state_hash);
+
     set_stage(backup, READY);
     backup->answer(backup->context, &(struct reply){ERROR_OK, .body = buffer_slice(&body)});
     buffer_deinit(&body);
@@ -313,10 +322,13 @@ void backup_archived(void *owner, struct slice report)
     } else if (mp_get_u64(report, "index", &index)) {
         if (!node->archive.expected)
             node->archive.expected = divergence_marker_create(node, ARCHIVER_MARKER);
+
+        /* An archiver that is behind renews the hold only by making progress. */
         uint64_t keep_after = index;
         mp_get_u64(report, "keep_after", &keep_after);
         if (index != node->archive.index || index >= host_committed(node->host))
             snapshot_thread_hold(node->snapshot_thread, keep_after, HOLD_MS);
+
         node->archive.index = index;
         mp_get_u64(report, "gap", &node->archive.gap);
         if (mp_get_u64(report, "age_ms", &node->archive.age_ms))
@@ -392,6 +404,7 @@ void backups_read(struct node *node, const struct host_snapshot_report *report)
 {
     struct backup *backup = reader_of(node, report->token);
     if (backup == NULL) return;
+
     if (backup->log) {
         buffer_append_slice(&backup->bytes, report->bytes.bytes);
         answer_bytes(backup, DONE, report->code == ERROR_OK ? ERROR_OK : ERROR_NOT_FOUND,
@@ -402,6 +415,7 @@ void backups_read(struct node *node, const struct host_snapshot_report *report)
         history_read(backup, report);
         return;
     }
+
     if (report->code != ERROR_OK) {
         answer_bytes(
             backup, FAILED, report->code,
@@ -411,6 +425,7 @@ void backups_read(struct node *node, const struct host_snapshot_report *report)
                   "the backup faster or while less is written, or give the node a larger disk");
         return;
     }
+
     backup_write(&backup->writer, report->bytes.bytes, &backup->bytes);
     bool complete = backup->writer.offset == backup->writer.size && backup->copy == 0;
     answer_bytes(backup, complete ? DONE : READY, ERROR_OK, NULL);

@@ -32,12 +32,15 @@ struct host_crash_marker crash_marker_open(struct node *node)
                   node->options->data, strerror(errno));
         return (struct host_crash_marker){0};
     }
+
     /* `volatile` makes the compiler store each field whole, and in the order of the code. */
     volatile uint64_t *at = node->crash_marker = page;
     if (at[AT_MAGIC] != MAGIC) {
         at[AT_APPLYING] = at[AT_SUSPECT] = at[AT_COUNT] = 0;
         at[AT_MAGIC] = MAGIC;
     }
+
+    /* An entry that is still recorded was being applied when the last process ended. */
     uint64_t last = at[AT_APPLYING];
     if (last != 0) {
         uint64_t before = at[AT_SUSPECT] == last ? at[AT_COUNT] : 0;
@@ -46,6 +49,7 @@ struct host_crash_marker crash_marker_open(struct node *node)
         at[AT_COUNT] = before + 1;
         at[AT_APPLYING] = 0;
     }
+
     if (at[AT_SUSPECT] == 0 || at[AT_COUNT] == 0) return (struct host_crash_marker){0};
     return (struct host_crash_marker){.index = at[AT_SUSPECT],
                                       .count = at[AT_COUNT] > 1000 ? 1000 : (unsigned)at[AT_COUNT]};

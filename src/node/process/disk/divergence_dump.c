@@ -91,6 +91,7 @@ static void write_file(struct divergence_dump *dump, const char *ending, struct 
     path_in(path, dump->folder, dump->name, ending);
     int file = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     bool written = file >= 0;
+
     for (size_t at = 0; written && out->size > 0; at += BACKUP_BLOCK) {
         written = write(file, out->data, out->size) == (ssize_t)out->size;
         buffer_clear(out);
@@ -98,12 +99,14 @@ static void write_file(struct divergence_dump *dump, const char *ending, struct 
         size_t size = state.size - at < BACKUP_BLOCK ? state.size - at : BACKUP_BLOCK;
         backup_write(&dump->writer, slice_of(state.data + at, size), out);
     }
+
     if (written && fsync(file) == 0) {
         log_write(LOG_LEVEL_INFO, "node", "evidence of the divergence is in %s", path);
     } else {
         log_write(LOG_LEVEL_WARN, "node", "%s cannot be written: is the disk full?", path);
         unlink(path);
     }
+
     if (file >= 0) close(file);
     buffer_deinit(out);
 }
@@ -131,6 +134,7 @@ static void print_commands(struct slice commands, struct buffer *out)
     struct buffer packed = {0};
     struct error error;
     struct slice field;
+
     buffer_append_byte(out, '[');
     uint32_t count = 0, fields;
     (void)mp_read_array(&reader, &count);
@@ -146,6 +150,7 @@ static void print_commands(struct slice commands, struct buffer *out)
         buffer_append_byte(out, ']');
     }
     buffer_append_byte(out, ']');
+
     buffer_deinit(&packed);
 }
 
@@ -154,18 +159,22 @@ void divergence_dump_begin(void *context, const struct host_divergence_dump *giv
     struct node *node = context;
     struct backup_head head = {given->cluster, given->time_ms, given->app_hash, 0, given->meta};
     divergence_dump_wait(node);
+
     struct divergence_dump *dump = memory_zero(1, sizeof *dump);
     dump->folder = node->options->data;
     dump->name = divergence_marker_exists(node, "divergence-first.backup") ? "divergence-last"
                                                                            : "divergence-first";
+
     dump->state = *given->state;
     *given->state = (struct buffer){0};
     backup_write_begin(&dump->writer, &head, &dump->out);
     print_commands(given->commands, &dump->commands);
+
     if (uv_thread_create(&dump->thread, write_files, dump) == 0) {
         node->dump = dump;
         return;
     }
+
     write_files(dump);
     memory_free(dump);
 }

@@ -72,14 +72,17 @@ bool history_purge_finish(const char *folder, raft_index index)
     char path[PATH_MAX];
     DIR *files = opendir(folder);
     if (files == NULL) return false;
+
     bool deleted = true;
     for (const struct dirent *found; (found = readdir(files)) != NULL;) {
         snprintf(path, sizeof path, "%s/%s", folder, found->d_name);
         if (is_leftover(found->d_name)) deleted &= store_empty_folder(path) && remove(path) == 0;
     }
     closedir(files);
+
     snprintf(path, sizeof path, "%s/purged", folder);
     if (!deleted || !store_sync_parent(path)) return false;
+
     int file = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (file >= 0) {
         dprintf(file, "%" PRIu64 "\n", index);

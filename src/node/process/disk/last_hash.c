@@ -47,11 +47,13 @@ struct host_last_hash last_hash_open(struct node *node)
             node->options->data, strerror(errno));
         return (struct host_last_hash){0};
     }
+
     node->last_hash.incarnation = store_identity(node->store)->incarnation;
     const struct host_last_hash record = page->slots[page->current % 2].record;
     if (page->magic == MAGIC &&
         page->slots[page->current % 2].checksum == checksum_of(node, &record))
         return record;
+
     if (record.index != 0)
         log_write(LOG_LEVEL_WARN, "node",
                   "ignores the file `last-hash`, which is damaged or belongs to other data");

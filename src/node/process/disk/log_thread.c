@@ -243,6 +243,7 @@ static bool take_queue(struct log_thread *thread, struct jobs *taken)
         if (uv_cond_timedwait(&thread->work, &thread->mutex, thread->next_check_ns - now_ns) != 0)
             break;
     }
+
     size_t bytes = 0;
     for (struct job *job; (job = STAILQ_FIRST(&thread->queue)) != NULL;) {
         bytes += job->payload_bytes;
@@ -250,6 +251,7 @@ static bool take_queue(struct log_thread *thread, struct jobs *taken)
         STAILQ_REMOVE_HEAD(&thread->queue, link);
         STAILQ_INSERT_TAIL(taken, job, link);
     }
+
     thread->counters.batches += !STAILQ_EMPTY(taken);
     bool goes_on = !STAILQ_EMPTY(taken) || !thread->stopping;
     uv_mutex_unlock(&thread->mutex);
@@ -265,6 +267,7 @@ static struct job *persist_group(struct log_thread *thread, struct job *job)
     bool rejected = thread->rejected;
     uint64_t epoch = thread->epoch;
     uv_mutex_unlock(&thread->mutex);
+
     for (; job != NULL && job->kind == JOB_PERSIST; job = STAILQ_NEXT(job, link)) {
         if (rejected || job->epoch != epoch) continue;
         thread->writes =
@@ -273,15 +276,18 @@ static struct job *persist_group(struct log_thread *thread, struct job *job)
         entries += job->persist.entry_count;
     }
     if (count == 0) return job;
+
     uint64_t began_ns = uv_hrtime();
     result.code = store_persist(thread->store, thread->writes, count, &result.error);
     /* A success is reported for the last write, and includes the earlier ones. A full disk is
      * reported for the first write, and includes the later ones. */
     result.number = thread->writes[result.code == ERROR_DISK_FULL ? 0 : count - 1]->sequence;
+
     uv_mutex_lock(&thread->mutex);
     histogram_observe(&thread->counters.persist, (uv_hrtime() - began_ns) / 1000);
     if (entries > thread->counters.entries_max) thread->counters.entries_max = entries;
     uv_mutex_unlock(&thread->mutex);
+
     complete(thread, &result);
     return job;
 }

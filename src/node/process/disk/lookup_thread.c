@@ -87,16 +87,21 @@ void lookup_thread_ask(struct lookup_thread *thread, const struct row_lookup *lo
         return;
     }
     if (store_sql_look_up_cached(thread->tables, lookup, answer)) return;
+
     answer->error.code = ERROR_TIMEOUT;
     if (!await_idle(thread)) return;
+
+    /* The bounds are copied, because the thread may still use them after the caller has left. */
     buffer_clear(&thread->bounds);
     buffer_append_slice(&thread->bounds, lookup->low);
     buffer_append_slice(&thread->bounds, lookup->high);
     thread->lookup = *lookup;
     thread->lookup.low.data = thread->bounds.data;
     thread->lookup.high.data = thread->bounds.data + lookup->low.size;
+
     set_flag(thread, &thread->busy);
     if (!await_idle(thread)) return;
+
     const struct buffer spare = answer->bytes;
     *answer = thread->answer;
     thread->answer.bytes = spare;

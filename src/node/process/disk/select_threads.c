@@ -138,6 +138,7 @@ static void run(struct thread *thread, struct job *job)
     job->began_us = net_now_us();
     all->running++;
     if (job->is_long) begin_long(all, job);
+
     uv_mutex_unlock(&all->mutex);
     if (job->select.token == SIZES_TOKEN)
         sql_reader_measure(thread->reader, &job->outcome);
@@ -145,9 +146,11 @@ static void run(struct thread *thread, struct job *job)
         sql_reader_select(thread->reader, job->select.bytes, job->select.bytes_max, &job->outcome);
     job->outcome.took_us = net_now_us() - job->began_us;
     uv_mutex_lock(&all->mutex);
+
     all->running--;
     count_turn(all, job);
     if (job->is_long) end_long(all, job);
+
     if (job->cancelled) {
         job_free(job);
     } else if (job->yields && job->outcome.code == ERROR_TIMEOUT) {
@@ -211,11 +214,13 @@ struct select_threads *select_threads_new(uv_loop_t *loop, struct net *net, cons
     TAILQ_INIT(&all->fresh);
     TAILQ_INIT(&all->long_ones);
     TAILQ_INIT(&all->ended);
+
     int status = uv_timer_init(loop, &all->timer);
     all->timer.data = all;
     if (status == 0) status = uv_mutex_init(&all->mutex);
     if (status == 0) status = uv_cond_init(&all->changed);
     if (status == 0) status = uv_cond_init(&all->ran);
+
     for (struct thread *thread = all->threads; status == 0 && thread < all->threads + THREADS;
          thread++) {
         *thread = (struct thread){.all = all, .reader = sql_reader_new(folder)};

@@ -486,6 +486,7 @@ struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_th
     thread->events = *events;
     thread->wake = wake;
     thread->wake_context = wake_context;
+
     thread->newest = thread->needed = store_durable(store)->snapshot.index;
     thread->history = (struct history){.snapshots = thread->snapshots,
                                        .folder = folder,
@@ -495,12 +496,14 @@ struct snapshot_thread *snapshot_thread_start(struct store *store, struct log_th
     thread->free_bytes = thread->free_bytes_unheld =
         folder != NULL ? store_free_bytes(folder) : UINT64_MAX;
     reset_take(thread);
+
     STAILQ_INIT(&thread->gathered);
     STAILQ_INIT(&thread->queue);
     STAILQ_INIT(&thread->done);
     int status = uv_mutex_init(&thread->mutex);
     if (status == 0) status = uv_cond_init(&thread->has_work);
     assert(status == 0);
+
     thread->id = thread_start("snapshots", thread_main, thread);
     return thread;
 }
@@ -627,6 +630,7 @@ void snapshot_thread_report(struct snapshot_thread *thread)
         if (!work->fatal && work->measured != NULL)
             work->measured(thread->events.context, work->free_bytes, work->purged);
         if (work->fatal || work->job.token == 0) continue;
+
         struct host_snapshot_report report = {
             .kind = work->job.kind,
             .token = work->job.token,

@@ -49,6 +49,7 @@ static void lane_main(void *context)
     struct lane *lane = context;
     struct sql_thread *thread = lane->thread;
     store_count_disk_calls(&lane->disk_calls);
+
     uv_mutex_lock(&thread->mutex);
     while (!atomic_load(&thread->stopping)) {
         struct work *work = STAILQ_FIRST(&lane->queue);
@@ -57,10 +58,12 @@ static void lane_main(void *context)
             continue;
         }
         STAILQ_REMOVE_HEAD(&lane->queue, link);
+
         uv_mutex_unlock(&thread->mutex);
         if (work->job.undoes_purge) history_purge_forget(thread->folder);
         store_sql_run(thread->tables, &work->job, &work->report);
         uv_mutex_lock(&thread->mutex);
+
         STAILQ_INSERT_TAIL(&thread->done, work, link);
         net_wake(thread->net);
     }
@@ -82,6 +85,7 @@ static struct sql_thread *start(struct node *node)
     struct sql_thread *thread = memory_zero(1, sizeof *thread);
     thread->net = node->net;
     thread->folder = node->options->data;
+
     thread->readers = select_threads_new(&node->loop, node->net, node->options->data);
     thread->tables = store_sql_new(&(struct store_sql_options){.folder = node->options->data,
                                                                .context = thread->readers,
@@ -89,6 +93,7 @@ static struct sql_thread *start(struct node *node)
                                                                .make_way = make_way,
                                                                .stopping = &thread->stopping});
     thread->lookups = lookup_thread_new(thread->tables);
+
     STAILQ_INIT(&thread->done);
     int status = uv_mutex_init(&thread->mutex);
     for (struct lane *lane = thread->lanes; status == 0 && lane < thread->lanes + 2; lane++) {
@@ -181,6 +186,7 @@ void sql_thread_close(struct node *node)
 {
     struct sql_thread *thread = node->sql_thread;
     if (thread == NULL) return;
+
     atomic_store(&thread->stopping, true);
     for (struct lane *lane = thread->lanes; lane < thread->lanes + 2; lane++) {
         uv_mutex_lock(&thread->mutex);
@@ -191,9 +197,11 @@ void sql_thread_close(struct node *node)
         while (!STAILQ_EMPTY(&lane->queue))
             free_first(&lane->queue);
     }
+
     select_threads_close(thread->readers);
     lookup_thread_free(thread->lookups);
     store_sql_free(thread->tables);
+
     while (!STAILQ_EMPTY(&thread->done))
         free_first(&thread->done);
     uv_mutex_destroy(&thread->mutex);

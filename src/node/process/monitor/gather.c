@@ -103,9 +103,11 @@ static void end_round(uv_timer_t *timer)
     struct round *round = timer->data;
     struct buffer waiting = round->waiting, parts = {0}, out = {0};
     round->waiting = (struct buffer){0};
+
     write_own_part(round, &round->parts[0].value);
     write_parts(round, &parts);
     free_parts(round);
+
     enum error_code code = ERROR_OK;
     if (!monitor_vm_report(round->node->monitor_vm, reports[round->report].merge,
                            buffer_slice(&parts), &out)) {
@@ -113,10 +115,12 @@ static void end_round(uv_timer_t *timer)
         buffer_clear(&out);
         reply_write_error(&out, code, "the report has failed: see the node's log");
     }
+
     for (uint64_t at = 0, id; at < waiting.size; at += sizeof id) {
         memcpy(&id, waiting.data + at, sizeof id);
         pending_reply(round->node->server, id, &(struct reply){code, .body = buffer_slice(&out)});
     }
+
     buffer_deinit(&waiting);
     buffer_deinit(&parts);
     buffer_deinit(&out);
@@ -137,10 +141,12 @@ void gather_begin(void *context, const char *method, uint64_t request_id)
     assert(round != NULL);
     buffer_append(&round->waiting, &request_id, sizeof request_id);
     if (round->part_count > 0) return;
+
     const struct raft_configuration *members = node_raft_status(node).configuration;
     const size_t count = members != NULL ? members->server_count : 0;
     const struct wire_frame frame = {WIRE_REPORT_REQUEST,
                                      .report = {slice_text(method), .round = ++round->number}};
+
     round->parts = memory_zero(count + 1, sizeof *round->parts);
     round->parts[round->part_count++].id = raft_id_of(node->options->id);
     for (size_t i = 0; i < count; i++) {
@@ -149,6 +155,7 @@ void gather_begin(void *context, const char *method, uint64_t request_id)
         round->parts[round->part_count++] =
             (struct part){*id, .is_awaited = peers_send_frame(node, id, &frame)};
     }
+
     uv_timer_start(&round->timer, end_round, TIMEOUT_MS, 0);
     end_if_complete(round);
 }

@@ -42,10 +42,12 @@ static void take_sample(uv_timer_t *timer)
     struct node *node = timer->data;
     struct overview *overview = node->overview;
     log_report_dropped(); /* This is not part of the sample, but it needs a regular call too. */
+
     /* Until the node is ready, the entries that it replays would count as new commits. */
     if (overview->last_ms == 0 && !host_ready(node->host)) return;
     uint64_t now_ms = uv_now(&node->loop), index = node_raft_status(node).commit_index;
     stats_sample_traffic(node);
+
     struct histogram since = host_timings(node->host)->commit;
     for (size_t i = 0; i < HISTOGRAM_BUCKETS; i++)
         since.counts[i] -= overview->latency.counts[i];
@@ -53,6 +55,7 @@ static void take_sample(uv_timer_t *timer)
         overview->samples[overview->taken++ % SAMPLES] = (struct sample){
             net_wall_ms(), now_ms - overview->last_ms, index - overview->commit_index,
             histogram_quantile_us(&since, 500), histogram_quantile_us(&since, 990)};
+
     overview->last_ms = now_ms;
     overview->commit_index = index;
     overview->latency = host_timings(node->host)->commit;

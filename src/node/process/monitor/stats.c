@@ -68,6 +68,7 @@ static void read_tables(struct node *node)
     const struct state *state = fsm_state(node->fsm);
     const struct slice source = buffer_slice(&server_app(node->server)->bundle);
     struct rows rows = {0};
+
     struct state_cursor cursor;
     struct state_key key;
     struct state_value value;
@@ -81,6 +82,7 @@ static void read_tables(struct node *node)
         mp_put_u64(&map, "keys", state_count(value.table));
         mp_write_string(mp_put(&map, "name"), key.string);
     }
+
     buffer_clear(&node->tables);
     move_rows(&rows, &node->tables);
 }

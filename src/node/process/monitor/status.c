@@ -37,10 +37,12 @@ static void write_counters(const struct node *node, struct mp_map map)
     const struct log_thread_counters disk = log_thread_counters(node->log_thread);
     const struct snapshot_thread_counters files = snapshot_thread_counters(node->snapshot_thread);
     const struct server_metrics *server = server_metrics(node->server);
+
     mp_put_u64(&map, "accepts_failed", net.accepts_failed);
     mp_put_u64(&map, "clients", server->clients);
     mp_put_u64(&map, "clients_closed", server->clients_closed);
     mp_put_u64(&map, "rate_limited", server->rate_limited);
+
     mp_put_u64(&map, "disk_batches", disk.batches);
     mp_put_u64(&map, "disk_bytes", disk.store.bytes);
     mp_put_u64(&map, "disk_checkpoints", disk.store.checkpoints);
@@ -51,6 +53,7 @@ static void write_counters(const struct node *node, struct mp_map map)
     mp_put_u64(&map, "disk_rows_inserted", disk.store.inserted);
     mp_put_u64(&map, "disk_rows_trimmed", disk.store.trimmed);
     mp_put_u64(&map, "disk_writes", disk.store.writes);
+
     mp_put_u64(&map, "net_read_bytes", net.read_bytes);
     mp_put_u64(&map, "net_reads", net.reads);
     mp_put_u64(&map, "net_streams", net.streams);
@@ -58,12 +61,14 @@ static void write_counters(const struct node *node, struct mp_map map)
     mp_put_u64(&map, "net_write_bytes", net.write_bytes);
     mp_put_u64(&map, "net_writes", net.writes);
     mp_put_u64(&map, "pending_requests", server->pending);
+
     mp_put_u64(&map, "snapshot_jobs", files.waiting);
     mp_put_u64(&map, "snapshot_read_bytes", files.read_bytes);
     mp_put_u64(&map, "snapshot_rejections", files.rejections);
     mp_put_u64(&map, "snapshot_written_bytes", files.written_bytes);
     mp_put_u64(&map, "snapshots_installed", files.installed);
     mp_put_u64(&map, "snapshots_taken", files.taken);
+
     mp_put_u64(&map, "turn_us_max", net.iteration_us_max);
     mp_put_u64(&map, "writes_per_turn_max", net.writes_per_iteration_max);
 }
@@ -106,11 +111,13 @@ static struct mp_map write_tree(struct node *node, struct buffer *out)
     const struct node_options *options = node->options;
     const uint64_t uptime_ms = uv_now(&node->loop) - node->started_ms;
     struct mp_map map = host_status(node->host, out);
+
     struct mp_map archive = mp_put_map(&map, "archive");
     mp_put_u64(&archive, "age_ms", node->archive.age_ms + uptime_ms - node->archive.noted_ms);
     mp_put_boolean(&archive, "expected", node->archive.expected);
     mp_put_u64(&archive, "gap", node->archive.gap);
     mp_put_u64(&archive, "index", node->archive.index);
+
     write_connected(node, mp_put_map(&map, "connected"));
     if (fsm_dormant(node->fsm).size > 0)
         mp_write_raw(mp_put(&map, "dormant"), fsm_dormant(node->fsm));
@@ -130,6 +137,7 @@ static struct mp_map write_tree(struct node *node, struct buffer *out)
     mp_put_u64(&map, "uptime_ms", uptime_ms);
     mp_put_optional_text(&map, "volatile_storage", node->volatile_data);
     mp_put_u64(&map, "wall_ms", net_wall_ms());
+
     server_write_credentials(node->server, &map);
     workers_write_status(node->workers, &map);
     return map;

@@ -53,6 +53,7 @@ static enum error_code next_frame(struct node *node, struct net_stream *stream,
     struct slice input = net_stream_input(stream);
     *bytes = slice_of(NULL, 0);
     *blob = NULL;
+
     if (!frames->magic_seen) {
         if (input.size < WIRE_MAGIC_SIZE) return ERROR_OK;
         if (memcmp(input.data, WIRE_MAGIC, WIRE_MAGIC_SIZE) != 0)
@@ -61,6 +62,7 @@ static enum error_code next_frame(struct node *node, struct net_stream *stream,
         frames->magic_seen = true;
         input = net_stream_input(stream);
     }
+
     if (frames->partial == NULL) {
         size_t whole;
         enum error_code code = wire_frame_size(input, frame_bytes_max(node, input), &whole, error);
@@ -71,6 +73,7 @@ static enum error_code next_frame(struct node *node, struct net_stream *stream,
         }
         frames->partial = blob_new_empty(whole);
     }
+
     *blob = gather(stream, frames);
     if (*blob != NULL) *bytes = slice_of((*blob)->data, (*blob)->size);
     return ERROR_OK;

@@ -109,17 +109,20 @@ static bool hello_received(struct incoming *incoming, const struct hello *hello)
         reject(incoming, code, error.text);
         return false;
     }
+
     if (hello->leads_until != 0) node->leader_commit = hello->committed;
     bool first = !incoming->accepted;
     incoming->from = hello->identity;
     incoming->id = raft_id_of(hello->identity.id);
     incoming->accepted = true;
     snprintf(incoming->address, sizeof incoming->address, "%s", hello->address);
+
     if (first) {
         raft_address_split(net_stream_name(incoming->stream), incoming->ip, &(uint16_t){0});
         replace_older(incoming);
         buffer_append_text(net_stream_output(incoming->stream), WIRE_MAGIC);
     }
+
     /* Every hello is answered, because its sender may be checking that this node still runs. */
     peers_write_hello(node, net_stream_output(incoming->stream));
     write_seen(incoming);
@@ -157,11 +160,13 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     struct incoming *incoming = context;
     struct host *host = incoming->node->host;
     incoming->after_large = is_large(frame);
+
     if (frame->type == WIRE_HELLO) return hello_received(incoming, &frame->hello);
     if (!incoming->accepted) {
         error_set(error, ERROR_BAD_REQUEST, "it sent a message before its hello");
         return false;
     }
+
     switch (frame->type) {
     case WIRE_FORWARD:
         host_forwarded(host, &incoming->from, frame->forward.request_id, &frame->forward.request);
@@ -220,6 +225,7 @@ static void received(void *context)
     bool ok =
         frames_read(node, &incoming->stream, &incoming->frames, frame_received, incoming, &error);
     incoming->reading = false;
+
     if (incoming->stream == NULL) { /* the connection was closed while its frames were handled */
         memory_free(incoming);
         return;
@@ -228,6 +234,7 @@ static void received(void *context)
         report_slow_link(incoming);
         return;
     }
+
     if (incoming->accepted) peers_note_protocol_error(node, &incoming->id, &error);
     if (net_may_log(node->net, &node->peers->gate, NULL))
         log_write(LOG_LEVEL_WARN, "net", "closed the connection of a node, %s%s%s: %s",

@@ -80,11 +80,13 @@ static void received(void *context)
     uint8_t first = net_stream_input(stream).data[0];
     enum wire_protocol protocol = wire_protocol_of(first);
     const struct credential *credential = net_stream_credential(stream);
+
     if (protocol == WIRE_PROTOCOL_TLS && credential == NULL && auth_required(node->server)) {
         /* This function is called again with the decrypted bytes. */
         net_stream_secure(stream, auth_accept(node->server));
         return;
     }
+
     unidentified_free(connection);
     bool is_node = credential != NULL && strcmp(credential->identity, "node") == 0 &&
                    auth_accepts(node->server, credential);
@@ -183,6 +185,7 @@ enum error_code listener_open(struct node *node, struct error *error)
     const struct node_options *options = node->options;
     struct listeners *listeners = node->listeners = memory_zero(1, sizeof *listeners);
     TAILQ_INIT(&listeners->unidentified);
+
     if (listen_on(node, options->address, "--addr", accepted, &listeners->listener, error) !=
             ERROR_OK ||
         listen_on(node, options->http, "--http", accepted_http, &listeners->http, error) !=
@@ -192,6 +195,7 @@ enum error_code listener_open(struct node *node, struct error *error)
         return error->code;
     if (options->public_http != NULL)
         log_write(LOG_LEVEL_INFO, "node", "the app's public port is %s", options->public_http);
+
     snprintf(listeners->local_path, sizeof listeners->local_path, "%s/control.sock", options->data);
     if (net_listen_local(node->net, listeners->local_path, accepted_local, node, &listeners->local,
                          error) != ERROR_OK)

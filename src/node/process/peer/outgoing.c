@@ -252,12 +252,14 @@ static void hello_received(struct outgoing *peer, const struct hello *hello)
                         "have the same id");
         return;
     }
+
     enum error_code code = host_receive_hello(node->host, hello, &error);
     if (code != ERROR_OK) {
         drop_connection(peer, code == ERROR_UNAVAILABLE ? LOG_LEVEL_DEBUG : LOG_LEVEL_WARN,
                         error.text);
         return;
     }
+
     if (!raft_id_none(&peer->id) && strcmp(hello->identity.id, peer->id.text) != 0) {
         error_set(&error, ERROR_ID_MISMATCH, "another node answers at this address: %s",
                   hello->identity.id);
@@ -265,8 +267,10 @@ static void hello_received(struct outgoing *peer, const struct hello *hello)
         drop_connection(peer, LOG_LEVEL_WARN, error.text);
         return;
     }
+
     if (raft_id_none(&peer->id)) peer->id = raft_id_of(hello->identity.id);
     if (retire(peer)) return;
+
     bool first = !peer->ready;
     if (first)
         log_write(LOG_LEVEL_INFO, "net", "connected to %s at %s", peer->id.text, peer->address);
@@ -274,6 +278,7 @@ static void hello_received(struct outgoing *peer, const struct hello *hello)
     peer->from = hello->identity;
     peer->failed_before = false;
     net_peer_confirm(peer->connection);
+
     if (peer->previous != NULL) replace_previous(peer);
     if (!first) return;
     host_peer_reached(node->host, &peer->id);
@@ -425,11 +430,13 @@ static void set_peers(struct node *node, const struct host_peer *list, size_t co
         peer->hint = raft_id_none(&list[i].id);
         kept[kept_count++] = peer;
     }
+
     for (size_t i = 0; i < peers->count; i++)
         outgoing_free(peers->outgoing[i]);
     memory_free(peers->outgoing);
     peers->outgoing = kept;
     peers->count = kept_count;
+
     for (size_t i = 0; i < kept_count; i++)
         retire(kept[i]);
 }
