@@ -201,7 +201,8 @@ static void resolved(uv_getaddrinfo_t *request, int status, struct addrinfo *fou
 {
     struct net_peer *peer = request->data;
     peer->resolver_busy = false;
-    if (peer->state == PEER_RESOLVING) {
+    /* An answer is used even after its attempt has timed out, because all may be this slow. */
+    if (peer->state != PEER_CLOSED) {
         net_addresses_copy(&peer->addresses, status == 0 ? found : NULL);
         add_seen(peer);
         connect_next(peer, status);

@@ -2,6 +2,7 @@
 -- a stale line in the hosts file or an unreachable address family. Nodes and commands must use the
 -- address that works.
 local cluster = require "support.cluster"
+local shell = require "support.shell"
 local shim = require "support.faults.shim"
 local uv = require "luv"
 
@@ -119,4 +120,35 @@ describe("a host name whose first address is dead", function()
       end)
     end
   end)
+end)
+
+describe("a slow resolver", function()
+  cluster.it(
+    "lets a node connect with an answer that comes after the timeout #extra",
+    function()
+      -- The shim reads the address from a pipe, so the lookup lasts until the spec writes to it.
+      local hosts <close> = shell.folder()
+      local pipe = hosts.path .. "/" .. NAME
+      shell.must("mkfifo %s", shell.quote(pipe))
+      local c <close> = cluster.new { nodes = 2, wrap = by_name, hosts = hosts.path }
+      local n2, reached = uv.new_tcp(), false
+      local _ <close> = setmetatable({}, { __close = function() n2:close() end })
+      assert(n2:bind("127.0.0.1", c.nodes.n2.port))
+      assert(n2:listen(8, function() reached = true end))
+
+      c:launch "n1"
+      cluster.eventually(
+        "the attempt times out",
+        function() return c:log "n1":find("no answer in time", 1, true) end,
+        10000
+      )
+
+      -- Only this lookup succeeds.
+      local answer = assert(io.open(pipe, "r+"))
+      assert(os.remove(pipe))
+      answer:write "127.0.0.1"
+      answer:close()
+      cluster.eventually("n1 connects", function() return reached end, 10000)
+    end
+  )
 end)
