@@ -3,6 +3,7 @@
 local base = require "native.base"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local shell = require "support.shell"
 local uv = require "luv"
 
 -- Sends bytes to a port, and reads until the other side closes or `limit_ms` has passed. Returns
@@ -275,6 +276,33 @@ describe("the HTTP port", function()
       end)
       assert.are.same({ "HTTP/1.1 200", true }, { text:sub(1, 12), closed })
     end)
+  end)
+
+  cluster.it("completes a last response if the client shuts down its sending side", function()
+    local size = 3000000
+    local app <close> = shell.folder()
+    cluster.write_file(
+      app.path .. "/fsm.lua",
+      ("return { commands = {}, queries = { big = function() return ('x'):rep(%d) end } }"):format(
+        size
+      )
+    )
+    local c <close> = cluster.started { nodes = 1, app = app.path }
+
+    local socket, chunks = uv.new_tcp(), {}
+    cluster.await(
+      function(resume) socket:connect("127.0.0.1", c.nodes.n1.http_port, resume) end
+    )
+    socket:recv_buffer_size(65536)
+    socket:write "GET /v1/query/big HTTP/1.1\r\nConnection: close\r\n\r\n"
+    cluster.await(function(resume)
+      socket:read_start(function(_, chunk)
+        if not chunk then return socket:close(resume) end
+        chunks[#chunks + 1] = chunk
+        if #chunks == 1 then socket:shutdown() end
+      end)
+    end)
+    assert.are.equal(size, #table.concat(chunks):match "xxx+")
   end)
 
   it(

@@ -121,12 +121,20 @@ static void ignore_received(void *context)
     struct net_stream *stream = context;
     net_stream_consume(stream, net_stream_input(stream).size);
 }
+/* The other side may still be reading. If output remains, all_sent closes the stream later. */
+static void close_if_sent(void *context)
+{
+    struct net_stream *stream = context;
+    if (stream->lingering) net_stream_close(stream);
+}
+
 static void ignore_closed(void *context, const char *why)
 {
     (void)context, (void)why;
 }
 static const struct net_stream_events finishing_events = {
     .received = ignore_received,
+    .ended = close_if_sent,
     .closed = ignore_closed,
 };
 
