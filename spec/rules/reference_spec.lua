@@ -81,7 +81,10 @@ describe("the guide's reference", function()
   -- the sandbox's source.
   it("lists exactly the names in the sandbox", function()
     local words = set_of(
-      shell.must "find src/replicated/vm src/replicated/fsm src/node/script -name '*.c' -exec cat {} +",
+      shell.must(
+        "find %s -name '*.c' -exec cat {} +",
+        "src/replicated/vm src/replicated/fsm src/node/script"
+      ),
       '"([%a_][%w_]*)"',
       set_of(STOCK, "[%w_]+")
     )

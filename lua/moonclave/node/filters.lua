@@ -18,7 +18,8 @@ local JOIN_TYPES = set_of "CROSS FULL INNER LEFT NATURAL OUTER RIGHT"
 local KEYWORDS = set_of "AND AS BETWEEN CASE COLLATE DISTINCT IN IS JOIN NULL ON OR USING"
 local SUBQUERIES, EQUALS = set_of "SELECT VALUES WITH", set_of "= == IS"
 local JOINS, CONSTRAINTS, OR = set_of ", JOIN", set_of "ON USING", set_of "OR"
-local COLLATIONS = set_of "binary ignore_case nocase rtrim" -- see watch_value_slot in node/tables/control/watch.h
+-- See watch_value_slot in src/node/tables/control/watch.h.
+local COLLATIONS = set_of "binary ignore_case nocase rtrim"
 
 -- ---- parsing ----
 

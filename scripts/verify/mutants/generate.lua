@@ -38,11 +38,9 @@ end
 
 local function mutate_all(texts)
   local c, mutants = require "c", {}
-  for _, path in
-    ipairs(
-      lines_of "find src/raft src/replicated/replica src/node/host src/node/tables/control/rows_file -name '*.[ch]' | sort"
-    )
-  do
+  local folders =
+    "src/raft src/replicated/replica src/node/host src/node/tables/control/rows_file"
+  for _, path in ipairs(lines_of("find " .. folders .. " -name '*.[ch]' | sort")) do
     local text, found = c.mutate(texts[path], path:sub(5), #mutants + 1)
     texts[path] = text
     table.move(found, 1, #found, #mutants + 1, mutants)

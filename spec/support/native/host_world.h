@@ -5,11 +5,11 @@
 #ifndef MOONCLAVE_NATIVE_HOST_WORLD_H
 #define MOONCLAVE_NATIVE_HOST_WORLD_H
 
-#include "node/host/host.h"
-#include "tools/bindings/common/fields.h"
 #include "native/tables/snapshot.h"
-#include "raft/types/entry.h"
+#include "node/host/host.h"
 #include "node/protocol/wire/wire.h"
+#include "raft/types/entry.h"
+#include "tools/bindings/common/fields.h"
 
 #define PORTS   1
 #define MACHINE 2

@@ -4,8 +4,8 @@
  */
 #include "tools/bindings/common/machine.h"
 
-#include "replicated/vm/bundle.h"
 #include "node/tables/tables.h"
+#include "replicated/vm/bundle.h"
 
 /* check(bundle, config, settings): code, text */
 static int check(lua_State *L)

@@ -6,8 +6,8 @@
 #define MOONCLAVE_NATIVE_SESSIONS_BYTES_H
 
 #include "base/msgpack/mp.h"
-#include "replicated/replica/sessions/sessions.h"
 #include "native/state_decode.h"
+#include "replicated/replica/sessions/sessions.h"
 
 static inline void sessions_encode(const struct sessions *sessions, struct buffer *out)
 {

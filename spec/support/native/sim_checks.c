@@ -9,8 +9,8 @@
 #include "native/sim/extension.h"
 
 #include "base/memory.h"
-#include "tools/bindings/common/fields.h"
 #include "raft/types/entry.h"
+#include "tools/bindings/common/fields.h"
 
 #include <assert.h>
 

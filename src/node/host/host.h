@@ -16,18 +16,18 @@
 #define MOONCLAVE_NODE_HOST_HOST_H
 
 #include "base/error.h"
-#include "node/host/event.h"
 #include "base/histogram.h"
-#include "raft/types/identity.h"
 #include "base/limits.h"
 #include "base/log.h"
 #include "base/msgpack/mp.h"
+#include "base/settings/settings.h"
+#include "node/host/event.h"
+#include "raft/raft.h"
+#include "raft/types/identity.h"
 #include "replicated/replica/machine.h"
 #include "replicated/request/request.h"
-#include "replicated/rows/select.h"
-#include "base/settings/settings.h"
 #include "replicated/rows/jobs.h"
-#include "raft/raft.h"
+#include "replicated/rows/select.h"
 
 struct host;
 struct sessions;

@@ -5,8 +5,8 @@
 #ifndef MOONCLAVE_NODE_HOST_INTERNAL_H
 #define MOONCLAVE_NODE_HOST_INTERNAL_H
 
-#include "node/host/members/internal.h"
 #include "node/host/entries/internal.h"
+#include "node/host/members/internal.h"
 #include "node/host/requests/internal.h"
 #include "node/host/snapshot/internal.h"
 #include "node/host/sql/internal.h"

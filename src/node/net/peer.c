@@ -16,9 +16,9 @@
  */
 #include "node/net/internal.h"
 
-#include "raft/types/identity.h"
 #include "base/memory.h"
 #include "base/random.h"
+#include "raft/types/identity.h"
 
 #include <assert.h>
 #include <stdio.h>

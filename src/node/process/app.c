@@ -7,10 +7,10 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "replicated/vm/bundle.h"
-#include "replicated/vm/library.h"
 #include "node/script/monitor.h"
 #include "node/script/policy.h"
+#include "replicated/vm/bundle.h"
+#include "replicated/vm/library.h"
 
 static void log_script_line(void *component, const char *text)
 {

@@ -7,18 +7,18 @@
 #ifndef MOONCLAVE_NODE_PROCESS_INTERNAL_H
 #define MOONCLAVE_NODE_PROCESS_INTERNAL_H
 
-#include "replicated/request/access.h"
 #include "node/host/host.h"
 #include "node/net/net.h"
 #include "node/process/disk/log_thread.h"
 #include "node/process/disk/snapshot_thread.h"
 #include "node/process/node.h"
-#include "replicated/fsm/fsm.h"
 #include "node/server/auth.h"
 #include "node/server/events.h"
 #include "node/server/pending.h"
 #include "node/store/store.h"
 #include "node/worker/pool.h"
+#include "replicated/fsm/fsm.h"
+#include "replicated/request/access.h"
 
 struct wire_frame;
 

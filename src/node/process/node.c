@@ -15,12 +15,12 @@
 #include "node/process/disk/history.h"
 #include "node/process/memory_limit.h"
 #include "node/process/monitor/monitor.h"
-#include "replicated/vm/bundle.h"
-#include "replicated/vm/library.h"
 #include "node/script/monitor.h"
 #include "node/script/policy.h"
 #include "node/tables/reading/reader.h"
 #include "node/tables/tables.h"
+#include "replicated/vm/bundle.h"
+#include "replicated/vm/library.h"
 
 #include <assert.h>
 #include <errno.h>

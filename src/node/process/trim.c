@@ -8,8 +8,8 @@
 
 #include "base/duty_cycle.h"
 #include "base/memory.h"
-#include "replicated/vm/sandbox/budget.h"
 #include "replicated/state/state.h"
+#include "replicated/vm/sandbox/budget.h"
 
 #define STEP_PAUSE_MS 1
 #define BUSY_PAUSE_MS 100

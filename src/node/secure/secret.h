@@ -9,8 +9,8 @@
 #ifndef MOONCLAVE_NODE_SECURE_SECRET_H
 #define MOONCLAVE_NODE_SECURE_SECRET_H
 
-#include "replicated/request/access.h"
 #include "base/error.h"
+#include "replicated/request/access.h"
 
 #define SECRET_SIZE      32
 #define SECRETS_MAX      8

@@ -19,8 +19,8 @@
 #ifndef MOONCLAVE_NODE_SERVER_AUTH_H
 #define MOONCLAVE_NODE_SERVER_AUTH_H
 
-#include "replicated/request/access.h"
 #include "node/server/server.h"
+#include "replicated/request/access.h"
 
 /* ---- for the connections between nodes ---- */
 

@@ -2,8 +2,8 @@
 #include "node/server/events.h"
 
 #include "base/msgpack/mp.h"
-#include "replicated/codecs/json.h"
 #include "node/server/internal.h"
+#include "replicated/codecs/json.h"
 
 #include <assert.h>
 

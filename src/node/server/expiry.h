@@ -12,8 +12,8 @@
 #ifndef MOONCLAVE_NODE_SERVER_EXPIRY_H
 #define MOONCLAVE_NODE_SERVER_EXPIRY_H
 
-#include "replicated/request/access.h"
 #include "node/server/server.h"
+#include "replicated/request/access.h"
 
 #define EXPIRING_TOKENS_MAX 32 /* if there are more, those that expire first are listed */
 

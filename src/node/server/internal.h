@@ -8,16 +8,16 @@
 #ifndef MOONCLAVE_NODE_SERVER_INTERNAL_H
 #define MOONCLAVE_NODE_SERVER_INTERNAL_H
 
-#include "replicated/request/access.h"
 #include "node/host/host.h"
 #include "node/script/api/api.h"
-#include "replicated/fsm/fsm.h"
 #include "node/server/auth.h"
 #include "node/server/client_memory.h"
 #include "node/server/events.h"
 #include "node/server/expiry.h"
 #include "node/server/pending.h"
 #include "node/server/server.h"
+#include "replicated/fsm/fsm.h"
+#include "replicated/request/access.h"
 
 #include <stdio.h>
 #include <string.h>

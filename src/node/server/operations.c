@@ -3,8 +3,8 @@
 
 #include "base/msgpack/mp.h"
 #include "node/script/api/api.h"
-#include "replicated/vm/library.h"
 #include "node/server/internal.h"
+#include "replicated/vm/library.h"
 
 #include <limits.h>
 #include <stdlib.h>

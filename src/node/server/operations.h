@@ -6,8 +6,8 @@
 #ifndef MOONCLAVE_NODE_SERVER_OPERATIONS_H
 #define MOONCLAVE_NODE_SERVER_OPERATIONS_H
 
-#include "replicated/request/access.h"
 #include "node/server/server.h"
+#include "replicated/request/access.h"
 
 enum operation_does {
     OPERATION_SUBMIT,      /* submits a request of the row's `kind` to the host */

@@ -2,9 +2,9 @@
 #include "node/server/server.h"
 
 #include "base/memory.h"
-#include "replicated/vm/bundle.h"
 #include "node/server/http/web.h"
 #include "node/server/users.h"
+#include "replicated/vm/bundle.h"
 
 #include <assert.h>
 

@@ -9,11 +9,11 @@
 #define MOONCLAVE_NODE_SERVER_SERVER_H
 
 #include "base/histogram.h"
-#include "node/host/event.h"
 #include "base/limits.h"
-#include "replicated/request/request.h"
 #include "base/settings/settings.h"
+#include "node/host/event.h"
 #include "node/net/net.h"
+#include "replicated/request/request.h"
 
 struct backup;
 struct fsm;

@@ -20,10 +20,10 @@
 #include "node/store/file.h"
 #include "node/store/inspect/inspect.h"
 #include "node/store/journal/journal.h"
-#include "node/store/watermark.h"
 #include "node/store/meta.h"
 #include "node/store/snapshot/snapshot.h"
 #include "node/store/store.h"
+#include "node/store/watermark.h"
 
 #include <inttypes.h>
 

@@ -10,8 +10,8 @@
 #include "node/store/internal.h"
 
 #include "base/hash.h"
-#include "raft/types/entry.h"
 #include "node/store/walscan.h"
+#include "raft/types/entry.h"
 
 #include <assert.h>
 #include <string.h>

@@ -29,8 +29,8 @@
 #ifndef MOONCLAVE_NODE_STORE_WATERMARK_H
 #define MOONCLAVE_NODE_STORE_WATERMARK_H
 
-#include "raft/types/types.h"
 #include "node/store/file.h"
+#include "raft/types/types.h"
 
 #define STORE_WATERMARK_SEAL_AT 72
 

@@ -3,13 +3,13 @@
 #define MOONCLAVE_NODE_TABLES_INTERNAL_H
 
 #include "base/msgpack/mp.h"
-#include "replicated/rows/changes.h"
 #include "node/tables/control/sql_text.h"
 #include "node/tables/integrity/file_sum.h"
 #include "node/tables/search/search.h"
 #include "node/tables/search/words.h"
-#include "node/tables/writing/statistics.h"
 #include "node/tables/tables.h"
+#include "node/tables/writing/statistics.h"
+#include "replicated/rows/changes.h"
 
 #include <sqlite3.h>
 

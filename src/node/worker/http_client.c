@@ -4,8 +4,8 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "node/net/net.h"
-#include "replicated/codecs/json.h"
 #include "node/worker/public_address.h"
+#include "replicated/codecs/json.h"
 
 #include <curl/curl.h>
 #include <pthread.h>

@@ -4,8 +4,8 @@
 #define MOONCLAVE_NODE_WORKER_INTERNAL_H
 
 #include "node/server/pending.h"
-#include "node/worker/pool.h"
 #include "node/worker/link.h"
+#include "node/worker/pool.h"
 
 /* For this long after a fault, another fault lengthens the pause before a restart, and the health
  * report mentions the fault. */

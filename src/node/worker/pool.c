@@ -11,8 +11,8 @@
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "node/script/api/api.h"
-#include "replicated/vm/bundle.h"
 #include "node/server/events.h"
+#include "replicated/vm/bundle.h"
 
 #include <sys/wait.h>
 

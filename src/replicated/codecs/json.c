@@ -2,8 +2,8 @@
 #include "replicated/codecs/json.h"
 
 #include "base/msgpack/mp.h"
-#include "replicated/codecs/float_text.h"
 #include "replicated/codecs/base64.h"
+#include "replicated/codecs/float_text.h"
 
 #include <inttypes.h>
 #include <math.h>

@@ -10,8 +10,8 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "replicated/codecs/json_tokens.h"
 #include "replicated/codecs/base64.h"
+#include "replicated/codecs/json_tokens.h"
 
 #include <float.h>
 #include <math.h>

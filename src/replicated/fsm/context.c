@@ -3,15 +3,15 @@
  */
 #include "replicated/fsm/internal.h"
 
-#include "replicated/request/request.h"
 #include "replicated/fsm/calls/calls.h"
 #include "replicated/fsm/core/app.h"
 #include "replicated/fsm/core/transaction.h"
 #include "replicated/fsm/features/dormant.h"
 #include "replicated/fsm/features/timers.h"
 #include "replicated/fsm/sql/sql.h"
-#include "replicated/vm/values.h"
+#include "replicated/request/request.h"
 #include "replicated/state/readers.h"
+#include "replicated/vm/values.h"
 
 #include <string.h>
 

@@ -5,12 +5,12 @@
 #include "replicated/fsm/internal.h"
 
 #include "base/hash.h"
-#include "replicated/request/request.h"
 #include "replicated/fsm/core/system_root.h"
 #include "replicated/fsm/features/failures.h"
 #include "replicated/fsm/features/timers.h"
 #include "replicated/fsm/handles/expiry.h"
 #include "replicated/fsm/sql/sql.h"
+#include "replicated/request/request.h"
 
 /* Runs the command of a timer that was taken from the queue. `bytes` is the size of the state
  * before that. */

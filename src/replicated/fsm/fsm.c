@@ -4,17 +4,17 @@
  */
 #include "replicated/fsm/internal.h"
 
-#include "replicated/request/import.h"
-#include "replicated/request/request.h"
 #include "replicated/fsm/calls/calls.h"
 #include "replicated/fsm/core/app.h"
+#include "replicated/fsm/core/locks.h"
 #include "replicated/fsm/core/transaction.h"
 #include "replicated/fsm/features/failures.h"
 #include "replicated/fsm/features/import.h"
 #include "replicated/fsm/features/tools.h"
 #include "replicated/fsm/handles/handles.h"
-#include "replicated/fsm/core/locks.h"
 #include "replicated/fsm/sql/sql.h"
+#include "replicated/request/import.h"
+#include "replicated/request/request.h"
 
 static void machine_set_run_limits(void *context, struct machine_run_limits limits)
 {

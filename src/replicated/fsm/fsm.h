@@ -5,10 +5,10 @@
 #ifndef MOONCLAVE_REPLICATED_FSM_FSM_H
 #define MOONCLAVE_REPLICATED_FSM_FSM_H
 
-#include "replicated/replica/machine.h"
 #include "base/settings/settings.h"
-#include "replicated/vm/stats.h"
+#include "replicated/replica/machine.h"
 #include "replicated/vm/sandbox/write_guards/self_test.h"
+#include "replicated/vm/stats.h"
 
 struct fsm;
 struct lua_State;

@@ -11,7 +11,6 @@
 
 #include "base/msgpack/mp.h"
 #include "base/suggest.h"
-#include "replicated/vm/bundle.h"
 #include "replicated/fsm/calls/calls.h"
 #include "replicated/fsm/core/app.h"
 #include "replicated/fsm/core/transaction.h"
@@ -20,6 +19,7 @@
 #include "replicated/fsm/features/tools.h"
 #include "replicated/fsm/handles/handles.h"
 #include "replicated/fsm/sql/sql.h"
+#include "replicated/vm/bundle.h"
 #include "replicated/vm/sandbox/write_guards/reset.h"
 #include "replicated/vm/values.h"
 

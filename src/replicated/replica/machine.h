@@ -13,8 +13,8 @@
 #include "base/error.h"
 #include "base/settings/settings.h"
 #include "replicated/rows/lookup.h"
-#include "replicated/rows/unproven_rule.h"
 #include "replicated/rows/select.h"
+#include "replicated/rows/unproven_rule.h"
 
 #include <stdatomic.h>
 #include <stdbool.h>

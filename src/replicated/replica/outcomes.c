@@ -1,8 +1,8 @@
 /* The results of a step that all types of entries share: effects, replies and failures. */
 #include "replicated/replica/internal.h"
 
-#include "replicated/request/request.h"
 #include "raft/types/entry.h"
+#include "replicated/request/request.h"
 
 #include <stdarg.h>
 #include <stdio.h>

@@ -15,10 +15,10 @@
 #define MOONCLAVE_REPLICATED_REPLICA_SYSTEM_H
 
 #include "base/error.h"
-#include "replicated/replica/machine.h"
-#include "replicated/replica/sessions/sessions.h"
 #include "base/settings/settings.h"
 #include "raft/types/types.h"
+#include "replicated/replica/machine.h"
+#include "replicated/replica/sessions/sessions.h"
 #include "replicated/state/state.h"
 
 /* The contents of an INIT. Slices are borrowed from its bytes. */

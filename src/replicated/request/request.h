@@ -5,10 +5,10 @@
 #ifndef MOONCLAVE_REPLICATED_REQUEST_REQUEST_H
 #define MOONCLAVE_REPLICATED_REQUEST_REQUEST_H
 
-#include "replicated/request/access.h"
 #include "base/buffer.h"
 #include "base/error.h"
 #include "raft/types/provenance.h"
+#include "replicated/request/access.h"
 
 #include <stdint.h>
 

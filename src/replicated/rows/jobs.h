@@ -7,8 +7,8 @@
 #define MOONCLAVE_REPLICATED_ROWS_JOBS_H
 
 #include "base/error.h"
-#include "replicated/rows/changes.h"
 #include "raft/types/identity.h"
+#include "replicated/rows/changes.h"
 
 /* The file has the rows of all entries up to `index`, and `hash` is the state's hash after that
  * entry. Index 0 means no rows. */

@@ -1,11 +1,11 @@
 /* See pure.h. In a state machine, results and charges depend on the arguments alone. */
 #include "replicated/vm/pure.h"
 
+#include "replicated/codecs/base64.h"
+#include "replicated/codecs/digests.h"
 #include "replicated/codecs/json.h"
 #include "replicated/vm/dates.h"
 #include "replicated/vm/sandbox/sandbox.h"
-#include "replicated/codecs/base64.h"
-#include "replicated/codecs/digests.h"
 
 /* The prices, in steps. A change to one of them changes the outcome of commands. */
 enum {

@@ -6,11 +6,11 @@
  */
 #include "replicated/vm/ranges.h"
 
+#include "replicated/state/readers.h"
 #include "replicated/vm/sandbox/budget.h"
 #include "replicated/vm/sandbox/write_guards/write_guards.h"
 #include "replicated/vm/tree.h"
 #include "replicated/vm/values.h"
-#include "replicated/state/readers.h"
 
 #include <stdlib.h>
 #include <string.h>

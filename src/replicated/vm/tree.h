@@ -6,8 +6,8 @@
 #define MOONCLAVE_REPLICATED_VM_TREE_H
 
 #include "base/msgpack/mp.h"
-#include "replicated/vm/values.h"
 #include "replicated/state/state.h"
+#include "replicated/vm/values.h"
 
 #include <lua.h>
 

@@ -5,12 +5,12 @@
 #include "tools/cli/cli.h"
 
 #include "base/msgpack/mp.h"
-#include "tools/bindings/modules.h"
 #include "node/process/node.h"
-#include "replicated/vm/library.h"
-#include "replicated/vm/sandbox/numbers.h"
 #include "node/tables/reading/reader.h"
 #include "node/worker/pool.h"
+#include "replicated/vm/library.h"
+#include "replicated/vm/sandbox/numbers.h"
+#include "tools/bindings/modules.h"
 
 #include <assert.h>
 #include <stdio.h>

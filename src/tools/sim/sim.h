@@ -9,8 +9,8 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "node/host/event.h"
 #include "base/settings/settings.h"
+#include "node/host/event.h"
 #include "replicated/request/request.h"
 #include "tools/sim/moment.h"
 

@@ -9,9 +9,9 @@
 #include "native/sim/extension.h"
 
 #include "node/host/sql/internal.h"
-#include "tools/sim/disk/vfs_lossy.h"
 #include "node/tables/integrity/checksums.h"
 #include "node/tables/tables.h"
+#include "tools/sim/disk/vfs_lossy.h"
 
 #include <inttypes.h>
 

@@ -15,11 +15,11 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "replicated/rows/changes.h"
 #include "node/host/sql/internal.h"
-#include "tools/sim/disk/vfs_lossy.h"
 #include "node/tables/integrity/checksums.h"
 #include "node/tables/tables.h"
+#include "replicated/rows/changes.h"
+#include "tools/sim/disk/vfs_lossy.h"
 
 #include <inttypes.h>
 

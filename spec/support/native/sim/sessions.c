@@ -14,8 +14,8 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "replicated/replica/offsets.h"
 #include "native/sessions_bytes.h"
+#include "replicated/replica/offsets.h"
 
 #include <assert.h>
 #include <inttypes.h>

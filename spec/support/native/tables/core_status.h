@@ -2,8 +2,8 @@
 #ifndef MOONCLAVE_NATIVE_TABLES_CORE_STATUS_H
 #define MOONCLAVE_NATIVE_TABLES_CORE_STATUS_H
 
-#include "tools/bindings/common/fields.h"
 #include "raft/raft.h"
+#include "tools/bindings/common/fields.h"
 
 static inline void push_members(lua_State *L, const struct raft_configuration *configuration,
                                 enum raft_server_role role, const char *name)

@@ -2,8 +2,8 @@
 #ifndef MOONCLAVE_NATIVE_TABLES_ENTRY_H
 #define MOONCLAVE_NATIVE_TABLES_ENTRY_H
 
-#include "tools/bindings/common/fields.h"
 #include "raft/types/entry.h"
+#include "tools/bindings/common/fields.h"
 
 #define ENTRY_FIELD(field) \
     { \

@@ -2,10 +2,10 @@
 #ifndef MOONCLAVE_NATIVE_TABLES_MESSAGE_H
 #define MOONCLAVE_NATIVE_TABLES_MESSAGE_H
 
-#include "tools/bindings/common/fields.h"
 #include "native/tables/entry.h"
 #include "native/tables/snapshot.h"
 #include "raft/types/types.h"
+#include "tools/bindings/common/fields.h"
 
 #include <string.h>
 

@@ -3,8 +3,8 @@
 #ifndef MOONCLAVE_NATIVE_TABLES_SNAPSHOT_H
 #define MOONCLAVE_NATIVE_TABLES_SNAPSHOT_H
 
-#include "tools/bindings/common/fields.h"
 #include "raft/types/snapshot_meta.h"
+#include "tools/bindings/common/fields.h"
 
 #define META_FIELD(field) \
     { \

@@ -8,8 +8,8 @@
 #define MOONCLAVE_NODE_HOST_CORE_WAITERS_H
 
 #include "base/shares.h"
-#include "replicated/request/request.h"
 #include "raft/types/types.h"
+#include "replicated/request/request.h"
 
 enum waiter_state {
     WAITER_ARRIVED,   /* new, or to be routed again */

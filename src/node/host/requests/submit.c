@@ -31,8 +31,8 @@
  */
 #include "node/host/requests/internal.h"
 
-#include "node/host/members/members.h"
 #include "node/host/entries/entries.h"
+#include "node/host/members/members.h"
 #include "node/host/snapshot/snapshot.h"
 #include "node/host/sql/sql.h"
 

@@ -21,8 +21,8 @@
 #define MOONCLAVE_NODE_HOST_SQL_COMPARE_ROWS_H
 
 #include "node/host/core/peers.h"
-#include "replicated/rows/jobs.h"
 #include "node/tables/control/range.h"
+#include "replicated/rows/jobs.h"
 
 /* What this node knows about the rows of a member, which may be itself. */
 struct row_witness {

@@ -19,8 +19,8 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "raft/types/snapshot_meta.h"
 #include "node/store/snapshot/backup.h"
+#include "raft/types/snapshot_meta.h"
 
 #include <assert.h>
 #include <string.h>

@@ -13,8 +13,8 @@
 #include "node/process/internal.h"
 
 #include "base/memory.h"
-#include "replicated/codecs/json.h"
 #include "node/store/snapshot/backup.h"
+#include "replicated/codecs/json.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -17,8 +17,8 @@
  */
 #include "node/protocol/http/http.h"
 
-#include "base/memory.h"
 #include "base/limits.h"
+#include "base/memory.h"
 
 #include <string.h>
 #include <zlib.h>

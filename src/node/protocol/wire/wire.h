@@ -36,8 +36,8 @@
 #include "base/buffer.h"
 #include "base/error.h"
 #include "raft/types/identity.h"
-#include "replicated/request/request.h"
 #include "raft/types/types.h"
+#include "replicated/request/request.h"
 
 #define WIRE_MAGIC       "MCN1" /* begins with neither msgpack-RPC's 0x93/0x94 nor TLS's 0x16 */
 #define WIRE_MAGIC_SIZE  4

@@ -6,8 +6,8 @@
 #include "node/script/api/internal.h"
 
 #include "base/advice.h"
-#include "base/memory.h"
 #include "base/limits.h"
+#include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "replicated/vm/bundle.h"
 #include "replicated/vm/values.h"

@@ -12,9 +12,9 @@
 #ifndef MOONCLAVE_NODE_SCRIPT_API_API_H
 #define MOONCLAVE_NODE_SCRIPT_API_API_H
 
-#include "replicated/request/access.h"
 #include "base/error.h"
 #include "base/log.h"
+#include "replicated/request/access.h"
 #include "replicated/request/request.h"
 #include "replicated/vm/stats.h"
 

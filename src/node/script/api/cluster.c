@@ -8,8 +8,8 @@
 
 #include "base/msgpack/mp.h"
 #include "replicated/fsm/fsm.h"
-#include "replicated/vm/library.h"
 #include "replicated/rows/select.h"
+#include "replicated/vm/library.h"
 #include "replicated/vm/values.h"
 
 #include <lauxlib.h>

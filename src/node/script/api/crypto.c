@@ -3,8 +3,8 @@
 #include "node/script/api/internal.h"
 
 #include "base/msgpack/mp.h"
-#include "replicated/vm/values.h"
 #include "node/secure/crypto.h"
+#include "replicated/vm/values.h"
 
 #define KEY_METATABLE "key of moonclave.jwt"
 

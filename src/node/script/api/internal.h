@@ -10,8 +10,8 @@
 #ifndef MOONCLAVE_NODE_SCRIPT_API_INTERNAL_H
 #define MOONCLAVE_NODE_SCRIPT_API_INTERNAL_H
 
-#include "replicated/vm/sandbox/budget.h"
 #include "node/script/api/api.h"
+#include "replicated/vm/sandbox/budget.h"
 
 #include <lauxlib.h>
 

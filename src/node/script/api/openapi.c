@@ -2,8 +2,8 @@
  * call is protected, because the outline comes from a worker. */
 #include "node/script/api/internal.h"
 
-#include "replicated/vm/bundle.h"
 #include "replicated/fsm/fsm.h"
+#include "replicated/vm/bundle.h"
 #include "replicated/vm/library.h"
 #include "replicated/vm/values.h"
 

@@ -12,9 +12,9 @@
  */
 #include "node/script/api/internal.h"
 
-#include "base/suggest.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
+#include "base/suggest.h"
 #include "node/script/api/plain_message.h"
 #include "replicated/vm/bundle.h"
 #include "replicated/vm/library.h"

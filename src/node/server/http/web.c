@@ -11,10 +11,10 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "replicated/codecs/json.h"
 #include "node/protocol/http/http.h"
 #include "node/server/operations.h"
 #include "node/server/users.h"
+#include "replicated/codecs/json.h"
 
 #include <assert.h>
 #include <inttypes.h>

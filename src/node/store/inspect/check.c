@@ -5,8 +5,8 @@
  */
 #include "node/store/internal.h"
 
-#include "raft/types/entry.h"
 #include "node/store/snapshot/file.h"
+#include "raft/types/entry.h"
 
 #include <stdarg.h>
 #include <stdio.h>

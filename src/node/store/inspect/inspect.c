@@ -3,8 +3,8 @@
 #include "node/store/internal.h"
 
 #include "base/memory.h"
-#include "node/store/snapshot/file.h"
 #include "node/store/inspect/vfs_overlay.h"
+#include "node/store/snapshot/file.h"
 #include "node/store/walscan.h"
 
 #include <string.h>

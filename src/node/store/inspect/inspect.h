@@ -14,8 +14,8 @@
 #define MOONCLAVE_NODE_STORE_INSPECT_INSPECT_H
 
 #include "base/error.h"
-#include "raft/types/types.h"
 #include "node/store/meta.h"
+#include "raft/types/types.h"
 
 struct store_inspection;
 

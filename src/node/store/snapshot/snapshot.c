@@ -3,8 +3,8 @@
 
 #include "base/hash.h"
 #include "base/memory.h"
-#include "raft/types/snapshot_meta.h"
 #include "node/store/internal.h"
+#include "raft/types/snapshot_meta.h"
 
 #include <assert.h>
 

@@ -37,8 +37,8 @@
 #include "base/buffer.h"
 #include "base/hash.h"
 #include "base/memory.h"
-#include "node/tables/writing/gather.h"
 #include "node/store/walscan.h"
+#include "node/tables/writing/gather.h"
 
 #include <assert.h>
 #include <stdio.h>

@@ -18,8 +18,8 @@
  */
 #include "node/tables/integrity/file_sum.h"
 
-#include "node/tables/writing/gather.h"
 #include "node/tables/internal.h"
+#include "node/tables/writing/gather.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -8,14 +8,14 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "replicated/request/request.h"
-#include "replicated/rows/changes.h"
-#include "node/tables/control/readers.h"
 #include "node/store/file.h"
+#include "node/tables/control/readers.h"
 #include "node/tables/expired.h"
 #include "node/tables/internal.h"
-#include "node/tables/search/search.h"
 #include "node/tables/reading/select_cache.h"
+#include "node/tables/search/search.h"
+#include "replicated/request/request.h"
+#include "replicated/rows/changes.h"
 
 #include <assert.h>
 #include <ctype.h>

@@ -2,8 +2,8 @@
 #include "node/tables/search/words.h"
 
 #include "base/memory.h"
-#include "node/tables/search/characters.h"
 #include "node/tables/internal.h"
+#include "node/tables/search/characters.h"
 
 #define TEXT_BYTES_MAX 256 /* of the argument of words() and prefixes() */
 #define WORDS_MAX      16  /* in their result */

@@ -8,8 +8,8 @@
 #include "node/tables/writing/writer.h"
 
 #include "base/memory.h"
-#include "node/tables/expired.h"
 #include "node/store/store.h"
+#include "node/tables/expired.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -4,8 +4,8 @@
 #define MOONCLAVE_NODE_TABLES_WRITING_WRITER_H
 
 #include "node/store/file.h"
-#include "node/tables/reading/cached.h"
 #include "node/tables/internal.h"
+#include "node/tables/reading/cached.h"
 
 #define CHECKPOINT_WAIT_MS 20 /* how long an ordinary checkpoint waits for readers */
 /* How long a checkpoint waits if it freezes the file, or after one has failed. This is enough for

@@ -9,16 +9,16 @@
 #include "replicated/fsm/calls/calls.h"
 
 #include "base/log.h"
-#include "replicated/request/request.h"
 #include "replicated/fsm/core/app.h"
 #include "replicated/fsm/core/locks.h"
 #include "replicated/fsm/core/system_root.h"
 #include "replicated/fsm/core/transaction.h"
 #include "replicated/fsm/handles/handles.h"
+#include "replicated/request/request.h"
+#include "replicated/state/readers.h"
 #include "replicated/vm/lines.h"
 #include "replicated/vm/sandbox/numbers.h"
 #include "replicated/vm/values.h"
-#include "replicated/state/readers.h"
 
 #include <assert.h>
 

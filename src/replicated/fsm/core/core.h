@@ -5,8 +5,8 @@
 
 #include "base/random.h"
 #include "replicated/fsm/fsm.h"
-#include "replicated/vm/sandbox/sandbox.h"
 #include "replicated/state/state.h"
+#include "replicated/vm/sandbox/sandbox.h"
 
 /* What the running script may do. */
 enum fsm_mode { FSM_IDLE, FSM_LOADING, FSM_COMMAND, FSM_QUERY };

@@ -2,8 +2,8 @@
 #ifndef MOONCLAVE_REPLICATED_FSM_CORE_TRANSACTION_H
 #define MOONCLAVE_REPLICATED_FSM_CORE_TRANSACTION_H
 
-#include "replicated/rows/record.h"
 #include "replicated/fsm/core/core.h"
+#include "replicated/rows/record.h"
 
 /* The rows that entries have changed and read. */
 struct fsm_rows {

@@ -14,13 +14,13 @@
 #include "replicated/fsm/features/tools.h"
 
 #include "base/hash.h"
-#include "replicated/request/request.h"
 #include "replicated/fsm/calls/calls.h"
 #include "replicated/fsm/core/app.h"
 #include "replicated/fsm/core/system_root.h"
 #include "replicated/fsm/core/transaction.h"
 #include "replicated/fsm/handles/handles.h"
 #include "replicated/fsm/sql/rows.h"
+#include "replicated/request/request.h"
 #include "replicated/vm/library.h"
 #include "replicated/vm/tree.h"
 

@@ -12,15 +12,15 @@
 #include "replicated/fsm/features/failures.h"
 
 #include "base/msgpack/mp.h"
-#include "replicated/request/request.h"
 #include "replicated/fsm/calls/calls.h"
 #include "replicated/fsm/core/app.h"
 #include "replicated/fsm/core/system_root.h"
 #include "replicated/fsm/features/timers.h"
 #include "replicated/fsm/handles/handles.h"
 #include "replicated/fsm/sql/sql.h"
-#include "replicated/vm/values.h"
+#include "replicated/request/request.h"
 #include "replicated/state/readers.h"
+#include "replicated/vm/values.h"
 
 #include <assert.h>
 

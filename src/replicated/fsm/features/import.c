@@ -24,13 +24,13 @@
 #include "replicated/fsm/features/import.h"
 
 #include "base/msgpack/inline.h"
-#include "replicated/request/import.h"
 #include "replicated/fsm/calls/calls.h"
 #include "replicated/fsm/core/system_root.h"
 #include "replicated/fsm/features/timers.h"
 #include "replicated/fsm/handles/expiry.h"
 #include "replicated/fsm/handles/handles.h"
 #include "replicated/fsm/sql/rows.h"
+#include "replicated/request/import.h"
 #include "replicated/vm/tree.h"
 
 #define WRITE_STEPS 24 /* The price of a write, in addition to the bytes that it stores. */

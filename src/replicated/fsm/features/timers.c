@@ -15,7 +15,6 @@
 
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "replicated/request/request.h"
 #include "replicated/fsm/calls/calls.h"
 #include "replicated/fsm/core/app.h"
 #include "replicated/fsm/core/system_root.h"
@@ -23,6 +22,7 @@
 #include "replicated/fsm/features/failures.h"
 #include "replicated/fsm/features/health.h"
 #include "replicated/fsm/handles/handles.h"
+#include "replicated/request/request.h"
 #include "replicated/vm/values.h"
 
 #define TIMER_KEY 17

@@ -2,8 +2,8 @@
 #ifndef MOONCLAVE_REPLICATED_FSM_FEATURES_TIMERS_H
 #define MOONCLAVE_REPLICATED_FSM_FEATURES_TIMERS_H
 
-#include "replicated/request/request.h"
 #include "replicated/fsm/core/core.h"
+#include "replicated/request/request.h"
 
 /* The timer that was last taken from the queue. */
 struct fired_timer {

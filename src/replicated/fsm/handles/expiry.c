@@ -15,8 +15,8 @@
 #include "replicated/fsm/core/locks.h"
 #include "replicated/fsm/core/system_root.h"
 #include "replicated/fsm/handles/internal.h"
-#include "replicated/vm/tree.h"
 #include "replicated/state/readers.h"
+#include "replicated/vm/tree.h"
 
 #include <assert.h>
 

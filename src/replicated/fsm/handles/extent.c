@@ -9,8 +9,8 @@
 #include "replicated/fsm/handles/internal.h"
 
 #include "base/msgpack/mp.h"
-#include "replicated/vm/values.h"
 #include "replicated/state/readers.h"
+#include "replicated/vm/values.h"
 
 #define FREE_BYTES     1024 /* Unpacking a value of at most this size is not charged. */
 #define UNPACKED_STEPS 2    /* The price of each key and each value that is unpacked. */

@@ -7,10 +7,10 @@
 
 #include "replicated/fsm/core/locks.h"
 #include "replicated/fsm/handles/internal.h"
+#include "replicated/state/readers.h"
 #include "replicated/vm/ranges.h"
 #include "replicated/vm/tree.h"
 #include "replicated/vm/values.h"
-#include "replicated/state/readers.h"
 
 /* Moving elements costs a step for this many bytes of their weight, because they are hashed
  * again. */

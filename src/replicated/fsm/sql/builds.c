@@ -22,8 +22,8 @@
 #include "replicated/fsm/core/app.h"
 #include "replicated/fsm/core/system_root.h"
 #include "replicated/fsm/core/transaction.h"
-#include "replicated/vm/values.h"
 #include "replicated/state/readers.h"
+#include "replicated/vm/values.h"
 
 #include <assert.h>
 #include <stdio.h>

@@ -4,9 +4,9 @@
 #ifndef MOONCLAVE_REPLICATED_FSM_SQL_ROWS_H
 #define MOONCLAVE_REPLICATED_FSM_SQL_ROWS_H
 
+#include "replicated/fsm/sql/sql.h"
 #include "replicated/rows/keys.h"
 #include "replicated/rows/overlay.h"
-#include "replicated/fsm/sql/sql.h"
 
 /* This is far below SQLite's own limit, even for a row with an index. */
 #define ROW_BYTES_MAX (16 << 20)

@@ -5,10 +5,10 @@
  */
 #include "replicated/fsm/sql/sql.h"
 
-#include "replicated/request/request.h"
 #include "replicated/fsm/calls/calls.h"
 #include "replicated/fsm/core/app.h"
 #include "replicated/fsm/core/locks.h"
+#include "replicated/request/request.h"
 #include "replicated/vm/type_rules.h"
 #include "replicated/vm/values.h"
 

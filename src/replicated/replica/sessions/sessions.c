@@ -3,11 +3,11 @@
 #include "replicated/replica/sessions/internal.h"
 
 #include "base/hash.h"
+#include "base/limits.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "base/limits.h"
-#include "replicated/request/request.h"
 #include "replicated/replica/sessions/shares.h"
+#include "replicated/request/request.h"
 
 #include <assert.h>
 #include <inttypes.h>

@@ -41,10 +41,10 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
-#include "base/shares.h"
 #include "base/settings/settings.h"
-#include "replicated/replica/sessions/idempotency.h"
+#include "base/shares.h"
 #include "raft/types/types.h"
+#include "replicated/replica/sessions/idempotency.h"
 #include "replicated/state/state.h"
 
 /* Counted against session_bytes_max, in addition to the replies' own size. */

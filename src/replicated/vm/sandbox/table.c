@@ -6,8 +6,8 @@
 #include "replicated/vm/sandbox/sandbox.h"
 
 #include "replicated/vm/sandbox/numbers.h"
-#include "replicated/vm/sandbox/write_guards/reset.h"
 #include "replicated/vm/sandbox/warnings.h"
+#include "replicated/vm/sandbox/write_guards/reset.h"
 
 #define HOLES_MAX  4  /* `#` looks past up to this many consecutive nils. */
 #define PROBES_MAX 64 /* One round of find_border pushes fewer values. */

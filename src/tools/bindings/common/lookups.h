@@ -11,8 +11,8 @@
 #ifndef MOONCLAVE_TOOLS_BINDINGS_COMMON_LOOKUPS_H
 #define MOONCLAVE_TOOLS_BINDINGS_COMMON_LOOKUPS_H
 
-#include "tools/bindings/common/fields.h"
 #include "replicated/rows/lookup.h"
+#include "tools/bindings/common/fields.h"
 
 /* Returns a file that is read by the function at `at`. The object in argument 1 keeps that function
  * alive in its first user value, until the next call. */

@@ -6,10 +6,10 @@
 #ifndef MOONCLAVE_TOOLS_BINDINGS_COMMON_MACHINE_H
 #define MOONCLAVE_TOOLS_BINDINGS_COMMON_MACHINE_H
 
-#include "replicated/replica/machine.h"
-#include "tools/bindings/common/fields.h"
 #include "replicated/fsm/fsm.h"
+#include "replicated/replica/machine.h"
 #include "replicated/vm/values.h"
+#include "tools/bindings/common/fields.h"
 
 #define MACHINE "moonclave.fsmcore.machine"
 

@@ -6,10 +6,10 @@
 #ifndef MOONCLAVE_TOOLS_BINDINGS_COMMON_TREES_H
 #define MOONCLAVE_TOOLS_BINDINGS_COMMON_TREES_H
 
-#include "tools/bindings/common/fields.h"
-#include "replicated/replica/system.h"
 #include "raft/types/types.h"
+#include "replicated/replica/system.h"
 #include "replicated/state/state.h"
+#include "tools/bindings/common/fields.h"
 
 struct trees {
     const struct raft_snapshot_meta *meta; /* borrowed */

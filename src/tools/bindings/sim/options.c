@@ -4,9 +4,9 @@
  */
 #include "tools/bindings/sim/simulation.h"
 
-#include "tools/bindings/common/machine.h"
 #include "replicated/request/import.h"
 #include "replicated/vm/values.h"
+#include "tools/bindings/common/machine.h"
 
 static const char *const consistencies[] = {"linearizable", "lease", "stale", NULL};
 

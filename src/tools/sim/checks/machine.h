@@ -2,8 +2,8 @@
 #ifndef MOONCLAVE_TOOLS_SIM_CHECKS_MACHINE_H
 #define MOONCLAVE_TOOLS_SIM_CHECKS_MACHINE_H
 
-#include "replicated/replica/machine.h"
 #include "raft/types/types.h"
+#include "replicated/replica/machine.h"
 #include "tools/sim/moment.h"
 
 struct sim_machine {

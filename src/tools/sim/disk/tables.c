@@ -5,8 +5,8 @@
 #include "tools/sim/disk/internal.h"
 
 #include "base/memory.h"
-#include "tools/sim/disk/vfs_lossy.h"
 #include "node/tables/tables.h"
+#include "tools/sim/disk/vfs_lossy.h"
 
 #include <inttypes.h>
 #include <stdio.h>

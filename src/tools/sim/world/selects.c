@@ -5,9 +5,9 @@
  */
 #include "tools/sim/internal.h"
 
-#include "tools/sim/disk/vfs_lossy.h"
 #include "node/tables/reading/reader.h"
 #include "node/tables/tables.h"
+#include "tools/sim/disk/vfs_lossy.h"
 
 /* A client gets only the declared part of the rows. */
 static uint64_t hash_for_client(const struct sim_node *node, const struct host_select *select,

@@ -9,10 +9,10 @@
 #ifndef MOONCLAVE_NATIVE_SIM_DISK_DISK_H
 #define MOONCLAVE_NATIVE_SIM_DISK_DISK_H
 
-#include "tools/sim/disk/internal.h"
-#include "tools/sim/disk/vfs_lossy.h"
 #include "node/store/snapshot/snapshot.h"
 #include "node/store/store.h"
+#include "tools/sim/disk/internal.h"
+#include "tools/sim/disk/vfs_lossy.h"
 
 /* What the extension knows of one disk, in addition to struct sim_disk. */
 struct extension_disk {

@@ -3,8 +3,8 @@
 #ifndef MOONCLAVE_NATIVE_SIM_FAULTS_DEPLOYS_H
 #define MOONCLAVE_NATIVE_SIM_FAULTS_DEPLOYS_H
 
-#include "replicated/replica/machine.h"
 #include "raft/types/types.h"
+#include "replicated/replica/machine.h"
 #include "tools/sim/moment.h"
 
 struct sim_admin_request;
