@@ -5,8 +5,10 @@
  *   new() -> file
  *   file:step(owner, type, event) -> effects   `effects.jobs` is a list. A "report" event has a
  *                                              `job` from such a list, and the fields of its
- * report. file:status(owner) -> table                the answers to the questions of
- * node/tables/control/rows_file.h file:want(index);  file:sync(index) -> boolean
+ *                                              report.
+ *   file:status(owner) -> table                The answers to the questions of rows_file.h.
+ *   file:want(index)
+ *   file:sync(index) -> boolean
  *
  * Fields have the names that they have in C. A position is given as `index` and `hash`.
  */

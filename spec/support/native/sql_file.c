@@ -3,16 +3,20 @@
  *
  *   new(folder) -> writer       Closing the writer closes the file, as a clean stop does.
  *   writer:run(kind, job)       Does a job of replicated/rows/jobs.h. `kind` is "open", "write",
- * "read", "read_packed", "scan", "receive", "check", "discard", "adopt", "hash_range" (which counts
- * as a read), "receive_backup" or "restore". `job` may have bytes, index, from, copy, offset and
- * size. Returns the bytes of a read, and otherwise the index that the file has reached.
+ *                               "read", "read_packed", "scan", "receive", "check", "discard",
+ *                               "adopt", "hash_range" (which counts as a read), "receive_backup" or
+ *                               "restore". `job` may have bytes, index, from, copy, offset and
+ *                               size. Returns the bytes of a read, and otherwise the index that the
+ *                               file has reached.
  *   writer:look_up(index, low, high, may_block, limit = 1, reverse) -> rows
  *                               Returns the first rows between two encoded keys, as msgpack.
- * Returns nothing if the lookup needs `may_block`. select(folder, map) -> map  Runs a SELECT. Both
- * are msgpack (replicated/rows/select.h). index_key(schema, row)      Returns a row's key in the
- * first named index of the first table, or nothing. Both arguments have the formats of
- * replicated/rows/schema.h. reader(folder) -> reader    Can replace the folder in `select`, and
- * keeps its connection. inspect(folder) -> rows     Checks the file as `doctor` does.
+ *                               Returns nothing if the lookup needs `may_block`.
+ *   select(folder, map) -> map  Runs a SELECT. Both are msgpack (replicated/rows/select.h).
+ *   index_key(schema, row)      Returns a row's key in the first named index of the first table, or
+ *                               nothing. Both arguments have the formats of
+ *                               replicated/rows/schema.h.
+ *   reader(folder) -> reader    Can replace the folder in `select`, and keeps its connection.
+ *   inspect(folder) -> rows     Checks the file as `doctor` does.
  *
  * A failure returns nil, the error's name and its text, which for a SELECT is inside msgpack.
  */

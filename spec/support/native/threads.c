@@ -24,7 +24,9 @@
  *     COMPACT
  *   t:stop()  both threads, in order; t:restart()  stops, opens again; t:close()
  *   threads.memory_allowed(root)  how much this process may use (node/process/memory_limit.h), with
- * /proc and /sys below root What fails returns nil, the error's code and its text.
+ *                                 /proc and /sys below root
+ *
+ * What fails returns nil, the error's code and its text.
  */
 #include "base/memory.h"
 #include "tools/bindings/common/fields.h"

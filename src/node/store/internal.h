@@ -6,7 +6,7 @@
  * `user_version` is the format version. It has two tables:
  *
  * - log(idx INTEGER PRIMARY KEY, bytes BLOB) has the encoded entries (raft/types/entry.h). Rows up
- * to the base of the log are garbage that waits to be deleted (compact.c).
+ *   to the base of the log are garbage that waits to be deleted (compact.c).
  * - meta(key INTEGER PRIMARY KEY, bytes BLOB) always has six rows: the identity, the hard state,
  *   the snapshot meta, the base of the log and the first configuration (meta.h), and the journal's
  *   map (journal/journal.h).

@@ -7,7 +7,7 @@
  *   snapshot    raft/types/snapshot_meta.h, u64 checksum
  *   base        u8 format version, u8 0, u64 index, u64 term, u64 chain, u64 checksum
  *   first       the first configuration (raft/types/configuration.h; empty while uninitialized),
- * u64 checksum
+ *               u64 checksum
  */
 #ifndef MOONCLAVE_NODE_STORE_META_H
 #define MOONCLAVE_NODE_STORE_META_H

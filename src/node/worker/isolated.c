@@ -10,7 +10,7 @@
  *   API_KILL     kills the process. As after a crash, the parent gets a report with `ended`
  *   API_DISMISS  stops the process gracefully, without a report
  *   API_HOLD     with process 1, keeps the parent and its node from stopping; with 0, lets them
- * stop
+ *                stop
  *
  * An isolated worker may block for as long as its parent allows, so it is not checked for stalls.
  * It ends with its parent. It claims each attempt on the shared page before it begins it, and the

@@ -10,11 +10,13 @@
  *
  *   {fence, last_id, since}  begins an import that was planned at the log index `since`. Unless
  *                            `fence` is 0, the fence offset (replicated/replica/offsets.h) rises
- * above it. New ids are above `last_id`. The reply is {index, last_id}: the log index of the
- * command, and the number above which ids continue. It also has `unfinished` if
- * replicated/fsm/features/unfinished.c has records. {abandons, fence, since} is the same for the
- * empty import of `--abandon`. An import that still runs then learns why it has ended. {since}
- * continues the import that began at the log index `since`.
+ *                            above it. New ids are above `last_id`. The reply is {index, last_id}:
+ *                            the log index of the command, and the number above which ids continue.
+ *                            It also has `unfinished` if replicated/fsm/features/unfinished.c has
+ *                            records.
+ *   {abandons, fence, since} is the same for the empty import of `--abandon`. An import that still
+ *                            runs then learns why it has ended.
+ *   {since}                  continues the import that began at the log index `since`.
  */
 #ifndef MOONCLAVE_REPLICATED_REQUEST_IMPORT_H
 #define MOONCLAVE_REPLICATED_REQUEST_IMPORT_H

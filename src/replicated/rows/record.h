@@ -5,7 +5,7 @@
  * reads in the same order, and gets its rows from that record. For each read, the record has 4
  * bytes of a hash, the size of the row in 4 bytes, and the row. The hash covers the bounds and all
  * earlier changes of rows, because a file that is ahead may belong to another history, which the
- * host can tell only when the state has reached it (file/events.c).
+ * host can tell only when the state has reached it (node/tables/control/rows_file/events.c).
  *
  * The hash omits the changes and the end of the range if the previous read of the call has covered
  * the same ones. Entries that read the same rows therefore have long runs of the same bytes in

@@ -240,8 +240,10 @@ static int mark_input_declared(lua_State *L)
     return 0;
 }
 
-/* command(name, arguments [, {timeout_ms=, key=, may_differ=, term=}]), query(name, arguments [,
- * {consistency=, timeout_ms=}]) and admin(action, arguments [, {timeout_ms=}]) -> result.
+/* command(name, arguments [, {timeout_ms=, key=, may_differ=, term=}]) -> result
+ * query(name, arguments [, {consistency=, timeout_ms=}]) -> result
+ * admin(action, arguments [, {timeout_ms=}]) -> result
+ *
  * The upvalues are the verb, and true if the request must be sent only once. */
 static int call_cluster(lua_State *L)
 {

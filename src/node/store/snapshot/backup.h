@@ -12,8 +12,9 @@
  *   32  u64  the hash of the app's bundle
  *   40  u64  checksum = XXH3(meta, seed XXH3(bytes 0..39))
  *   48  meta: raft/types/snapshot_meta.h: index, term, members, the hashes of both trees, how much
- * data there is blocks, each: u64 checksum (raft_chunk_checksum of its offset in the data), data;
- *       the last one is as long as the size leaves it. The data is a snapshot's:
+ *       data there is
+ *       blocks, each: u64 checksum (raft_chunk_checksum of its offset in the data), data; the last
+ *       one is as long as the size leaves it. The data is a snapshot's:
  *       node/host/snapshot/restore.c
  *       trailer: u32 "mcBE", u32 0, u64 checksum: the head's, then hash_pair(so far, the block's)
  *       for each block
