@@ -100,7 +100,9 @@ static void set(lua_State *L, int list, lua_Integer index)
 
 static int table_insert(lua_State *L)
 {
-    lua_Integer length = measure_list(L, 1), at = length + 1;
+    /* __len may return any integer, so the arithmetic is unsigned and wraps around. */
+    const lua_Integer length = measure_list(L, 1), end = (lua_Integer)((lua_Unsigned)length + 1u);
+    lua_Integer at = end;
     int arguments = lua_gettop(L);
     if (arguments != 2 && arguments != 3)
         return luaL_error(L, "wrong number of arguments to 'insert'");
@@ -116,8 +118,8 @@ static int table_insert(lua_State *L)
     }
 
     /* A negative __len allows a position beyond the end, where nothing moves. */
-    if (at <= length) budget_charge(L, (uint64_t)(length + 1 - at));
-    for (lua_Integer i = length + 1; i > at; i--) {
+    if (at <= length) budget_charge(L, (uint64_t)end - (uint64_t)at);
+    for (lua_Integer i = end; i > at; i--) {
         lua_geti(L, 1, i - 1);
         set(L, 1, i);
     }
@@ -133,7 +135,7 @@ static int table_remove(lua_State *L)
                   "position out of bounds");
     if (sandbox_is_handle(L, 1)) return budget_of(L)->handles->remove(L, length, at);
     lua_geti(L, 1, at);
-    if (at < length) budget_charge(L, (uint64_t)(length - at));
+    if (at < length) budget_charge(L, (uint64_t)length - (uint64_t)at);
     for (; at < length; at++) {
         lua_geti(L, 1, at + 1);
         set(L, 1, at);
@@ -243,10 +245,10 @@ static int table_move(lua_State *L)
          * operation, after those that extend the list have been assigned. */
         bool may_shift = sandbox_is_handle(L, 1) && lua_rawequal(L, 1, target) && first >= 1 &&
                          to >= 1 && last <= length;
-        lua_Integer within = !may_shift                 ? 0
-                             : to + count - 1 <= length ? count
-                             : backward                 ? length + 1 - to
-                                                        : 0;
+        lua_Integer within = !may_shift                   ? 0
+                             : to + (count - 1) <= length ? count
+                             : backward                   ? length + 1 - to
+                                                          : 0;
 
         for (lua_Integer i = 0; i < count; i++) {
             if (count - i == within && budget_of(L)->handles->shift(L, first, within, to)) break;

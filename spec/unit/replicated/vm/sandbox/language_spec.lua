@@ -143,6 +143,20 @@ describe("#extra as in plain Lua,", function()
     assert.equal("aab", support.value(body))
   end)
 
+  it("the table functions wrap around at the largest integer", function()
+    local longest = "local last = math.maxinteger "
+      .. "local t = setmetatable({ [last] = 1 }, { __len = function() return last end }) "
+    local function value(body) return support.value(longest .. body) end
+    local function failure(body) return (support.failure(longest .. body)) end
+
+    assert.equal(7, value "table.insert(t, 7) return t[last + 1]")
+    assert.equal(7, value "table.insert(t, last + 1, 7) return t[last + 1]")
+    assert.same({ 7 }, value "table.insert(t, last, 7) return { t[last], t[last + 1] }")
+    assert.matches("command_steps_max", failure "table.insert(t, 1, 7)")
+    assert.matches("command_steps_max", failure "table.remove(t, last + 1)")
+    assert.equal(7, value "state[1] = 7 return table.move(state, 1, 1, last)[last]")
+  end)
+
   for _, call in ipairs { "table.sort(t)", "table.insert(t, 3, 1)" } do
     it(call .. " accepts a negative __len", function()
       local body = "local t = setmetatable({}, { __len = function() return -2 end }) " .. call
