@@ -46,7 +46,6 @@ return {
   ["node/host/requests/forward.c remaining_ms bound: left_ms > 0"] = "who is due has been told earlier in the turn, "
     .. "by the same reading of the clock: "
     .. "some time is left",
-  ["node/host/members/members.c members_set negate: server->role == RAFT_LEARNER"] = SPEED,
   ["node/host/members/members.c members_remember bound: i <= durable->configuration_count"] = "the last one is the effective one, in which it looks for itself when "
     .. "the core starts",
   ["node/host/members/members.c members_remember never: raft_configuration_decode(bytes, &configuration, NULL) != ERROR_OK"] = "what cannot be read names nobody, and the core does "
@@ -135,9 +134,6 @@ return {
   ["replicated/replica/sessions/saved.c read_session remove: reply.type != STATE_STRING"] = "what is no string has no bytes here",
   ["node/host/requests/submit.c route remove: waiter->kind == REQUEST_ADMIN"] = "who has forwarded it looks at the code, "
     .. "and knows the leader's address",
-  ["node/host/requests/submit.c route remove: host_runs(host)"] = "an uninitialized node knows no leader, "
-    .. "and a stopping one has "
-    .. "rejected it above",
 
   ["node/host/entries/config.c read_change remove: map"] = "behind a name that cannot be read "
     .. "nothing is added, "
