@@ -119,13 +119,15 @@ static enum error_code read_path(const char *path, int depth, struct files *file
     if (!folder) return error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
 
     enum error_code code = ERROR_OK;
-    for (struct dirent *entry; !code && (entry = readdir(folder)) != NULL;) {
+    for (struct dirent *entry; !code && (errno = 0, entry = readdir(folder)) != NULL;) {
         if (is_ignored(entry->d_name, depth)) continue;
         /* stat has already rejected any path above PATH_MAX. */
         char inner[PATH_MAX + NAME_MAX + 2];
         snprintf(inner, sizeof inner, "%s/%s", path, entry->d_name);
         if (!is_tooling(inner + files->root_size)) code = read_path(inner, depth + 1, files, error);
     }
+    if (!code && errno != 0)
+        code = error_set(error, ERROR_IO, "cannot read %s: %s", path, strerror(errno));
     closedir(folder);
     return code;
 }

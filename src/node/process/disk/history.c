@@ -4,6 +4,7 @@
 #include "node/store/store.h"
 
 #include <dirent.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <fnmatch.h>
 #include <inttypes.h>
@@ -74,10 +75,11 @@ bool history_purge_finish(const char *folder, raft_index index)
     if (files == NULL) return false;
 
     bool deleted = true;
-    for (const struct dirent *found; (found = readdir(files)) != NULL;) {
+    for (const struct dirent *found; (errno = 0, found = readdir(files)) != NULL;) {
         snprintf(path, sizeof path, "%s/%s", folder, found->d_name);
         if (is_leftover(found->d_name)) deleted &= store_empty_folder(path) && remove(path) == 0;
     }
+    if (errno != 0) deleted = false;
     closedir(files);
 
     snprintf(path, sizeof path, "%s/purged", folder);

@@ -74,11 +74,14 @@ static enum error_code copy_files(const char *from, const char *to, struct error
     bool made = fstat(dirfd(files), &info) == 0 && mkdir(to, 0700) == 0;
     int copy = made ? open(to, O_RDONLY | O_DIRECTORY | O_CLOEXEC) : -1;
     enum error_code code = copy < 0 ? failed("cannot be made", to, error) : ERROR_OK;
+
     struct dirent *entry;
-    while (code == ERROR_OK && (entry = readdir(files)) != NULL) {
+    while (code == ERROR_OK && (errno = 0, entry = readdir(files)) != NULL) {
         if (strcmp(entry->d_name, "lock") != 0)
             code = copy_file(dirfd(files), copy, entry->d_name, error);
     }
+    if (code == ERROR_OK && errno != 0) code = failed("cannot be read", from, error);
+
     if (code == ERROR_OK) copy_rights(copy, &info);
     if (code == ERROR_OK && fsync(copy) != 0) code = failed("cannot be synced", to, error);
     if (copy >= 0) close(copy);
