@@ -414,7 +414,7 @@ local function try_on_members(options, cluster, found)
 end
 
 -- Completes the report after the deploy. `response.from` is nil if an earlier attempt was applied.
-local function describe_result(found, response, unconfirmed)
+local function describe_result(options, found, response, unconfirmed)
   local report = found.report
   report.deployed, report.index, report.unconfirmed =
     true, response.index, unconfirmed[1] and unconfirmed
@@ -425,7 +425,8 @@ local function describe_result(found, response, unconfirmed)
   if response.from then report.version = { from = response.from, to = response.to } end
   local version = report.version
   return report,
-    ("deployed at index %d: %s (app %s)"):format(
+    ("%s at index %d: %s (app %s)"):format(
+      options.rollback and "rolled back" or options.drop_dormant and "dropped" or "deployed",
       response.index,
       not version and "an earlier attempt had done it"
         or version.from == version.to and "version " .. version.to
@@ -473,7 +474,7 @@ local function deploy_first(options, cluster, found)
   local response = send(options, cluster, found)
   local unconfirmed, statuses = cluster:await_applied(response.index)
   report.version = { from = machine:version(), to = machine:version() }
-  return check_nodes(statuses, describe_result(found, response, unconfirmed))
+  return check_nodes(statuses, describe_result(options, found, response, unconfirmed))
 end
 
 local function check_flags(options)
@@ -611,7 +612,7 @@ is never applied twice.
 
     local response = send(options, cluster, found)
     local unconfirmed, statuses = cluster:await_applied(response.index)
-    local report, text = describe_result(found, response, unconfirmed)
+    local report, text = describe_result(options, found, response, unconfirmed)
 
     local after = statuses[1] or found.trial or {}
     local advice = dormant.drop_advice(found.status.dormant, after.dormant)

@@ -319,7 +319,7 @@ describe("the SQL tables of a cluster", function()
     assert.matches("nothing was sent: .* about 1.%d MB", text)
     assert.matches("deployed at", deploy(', text = "string"', ', text = "string?"'))
     _, text = moonclave("rollback", "--yes", "--addr", alone:address "n1")
-    assert.matches("deployed at", text) -- A rollback needs no free space.
+    assert.matches("rolled back at", text) -- A rollback needs no free space.
   end)
 
   cluster.it(
