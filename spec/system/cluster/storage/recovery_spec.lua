@@ -233,7 +233,7 @@ describe("an entry that crashes every process", function()
       local status = c:status "n1"
       return status and status:find('"halted_at":4', 1, true), c:log "n1"
     end)
-    assert.is_truthy(c:log("n1"):find("entry 4, a command, crashed this node", 1, true))
+    assert.is_truthy(c:log("n1"):find("entry 4, of type command, crashed this node", 1, true))
     reader.quotes("repair-tools", "crashed this node", c:log "n1")
     assert.same(
       { 0, "1\n" },

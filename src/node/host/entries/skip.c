@@ -73,14 +73,15 @@ static void halt(struct host *host, const struct raft_entry *entry)
     crash->type = entry->type;
     crash->has_timers = host->replica.timers_due_ms <= entry->time_ms ||
                         host->replica.timers_due_ms <= host->replica.system.clock_ms;
-    host_log(host, LOG_LEVEL_ERROR,
-             "entry %" PRIu64
-             ", a %s, crashed this node while it was applied, %d times in a row: it continues "
-             "without applying. Give it what it lacks (memory?), stop it gracefully and start it "
-             "again, which tries again; "
-             "or, where every "
-             "node dies of it, `moonclave repair skip %" PRIu64 "`",
-             entry->index, raft_entry_type_name(entry->type), CRASHES_MAX, entry->index);
+    host_log(
+        host, LOG_LEVEL_ERROR,
+        "entry %" PRIu64
+        ", of type %s, crashed this node while it was applied, %d times in a row: it continues "
+        "without applying. Give it what it lacks (memory?), stop it gracefully and start it "
+        "again, which tries again; "
+        "or, where every "
+        "node dies of it, `moonclave repair skip %" PRIu64 "`",
+        entry->index, raft_entry_type_name(entry->type), CRASHES_MAX, entry->index);
 }
 
 bool skip_lets_apply(struct host *host, const struct raft_entry *entry)
@@ -145,7 +146,7 @@ void skip_ask(struct host *host, struct waiter *waiter, raft_index index)
     } else if (crash->type != RAFT_COMMAND && crash->type != RAFT_DEPLOY &&
                crash->type != RAFT_LEVEL && !crash->has_timers) {
         snprintf(text, sizeof text,
-                 "only commands, deploys and level changes can be skipped: it is a %s",
+                 "only commands, deploys and level changes can be skipped: its type is %s",
                  raft_entry_type_name(crash->type));
         answer_error(host, waiter, ERROR_CONFLICT, text);
     } else {

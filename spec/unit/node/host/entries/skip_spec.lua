@@ -129,7 +129,7 @@ describe("an entry that crashes a node", function()
     assert.is_false(w.n1.host:ready())
     assert.are.equal(
       1,
-      w.n1:logged("error entry " .. index .. ", a command, crashed this node")
+      w.n1:logged("error entry " .. index .. ", of type command, crashed this node")
     )
   end)
 
@@ -300,7 +300,7 @@ describe("skipping an entry", function()
     assert.are.equal(2, halted(w.n1))
     local code, body = w.n1:run_admin("skip", { index = 2 })
     assert.are.equal("conflict", code)
-    assert.is_truthy(body.message:find("a init", 1, true), body.message)
+    assert.is_truthy(body.message:find("its type is init", 1, true), body.message)
   end)
 
   it("makes a retry of its command in a session fail with command_failed", function()
