@@ -542,6 +542,12 @@ fsm.rollback = { [3] = %s }]]):format(undo)
     local done, printed = deploy(back, "--skip-dry-run", "--yes", "--json")
     assert.equal(0, done)
     assert.matches('"deployed":true.*"index":%d+.*"version":{"from":2,"to":1}', printed)
+
+    -- That rollback was not checked. A forced deploy clears its record for the tests below.
+    local again = app(2, "fsm.rollback = { [2] = function(state) return state end }")
+    expect.exit(1, deploy(again, "-y"))
+    expect.exit(0, deploy(again, "-y", "--force"))
+    expect.exit(0, deploy(back, "-y"))
   end)
 
   it("checks all pending timers, and tries some of them #extra", function()

@@ -115,6 +115,23 @@ describe("the record of inexact rollbacks", function()
     has(text, objection("the module shop", 2))
   end)
 
+  cluster.it("has a rollback without a dry run, if that lowers a version", function()
+    local c <close> = cluster.started { nodes = 1, app = app {} }
+    local unchecked = "an unchecked rollback counts as inexact"
+    run(c, 0, "deploy", app { rollback = DOWN })
+    assert.not_matches(unchecked, run(c, 0, "rollback", "--skip-dry-run"))
+
+    for _, case in ipairs {
+      { app { version = 2 }, "the app" },
+      { app { module = 2 }, "the module shop" },
+    } do
+      assert.not_matches(unchecked, run(c, 0, "deploy", case[1], "--skip-dry-run"))
+      has(run(c, 0, "rollback", "--skip-dry-run"), unchecked)
+      has(run(c, 1, "deploy", case[1]), objection(case[2], 2))
+    end
+    assert.equal(500, price(c))
+  end)
+
   cluster.it("gives way to the option `force` of the REPL's deploy", function()
     local c <close> = cluster.started { nodes = 1, app = app {} }
     local second = app { version = 2 }

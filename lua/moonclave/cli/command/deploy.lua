@@ -50,6 +50,8 @@ local INCONSISTENT_NOTE = "the SQL tables could not be copied, so the dry run ha
   .. "are newer than its state: clients' writes may explain its duplicates and other findings"
 local DRY_RUN_FAILED = "the dry run itself has failed, and nothing was sent: %s. Try again, or use "
   .. "--skip-dry-run, which leaves the checks to the cluster"
+local RECORDS_UNCHECKED = "an unchecked rollback counts as inexact: running the migration again "
+  .. "will need --force, after you have checked the data"
 local MAY_FAIL = ", and commands that read them can fail until then"
 
 -- ---- the running app ----
@@ -288,8 +290,15 @@ local function check_inexact(cluster, found, machine, running)
   local record = cluster:rpc("app/bundles").inexact or ""
   local from, to =
     inexact.stored_versions(running, found.status.dormant), inexact.versions(machine)
-  local trip = found.trial and found.trial.round_trip
-  local next_record = inexact.next_record(record, from, to, trip and trip.is_inexact)
+
+  -- A rollback that was not checked may be wrong, so it counts as inexact.
+  local trip = found.trial and found.trial.round_trip or {}
+  local is_inexact = trip.is_inexact or trip.unchecked or not found.trial
+  local next_record = inexact.next_record(record, from, to, is_inexact)
+  if not trip.is_inexact and next_record ~= inexact.next_record(record, from, to) then
+    table.insert(found.report.warnings, RECORDS_UNCHECKED)
+  end
+
   found.repeats_inexact = inexact.objections(record, from, to)
   found.inexact = next_record ~= record and next_record or nil
 end
@@ -523,7 +532,7 @@ Those findings are only reported for `moonclave rollback`, and if the app or a m
 `version`. The following ones need --force even then:
 
   - A rollback would convert data that the timers of an unfinished migration have not reached.
-  - A migration would run again after an inexact rollback. First repair the data with `exec`.
+  - A migration would run again after an inexact or unchecked rollback. First check the data.
   - A module would get the data of another kind of module, which had the same name.
   - A node lacks the disk space to change the SQL tables, for example to add an index.
   - The files have other built-in modules, and this program's release differs from the leader's.

@@ -16,9 +16,9 @@ local M = {}
 M.REMEDY = "check the data, and repair it with `moonclave exec` before you force the deploy"
 
 local APP = ""
-local OBJECTION = "the migration of %s to version %s has run before, and its rollback was inexact, "
-  .. "so running it again may convert data twice. Correcting the rollback function does not repair "
-  .. "the data: "
+local OBJECTION = "the migration of %s to version %s has run before, and its rollback was inexact "
+  .. "or unchecked, so running it again may convert data twice. Correcting the rollback function "
+  .. "does not repair the data: "
   .. M.REMEDY
 
 local function word(name, version) return ("%s:%d"):format(name, version) end
