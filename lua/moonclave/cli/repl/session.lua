@@ -206,6 +206,17 @@ function session:ask_leader(method, always)
   return cluster.ask_leader(self, method, always)
 end
 
+-- Warns if the node that gets the requests knows no leader. `effect` says what follows from that.
+-- The node is asked only once for each input.
+function session:warn_without_leader(effect)
+  if self.leader_checked_for == self.inputs then return end
+  self.leader_checked_for = self.inputs
+  local status = self.client:rpc("status", nil, { node = self.target, timeout = 1.0 })
+  if not status or (status.leader or "") ~= "" then return end
+  io.stdout:flush()
+  io.stderr:write(("warning: %s knows no leader, so %s\n"):format(status.id, effect))
+end
+
 -- Sends a command with a new idempotency key, so that it is applied once even if it is retried.
 function session:command(name, arguments, options)
   self.commands_sent = self.commands_sent + 1

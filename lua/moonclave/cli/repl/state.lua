@@ -36,6 +36,7 @@ local function page(about, options)
   if err and err.code == "not_found" and err.reason ~= "no_node" then
     fail("not_found", "%s no longer exists: the state has changed", name_of(about))
   end
+  if response then session:warn_without_leader "`state` may be out of date" end
   return response or cluster.explain_call(err, "state/page")
 end
 

@@ -145,6 +145,26 @@ describe("the REPL", function()
     assert.matches("backup: index %d+", ask(screen, input))
   end)
 
+  cluster.it("warns without a leader that `state` is stale, and why an input waits", function()
+    local c <close> = cluster.started { nodes = 2 }
+    local screen <close> = open(c)
+    c:kill "n2"
+    screen:expect "n1 no leader[^\n]*>$"
+    local warning = "warning: n1 knows no leader, so "
+    local output = ask(screen, "#state, #state")
+    assert.equal(1, select(2, output:gsub(warning .. "`state` may be out of date", "")))
+
+    for name, input in pairs {
+      transaction = 'exec "return 1"',
+      backup = ("backup %q"):format(c.folder .. "/backup"),
+    } do
+      screen:type(input .. "\n")
+      screen:expect(warning .. "the " .. name .. " waits")
+      screen:keys "C-c"
+      screen:expect(name .. " waits.*>$")
+    end
+  end)
+
   cluster.it("goes on, and ends with code 0, if a signal makes a write fail", function()
     local folder <close> = shell.folder()
     local c <close> = start(folder)

@@ -157,6 +157,8 @@ return {
       end
       if session.user then fail("usage", "a transaction cannot run as a user of the app") end
       check_options("exec", options, EXEC_OPTIONS, 0)
+      session:warn_without_leader "the transaction waits for one: see health()"
+
       -- A script that reads JSON must not get the text of the preview.
       local is_quiet = session.style.format == "json" and not session.ask_person
       local caller = is_quiet
@@ -220,6 +222,10 @@ return {
         fail("usage", 'backup takes the name of a file, as in backup "kv.backup"')
       end
       check_options("backup", options, { "history", "consistency" }, 0)
+      if not (options and options.consistency == "stale") then
+        session:warn_without_leader 'the backup waits for one: see help "backup"'
+      end
+
       local given = { file, json = session.style.format == "json", timeout = BACKUP_S }
       return run_command(session, "backup", collections.merge(given, options))
     end,
