@@ -120,7 +120,9 @@ local function run_lua(console, text)
   local began = channel.clock()
   local ok, results = console.session:evaluate(text)
   if not ok then return report_error(console, results) end
+  console.is_displaying = true
   show(console, results, channel.clock() - began)
+  console.is_displaying = false
   if results.n == 0 and sql.after_comments(text):find "^%s*local%s" then
     write "note: a local variable ends with its input; omit `local` to keep the variable"
   end
@@ -144,6 +146,7 @@ end
 -- Calls `f`, and reports its error or Ctrl-C. An error may be any value of the user's, whose
 -- description can fail or be interrupted too.
 local function guarded(console, f, ...)
+  console.is_displaying = false -- It is true while the results of a finished input are shown.
   local fine, err = tty.interruptible(f, console, ...)
   if fine then return end
   if err ~= tty.interrupted then
@@ -157,6 +160,7 @@ local function guarded(console, f, ...)
   local session = console.session
   session.client, session.app_at = session.client:replace(), -math.huge
   session.user, session.target = nil, console.follower.target
+  if console.is_displaying then return write "\ncancelled: only the display was stopped" end
   write "\ncancelled: a change that was already sent may still be applied" -- after the ^C
 end
 
@@ -173,6 +177,7 @@ local function watch(console, seconds, text)
     local columns, rows = tty.size()
     session.style.width = columns
     local ok, results = session:evaluate(text)
+    console.is_displaying = ok
 
     local head = ("every %s s (Enter or Ctrl-C ends it): %s"):format(
       seconds,
@@ -195,6 +200,7 @@ local function watch(console, seconds, text)
     io.stdout:write("\27[H\27[K", table.concat(lines, "\n\27[K"), "\n\27[J")
     io.stdout:flush()
     local typed, why = tty.keys(seconds)
+    console.is_displaying = false
   until typed or why
 end
 

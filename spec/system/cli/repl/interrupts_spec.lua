@@ -72,6 +72,20 @@ describe("Ctrl-C in the REPL", function()
     assert.matches("\nnil", ask(screen, 'rawget(_G, "went_on")'), 1, true)
   end)
 
+  cluster.it("does not warn of a pending change after the input has finished", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c)
+    local stopped = "cancelled: only the display was stopped"
+    assert.matches(stopped, ask(screen, "setmetatable({}, { __tostring = press })"), 1, true)
+    assert.matches(CANCELLED, ask(screen, "press()"), 1, true)
+
+    screen:type "\\watch 600 1 + 1\n"
+    screen:expect "every 600 s"
+    screen:keys "C-c"
+    screen:expect(stopped)
+  end)
+
   cluster.it("leaves a client that works after an outage", function()
     local folder <close> = shell.folder()
     local c <close> = start(folder)
