@@ -98,3 +98,33 @@ describe("moonclave check", function()
     assert.same(outcomes[1], outcomes[2])
   end)
 end)
+
+describe("the clock of moonclave check", function()
+  -- After a long pause, the timers cause a finding about a shared table.
+  local APP = [[
+    local fsm = require "moonclave.fsm" { version = 1 }
+    function fsm.init() return {} end
+    function fsm.commands.tick(state, _, ctx)
+      if ctx.timer then
+        if ctx.time - state.began > 3600000 then local t = {} state.a = t state.b = t return end
+        ctx.at(ctx.%s + 1000, "tick", {})
+      elseif not state.began then
+        state.began = ctx.time
+        for _ = 1, 20 do ctx.after(1000, "tick", {}) end
+      end
+    end
+    return fsm]]
+
+  local function output(base)
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/fsm.lua", APP:format(base))
+    return (select(2, shell.run("'%s' check '%s' --entries 110", shell.program, folder.path)))
+  end
+
+  it("skips a day, unless timers would run for every second of it", function()
+    assert.matches("%[shared%]", output "time")
+    local text = output "due"
+    assert.matches("110 entries applied alike", text)
+    assert.not_matches("%[shared%]", text)
+  end)
+end)

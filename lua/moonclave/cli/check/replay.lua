@@ -16,6 +16,8 @@ local CLIENTS = 3
 local RESTORE_EVERY_MIN, RESTORE_EVERY_MAX = 3, 20
 -- The clock occasionally advances by a day, so that distant timers also run.
 local PAUSE_EVERY, PAUSE_MS = 100, 86400000
+-- The pause is left out while timers catch up with the clock at this rate, as it would be slow.
+local PROBE_MS, PROBE_TIMERS = 120000, 12
 local INIT = { index = 1, term = 1, time = 1700000000000, seed = 1 }
 
 M.START_MS = INIT.time
@@ -45,6 +47,23 @@ local function restored(app, machine, last)
   end
   if code ~= "ok" then error(("its snapshot cannot be restored: %s"):format(text), 0) end
   return fresh
+end
+
+-- Returns true if timers would run for every few seconds of a pause after the entry `last`, as
+-- those of a schedule with missed = "all" do. `copy` is a restored machine, which this changes.
+local function catches_up(copy, last)
+  copy:follow_rows(function() end, last.index)
+  local function count_timers(step, ms)
+    local entry =
+      { index = last.index + step, term = last.term, time = last.time + ms, seed = 1 }
+    return #(copy:advance(entry) or {})
+  end
+
+  -- The first step uses up the timers that run once. The third is three times as long as the
+  -- second, which makes no difference to a timer that repeats without catching up.
+  count_timers(1, PROBE_MS)
+  local count = count_timers(2, 2 * PROBE_MS)
+  return count >= PROBE_TIMERS and count_timers(3, 5 * PROBE_MS) > 2 * count
 end
 
 local function apply(machine, entry, command)
@@ -143,11 +162,10 @@ function M.run(app, entries, seed, results, inspect)
     }, caller)
   end
 
-  local restore_at = RESTORE_EVERY_MIN
+  local restore_at, paused_ms = RESTORE_EVERY_MIN, 0
   for index = 2, entries + 1 do
     local command = draw("command", index)
-    local time, entry_seed =
-      INIT.time + index * 7 + random(5) + index // PAUSE_EVERY * PAUSE_MS, random(1 << 40)
+    local time, entry_seed = INIT.time + index * 7 + random(5) + paused_ms, random(1 << 40)
     local entry = { index = index, term = 1 + index // 500, time = time, seed = entry_seed }
 
     local first = apply(plain, entry, command)
@@ -201,6 +219,11 @@ function M.run(app, entries, seed, results, inspect)
     end
     if inspect then inspect(asked, time) end
 
+    if
+      (index + 1) % PAUSE_EVERY == 0 and not catches_up(restored(app, moved, entry), entry)
+    then
+      paused_ms = paused_ms + PAUSE_MS
+    end
     if index >= restore_at then
       moved = restored(app, moved, entry)
       restore_at = index + random(RESTORE_EVERY_MIN, RESTORE_EVERY_MAX)
