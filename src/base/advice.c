@@ -106,6 +106,9 @@ static const struct row {
     {"", "a table of the state has no metatable", ": give one to copy(t)"},
     {"", "this table is in the state already", ": mark a copy(t), and store that"},
     {"", "the assigned table is nested too deep, or within itself", ": assign copy(t) instead"},
+    {"", "nested too deep, or within itself",
+     ": a value has at most 24 levels of tables, so use a flat list whose items refer to each "
+     "other by id"},
     {"", "has a key that is not a string or an integer", ": use pairs"},
     {"", "at: there are no options", ": a negative position counts from the end"},
     {"", "rank: there are no options", ": use count(t, { from = ..., to = ... })"},

@@ -199,7 +199,7 @@ describe("an assignment to the state", function()
       assert.equal("fsm.lua:3: " .. message, (failure(code)))
     end
     assert.matches(
-      "^fsm.lua:3: .*nested too deep, or within itself$",
+      "^fsm.lua:3: .*nested too deep, or within itself: a value has at most 24 levels .* by id$",
       (failure "local t = {} t.t = t state.x = t")
     )
     assert.matches(

@@ -221,6 +221,14 @@ describe("api.lua in the test kit", function()
     end
   end)
 
+  it("tells a client what to send instead of a body of just null", function()
+    local c <close> = start [[
+      return { routes = { ["POST /"] = function(request) return 200, request:json() end } }]]
+    local response = c:request { method = "POST", path = "/", body = "null" }
+    assert.equal(400, response.status)
+    assert.matches("null. Send another value, such as {}", response.body, 1, true)
+  end)
+
   it('rejects the form of a site that only the origin "*" allows', function()
     local api = [[
       return { cors = { origins = { "*", "https://own.example" } }, authenticate = function() end,

@@ -233,7 +233,7 @@ static int parse_body(lua_State *L, json_converter *convert)
         return 1;
     }
 
-    struct error error = {.text = "null"};
+    struct error error = {.text = "null. Send another value, such as {}"};
     struct slice type = {0};
     if (lua_getfield(L, 1, "headers") == LUA_TTABLE &&
         lua_getfield(L, -1, "content-type") == LUA_TSTRING)
