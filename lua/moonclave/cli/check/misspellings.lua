@@ -317,6 +317,25 @@ local function check_claims(file, options, report)
   end
 end
 
+-- Finds the options that jwt.verifier rejects for its kind of key. A secret or key beside an issuer
+-- and an audience may be nil, so the kind of such a verifier is not known.
+local function check_verifier(file, options, report)
+  local items, unused = items_of(file, options) or {}, { "key_id", "lifetime_s" }
+  if items.secret or items.key then
+    unused = items.issuer and items.audience and {} or { "ca_file" }
+  end
+
+  for _, name in ipairs(unused) do
+    if items[name] then
+      local text = "`%s` has no effect on a verifier with this kind of key: leave it out"
+      report(options, text:format(name), "argument", {
+        unknown = ("option %s of jwt.verifier"):format(name),
+        raises = constants_of(items[name])[1] and "always" or "maybe",
+      })
+    end
+  end
+end
+
 local function check_arguments(file, app, report)
   for _, call in ipairs(file.calls) do
     local callee, arguments = callee_of(call)
@@ -325,6 +344,7 @@ local function check_arguments(file, app, report)
     if parameters then
       check_surplus(name, parameters, arguments[#parameters + 1], report)
       if meta == "jwt" then check_claims(file, arguments[#parameters], report) end
+      if name == "jwt.verifier" then check_verifier(file, arguments[1], report) end
     end
   end
 end

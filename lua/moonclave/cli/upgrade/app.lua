@@ -38,8 +38,15 @@ local function load_machine(app, files, level, problem)
 end
 
 -- Handlers and tasks are not run, so their source is searched for arguments that this program
--- rejects, and that an earlier release may have ignored.
-local function check_arguments(report, files)
+-- rejects, and that an earlier release may have ignored. Unlike `check`, this includes the rocks
+-- and the ignored files, because their calls would fail too.
+local function check_arguments(report, bundled)
+  local files = {}
+  for path, text in pairs(bundled) do
+    local short = path:gsub("^lua_modules/share/lua/5%.4/", "")
+    files[short] = (bundled[short] or text):gsub("check: ignore file", "")
+  end
+
   for _, one in ipairs(misspellings(files, {}, {})) do
     local text = ("%s:%d: %s"):format(one.file, one.line, one.text)
     if one.raises == "always" then

@@ -158,11 +158,43 @@ describe("the check of the deployed app", function()
       'moonclave.cookie("a", "b", {}, { secure = true })',
       "jwt.sign({}, {}, { lifetime_s = 1 })",
       'jwt.verify("", { claims = { role = "admin" } })',
+      'jwt.verifier { issuer = request.path, audience = "a", lifetime_s = 60 }',
+      'local options = { issuer = "a", audience = "a", key_id = "a" } jwt.verifier(options)',
+      'jwt.verifier { secret = request.path, ca_file = "a" }',
     } do
       assert.matches("^argument: .* raises an error at api.lua:1: .*|$", findings(call))
     end
     assert.matches("^|argument: .* may raise", findings "http.request({}, request.data)")
     assert.equal("|", findings 'http.request({}, 5) http.parse_query("", { max = 1 })')
+
+    assert.matches("^|argument: .* may raise", findings "jwt.verifier { key_id = request.id }")
+    for _, call in ipairs {
+      'jwt.verifier { key = request.key, lifetime_s = 60, key_id = "a" }',
+      'jwt.verifier { key = request.key, issuer = "a", audience = "a", ca_file = "a" }',
+      'local options = { key_id = "a" } options.key = request.key jwt.verifier(options)',
+      'jwt.verify("", { issuer = "a", audience = "a", key_id = "a" })',
+    } do
+      assert.equal("|", findings(call), call)
+    end
+  end)
+
+  it("reports a rejected argument in a rock, and in a file that `check` ignores", function()
+    local function findings(path, comment)
+      return (
+        problems {
+          ["fsm.lua"] = EMPTY,
+          ["api.lua"] = 'return { routes = { ["GET /"] = require "fetch" } }',
+          [path] = 'return function() require "moonclave.http".request({}, { a = 1 }) end'
+            .. comment,
+        }
+      )
+    end
+    assert.matches("^argument: .* at fetch.lua:1: ", findings(ROCKS .. "fetch.lua", ""))
+    assert.matches(
+      "^argument: .* at fetch.lua:1: ",
+      findings("fetch.lua", "-- check: ignore file")
+    )
+    assert.equal("", findings("fetch.lua", "-- check: ignore"))
   end)
 
   it("reports a module whose worker half the app lacks", function()
