@@ -1,4 +1,4 @@
--- Prints the table "Performance" of the project's README from the results of peers.lua.
+-- Prints a summary of the results of peers.lua. The project's README shows five of its rows.
 local kit = require "scripts.bench.support.kit"
 
 local PEERS = { "etcd", "tarantool", "script", "redis", "postgres" }
