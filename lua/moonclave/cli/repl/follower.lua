@@ -135,6 +135,8 @@ local function take(self, now)
   while id do
     if id == self.members_id then
       if type(result) == "table" and #result > 0 then self.members = result end
+      -- While the target's address was unknown, another node was asked in its place.
+      if self.target and choose(self) ~= self.address then return disconnect(self) end
     elseif not err and type(result) == "table" and is_foreign(self, result) then
       self.next_at, self.members_at = now + AGAIN_S, nil
       return disconnect(self) -- the list of members from that node must not be read

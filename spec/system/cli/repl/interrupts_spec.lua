@@ -159,6 +159,17 @@ describe("the REPL", function()
     assert.matches("backup: index %d+", ask(screen, input))
   end)
 
+  cluster.it("shows the chosen node in the prompt, although its address was unknown", function()
+    local c <close> = cluster.started { nodes = 2 }
+    local follower = require("moonclave.cli.repl.follower").new { c:address "n1" }
+    follower:follow "n2"
+    cluster.eventually("the prompt shows n2", function()
+      follower:tick()
+      return follower:view() == "n2"
+    end)
+    follower:close()
+  end)
+
   cluster.it("warns without a leader that `state` is stale, and why an input waits", function()
     local c <close> = cluster.started { nodes = 2 }
     local screen <close> = open(c)
