@@ -139,11 +139,20 @@ local function follow_ended_timer(self, name, date)
   end
 end
 
+-- The module of 1.0.0-rc2 may have retried a run with a workflow that the run has never started.
+-- The current module lists that run again.
+local function follow_rejected_retry(self, name, due)
+  local run = runs_of(self, name)[tonumber(due)]
+  check(run.is_excused, run, "a retry is rejected")
+  run.failures = run.failures + 1
+end
+
 local function follow_move(self, name, to) self:set(name, self.schedules[name].period_ms, to) end
 
 local LINES = {
   ["payment (%S+) (%S+) (%d+) (%a+)"] = follow_payment,
   ["moved (%S+) (%S+)"] = follow_move,
+  ["schedule (%S+) has failed: .* is not kept .* due = (%d+)"] = follow_rejected_retry,
   ["schedule (%S+) skips its times from " .. DATE .. " until before " .. DATE] = follow_skip,
   ["schedule (%S+) is deleted, and skips its times from " .. DATE] = follow_skip,
   ["schedule (%S+) was deleted or replaced, and skips its %a+ for " .. DATE] = follow_ended_timer,

@@ -100,7 +100,15 @@ end
 function steps.retry(world, name)
   local item = world.listed[name]
   if not item or item.error:find "only the latest" then return end
-  unlist(world, name, "$failures.retry", { kind = "cron", id = name })
+  local arguments = { kind = "cron", id = name }
+  local is_retried, problem = pcall(unlist, world, name, "$failures.retry", arguments)
+  if not is_retried then
+    -- The module of 1.0.0-rc2 may have listed the run with a workflow that it has never started.
+    local is_excused = world.model.runs[name][item.due].is_excused
+    assert(is_excused and problem:find "conflict: .* is not kept", problem)
+    return
+  end
+
   world.model:retry(name, item.due)
   -- Often the retry has to wait.
   if world.random:boolean() then

@@ -200,6 +200,43 @@ describe("a scheduled workflow", function()
   end)
 end)
 
+describe("a failed run whose workflow an operator has retried with flows.retry", function()
+  local WORKFLOW = { id = "ann-2030-01-01T01:00:00Z" }
+
+  local function retry_workflow()
+    first_run("failed", true)
+    pass_minutes(2)
+    app:must("flows.retry", WORKFLOW)
+    assert.equal("ann 01:00", paid())
+    set("@yearly", "bob")
+  end
+
+  it("leaves the list without a second payment when it is retried", function()
+    retry_workflow()
+    retry()
+    assert.same({ "ann 01:00" }, { paid(), app:failure "a" })
+  end)
+
+  for modules, test in pairs { current = it, rc2 = it_with_rc2 } do
+    test("cannot be retried once the workflow has expired: data of " .. modules, function()
+      start(modules)
+      retry_workflow()
+      app:deploy "current"
+      app:pass(25 * HOUR)
+      assert.error_matches(retry, "conflict: .*flows.start.* due = " .. ONE_O_CLOCK)
+      assert.same({ "ann 01:00", "ann" }, { paid(), listed_payee() })
+    end)
+  end
+
+  it("is listed again if the workflow is deleted before the run's retry begins", function()
+    retry_workflow()
+    retry()
+    app:must("flows.delete", WORKFLOW)
+    assert.equal("ann 01:00", paid())
+    assert.matches("may have been done", app:failure("a").error)
+  end)
+end)
+
 describe("the earlier failed runs of a schedule", function()
   it("are not listed with the arguments of a later run", function()
     local schedule = scheduled.schedule("@hourly", { name = "a", to = "ann" })

@@ -12,8 +12,7 @@ local commands, queries = {}, {}
 
 local NOT_ENDED = "the command has not ended"
 local RESTARTS = "a retry starts the workflow again with new idempotency keys, "
-  .. "so it repeats even the effects that were not compensated. If you have already retried the "
-  .. "workflow itself, dismiss this run instead"
+  .. "so it repeats even the effects that were not compensated"
 local EXCESS_PERCENT = 5
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
 

@@ -19,6 +19,7 @@
 -- The timer of a retry carries the `task`, and the time at which its schedule was `created`. If the
 -- schedule had been deleted before the retry, it has `is_detached` instead.
 local timers = require "moonclave.runner.timers"
+local workflows = require "moonclave.scheduler.workflows"
 
 local M = {}
 
@@ -109,11 +110,15 @@ function M.failed_task(state, name)
 end
 
 ---Repeats the latest failed run. If every run of the schedule matters, the earlier failed runs must
----not vanish with the latest. Rejects with "conflict" if only those are left.
+---not vanish with the latest. Rejects with "conflict" if only those are left, or if the run's
+---workflow is no longer kept.
 function M.retry(state, name, ctx)
   local schedule, failed = state.schedules[name], state.failed_runs[name]
   local task = M.failed_task(state, name)
-  if not task then error { code = "conflict", message = name .. ": " .. NOT_KEPT } end
+  local objection = not task and NOT_KEPT
+    or workflows.objection_to_retry(name, task, failed.last, ctx)
+  if objection then error { code = "conflict", message = name .. ": " .. objection } end
+
   local retry = { name = name, task = task }
   retry.created, retry.is_detached = schedule and schedule.created, not schedule or nil
   ctx.at(failed.last, "run", retry)

@@ -8,6 +8,10 @@ local CHECK_PAUSE_MAX_MS = 600000
 -- A schedule whose runs all replace each other does no work. This many cancels in a row fail a run.
 local CANCELS_REPORTED = 3
 
+local GONE = "the workflow %s is not kept (keep_ms), and its work may have been done by %s.retry. "
+  .. "If it was not, call %s with the run's arguments, a new id, and due = %d in the input. "
+  .. "Then dismiss this run"
+
 ---Returns the name of the workflows module if `command` is the `start` of one, or nil.
 function M.module_of(command, ctx)
   local module = command:match "^(.*)%.start$"
@@ -140,9 +144,22 @@ function M.start(state, name, task, ctx)
   return result
 end
 
----Repeats a run that has failed: starts its workflow, or begins it again if it still exists. The
+---Returns why a failed run must not be repeated, or nil. Only its workflow shows whether somebody
+---has retried that directly.
+function M.objection_to_retry(name, task, due_ms, ctx)
+  local module = M.module_of(task.command, ctx)
+  if not module or task.is_unstarted then return nil end
+  local id = M.arguments_of(name, task, due_ms).id
+  if find_outcome({ module = module, id = id }, ctx) then return nil end
+  return GONE:format(id, module, task.command, due_ms)
+end
+
+---Repeats a run that has failed: begins its workflow again, or starts it if the run never has. The
 ---rule `overlap` does not apply. Returns the same values as M.start.
 function M.retry(name, task, ctx)
+  local objection = M.objection_to_retry(name, task, ctx.due, ctx)
+  if objection then return nil, { message = objection } end
+
   local arguments = M.arguments_of(name, task, ctx.due)
   local result, err = ctx._attempt("command", task.command, arguments)
   -- If the run has never started a workflow, the id is taken by somebody else's.
