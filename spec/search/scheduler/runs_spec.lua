@@ -90,7 +90,11 @@ end
 
 function steps.delete(world, name)
   if not world.model.schedules[name] then return end
-  unlist(world, name, "cron.delete", { name = name })
+  if world.modules == "rc2" then
+    unlist(world, name, "cron.delete", { name = name })
+  else
+    world.app:must("cron.delete", { name = name })
+  end
   world.model:delete(name)
   follow_log(world)
   -- The timers of the deleted schedule may find a new one with its name.

@@ -101,11 +101,27 @@ describe("a scheduled run that waits after a temporary error", function()
 end)
 
 describe("a schedule with a failed run", function()
-  it("logs that run when it is deleted", function()
-    first_run "bug"
+  for modules, test in pairs { current = it, rc2 = it_with_rc2 } do
+    test(
+      "leaves that run listed for a retry when it is deleted: data of " .. modules,
+      function()
+        start(modules)
+        first_run "failed"
+        app:deploy "current"
+        delete()
+        assert.matches("schedule has been deleted", app:failure("a").warning)
+        retry()
+        assert.same({ "ann 01:00" }, { paid(), app:failure "a" })
+      end
+    )
+  end
+
+  it("keeps the arguments of that run when it is deleted and set again", function()
+    first_run "endless"
     delete()
-    paid()
-    assert.matches("forgets its failed runs (1) since 2030-01-01T01:00:00Z", logged, 1, true)
+    set("@yearly", "bob")
+    retry()
+    assert.equal("ann 01:00", paid())
   end)
 end)
 
@@ -191,7 +207,9 @@ describe("a scheduled workflow", function()
     fail_after_delete()
     app:deploy("rc2", true)
     assert.is_nil(app:failure "a")
-    assert.matches("forgets the failed runs of the deleted schedule a", app.machine:logged())
+    local text =
+      "forgets the failed runs of the deleted schedule a (1 since 2030-01-01T01:00:00Z)"
+    assert.matches(text, app.machine:logged(), 1, true)
   end)
 
   it("is awaited by the next run after it has changed its schedule's line", function()

@@ -13,6 +13,8 @@ local commands, queries = {}, {}
 local NOT_ENDED = "the command has not ended"
 local RESTARTS = "a retry starts the workflow again with new idempotency keys, "
   .. "so it repeats even the effects that were not compensated"
+local DELETED =
+  "the schedule has been deleted, but a retry still does the work of its failed run"
 local EXCESS_PERCENT = 5
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
 
@@ -133,7 +135,7 @@ local function remove(state, name, ctx)
 end
 
 -- Deletes a schedule, and ends a run or a retry that waits. A workflow that it has started
--- continues.
+-- continues, and its failed runs stay listed.
 function commands.delete(state, command, ctx)
   local name, schedule = command.name, find(state, command.name)
   runs.note_aborted(state, name, ctx)
@@ -143,15 +145,8 @@ function commands.delete(state, command, ctx)
     log(text:format(name, runs.date(first)))
   end
 
-  local failed = state.failed_runs[name]
-  if failed then
-    local text =
-      "warning: the schedule %s is deleted, and forgets its failed runs (%d) since %s"
-    log(text:format(name, failed.count, runs.date(failed.first)))
-  end
-
+  runs.save_tasks(state, name, ctx)
   remove(state, name, ctx)
-  state.failed_runs[name] = nil
   if state.ambiguous then state.ambiguous[name] = nil end
   return true
 end
@@ -330,12 +325,15 @@ function failed_runs.describe(state, name, ctx)
   if not task then
     return { error = failed.failure, count = failed.count, due = failed.first }
   end
+
+  local warning = workflows.module_of(task.command, ctx) and RESTARTS
+  if not state.schedules[name] then warning = DELETED .. (warning and "; " .. warning or "") end
   return {
     arguments = { command = task.command, arguments = task.arguments },
     error = failed.failure,
     count = failed.count,
     due = failed.last,
-    warning = workflows.module_of(task.command, ctx) and RESTARTS,
+    warning = warning,
   }
 end
 
@@ -427,8 +425,8 @@ local function roll_back_to_2(state)
   for name, failed in pairs(state.failed_runs) do
     if not state.schedules[name] then
       local text =
-        "warning: the rollback forgets the failed runs of the deleted schedule %s: %s"
-      log(text:format(name, failed.failure))
+        "warning: the rollback forgets the failed runs of the deleted schedule %s (%d since %s): %s"
+      log(text:format(name, failed.count, runs.date(failed.first), failed.failure))
       state.failed_runs[name] = nil
     end
   end

@@ -12,7 +12,7 @@
 -- `state.failed_runs` maps a name to { count, first, last, failure, task }: the number of failed
 -- runs since `dismiss`, the times for which the first and the last were due, and the error and the
 -- task of the last. `task` is false once that run was retried. Version 2 has left it out if it was
--- the schedule's. A workflow that fails after `delete` is listed there without a schedule.
+-- the schedule's. The failed runs of a deleted schedule are listed there too.
 --
 -- A task has `is_unstarted` until its run has started a workflow (workflows.lua).
 --
