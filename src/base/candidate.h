@@ -1,14 +1,13 @@
 /*
- * The candidates for release 1.0.0. Level 5 (level.h) may change until that release, so the level
- * does not tell whether a candidate behaves like another program. A candidate therefore shares a
- * cluster only with itself.
+ * The release candidate 1.0.0-rc1 reports level 5 (level.h), but runs an earlier form of it. Only
+ * its version shows that it cannot share a cluster with this program.
  */
 #ifndef MOONCLAVE_BASE_CANDIDATE_H
 #define MOONCLAVE_BASE_CANDIDATE_H
 
 #include <stdbool.h>
 
-/* Returns true if `version` is that of a candidate, and is not this program's version. */
+/* Returns true if `version` is 1.0.0-rc1, whose level 5 differs from this program's. */
 bool candidate_is_other(const char *version);
 
 #endif

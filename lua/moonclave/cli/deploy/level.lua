@@ -15,8 +15,8 @@ function M.needs_newest(bundle, level)
     and loads(bundle, channel.level_max)
 end
 
---- Raises an error if the node with this `status` runs another candidate for 1.0.0. Its level has
---- the same number as this program's, but may behave differently.
+--- Raises an error if the node with this `status` runs 1.0.0-rc1. Its level has the same number as
+--- this program's, but behaves differently.
 function M.check_release(status)
   if not channel.is_other_candidate(status.version or "") then return end
   fail(

@@ -4,9 +4,8 @@ local LEVEL = require("moonclave.channel").level_max
 
 return {
   -- Adds a level, at which json.decode returns another error text. It also runs this program's
-  -- level unchanged, and so accepts this program as a peer even if that is a release candidate.
+  -- level unchanged.
   next_level = {
-    { "src/base/candidate.c", '"1%.0%.0%-rc"', '"none"' },
     { "src/base/level.c", "(level_oldest%(void%))%s*%b{}", "%1 { return " .. LEVEL .. "; }" },
     {
       "src/base/level.c",

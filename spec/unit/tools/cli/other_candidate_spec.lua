@@ -1,4 +1,4 @@
--- The commands that change a cluster's data or keep its log reject another candidate for 1.0.0.
+-- The commands that change a cluster's data or keep its log reject a cluster of 1.0.0-rc1.
 local channel = require "moonclave.channel"
 local levels = require "moonclave.cli.deploy.level"
 
@@ -12,10 +12,10 @@ local function message_of(...)
   return err.message
 end
 
-describe("a cluster that runs another release candidate", function()
-  it("gets no deploy, although it has this program's level", function()
+describe("a cluster that runs 1.0.0-rc1", function()
+  it("gets no deploy, unlike a cluster of 1.0.0-rc2 with the same level", function()
     assert.matches(ADVICE, message_of(levels.check, "", OLD))
-    levels.check("", { version = channel.version, level = channel.level_max })
+    levels.check("", { version = "1.0.0-rc2", level = channel.level_max })
   end)
 
   it("gets no exec and no import", function()

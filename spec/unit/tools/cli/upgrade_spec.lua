@@ -234,12 +234,12 @@ describe("the check of a cluster whose level this program does not run", functio
     assert.matches("use a newer release", text_of(report_for(high, high).problems))
   end)
 
-  it("has a problem with a member that runs another candidate for 1.0.0", function()
+  it("has a problem with a member that runs 1.0.0-rc1, but not with a later release", function()
     local function problems(version)
       return text_of(report_for(0, 0, { id = "n1", version = version }).problems)
     end
-    assert.matches("release: n1 runs the release candidate 1.0.0%-rc0", problems "1.0.0-rc0")
-    for _, version in ipairs { channel.version, "1.0.0", "1.1.0-rc1" } do
+    assert.matches("release: n1 runs the release candidate 1.0.0%-rc1", problems "1.0.0-rc1")
+    for _, version in ipairs { "1.0.0-rc2", "1.0.0", "1.1.0-rc1" } do
       assert.not_matches("candidate", problems(version))
     end
   end)
