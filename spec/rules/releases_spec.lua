@@ -16,7 +16,7 @@ for _, release in ipairs(releases.kept()) do
       function() checks.modules(release) end
     )
 
-    if release.level >= channel.level_min and not releases.is_provisional(release) then
+    if release.level >= channel.level_min and not releases.is_rc1(release) then
       it("no golden value or record was rewritten", function() checks.records(release) end)
 
       it(

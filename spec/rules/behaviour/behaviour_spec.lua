@@ -63,11 +63,6 @@ describe("the records of a level", function()
     assert.is_false(records.is_frozen(6, 6, { new }))
   end)
 
-  it("are frozen for level 5 by 1.0.0-rc2, but not yet by 1.0.0-rc1", function()
-    assert.is_false(records.is_frozen(5, 5, { { version = "1.0.0-rc1", level = 5 } }))
-    assert.is_true(records.is_frozen(5, 5, { { version = "1.0.0-rc2", level = 5 } }))
-  end)
-
   it("keep the hash of a Lua file for the one edit that an exception names", function()
     local function record(text, line)
       return source.code_record("f.lua", text, { [line or ""] = true })

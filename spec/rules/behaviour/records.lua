@@ -36,7 +36,7 @@ end
 ---Returns true if a level can no longer change, given the newest level and the kept releases.
 function M.is_frozen(level, level_max, kept)
   for _, release in ipairs(kept) do
-    if release.level >= level and not releases.is_provisional(release) then return true end
+    if release.level >= level then return true end
   end
   return level < level_max
 end

@@ -16,12 +16,11 @@ end
 function M.version() return shell.read "Makefile":match "\nVERSION +%?= (%S+)" end
 
 ---Returns true for 1.0.0-rc1, after which level 5 still changed. Only its backups are promised.
-function M.is_provisional(release) return release.version == "1.0.0-rc1" end
+function M.is_rc1(release) return release.version == "1.0.0-rc1" end
 
 ---Returns the releases whose commit is recorded, oldest first: { version, level, commit, path }.
----The provisional release shares no cluster with this program, and is left out unless
----`with_provisional` is true.
-function M.list(with_provisional)
+---1.0.0-rc1 shares no cluster with this program, and is left out unless `with_rc1` is true.
+function M.list(with_rc1)
   local list = {}
   for _, line in ipairs(M.read_lines(M.FOLDER .. "/COMMITS")) do
     local version, level, commit = line:match "^(%d+%.%d+%.%d%S*) (%d+) (%x+)$"
@@ -31,7 +30,7 @@ function M.list(with_provisional)
     )
     local path = M.FOLDER .. "/" .. version
     local release = { version = version, level = tonumber(level), commit = commit, path = path }
-    if with_provisional or not M.is_provisional(release) then list[#list + 1] = release end
+    if with_rc1 or not M.is_rc1(release) then list[#list + 1] = release end
   end
   return list
 end
@@ -58,26 +57,16 @@ function M.open(path)
   return { version = path:match "[^/]*$", level = level, path = path }
 end
 
--- The changes that the scenario of a provisional release needs for the present interfaces, as a
--- user would make them. Each is a file, a pattern, and its replacement.
-local CONVERSIONS = {
-  ["1.0.0-rc1"] = {
-    -- An unfinished run of `exec --batches` can only be abandoned.
-    { "steps.lua", "batch%(2%)", '{ run = { "exec", "--abandon", "--yes" } }' },
-  },
-}
-
 ---Returns a temporary folder with the data of a release from M.open, or only with the named part.
----The scenario of a provisional release is converted.
 function M.unpack(release, part)
   local folder = shell.folder()
   shell.must("tar -xJf '%s/data.tar.xz' -C '%s' %s", release.path, folder.path, part or "")
-  local has_scenario = not part or part == "scenario"
-  for _, change in ipairs(has_scenario and CONVERSIONS[release.version] or {}) do
-    local path = folder.path .. "/scenario/" .. change[1]
-    local text, count = shell.read(path):gsub(change[2], change[3])
-    assert(count > 0, "the scenario lacks " .. change[2])
-    shell.write(path, text)
+
+  -- The scenario of 1.0.0-rc1 continues a run of `exec --batches`, which can now only be abandoned.
+  if M.is_rc1(release) and (not part or part == "scenario") then
+    local path = folder.path .. "/scenario/steps.lua"
+    local abandon = '{ run = { "exec", "--abandon", "--yes" } }'
+    shell.write(path, (shell.read(path):gsub("batch%(2%)", abandon)))
   end
   return folder
 end

@@ -105,7 +105,7 @@ M.modules = with_advice(NEW_VERSION, function(release)
   assert_same(of_same_versions(released, now), of_same_versions(now, released))
 end)
 
----Takes a release, and the further arguments of nodes.continue. A provisional release's backup is
+---Takes a release, and the further arguments of nodes.continue. The backup of 1.0.0-rc1 is
 ---restored with `--app`. Must be called within cluster.run.
 M.continue = with_advice(
   "The program must keep running the release's copies of the modules, and the current modules must "
@@ -113,12 +113,12 @@ M.continue = with_advice(
     .. NEW_LEVEL,
   function(release, source, ...)
     local folder <close> = releases.unpack(release)
-    if releases.is_provisional(release) and source == "backup" then convert(folder.path) end
+    if releases.is_rc1(release) and source == "backup" then convert(folder.path) end
     nodes.continue(folder.path, source, ...)
   end
 )
 
--- ---- a provisional release, whose level has changed since ----
+-- ---- 1.0.0-rc1, whose level has changed since ----
 
 -- Returns a line with the checksum of each file in a folder.
 local function checksums(path)
@@ -131,38 +131,24 @@ local function assert_is_rejected(code, text)
   assert(not text:find "damaged", "the error reports damage:\n" .. text)
 end
 
----Checks that the program either treats the release's data folders and archive as the release
----did, or neither runs nor changes them. Must be called within cluster.run.
-function M.same_or_rejected(release)
-  local is_same, difference = pcall(function()
-    for _, check in ipairs { M.records, M.replay, M.formats } do
-      check(release)
-    end
-    M.continue(release, "killed")
-    M.continue(release, "archive")
-  end)
-  if is_same then return end
-  local is_rejected, problem = pcall(function()
-    local folder <close> = releases.unpack(release)
-    local before, archive = checksums(folder.path), folder.path .. "/archive"
-    local output = "--output=" .. folder.path .. "/output"
-    assert_is_rejected(cluster.moonclave("restore", archive, "--to=latest", output))
-    assert_is_rejected(cluster.moonclave("restore", "--verify", archive))
-    for _, source in ipairs { "data", "killed" } do
-      local c <close>, path =
-        cluster.new { nodes = 1, app = false }, folder.path .. "/" .. source
-      c.nodes.n1.data = path
-      assert_is_rejected(cluster.execute(cluster.program, c:arguments "n1"))
-      assert_is_rejected(cluster.moonclave("repair", "doctor", path, "--alone"))
-      assert_is_rejected(cluster.moonclave("repair", "recover", path, "--yes"))
-      assert_is_rejected(cluster.moonclave("repair", "salvage", path, output))
-      assert_is_rejected(cluster.moonclave("inspect", "log", path))
-    end
-    assert_same(before, checksums(folder.path))
-  end)
-  local text = "The level differs from that of %s, but %s\nMake this program reject them: see "
-    .. '"Release candidates" in scripts/package/RELEASING.md. The difference is:\n%s'
-  assert(is_rejected, text:format(release.version, problem, difference))
+---Checks that the program neither runs nor changes the release's data folders and archive, and
+---advises a backup. Must be called within cluster.run.
+function M.needs_backup(release)
+  local folder <close> = releases.unpack(release)
+  local before, archive = checksums(folder.path), folder.path .. "/archive"
+  local output = "--output=" .. folder.path .. "/output"
+  assert_is_rejected(cluster.moonclave("restore", archive, "--to=latest", output))
+  assert_is_rejected(cluster.moonclave("restore", "--verify", archive))
+  for _, source in ipairs { "data", "killed" } do
+    local c <close>, path = cluster.new { nodes = 1, app = false }, folder.path .. "/" .. source
+    c.nodes.n1.data = path
+    assert_is_rejected(cluster.execute(cluster.program, c:arguments "n1"))
+    assert_is_rejected(cluster.moonclave("repair", "doctor", path, "--alone"))
+    assert_is_rejected(cluster.moonclave("repair", "recover", path, "--yes"))
+    assert_is_rejected(cluster.moonclave("repair", "salvage", path, output))
+    assert_is_rejected(cluster.moonclave("inspect", "log", path))
+  end
+  assert_same(before, checksums(folder.path))
 end
 
 -- ---- a release whose level the program no longer runs ----

@@ -14,10 +14,10 @@ for _, release in ipairs(releases.kept()) do
       function() checks.continue(release, "backup", true) end
     )
 
-    if releases.is_provisional(release) and release.level >= channel.level_min then
+    if releases.is_rc1(release) then
       return cluster.it(
-        "either runs its data folders and its archive unchanged, or rejects them #extra",
-        function() checks.same_or_rejected(release) end
+        "rejects its data folders and its archive without changing them #extra",
+        function() checks.needs_backup(release) end
       )
     end
 
@@ -125,10 +125,10 @@ describe("the data that a release of this tree would keep #deep", function()
       { "replay", "replay", "compute takes ", "%09", "compute takes 9.*a new level" },
       { "formats", "formats", "mcL%d", "mcL0", "mcL0.*a new level" },
       { "modules", "modules", "%.owner", ".holder", "holder.*owner.*a higher `version`" },
-      { "same_or_rejected", "records", "formats: ", "%0ff", "is accepted.*formats: ff" },
     } do
       assert.matches(case[5], failure(checks[case[1]], table.unpack(case, 2, 4)))
     end
+    assert.error_matches(function() checks.needs_backup(release) end, "is accepted")
   end)
 
   it("lets a module with a new version have another shape", function()
