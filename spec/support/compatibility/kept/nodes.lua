@@ -99,6 +99,7 @@ function M.run_steps(c, client, scenario, steps)
     local request = json.encode(step[1] and { step[1], step[2] } or step)
     local function attempt()
       local result, err = send(c, client, scenario, step)
+      if step.field and result then result = result[step.field] end
       local found = err and tostring(err) or json.encode { result }
       return (err and err.code) == step.rejects and (step.gives == nil or found == json.encode {
         step.gives,

@@ -56,6 +56,7 @@ return function(folder)
   assert(code == "ok", text)
   for _, stage in ipairs { steps.before_backup, steps.after_backup, steps.after_upgrade } do
     for _, step in ipairs(stage) do
+      if step.takes_ms then pass(step.takes_ms) end
       if step[1] then
         machine:apply(entry(0), step[1], step[2], step.user)
         note_shapes {}

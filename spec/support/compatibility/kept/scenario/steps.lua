@@ -1,7 +1,7 @@
 -- The scenario's requests. A step is { COMMAND, ARGUMENTS } with the options of the RPC client,
--- or names a `query`. `gives` is the result that the step must
+-- or names a `query`. `gives` is the result, or the `field` of the result, that the step must
 -- have, and `rejects` its error code. A query, or a step with `repeats`, is repeated until it gives
--- its result.
+-- its result. When the scenario runs without a node, `takes_ms` passes before the step instead.
 --
 -- An operator's step has one of these fields instead:
 --
@@ -14,6 +14,7 @@
 --
 -- Names that become keys of the state begin with a capital, which tells them from field names.
 local DAY_MS = 86400000
+local ONE_RESOLVED = { count = 1, rejected = {} }
 
 local function finished(name, result)
   return { query = "finished", arguments = { name = name }, gives = result or true }
@@ -29,10 +30,19 @@ local function schedule(name, command, arguments)
   return { "cron.set", set }
 end
 
+local function each_second(name, command, arguments)
+  local set = { name = name, cron = "* * * * * *", command = command, arguments = arguments }
+  return { "cron.set", set }
+end
+
 -- Waits for one failure of this kind, and retries or dismisses it.
 local function resolve(action, kind)
-  local gives = { count = 1, rejected = {} }
-  return { "$failures." .. action, { kind = kind, all = true }, gives = gives, repeats = true }
+  return {
+    "$failures." .. action,
+    { kind = kind, all = true },
+    gives = ONE_RESOLVED,
+    repeats = true,
+  }
 end
 
 -- A batch of a run of `moonclave exec --each` that never finishes.
@@ -62,6 +72,15 @@ local IMPORT = {
 local ABANDON = { run = { "import", "--abandon", "--yes" } }
 local function member(...) return { run = { "member", ... } } end
 local WIDER = { variant = "wider.lua" }
+
+-- Waits for the failed run of the schedule Deleted, whose workflow has deleted that schedule.
+local DELETED_HAS_FAILED = {
+  query = "$failures",
+  arguments = { kind = "cron" },
+  field = "count",
+  gives = 1,
+  takes_ms = 1000,
+}
 
 local ONCE = { "add", { amount = 1 }, key = "Once", gives = 1 }
 
@@ -129,6 +148,11 @@ return {
     { "answer", { failure = "down" } },
     start("Faulty", "once"),
     { "answer", { failure = "a bug", status = 500 } },
+    start("Unreversed", "catch"),
+    { "answer", { failure = "down" } },
+    { "answer", { error = { code = "declined", message = "no funds" } }, repeats = true },
+    finished("Unreversed", "declined"),
+    { "flows.delete", { id = "Unreversed" }, gives = false },
     start("Orphan", "tag", { id = 6, note = 30, name = "Too early" }),
     start("Waiting", "manual"),
     start("Cancelled", "order"),
@@ -140,6 +164,11 @@ return {
     { "leases.grant", { ttl_ms = 1, values = { Fragile = "here" } } },
     { "schedule", { command = "finish_or_refuse", name = "Refused timer" } },
     start("Refused", "refused"),
+    each_second("Deleted", "flows.start", { name = "unschedule" }),
+    each_second("Changed", "finish_or_refuse", { name = "Saved run" }),
+    { query = "has_begun", arguments = { name = "Changed" }, gives = true, takes_ms = 1000 },
+    each_second("Changed", "finish", { name = "Later run" }),
+    DELETED_HAS_FAILED,
     IMPORT,
     ABANDON,
     IMPORT,
@@ -230,6 +259,8 @@ return {
     ONCE,
     batch(2),
     { "$failures.dismiss", { kind = "flows", id = "Outage" } },
+    { "$failures.dismiss", { kind = "flows", id = "Unreversed" }, gives = ONE_RESOLVED },
+    { "$failures.retry", { kind = "cron", id = "Deleted" }, gives = ONE_RESOLVED },
     { "$failures.retry", { kind = "flows", all = true } },
     { "answer", { result = 9 }, repeats = true },
     finished("Faulty", 9),
@@ -248,6 +279,8 @@ return {
     finished "Repeated",
     finished "Late mail",
     finished "Scheduled",
+    finished "Saved run",
+    finished "Later run",
     finished("Parent", "2 4 6"),
     { query = "visits", gives = {} },
     { "quota.take", { name = "Ann" } },

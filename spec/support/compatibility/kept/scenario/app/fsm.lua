@@ -19,8 +19,8 @@ local leases = fsm.use("leases", require "moonclave.leases", { on_end = "lease_e
 fsm.use("mails", require "moonclave.queue", { action = "mail" })
 fsm.use("locks", require "moonclave.locks")
 fsm.use("quota", require "moonclave.limiter", { limit = 1, window_ms = DAY_MS })
-fsm.use("cron", require "moonclave.scheduler", {
-  commands = { "finish", "reject", "flows.start" },
+local cron = fsm.use("cron", require "moonclave.scheduler", {
+  commands = { "finish", "finish_or_refuse", "reject", "flows.start" },
   timezones = timezones,
 })
 
@@ -104,6 +104,8 @@ end
 local commands = fsm.commands
 
 function fsm.queries.finished(state, args) return state.finished[args.name] end
+
+function fsm.queries.has_begun(_, args) return cron.get(args).failure ~= nil end
 
 function commands.finish(state, args) state.finished[args.name] = true end
 
@@ -212,6 +214,8 @@ end
 
 function commands.schedule(_, args, ctx) ctx.after(1, args.command, { name = args.name }) end
 
+function commands.unschedule(_, args) moonclave.try(cron.delete, args) end
+
 function commands.fail() error "failed on purpose" end
 
 function commands.finish_or_refuse(state, args)
@@ -254,6 +258,16 @@ function flows.define.double(flow, number) return flow:call("double", number) en
 function flows.define.manual(flow) return flow:call("manual", 1, { retry_ms = DAY_MS }) end
 
 function flows.define.once(flow) return flow:call("manual", 1, { attempts = 1 }) end
+
+function flows.define.catch(flow)
+  local _, err = pcall(flow.call, flow, "manual", 1, { retry_ms = 1 })
+  return err.code
+end
+
+function flows.define.unschedule(flow)
+  flow:command("unschedule", { name = "Deleted" })
+  flow:command "reject"
+end
 
 function flows.define.tag(flow, row) return flow:command("tag", row) end
 
