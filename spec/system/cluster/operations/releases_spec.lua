@@ -7,7 +7,20 @@ local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 local uv = require "luv"
 
+-- The releases of one level share their formats, and differ only in their modules. Returns a tag
+-- that leaves a spec to the deep run, unless this is the first release of its level.
+local function deep_unless_first(release)
+  for _, other in ipairs(releases.list()) do
+    if other.level == release.level then
+      return other.version == release.version and "" or " #deep"
+    end
+  end
+  return ""
+end
+
 for _, release in ipairs(releases.kept()) do
+  local tag = deep_unless_first(release)
+
   describe("after release " .. release.version .. ", a node", function()
     cluster.it(
       "finishes the work in its backup with the current modules",
@@ -34,12 +47,13 @@ for _, release in ipairs(releases.kept()) do
     end
 
     cluster.it(
-      "finishes the work in the data folder of a killed node",
+      "finishes the work in the data folder of a killed node" .. tag,
       function() checks.continue(release, "killed") end
     )
 
     cluster.it(
-      "finishes the work in its data folder at the newest level, with the current modules",
+      "finishes the work in its data folder at the newest level, with the current modules"
+        .. tag,
       function() checks.continue(release, "data", true) end
     )
 
@@ -49,12 +63,12 @@ for _, release in ipairs(releases.kept()) do
     )
 
     cluster.it(
-      "finishes the work in its archive",
+      "finishes the work in its archive" .. tag,
       function() checks.continue(release, "archive") end
     )
 
     cluster.it(
-      "writes its formats while the cluster has its level",
+      "writes its formats while the cluster has its level" .. tag,
       function() checks.formats(release) end
     )
   end)
