@@ -60,8 +60,9 @@ local function audit(load)
 end
 
 -- Calls body(load) while the clients run. Then raises an error unless the history is linearizable,
--- and each change, timer and workflow has taken effect once on every node.
-function M.during(service, body)
+-- and each change, timer and workflow has taken effect once on every node. `pause_ms` optionally
+-- sets the time between the requests of a client.
+function M.during(service, body, pause_ms)
   local load =
     setmetatable({ service = service, history = {}, waiting = {}, rounds = {} }, Load)
   load.changes, load.workflows = 0, 0
@@ -70,7 +71,7 @@ function M.during(service, body)
       use_register(load, client)
       if math.random(10) == 1 then start_workflow(load, false) end
       load.rounds[client] = (load.rounds[client] or 0) + 1
-      cluster.sleep(PAUSE_MS)
+      cluster.sleep(pause_ms or PAUSE_MS)
     end
   end, function() body(load) end)
   audit(load)

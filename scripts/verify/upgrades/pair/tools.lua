@@ -1,0 +1,79 @@
+-- Runs the commands of one release on a cluster whose nodes all run another release.
+local assert = require "luassert"
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local shell = require "support.shell"
+
+-- The arguments of each command, and a pattern for its output.
+local function commands(folder, nodes)
+  local lines = folder .. "/import.jsonl"
+  shell.write(lines, '{"path":["encoded"],"value":41}\n')
+  return {
+    { "status", prints = nodes.version:gsub("%p", "%%%0") },
+    { "health", prints = "5 of 5 voters" },
+    { "member", "list", prints = "n5" },
+    { "member", "transfer", "n3", prints = "n3" },
+    { "config", "set", "sessions_max=777", prints = "777" },
+    { "config", "list", "--changed", prints = "sessions_max +777" },
+    { "events", "--once", prints = "leader" },
+    { "errors", prints = "No errors" },
+    { "failures", prints = "no " },
+    { "dormant", prints = "no" },
+    { "sql", "SELECT min(id) FROM changes", prints = "%d;" },
+    { "import", lines, "--yes", prints = "imported" },
+    { "exec", "-e", "state.encoded = state.encoded + 1", "--yes", prints = "42" },
+    { "export", prints = '"encoded"%],"value":42' },
+    { "upgrade", "check", prints = "passed" },
+    { "upgrade", "finalize", "--yes", prints = "already" },
+    { "snapshot", prints = "index" },
+  }
+end
+
+-- If the shipped modules differ, only the nodes' release may deploy, but the other can roll back.
+-- The new app stays deployed, so that the other release's nodes will have to run its modules.
+local function deploy(service, tools, nodes)
+  local c = service.cluster
+  local function deployed() return service:status(c:leader()).app.hash end
+  local before, app = deployed(), c.folder .. "/app"
+  shell.write_files(app, {
+    ["api.lua"] = shell.read(c.app .. "/api.lua"),
+    ["fsm.lua"] = shell.read(c.app .. "/fsm.lua") .. "-- replaces " .. before .. "\n",
+  })
+
+  local advice = "deploy with the program that the nodes run"
+  local verdict = cluster.eventually("deploy works, or says what to do", function()
+    local code, text = service:run(tools.program, "deploy", app, "--yes")
+    return code == 0 and "so does deploy" or text:find(advice) and "deploy says: " .. advice,
+      text
+  end)
+  if verdict:find(advice) then
+    assert.equal(before, deployed())
+    service:must(nodes.program, "deploy", app, "--yes")
+  end
+  assert.not_equal(before, deployed())
+
+  service:must(tools.program, "rollback", "--yes")
+  assert.equal(before, deployed())
+  service:must(nodes.program, "deploy", app, "--yes")
+  return verdict
+end
+
+local function inspect(service, tools)
+  local c = service.cluster
+  c:stop "n5"
+  for _, command in ipairs { "log", "replay" } do
+    expect.exit(0, cluster.execute(tools.program, { "inspect", command, c.nodes.n5.data }))
+  end
+  c:start "n5"
+end
+
+---Raises an error unless each command of the release `tools` works, or says which program to use.
+---Returns a text that says what its `deploy` has done.
+return function(service, tools, nodes)
+  for _, command in ipairs(commands(service.cluster.folder, nodes)) do
+    local text = service:must(tools.program, table.unpack(command))
+    assert.matches(command.prints, text)
+  end
+  inspect(service, tools)
+  return deploy(service, tools, nodes)
+end
