@@ -240,6 +240,7 @@ function reader:type(command, shown, varies)
     or command:find "^moonclave inspect replay"
     or command:find "^etcdctl endpoint"
     or command:find "^tail "
+    or command:find "^curl %S+/v1/state " -- a POST that reads a node's own state, which may lag
   if only_reads or command:find "^curl" and not command:find " %-[dX] " then
     return cluster.eventually(shown, prints_it)
   end
