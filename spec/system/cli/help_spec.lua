@@ -1,5 +1,6 @@
 -- Every command of the program has complete and correct help. Manual pages and shell completion are
 -- generated from the same table. A new command is tested without any change to this file.
+local depth = require "support.depth"
 local expect = require "support.expect"
 local shell = require "support.shell"
 
@@ -60,6 +61,15 @@ local function help_of(name)
   end
   known[name] = help
   return help
+end
+
+-- Returns true if the flag has not had this test yet. Many commands share their flags, and only the
+-- deep run repeats those for each command.
+local tested = {}
+local function needs_test(test, flag)
+  local is_new = not tested[test .. " " .. flag]
+  tested[test .. " " .. flag] = true
+  return is_new or depth.is_deep
 end
 
 describe("the commands", function()
@@ -194,7 +204,7 @@ describe("the commands", function()
           assert.matches("^moonclave: [^\n]+\n$", text)
           assert.matches("there is no flag --zzzzzzzzzzzz", text, 1, true)
           for flag, row in pairs(help.flags) do
-            if #flag >= 5 and row.help:find "%S" then
+            if #flag >= 5 and row.help:find "%S" and needs_test("typo", flag) then
               text = expect.exit(2, run(("%s --%sq"):format(name, flag)))
               assert.matches(
                 ("there is no flag --%sq: did you mean --%s?"):format(flag, flag),
@@ -218,7 +228,7 @@ describe("the commands", function()
 
       it("reports a flag whose value is missing", function()
         for flag, row in pairs(help.flags) do
-          if row.value then
+          if row.value and needs_test("value", flag) then
             local text = expect.exit(2, run(("%s --%s"):format(name, flag)))
             assert.matches(("--%s needs a value: --%s "):format(flag, flag), text, 1, true)
           end

@@ -341,23 +341,26 @@ describe("the chat example in Chromium #extra", function()
     end
   )
 
-  cluster.it("follows 50 live queries in one page, also after their node is killed", function()
-    sign_up(bob, origin "n1", "busy")
-    script(
-      bob,
-      [[window.lengths = []
+  cluster.it(
+    "follows 50 live queries in one page, also after their node is killed #deep",
+    function()
+      sign_up(bob, origin "n1", "busy")
+      script(
+        bob,
+        [[window.lengths = []
       const rooms = await Promise.all(Array.from({ length: 50 }, () => app.command("create", { title: "one of many" })))
       rooms.forEach((room, i) => app.live("messages", { room }, messages => lengths[i] = messages.length))
       window.sayInEach = () => rooms.forEach(room => app.command("say", { room, text: "hello" }))]]
-    )
-    becomes(bob, "lengths.join('')", ("0"):rep(50))
-    bob:eval "sayInEach()"
-    becomes(bob, "lengths.join('')", ("1"):rep(50))
-    c:kill "n1"
-    bob:eval "sayInEach()"
-    becomes(bob, "lengths.join('')", ("2"):rep(50))
-    c:start "n1"
-  end)
+      )
+      becomes(bob, "lengths.join('')", ("0"):rep(50))
+      bob:eval "sayInEach()"
+      becomes(bob, "lengths.join('')", ("1"):rep(50))
+      c:kill "n1"
+      bob:eval "sayInEach()"
+      becomes(bob, "lengths.join('')", ("2"):rep(50))
+      c:start "n1"
+    end
+  )
 
   cluster.it(
     "shows earlier messages on request, and runs no SELECT for a message in another room",
@@ -400,7 +403,7 @@ describe("the chat example in Chromium #extra", function()
     end
   )
 
-  cluster.it("signs people in with an OpenID provider, across a key rotation", function()
+  cluster.it("signs people in with an OpenID provider, across a key rotation #deep", function()
     site.node = origin "n1"
     local provider <close> =
       oidc.start { audience = "chat", redirect_uris = { site.origin .. "/" } }

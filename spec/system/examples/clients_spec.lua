@@ -49,7 +49,7 @@ describe("clients in other languages #extra", function()
     end
   )
 
-  cluster.it("send the token in MOONCLAVE_TOKEN", function()
+  cluster.it("send the token in MOONCLAVE_TOKEN #deep", function()
     local c <close> = cluster.new { nodes = 1 }
     local file = c.folder .. "/secret"
     cluster.write_file(file, secret.make())
