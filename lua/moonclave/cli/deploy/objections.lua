@@ -72,13 +72,24 @@ function M.to_kinds(found)
   return list
 end
 
+-- The status may be that of a follower, which runs another release during an upgrade.
+local function leader_release(status)
+  for _, server in ipairs(status.configuration or {}) do
+    if server.id == status.leader and type(server.version) == "string" then
+      return server.version
+    end
+  end
+  return status.version
+end
+
 -- Returns a list of texts, each of which says what is wrong and what to do. Findings that do not
 -- stop a rollback are added to the report's warnings instead.
 function M.list(found)
   local report, list = found.report, {}
   local running = found.app and fsm.files(found.app.bundle)
   if not found.is_from_cluster and not found.is_pinned then
-    list[1] = modules.objection(running, found.contents, channel.version, found.status.version)
+    list[1] =
+      modules.objection(running, found.contents, channel.version, leader_release(found.status))
   end
 
   -- An older app has run before, and the cluster still rejects it if it cannot run now.

@@ -53,6 +53,18 @@ describe("a deploy", function()
     assert.matches(expected, objections.list(deploy(nil, "99.0.0"))[1])
   end)
 
+  it("takes the leader's release from the status of a follower with another release", function()
+    local function objection(follower, leader)
+      local found = deploy(OTHER_ENGINE, follower)
+      found.status.leader = "n2"
+      found.status.configuration =
+        { { id = "n1", version = follower }, { id = "n2", version = leader } }
+      return objections.list(found)[1]
+    end
+    assert.is_nil(objection("99.0.0", channel.version))
+    assert.matches("the leader runs release 99.0.0", objection(channel.version, "99.0.0"))
+  end)
+
   it("accepts the modules of the leader's release, and those that run already", function()
     assert.same({}, objections.list(deploy(OTHER_ENGINE, channel.version)))
     assert.same({}, objections.list(deploy(APP, "99.0.0")))
