@@ -60,6 +60,7 @@ local function step(c, found, ...)
   if code ~= 0 then
     table.insert(found.refused, text)
     table.insert(words, "--skip-dry-run")
+    table.insert(words, "--force")
     code, text = cluster.execute(cluster.program, words)
     assert(code == 0, text)
   end

@@ -132,6 +132,13 @@ describe("the record of inexact rollbacks", function()
     assert.equal(500, price(c))
   end)
 
+  cluster.it("has a rollback after which the same migration would fail", function()
+    local c <close> = cluster.started { nodes = 1, app = app {} }
+    run(c, 0, "deploy", app { version = 2, migrate = "assert(state.price < 100) " .. UP })
+    has(run(c, 0, "rollback"), "an unchecked rollback counts as inexact")
+    has(run(c, 1, "deploy", app { version = 2 }), objection("the app", 2))
+  end)
+
   cluster.it("gives way to the option `force` of the REPL's deploy", function()
     local c <close> = cluster.started { nodes = 1, app = app {} }
     local second = app { version = 2 }

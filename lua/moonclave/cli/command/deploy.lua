@@ -293,7 +293,7 @@ local function check_inexact(cluster, found, machine, running)
 
   -- A rollback that was not checked may be wrong, so it counts as inexact.
   local trip = found.trial and found.trial.round_trip or {}
-  local is_inexact = trip.is_inexact or trip.unchecked or not found.trial
+  local is_inexact = trip.is_inexact or trip.unchecked or trip.rejected or not found.trial
   local next_record = inexact.next_record(record, from, to, is_inexact)
   if not trip.is_inexact and next_record ~= inexact.next_record(record, from, to) then
     table.insert(found.report.warnings, RECORDS_UNCHECKED)
