@@ -21,7 +21,7 @@ MUTANTS  ?=
 PROGRESS ?=
 SOURCE   ?= src
 OPTIMIZE ?= $(if $(RELEASE),-O3,-O2)
-VERSION  ?= 1.0.0-rc2
+VERSION  ?= 1.0.0
 COMMIT   ?= $(shell scripts/package/commit)
 
 # ---- what the code needs: scripts/needs has the list ----

@@ -38,7 +38,7 @@ spec:
                   matchLabels: { app: moonclave }
       containers:
         - name: moonclave
-          image: moonclave:1.0.0-rc2
+          image: moonclave:1.0.0
           args:
             - start
             - --id=$(POD)
