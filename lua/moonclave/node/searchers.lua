@@ -1,6 +1,6 @@
 -- Lets `require` find this library inside the program, and other modules beside the program.
 -- src/replicated/vm/library.c runs this in the Lua states of commands and of api.lua.
---   folder      the folder of the program's executable, or nil if it is unknown
+--   folder      the folder of the program's executable, or nil if it is unknown or not trusted
 --   search      the searcher for the library
 local folder, search = ...
 

@@ -85,3 +85,34 @@ describe("the program alone in an empty folder", function()
     assert.matches("the test kit is missing (no moonclave.sim in LUA_PATH)", text, 1, true)
   end)
 end)
+
+describe("a copy of the program beside a folder named lua", function()
+  local folder
+  before_each(function()
+    folder = shell.folder()
+    shell.must("mkdir '%s/bin' && cp '%s' '%s/bin'", folder.path, shell.program, folder.path)
+  end)
+  after_each(function() folder.remove() end)
+
+  local function run(arguments)
+    return shell.must("cd '%s' && env -i bin/moonclave %s 2>&1 || true", folder.path, arguments)
+  end
+
+  it("does not take that folder for its own source tree", function()
+    shell.write_files(folder.path, { ["lua/moonclave/init.lua"] = "return {}" })
+    assert.matches("^moonclave %d", run "version")
+  end)
+
+  it("loads modules from there, unless the folder is in one that all users share", function()
+    shell.write_files(folder.path, {
+      ["lua/neighbour.lua"] = "return {}",
+      ["app/fsm.lua"] = "return { commands = { nothing = function() end } }",
+      ["app/api.lua"] = 'require "neighbour" return {}',
+    })
+    local missing = "module 'neighbour' not found"
+    assert.not_matches(missing, run "check app --entries=1", 1, true)
+
+    shell.must("chmod 1777 '%s'", folder.path)
+    assert.matches(missing, run "check app --entries=1", 1, true)
+  end)
+end)

@@ -14,6 +14,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #define APP_FILES_MAX 16
@@ -26,14 +27,24 @@ extern const char library_commit[] __attribute__((weak));
 
 /* ---- for require ---- */
 
-/* Gets the folder of the program's file. Returns false if that is unknown. */
+/* Returns true if every user can create files in `folder` followed by `suffix`, as in /tmp. */
+static bool is_shared(const char *folder, const char *suffix)
+{
+    char path[PATH_MAX + 32];
+    struct stat status;
+    snprintf(path, sizeof path, "%s%s", folder, suffix);
+    return stat(path, &status) == 0 && (status.st_mode & S_ISVTX) && (status.st_mode & S_IWOTH);
+}
+
+/* Gets the folder of the program's file. Returns false if that is unknown, or if any user could put
+ * modules into that folder or beside it. */
 static bool program_folder(char *folder)
 {
     ssize_t size = readlink("/proc/self/exe", folder, PATH_MAX - 1);
     if (size <= 0) return false;
     folder[size] = '\0';
     *strrchr(folder, '/') = '\0';
-    return true;
+    return !is_shared(folder, "/.") && !is_shared(folder, "/..");
 }
 
 void library_open(lua_State *L)
@@ -79,12 +90,17 @@ static bool installed_folder(char *folder)
  * program. */
 static bool source_folder(char *folder)
 {
-    char main_file[PATH_MAX + 32];
+    char path[PATH_MAX + 32];
     if (library_files == NULL) return installed_folder(folder);
     if (!program_folder(folder) || strlen(folder) + sizeof "/../lua" > PATH_MAX) return false;
+
+    /* Only a build folder has this file. A copy of the program may lie beside another version. */
+    snprintf(path, sizeof path, "%s/VERSION", folder);
+    if (access(path, F_OK) != 0) return false;
+
     strcat(folder, "/../lua");
-    snprintf(main_file, sizeof main_file, "%s/moonclave/init.lua", folder);
-    return access(main_file, R_OK) == 0;
+    snprintf(path, sizeof path, "%s/moonclave/init.lua", folder);
+    return access(path, R_OK) == 0;
 }
 
 static bool next_file(const char **at, const char **path, struct slice *text)
