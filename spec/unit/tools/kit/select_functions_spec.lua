@@ -97,6 +97,15 @@ describe("a SELECT", function()
     assert.matches("pattern too complex", err.message)
   end)
 
+  it("cannot be longer than 100,000 bytes", function()
+    local longest = "SELECT 1 AS value" .. (" "):rep(100000 - 17)
+    assert.same({ { value = 1 } }, c:sql(longest))
+
+    local _, err = c:sql(longest .. " ")
+    assert.equal("too_large", err.code)
+    assert.matches("longer than 100000 bytes", err.message)
+  end)
+
   it("can call a newer function, or is told that this SQLite lacks it", function()
     local minor = tonumber(fsm.SQLITE:match "^3%.(%d+)")
     for call, since in pairs { ["octet_length('a')"] = 43, ["median(1)"] = 51 } do
