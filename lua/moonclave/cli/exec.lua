@@ -4,6 +4,7 @@ local differences = require "moonclave.cli.differences"
 local errors = require "moonclave.base.errors"
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
+local misspellings = require "moonclave.cli.check.misspellings"
 local printer = require "moonclave.base.printer"
 local prompt = require "moonclave.base.prompt"
 
@@ -414,6 +415,15 @@ local function check_options(code, options)
   end
 end
 
+-- The nodes ignore a surplus argument, so `ctx.sql.delete` with a table of options such as `limit`
+-- would delete the whole range.
+local function check_arguments(code)
+  local as_function = "return function(state, ctx, ...) " .. code .. "\nend"
+  for _, one in ipairs(misspellings({ ["fsm.lua"] = as_function }, {}, {})) do
+    if one.rule == "argument" then fail("bad_request", "line %d: %s", one.line, one.text) end
+  end
+end
+
 ---Previews a transaction, and applies it if the user agrees. Returns the result of POST /v1/exec,
 ---or the totals of the batches, and the text that remains to be printed. Raises any error.
 ---@param cluster table  as in cluster.lua. Each request gets the time that it has left now
@@ -424,6 +434,7 @@ end
 function M.run(cluster, code, options)
   check_options(code, options)
   local seconds = cluster:left()
+  check_arguments(code)
   if options.abandon then return abandon(cluster, options, seconds) end
 
   local request = { code = code, dry_run = true, differences = DIFFERENCES_SHOWN }

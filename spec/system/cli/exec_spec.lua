@@ -59,6 +59,13 @@ after_each(function()
 end)
 
 describe("moonclave exec", function()
+  cluster.it("rejects an argument that ctx.sql.delete would ignore", function()
+    start(1)
+    local code = 'local limit = 1\nctx.sql.delete("orders", "all", "all", { limit = limit })'
+    has(expect.exit(1, exec(code, "--yes")), "line 2: ctx.sql.delete(", "no further argument")
+    assert.equal("0AAA", all())
+  end)
+
   cluster.it("previews a change, runs an internal command, and wakes live queries", function()
     start(1)
     assert.equal(403, c:http("n1", "POST", "/v1/command/add", '{"n":1}').status)
