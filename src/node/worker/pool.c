@@ -212,10 +212,8 @@ static bool receive_loaded(struct worker *worker, bool loads, struct slice body)
 
     const struct slice error = utf8_for_message(body, sizeof pool->load_error - 1);
     if (!slice_is(error, pool->load_error))
-        log_write(
-            LOG_LEVEL_ERROR, "app", "%.*s: its routes are not served%s", shown(body), body.data,
-            is_candidate && pool->good.size > 0 ? "; those of the last app are, until a restart"
-                                                : "");
+        log_write(LOG_LEVEL_ERROR, "app", "%.*s: its routes are not served", shown(body),
+                  body.data);
     snprintf(pool->load_error, sizeof pool->load_error, "%.*s", SLICE_PRINTF(error));
 
     if (is_candidate) {
