@@ -13,6 +13,7 @@
 #include <time.h>
 
 #define HEAD_BYTES_MAX     262144
+#define SPARE_CONNECTIONS  64 /* that stay open between bursts of requests */
 #define THREAD_STACK_BYTES 524288
 /* The greatest age of cached certificates, and of a connection that is reused. The two add up, so
  * a removed authority is trusted for ten minutes at most, unless its connection is never idle. */
@@ -22,6 +23,7 @@
 struct multi {
     CURLM *handle;
     uv_timer_t timer;
+    long transfer_count;
 };
 
 struct polled_socket {
@@ -62,6 +64,7 @@ static struct {
 static void transfer_free(struct transfer *transfer)
 {
     LIST_REMOVE(transfer, link);
+    transfer->multi->transfer_count--;
     curl_multi_remove_handle(transfer->multi->handle, transfer->easy);
     curl_easy_cleanup(transfer->easy);
     curl_slist_free_all(transfer->headers);
@@ -395,6 +398,12 @@ enum error_code http_client_start(uv_loop_t *loop, struct http_client_callbacks 
     *transfer =
         (struct transfer){.request_id = request_id, .multi = multi, .easy = curl_easy_init()};
     LIST_INSERT_HEAD(&client.transfers, transfer, link);
+
+    /* libcurl's default limit is four connections for each transfer, so the end of every burst
+     * would close most of them. */
+    multi->transfer_count++;
+    curl_multi_setopt(multi->handle, CURLMOPT_MAXCONNECTS,
+                      SPARE_CONNECTIONS + 4 * multi->transfer_count);
 
     struct slice json;
     if (!mp_map_get(options, "json", &json) ||

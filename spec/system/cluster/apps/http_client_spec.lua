@@ -321,6 +321,41 @@ describe("moonclave.http", function()
     end
   )
 
+  -- By default, libcurl 7.88.1 keeps only four connections for each request that is still running.
+  cluster.it("keeps the connections of one burst of requests for the next", function()
+    local node <close> = start() -- It has no connections of other specs.
+    local function waiting()
+      local list = {}
+      for _, peer in ipairs(peers) do
+        if peer.got:find "\r\n\r\n" then table.insert(list, peer) end
+      end
+      return list
+    end
+
+    for _ = 1, 2 do
+      local tasks, ended = {}, 0
+      for i = 1, 20 do
+        tasks[i] = function()
+          local code = "return http.request { url = url, timeout_ms = 60000 }.body"
+          assert.equal("ok", assert(node:http("n1", "POST", path(), code)).body)
+          ended = ended + 1
+        end
+      end
+
+      table.insert(tasks, function()
+        cluster.eventually("all requests have arrived", function() return #waiting() == 20 end)
+        for i, peer in ipairs(waiting()) do
+          peer.got = ""
+          peer.socket:write "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+          cluster.eventually("the request has ended", function() return ended == i end)
+        end
+      end)
+      cluster.all(tasks)
+    end
+
+    assert.equal(20, #peers)
+  end)
+
   cluster.it("enforces timeout_ms and bytes_max", function()
     assert.matches("^http_timeout: ", run "return http.request { url = url, timeout_ms = 30 }")
     answer = response(200, "12345")
