@@ -97,13 +97,20 @@ describe("a SELECT", function()
     assert.matches("pattern too complex", err.message)
   end)
 
-  it("cannot be longer than 100,000 bytes", function()
-    local longest = "SELECT 1 AS value" .. (" "):rep(100000 - 17)
-    assert.same({ { value = 1 } }, c:sql(longest))
+  it("cannot define more than 100 tables with WITH, however long it is", function()
+    local function with(count, keyword)
+      local tables = {}
+      for i = 1, count do
+        tables[i] = ("t%d %s (SELECT '%s')"):format(i, keyword, (" AS ("):rep(400))
+      end
+      return c:sql("WITH " .. table.concat(tables, ", ") .. " SELECT 1 AS value")
+    end
 
-    local _, err = c:sql(longest .. " ")
-    assert.equal("too_large", err.code)
-    assert.matches("longer than 100000 bytes", err.message)
+    for _, keyword in ipairs { "AS", "as not materialized" } do
+      assert.same({ { value = 1 } }, with(100, keyword))
+      local _, err = with(101, keyword)
+      assert.matches("WITH defines more than 100 tables", err.message)
+    end
   end)
 
   it("can call a newer function, or is told that this SQLite lacks it", function()

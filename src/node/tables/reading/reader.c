@@ -31,11 +31,9 @@
     "send {\"sql\": a SELECT}, with \"arguments\" for its parameters, and \"columns\": true " \
     "for rows as lists"
 
-/* The greatest length of a statement that the app has not declared. */
-#define AD_HOC_BYTES_MAX 100000
-
 #define BUSY_MS             1000 /* a reader waits only while another connection recovers the WAL */
 #define COLUMNS_MAX         256  /* of a result */
+#define COMMON_TABLES_MAX   100  /* that the WITH clauses of a statement define */
 #define MEMORY_VALUES       4    /* a SELECT may hold this many values of the largest size */
 #define MEMORY_BYTES        (10 * READER_CACHE_BYTES_MAX) /* more memory for pages and sorts */
 #define MEMORY_DIVISOR      16       /* the sum is at most the node's memory divided by this */
@@ -450,6 +448,10 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
         return error_set(error, ERROR_COMMAND_FAILED, "the statement is empty, or is not text");
     const char *problem = sql_check_syntax(sql, &reader->unites_star);
     if (problem != NULL) return error_set(error, ERROR_COMMAND_FAILED, "%s", problem);
+    if (sql_count_common_tables(sql) > COMMON_TABLES_MAX)
+        return error_set(error, ERROR_COMMAND_FAILED,
+                         "WITH defines more than %d tables: split the statement",
+                         COMMON_TABLES_MAX);
 
     if (begin_statement(reader, bytes_max, error) != ERROR_OK) return error->code;
     int status = compile(reader, text, sql.size, statement, &rest);
@@ -814,22 +816,16 @@ static void write_cursor_invalid(struct buffer *out, const char *message)
     mp_put_u64(&map, "status", 409);
 }
 
-/* Sets outcome->tables, and after a success outcome->body. A declared statement that has succeeded
- * stays prepared. */
-static enum error_code run(struct sql_reader *reader, struct slice select, bool is_declared,
+/* Sets outcome->tables, and after a success outcome->body. With `may_keep`, a statement that has
+ * succeeded stays prepared. */
+static enum error_code run(struct sql_reader *reader, struct slice select, bool may_keep,
                            size_t bytes_max, struct select_outcome *outcome, struct error *error)
 {
     struct slice sql;
     struct prepared_select prepared = {0};
     if (!mp_get_string(select, "sql", &sql))
         return error_set(error, ERROR_BAD_REQUEST, AD_HOC_USAGE);
-    if (!is_declared && sql.size > AD_HOC_BYTES_MAX)
-        return error_set(error, ERROR_TOO_LARGE,
-                         "the statement is longer than %d bytes: pass long values as arguments, "
-                         "and read a long list from one argument with json_each",
-                         AD_HOC_BYTES_MAX);
 
-    const bool may_keep = is_declared && reader->path != NULL;
     const bool was_kept = may_keep && select_cache_take(&reader->cache, sql, &prepared);
     reader->unites_star = prepared.unites_star;
     enum error_code code = was_kept ? begin_statement(reader, bytes_max, error)
@@ -869,7 +865,8 @@ void sql_reader_select(struct sql_reader *reader, struct slice select, size_t by
     *outcome = (struct select_outcome){0};
     (void)mp_get_string(select, "name", &name);
     if (!mp_get_u64(select, "epoch", &reader->epoch)) reader->epoch = 0;
-    const enum error_code code = run(reader, select, name.size > 0, bytes_max, outcome, &error);
+    const bool may_keep = name.size > 0 && reader->path != NULL;
+    const enum error_code code = run(reader, select, may_keep, bytes_max, outcome, &error);
     outcome->code = code == ERROR_COMMAND_FAILED && name.size == 0 ? ERROR_BAD_REQUEST : code;
     if (code == ERROR_OK) return;
     struct error shown = error;

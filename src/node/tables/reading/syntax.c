@@ -144,6 +144,18 @@ static bool is_word(struct slice token, const char *word)
     return sql_next_word(token, &at, found) && strcmp(found, word) == 0;
 }
 
+size_t sql_count_common_tables(struct slice sql)
+{
+    size_t count = 0, at = 0;
+    struct slice previous = slice_text(""), token;
+    while ((token = sql_next_token(sql, &at)).size > 0) {
+        if (token.data[0] == '(' && (is_word(previous, "as") || is_word(previous, "materialized")))
+            count++;
+        previous = token;
+    }
+    return count;
+}
+
 bool sql_rewrite_collations(struct slice sql, struct buffer *out)
 {
     bool compares = false, is_after_by = false, is_collation = false;
