@@ -17,13 +17,16 @@
  *                               replicated/rows/schema.h.
  *   reader(folder) -> reader    Can replace the folder in `select`, and keeps its connection.
  *   inspect(folder) -> rows     Checks the file as `doctor` does.
+ *   delete_when_opened()        Deletes the next database that is opened, before its first read.
  *
  * A failure returns nil, the error's name and its text, which for a SELECT is inside msgpack.
  */
+#include "node/tables/internal.h"
 #include "node/tables/reading/reader.h"
 #include "node/tables/tables.h"
 
 #include <lauxlib.h>
+#include <unistd.h>
 
 #define WRITER "native.sql_file"
 #define READER "native.sql_file.reader"
@@ -177,6 +180,21 @@ static int inspect(lua_State *L)
     return 1;
 }
 
+/* SQLite calls an automatic extension for each new connection. */
+static int delete_database(sqlite3 *db, char **error, const struct sqlite3_api_routines *api)
+{
+    (void)error, (void)api;
+    sqlite3_cancel_auto_extension((void (*)(void))delete_database);
+    return unlink(sqlite3_db_filename(db, "main")) == 0 ? SQLITE_OK : SQLITE_ERROR;
+}
+
+static int delete_when_opened(lua_State *L)
+{
+    (void)L;
+    sqlite3_auto_extension((void (*)(void))delete_database);
+    return 0;
+}
+
 __attribute__((visibility("default"))) int luaopen_native_sql_file(lua_State *L);
 int luaopen_native_sql_file(lua_State *L)
 {
@@ -185,9 +203,13 @@ int luaopen_native_sql_file(lua_State *L)
                                        {"__close", close_writer},
                                        {"__gc", close_writer},
                                        {NULL, NULL}};
-    static const luaL_Reg functions[] = {{"new", new_writer},    {"select", select_rows},
-                                         {"reader", new_reader}, {"index_key", index_key},
-                                         {"inspect", inspect},   {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"new", new_writer},
+                                         {"select", select_rows},
+                                         {"reader", new_reader},
+                                         {"index_key", index_key},
+                                         {"inspect", inspect},
+                                         {"delete_when_opened", delete_when_opened},
+                                         {NULL, NULL}};
     luaL_newmetatable(L, WRITER);
     luaL_setfuncs(L, methods, 0);
     lua_pushvalue(L, -1);

@@ -74,6 +74,22 @@ describe("the file of the SQL tables", function()
     cluster.remove(other)
   end)
 
+  -- SQLite 3.40.1 reports SQLITE_IOERR_FSTAT then, and an I/O error would stop the node.
+  describe("does not blame the disk if it is deleted while it is opened", function()
+    it("for a hash of rows", function()
+      local writer <close> = opened()
+      sql_file.delete_when_opened()
+      assert.equal("unavailable", (select(2, writer:run("hash_range", { size = 1 }))))
+      assert_damage("deleted or moved", writer:run("write", { index = 3 }))
+    end)
+
+    it("for a lookup", function()
+      local writer <close> = opened()
+      sql_file.delete_when_opened()
+      assert.equal("corrupt", (select(2, writer:look_up(2, "", "\255", true))))
+    end)
+  end)
+
   describe("has ranges of rows", function()
     local function range(writer, cursor, size)
       return channel.unpack(assert(writer:run("hash_range", { bytes = cursor, size = size })))[1]

@@ -136,6 +136,9 @@ static enum error_code hash_range(struct store_sql *tables, const struct sql_job
     if (tables->unfinished || !sql_is_in_place(tables)) return ERROR_UNAVAILABLE;
     const char *vfs = tables->options.vfs == NULL ? tables->checked.name : NULL;
     const int result = sql_hash_range(&tables->writer, vfs, job, &report->bytes);
+
+    /* If the file was deleted while it was being opened, SQLite has reported an I/O error. */
+    if (result != SQLITE_OK && !sql_is_in_place(tables)) return ERROR_UNAVAILABLE;
     return sql_error_of(tables->names[SQL_OWN], NULL, result, &report->error);
 }
 

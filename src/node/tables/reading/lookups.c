@@ -71,8 +71,11 @@ void store_sql_look_up(void *context, const struct row_lookup *lookup, struct ro
         result = is_simulated ? sql_look_up(connection, lookup, answer)
                               : look_up(lookups, lookup, answer);
 
-    /* The file was deleted, or the process has no descriptor left for now. */
-    if (result == SQLITE_CANTOPEN) result = sql_exists(tables, name) ? SQLITE_BUSY : SQLITE_CORRUPT;
+    /* SQLite reports an I/O error if the file is deleted while it is being opened. If an existing
+     * file cannot be opened, the process has no descriptor left for now. */
+    if ((result == SQLITE_CANTOPEN || result == SQLITE_IOERR) && !sql_exists(tables, name))
+        result = SQLITE_CORRUPT;
+    if (result == SQLITE_CANTOPEN) result = SQLITE_BUSY;
     answer->error.code = sql_error_of(name, connection->db, result, &answer->error);
     if (result != SQLITE_OK) sql_disconnect(&lookups->connection);
 
