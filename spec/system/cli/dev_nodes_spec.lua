@@ -209,11 +209,15 @@ describe("moonclave dev", function()
 
       screen:type "reset()\n"
       screen:expect("reset%(%).*starting", 60000)
-      cluster.eventually("the new REPL gets Ctrl-C", function()
+
+      -- A REPL that gets Ctrl-C while it starts is replaced, so the keys must stop at some point.
+      for _ = 1, 30 do
         screen:keys "C-c"
-        local text = screen:text()
-        return text:find "reset%(%).*starting.*Ctrl%-D or exit ends it", text
-      end, 60000)
+        cluster.sleep(20)
+      end
+      screen:expect("reset%(%).*starting.*n1 leader t%d+ #%d+>$", 60000)
+      screen:keys "C-c"
+      screen:expect "reset%(%).*starting.*Ctrl%-D or exit ends it"
 
       screen:type 'kill "n1" start "n1" print("ba" .. "ck")\n'
       screen:expect("\nback.*>$", 60000)
