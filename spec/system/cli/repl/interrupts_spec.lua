@@ -20,7 +20,10 @@ local function ask(screen, text)
   screen.asked = (screen.asked or 0) + 1
   screen:keys "C-l"
   screen:type(("%s\nprint('input' .. %d)\n"):format(text, screen.asked))
-  return screen:expect(("\ninput%d\n"):format(screen.asked), 120000)
+  local output = screen:expect(("\ninput%d\n"):format(screen.asked), 120000)
+
+  -- The terminal echoes the second input when it arrives, which may be amid the first one's output.
+  return (output:gsub("print%('input' %.%. %d+%)\n?", ""))
 end
 
 local function open(c, ...)
