@@ -48,6 +48,19 @@ local function check_no_crash(cluster, count)
   end
 end
 
+-- Deletes several pods at once, with further `flags` for kubectl, and waits until the StatefulSet
+-- has made the next ones.
+local function replace_together(cluster, ordinals, flags)
+  local old, names = {}, {}
+  for i, ordinal in ipairs(ordinals) do
+    old[i], names[i] = cluster:pod(ordinal), "moonclave-" .. ordinal
+  end
+  cluster:kubectl("delete pods %s --wait=false %s", table.concat(names, " "), flags or "")
+  for i, ordinal in ipairs(ordinals) do
+    cluster:await_successor(ordinal, old[i])
+  end
+end
+
 local function await_revision(cluster, old)
   for ordinal = 2, 0, -1 do
     tasks.await(
@@ -282,11 +295,7 @@ scenario(
 )
 
 scenario("outage", "all pods are deleted at once", { outage = true }, function(cluster)
-  local old = { [0] = cluster:pod(0), cluster:pod(1), (cluster:pod(2)) }
-  cluster:kubectl "delete pods -l app=moonclave --wait=false"
-  for ordinal = 0, 2 do
-    cluster:await_successor(ordinal, old[ordinal])
-  end
+  replace_together(cluster, { 0, 1, 2 })
   cluster:await_voters(3)
   return "they came back with new addresses"
 end)
@@ -315,14 +324,20 @@ scenario(
     local saved = #load.keys
     cluster:kubectl "exec moonclave-0 -- moonclave backup - >/tmp/shop.backup"
     local old_token = acquire(cluster, "after the backup")
-    local old = { [0] = cluster:pod(0), cluster:pod(1), (cluster:pod(2)) }
+
+    -- Pods that are deleted together may end in any order. In the worst case, a new pod meets the
+    -- last old one, and then waits to join its cluster until it is restarted.
     cluster:kubectl "delete pvc --all --wait=false"
-    cluster:kubectl "delete pods -l app=moonclave --wait=false"
-    for ordinal = 0, 2 do
-      cluster:await_successor(ordinal, old[ordinal])
-    end
+    replace_together(cluster, { 0, 1 }, "--now")
+    tasks.await("pod 0 has met the old cluster", function()
+      local _, log = cluster:try "logs moonclave-0"
+      return log:find "belongs to a cluster already", log
+    end)
+    cluster:replace(2)
+    replace_together(cluster, { 0, 1, 2 })
     load.keys = table.move(load.keys, 1, saved, 1, {}) -- The backup need not have later writes.
     cluster:await_waiting()
+
     local new_token
     local join = tasks.start(function() new_token = acquire(cluster, "after the loss") end)
     tasks.sleep(WAITING_S)
