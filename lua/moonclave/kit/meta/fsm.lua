@@ -241,7 +241,8 @@ function ctx.sql.update(table, key, values) end
 ---@field column? string The name of the key column after the prefix. It is an error if the prefix
 ---  ends elsewhere, for example because one of its values is nil.
 ---@field after? table|string|number|boolean Where to continue when paginating: the last
----  row of the previous page, or that row's key. You can also pass a value of the first key column
+---  row of the previous page, or that row's key. On an index, pass the row, because an indexed
+---  column that is missing can count as NULL. You can also pass a value of the first key column
 ---  after the prefix, to continue after all rows with that value.
 ---@field limit? integer The maximum number of rows to return.
 ---@field reverse? boolean If true, rows are returned in descending order of their keys.
