@@ -1,0 +1,33 @@
+-- Every kind of long-lived connection goes silent in both ways of support/faults/proxy.lua, while
+-- it is idle and in the middle of a transfer. The work must go on, or a tool must end with a clear
+-- error. All options have their defaults, so the four cases of a row run at the same time.
+local cluster = require "support.cluster"
+local proxy = require "support.faults.proxy"
+
+-- Each row has a claim, and a scenario that is called as scenario(silence, moment). `silence` is
+-- "dropped" or "swallowed", and `moment` is "idle" or "transfer".
+local CONNECTIONS = {
+  -- services
+
+  -- nodes
+
+  -- clients and tools
+}
+
+describe("when a connection goes silent #extra", function()
+  for _, row in ipairs(CONNECTIONS) do
+    local claim, scenario = table.unpack(row)
+    cluster.it(claim, function()
+      local cases = {}
+      for _, silence in ipairs(proxy.SILENCES) do
+        for _, moment in ipairs { "idle", "transfer" } do
+          cases[#cases + 1] = function()
+            local ok, problem = xpcall(scenario, debug.traceback, silence, moment)
+            if not ok then error(("%s, %s: %s"):format(silence, moment, problem), 0) end
+          end
+        end
+      end
+      cluster.all(cases)
+    end)
+  end
+end)
