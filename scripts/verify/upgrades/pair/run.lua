@@ -12,7 +12,7 @@ local check_tools = require "scripts.verify.upgrades.pair.tools"
 local cluster = require "support.cluster"
 local generator = require "support.generator"
 local loads = require "support.compatibility.upgrades.load"
-local networks = require "scripts.verify.upgrades.pair.network"
+local networks = require "support.faults.network"
 local programs = require "support.compatibility.upgrades.programs"
 local releases = require "support.compatibility.releases"
 local services = require "support.compatibility.upgrades.service"
@@ -96,7 +96,7 @@ local FAULTS = {
     t.c:kill(name)
     t.c:launch(name)
     t.load:progress()
-    t.network:heal()
+    assert(t.network:heal() > 0, "the partition has had no effect")
     return "cut off as the leader, together with " .. other .. ", and killed there"
   end,
   function(t, name, other)
@@ -106,7 +106,7 @@ local FAULTS = {
     t.c:start(name)
     t.load:progress()
     t.c:leader(other)
-    t.network:heal()
+    assert(t.network:heal() > 0, "the partition has had no effect")
     return "stopped while the leader " .. other .. " was cut off"
   end,
   function(t, name, other)

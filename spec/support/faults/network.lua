@@ -53,6 +53,7 @@ end
 
 local function accept(network, server, name)
   local caller, node = uv.new_tcp(), uv.new_tcp()
+  network.sockets[caller], network.sockets[node] = true, true
   server:accept(caller)
   local link = { to = name, peer = caller:getpeername() }
   link.relay_port = server:getsockname().port
@@ -63,12 +64,14 @@ local function accept(network, server, name)
   end)
 end
 
----Puts a relay in front of each node of a cluster that is not yet started. The relays last until
----the process ends.
+---Puts a relay in front of each node of a cluster that is not yet started. A `<close>` variable
+---closes the relays.
 function M.new(c)
-  local network, addresses, peers = setmetatable({ c = c, held = {} }, Network), {}, {}
+  local network, addresses, peers =
+    setmetatable({ c = c, held = {}, sockets = {} }, Network), {}, {}
   for i, name in ipairs(c.names) do
     local server, port = uv.new_tcp(), cluster.free_port(c.claims)
+    network.sockets[server] = true
     assert(server:bind("127.0.0.1", port))
     assert(server:listen(128, function() accept(network, server, name) end))
     addresses[name] = "127.0.0.1:" .. port
@@ -84,13 +87,20 @@ end
 ---Separates two nodes, or one node that is named twice, from the others.
 function Network:cut(first, second) self.minority = { [first] = true, [second] = true } end
 
----Ends the partition. Raises an error if it has not held back any message.
+---Ends the partition. Returns the number of writes that it has held back.
 function Network:heal()
-  assert(#self.held > 0, "the partition has had no effect")
+  local count = #self.held
   for _, deliver in ipairs(self.held) do
     deliver()
   end
   self.minority, self.held = nil, {}
+  return count
+end
+
+function Network:__close()
+  for socket in pairs(self.sockets) do
+    close(socket)
+  end
 end
 
 return M
