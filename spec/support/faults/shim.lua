@@ -106,6 +106,28 @@ function M.wrong_collation(path)
   )
 end
 
+-- Like wrong_strtod, but comparing the string "wait for NAME" with `<` sleeps for as long as a file
+-- exists whose path is the environment variable GATES followed by NAME.
+function M.gated_strcoll(path)
+  return preload(
+    path,
+    [[
+    #include <stdio.h>
+    #include <stdlib.h>
+    #include <string.h>
+    #include <unistd.h>
+    int strcoll(const char *one, const char *other)
+    {
+        char gate[4096];
+        if (strncmp(one, "wait for ", 9) == 0) {
+            snprintf(gate, sizeof gate, "%s%s", getenv("GATES"), one + 9);
+            while (access(gate, F_OK) == 0) usleep(5000);
+        }
+        return strcmp(one, other);
+    }]]
+  )
+end
+
 -- Like wrong_strtod, but puts the clocks of libcurl ahead by one second for each byte in the file
 -- `path`.
 function M.libcurl_clock(path)

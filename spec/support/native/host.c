@@ -115,7 +115,8 @@ static int new (lua_State *L)
         .was_removed = field_boolean(L, 1, "was_removed"),
         .has_upload = field_boolean(L, 1, "has_upload"),
         .redact_state = field_boolean(L, 1, "redact_state"),
-        .crash_marker = {field_u64(L, 1, "crash_index"), (unsigned)field_u64(L, 1, "crashes")},
+        .crash_marker = {field_u64(L, 1, "crash_index"), (unsigned)field_u64(L, 1, "crashes"),
+                         field_u64(L, 1, "halt_index")},
         .identity.incarnation = field_u64(L, 1, "incarnation"),
         .identity.cluster = field_u64(L, 1, "cluster"),
     };

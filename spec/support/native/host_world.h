@@ -290,6 +290,13 @@ static inline void port_applying(void *context, raft_index index)
     call(context, 1, 0);
 }
 
+static inline bool port_store_halt(void *context, raft_index index)
+{
+    lua_State *L = begin(context, PORTS, "store_halt");
+    lua_pushinteger(L, (lua_Integer)index);
+    return call_for_number(context, 1) != 0;
+}
+
 static inline void port_store_hash(void *context, const struct host_last_hash *record)
 {
     lua_pushlstring(begin(context, PORTS, "store_hash"), (const char *)record, sizeof *record);
@@ -747,6 +754,7 @@ static const struct host_ports world_ports = {
     .background = port_background,
     .background_wait = port_background_wait,
     .applying = port_applying,
+    .store_halt = port_store_halt,
     .store_hash = port_store_hash,
     .store_consistency = port_store_consistency,
     .dump_divergence = port_evidence,

@@ -46,6 +46,8 @@ local SERIES = {
   { 'problems{remedy="wait",severity="warning"}', "1x20" },
   { 'problems{code="paused",severity="note"}', "1x9 stale", PolicyPaused = "1x20" },
   { 'problems{code="no_app",remedy="restore_or_deploy"}', "1 stale", NoApp = "1x9 stale" },
+  { 'problems{code="apply_blocked",remedy="repair"}', "1 stale", ApplyStopped = "1x9 stale" },
+  { 'problems{code="apply_stopped",remedy="check_machine"}', "1 stale" },
   { "timers_failed_total", "0+1x20" }, -- A temporary rejection counts here too.
   { 'app_problems{code="timer_failed",severity="note"}', "1x20" },
   { 'app_problems{code="timer_failed",severity="warning"}', "0x20", TimersFail = "0x9 1x10" },
@@ -115,7 +117,7 @@ describe("moonclave monitor", function()
       for alert in rules:gmatch "alert: Moonclave(%a+)" do
         tests[#tests + 1] = scene(alert)
       end
-      assert.equal(30, #tests)
+      assert.equal(31, #tests)
       promtool("test", { rule_files = { "rules.yml" }, tests = tests })
     end
   )

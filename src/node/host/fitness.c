@@ -27,7 +27,10 @@ enum raft_fitness fitness_assess(const struct host *host)
     if (state_diverged(host) || stays_disputed(host)) return RAFT_UNFIT_DIVERGED;
     if (lacks_rows(host)) return RAFT_UNFIT_TABLES_LACKING;
     /* A node knows from its start that it will halt, before it has reached the entry. */
-    if (host->apply->crash.index > host->replica.applied) return RAFT_UNFIT_HALTED;
+    const struct halt *halt = &host->apply->halt;
+    if (halt->crashed_index > host->replica.applied ||
+        halt->requested_index > host->replica.applied)
+        return RAFT_UNFIT_HALTED;
     if (is_leaving(host)) return RAFT_UNFIT_LEAVING;
     if (sql_is_full(host) || sql_is_locked(host)) return RAFT_UNFIT_TABLES_UNWRITABLE;
     if (host->replica.is_loading || host->far_behind) return RAFT_UNFIT_BEHIND;

@@ -62,7 +62,7 @@ static void arm_timer(struct host *host)
     if (host_runs(host)) at_us = sooner(at_us, host->clock->outages.wake_us);
     if (host_runs(host)) at_us = sooner(at_us, compare_states_wakes_us(host->divergence));
     at_us = sooner(at_us, sooner(host->snapshots->check_us, host->apply->timers.wake_us));
-    at_us = sooner(at_us, host->apply->builds.wake_us);
+    at_us = sooner(at_us, sooner(host->apply->builds.wake_us, long_entry_wakes_us(host)));
     at_us = sooner(at_us, host->requests->validation.wake_us);
     at_us = sooner(at_us, sooner(live_wakes_us(host), long_wakes_us(host)));
     at_us = sooner(at_us, sooner(space_wakes_us(host), sql_wakes_us(host)));

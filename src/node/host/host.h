@@ -224,6 +224,10 @@ struct host_ports {
      * passes it in host_options.crash_marker. It is called for every command, so it must be cheap.
      * May be null. */
     void (*applying)(void *context, raft_index index);
+    /* Stores durably that the node must halt before this entry, or with 0 that it need not. Unless
+     * this process stops gracefully, the next one passes the index in host_options.crash_marker.
+     * Returns false if it is not stored. Null means that the node cannot be asked to halt. */
+    bool (*store_halt)(void *context, raft_index index);
     /* Stores a borrowed record so that it survives the process, but not necessarily a power loss.
      * It is called for every entry, so it must be cheap. An empty record withdraws the last
      * one, which is rare, and must be durable. May be null. */
@@ -269,6 +273,7 @@ struct host_ports {
 struct host_crash_marker {
     raft_index index; /* 0: none */
     unsigned count;
+    raft_index halt_index; /* as last passed to ports.store_halt */
 };
 
 struct host_options {
@@ -481,8 +486,7 @@ bool host_member_lost(const struct host *host, const char *id);
 /* Returns the platform of another member, from its last hello, or null if that is not known. It is
  * borrowed. */
 const struct platform *host_platform(const struct host *host, const char *id);
-/* Returns the index of the entry that this node does not apply because it has crashed the node
- * before (entries/skip.c), or 0 if the node has not halted. */
+/* Returns the index of the entry before which this node has halted (entries/skip.c), or 0. */
 raft_index host_halted(const struct host *host);
 /* These append the status as a msgpack map, and the members as an array of maps. The guide lists
  * the keys. The caller of host_status may add its own keys to the map that is returned. */

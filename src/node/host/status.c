@@ -306,6 +306,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "first_index", status.first_index);
     mp_put_text(&map, "fitness", raft_fitness_name(host->fitness));
     mp_put_optional_text(&map, "foreign_address", host_foreign_address(host));
+    mp_put_u64(&map, "halt_requested_at", host->apply->halt.requested_index);
     mp_put_u64(&map, "halted_at", host_halted(host));
     mp_put_boolean(&map, "handover", is_handover(host));
     mp_put_text(&map, "id", host->identity.id);
@@ -325,6 +326,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "level_min", host->platform.level_min);
     mp_put_u64(&map, "live_queries", live_result_count(host));
     mp_put_u64(&map, "log_cache_bytes", status.tail_bytes);
+    long_entry_write_status(host, &map);
     mp_put_optional_text(&map, "lost_holder", lost != 0 ? holder : NULL);
     mp_put_u64(&map, "lost_index", lost);
     mp_put_text(&map, "lua", host->platform.lua);

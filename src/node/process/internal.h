@@ -184,7 +184,8 @@ void policy_ask(void *node, uint64_t request_id, struct slice view);
 /* Opens or creates the crash marker's page, and returns the entry on which earlier processes
  * crashed. On failure it logs the error, and the node runs without the page. */
 struct host_crash_marker crash_marker_open(struct node *node);
-void crash_marker_set(void *node, raft_index index); /* host_ports.applying */
+void crash_marker_set(void *node, raft_index index);           /* host_ports.applying */
+bool crash_marker_store_halt(void *context, raft_index index); /* host_ports.store_halt */
 /* After a graceful stop, the next process may try once more the entry at which this process has
  * halted. */
 void crash_marker_close(struct node *node);

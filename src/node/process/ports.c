@@ -202,6 +202,7 @@ struct host_ports ports_for_host(struct node *node)
         .background = machine_thread_run,
         .background_wait = machine_thread_wait,
         .applying = crash_marker_set,
+        .store_halt = crash_marker_store_halt,
         .store_hash = last_hash_store,
         .store_consistency = divergence_marker_write,
         .dump_divergence = divergence_dump_begin,

@@ -38,6 +38,7 @@ static const struct operation operations[] = {
     {ROLE_ADMIN, "admin/choose", "POST", "/v1/admin/choose", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/deploy", "POST", "/v1/admin/deploy", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/finalize", "POST", "/v1/admin/finalize", .kind = REQUEST_ADMIN},
+    {ROLE_ADMIN, "admin/halt", "POST", "/v1/admin/halt", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/restore", "POST", "/v1/admin/restore", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/revoke", "POST", "/v1/admin/revoke", .kind = REQUEST_ADMIN},
     {ROLE_ADMIN, "admin/rewind", "POST", "/v1/admin/rewind", .kind = REQUEST_ADMIN},

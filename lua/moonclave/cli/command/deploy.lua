@@ -363,7 +363,7 @@ local function explain(found, err, unsure)
   elseif err.code == "conflict" then
     text = text
       .. ": nothing has changed; run `moonclave deploy` again to compare with the app that runs now"
-  elseif unsure then
+  elseif unsure and err.code ~= "command_failed" then
     text = text
       .. ": the app may or may not be deployed: repeat the command, nothing is applied twice"
   elseif err.code == "too_large" then

@@ -12,18 +12,24 @@ local function ask(cluster, address)
   return cluster.client:rpc("health", nil, { address = address, timeout = RESPONSE_S })
 end
 
--- Returns true if this problem is already listed. Without `code`, looks for any problem that
+-- Returns the problem if it is already listed. Without `code`, looks for any problem that
 -- disables the server.
-local function is_listed(report, code, id)
+local function find_listed(report, code, id)
   for _, problem in ipairs(report.problems) do
     if problem.id == id and (problem.code == code or not code and problem.disables) then
-      return true
+      return problem
     end
   end
 end
 
 local function add(report, problem)
-  if is_listed(report, problem.code, problem.id) then return end
+  local listed = find_listed(report, problem.code, problem.id)
+  -- Only the node itself knows before which entry it has halted, and why.
+  if listed and problem.code == "apply_stopped" then
+    listed.text, listed.remedy = problem.text, problem.remedy
+  end
+  if listed then return end
+
   problem.disables, problem.note = problem.disables or false, problem.note or false
   table.insert(report.problems, problem)
 end
@@ -96,7 +102,7 @@ local function add_answers(report, responses)
       if problem.id == response.id or is_shared then add(report, problem) end
     end
 
-    if not response.result and not is_listed(report, nil, response.id) then
+    if not response.result and not find_listed(report, nil, response.id) then
       if report.leads then
         unasked[#unasked + 1] = response.id
       else

@@ -107,8 +107,19 @@ local function add_warnings(lines, status)
   )
   warn(
     (status.halted_at or 0) > 0,
-    " has stopped applying entries: it crashed twice on entry %d (see `%s health`)",
+    " has stopped applying entries: it %s entry %d (see `%s health`)",
+    status.halted_at == status.halt_requested_at and "was asked to halt before"
+      or "crashed twice on",
     status.halted_at,
+    arg[0]
+  )
+  local long = status.long_entry or {}
+  warn(
+    long.index,
+    " has been running entry %d (%s) for %d s (see `%s health`)",
+    long.index,
+    long.work,
+    (long.elapsed_us or 0) // 1000000,
     arg[0]
   )
   warn(

@@ -164,7 +164,7 @@ local function why_unavailable(report)
     if problem.id == report.leader then leader_has[problem.code] = true end
   end
   if leader_has.disputed or leader_has.diverged then return "the nodes disagree" end
-  if leader_has.apply_stopped or report.voters_good == 0 then
+  if leader_has.apply_stopped or leader_has.apply_blocked or report.voters_good == 0 then
     return "the leader cannot serve commands"
   end
   if report.leads and count_serving(report) == 0 then return "no healthy voter runs api.lua" end

@@ -53,7 +53,7 @@ M.LIST = {
   {
     name = "repair",
     advice = "Keep all data folders, and follow the problem's text.",
-    codes = "disputed diverged lost rows_differ time time_held undone",
+    codes = "apply_blocked disputed diverged lost rows_differ time time_held undone",
   },
   {
     name = "restore_or_deploy",

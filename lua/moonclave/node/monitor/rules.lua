@@ -39,8 +39,6 @@ local REJECTION_MS = 60000 -- for how long a rejected client is reported
 local MIB = 1 << 20
 local LONG_WAL_BYTES = 64 * MIB -- the same as in src/node/tables/control/rows_file/freeze.c
 
-local HALTED = "has stopped applying: it crashed twice on one entry. Give it what it lacks, "
-  .. "such as memory, and restart it"
 local WIPED = "has lost its data: remove it and let it join again. "
   .. "If the policy should do that, the node must not be drained. "
   .. "If most voters have lost their data, see `moonclave help repair recover`"
@@ -51,6 +49,36 @@ local function when(condition, format, ...) return condition and format:format(.
 -- A single slow entry may be due to a pause of the machine, and entries without a command, such as
 -- a restore or a deploy, are expected to take long. Neither degrades the cluster.
 local function has_slow_commands(s) return s.slow_apply and s.slow_apply.command_count > 1 end
+
+local function describe_halt(s)
+  if s.halted_at == 0 then return nil end
+  if s.halted_at == s.halt_requested_at then
+    return (
+      "has halted before entry %d for an unfinished skip: repeat `moonclave repair skip %d`, or "
+      .. "restart the node gracefully to let it run the entry"
+    ):format(s.halted_at, s.halted_at),
+      "repair"
+  end
+  -- A halted node remains the leader only if no other voter can apply entries.
+  return "has stopped applying: it crashed twice on one entry. Give it what it lacks, such as "
+    .. "memory, and restart it"
+    .. (s.leads and ". If the entry crashes every node, see `moonclave help repair skip`" or "")
+end
+
+local function describe_long_entry(s)
+  local entry = s.long_entry
+  if not entry then return nil end
+  local text = ("has been running entry %d (%s) for %d s, and applies nothing else"):format(
+    entry.index,
+    entry.work,
+    entry.elapsed_us // 1000000
+  )
+  if not entry.skippable then return text .. ": wait until it ends", "wait" end
+  return ("%s: if it will not end, stop its sender, and run `moonclave repair skip %d`"):format(
+    text,
+    entry.index
+  )
+end
 
 local function describe_slow_apply(slow)
   local what = slow.command ~= "" and "the command " .. slow.command or "an entry"
@@ -265,13 +293,11 @@ return {
   { "disk_full", "node", "disables", function(s)
     return s.disk_full and "has a full disk: free some space, and it resumes by itself"
   end },
-  -- A halted node remains the leader only if no other voter can apply entries.
-  { "apply_stopped", "node", "disables", function(s)
-    return when(s.halted_at > 0, "%s%s", HALTED,
-      s.leads and ". If the entry crashes every node, see `moonclave help repair skip`" or "")
-  end },
+  { "apply_stopped", "node", "disables", describe_halt },
+  { "apply_blocked", "node", "disables", describe_long_entry },
   { "deploying", "node", "degrades", function(s)
-    return s.deploying_at > 0 and "is upgrading the app: requests wait until it is done"
+    return s.deploying_at > 0 and not s.long_entry
+      and "is upgrading the app: requests wait until it is done"
   end },
   { "stopping", "node", "disables", function(s)
     return s.stopping and "is stopping"
@@ -542,7 +568,9 @@ return {
     return peer.diverged and "has a wrong state and waits for its repair"
   end },
   { "apply_stopped", "peer", "disables", function(_, peer)
-    return peer.fitness == "halted" and HALTED
+    return peer.fitness == "halted"
+      and "has stopped applying. If an entry has crashed it, give it what it lacks, such as "
+        .. "memory, and restart it"
   end },
   { "snapshot", "peer", "disables", function(s, peer)
     local sent, copy = peer.snapshot_transfer, peer.tables_copy

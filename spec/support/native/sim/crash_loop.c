@@ -110,7 +110,7 @@ struct host_crash_marker crash_loop_marker(struct sim_node *node)
         marker->suspect = marker->applying;
         marker->applying = 0;
     }
-    return (struct host_crash_marker){marker->suspect, marker->count};
+    return (struct host_crash_marker){.index = marker->suspect, .count = marker->count};
 }
 
 void crash_loop_applying(void *context, raft_index index)

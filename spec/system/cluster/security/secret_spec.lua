@@ -34,6 +34,7 @@ local OPERATIONS = {
   { "admin", "admin/choose", "POST", "/v1/admin/choose" },
   { "admin", "admin/deploy", "POST", "/v1/admin/deploy" },
   { "admin", "admin/finalize", "POST", "/v1/admin/finalize" },
+  { "admin", "admin/halt", "POST", "/v1/admin/halt" },
   { "admin", "admin/restore", "POST", "/v1/admin/restore" },
   { "admin", "admin/revoke", "POST", "/v1/admin/revoke" },
   { "admin", "admin/rewind", "POST", "/v1/admin/rewind" },

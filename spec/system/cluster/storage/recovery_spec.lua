@@ -257,13 +257,10 @@ describe("an entry that crashes every process", function()
     local code
     code, text = run("repair", "skip", "3", "--addr", address)
     assert.are.equal(1, code)
-    assert.is_truthy(text:find("n1 has applied entry 3", 1, true), text)
+    assert.is_truthy(text:find("n1 refuses: it has applied that entry", 1, true), text)
     code, text = run("repair", "skip", "9", "--yes", "--addr", address)
     assert.are.equal(1, code)
-    assert.is_truthy(
-      text:find("only a leader that has halted before that entry", 1, true),
-      text
-    )
+    assert.is_truthy(text:find("no member has halted before entry", 1, true), text)
     assert.are.equal(2, (run("repair", "skip", "many", "--addr", address)))
     code, text = reader.command(
       "repair-tools",

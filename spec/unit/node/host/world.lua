@@ -125,7 +125,7 @@ local function machine_of(node)
       return bundle:match "BROKEN" and "fsm.lua:1: it is broken" or nil
     end,
     apply = function(entry, body)
-      if body:match "^long" and postponed() then return "", "timeout" end
+      if body:match "^\x92?\xA4?long" and postponed() then return "", "timeout" end
       if node.lacks_record and body == "read" then
         node.host:look_up()
         return "", "timeout"
@@ -293,6 +293,11 @@ local function ports_of(node)
       end
       page.applying = index
     end,
+    store_halt = function(index)
+      if node.fails_to_store_halt then return 0 end
+      node.page.halt = index
+      return 1
+    end,
     store_hash = function(record) node.disk.last_hash = record end,
     store_consistency = function(consistency) node.disk.consistency = consistency end,
     evidence = not node.options.no_records and function(evidence) node.evidence = evidence end
@@ -360,6 +365,7 @@ function Node:start(overrides)
     cluster = self.disk.cluster,
     first_configuration = self.disk.configuration,
     consistency = self.disk.consistency,
+    halt_index = self.page.halt,
     last_hash = self.disk.last_hash,
     redact_state = o.redact_state,
     address = o.address,

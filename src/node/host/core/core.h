@@ -193,7 +193,7 @@ struct host {
     /* entries/ */
     raft_index committed;     /* the last entry that is committed and durable here */
     raft_index last_at_start; /* the last entry of the log when this process started */
-    bool halted;              /* the next entry has crashed this node, so it is not applied */
+    bool halted;              /* this node does not apply the next entry (skip.c) */
     bool log_lags;            /* this follower stores entries long after a majority (backlog.c) */
     bool far_behind;      /* applying what other nodes have applied will take long (backlog.c) */
     bool time_known;      /* this leader knows the replicated time, and may stamp commands */

@@ -180,6 +180,7 @@ static void applied(struct host *host, const struct raft_entry *entry)
     if (host->dead) return;
     sql_applied(host);
     skip_passed(host, entry->index);
+    if (entry->type == RAFT_DEPLOY) deploy_on_applied(host, entry);
     log_usage_note(host, entry);
     host->counters.applied++;
     keep_own_result(host, entry);
@@ -292,6 +293,7 @@ static enum replica_progress make_call(struct host *host)
     figures.hash = hash; /* An interrupted call may have been executed in part. */
     struct raft_entry entry = replica->entry;
     raft_entry_take(&entry); /* The replica borrows the payload until call_ended. */
+    long_entry_describe(host);
     background_start(host, &long_call, figures);
     return REPLICA_CALLING;
 }
@@ -397,6 +399,8 @@ bool apply_poll(struct host *host, uint64_t until_us)
 {
     const uint64_t began_us = host->now_us;
     recorded_poll(host);
+    skip_poll(host);
+    long_entry_poll(host);
     bool more = apply_or_defer(host, until_us);
     backlog_poll(host, began_us);
     more |=

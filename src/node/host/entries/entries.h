@@ -110,6 +110,10 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
 bool recorded_compare(struct host *host, raft_index index, uint64_t recorded);
 /* Stores the hash after the applied entry for the next process. */
 void recorded_store(struct host *host);
+/* Returns true if this node records which entries it has applied. */
+bool recorded_is_kept(const struct host *host);
+/* Returns true if this process or an earlier one has recorded that it has applied the entry. */
+bool recorded_has_applied(const struct host *host, raft_index index);
 /* Keeps the stored record up to date between entries, and withdraws that of a wrong state. */
 void recorded_poll(struct host *host);
 
@@ -118,8 +122,16 @@ void recorded_poll(struct host *host);
 bool skip_due(const struct host *host, raft_index index);
 /* Rejects a request because this node has halted. */
 void skip_reject(struct host *host, struct waiter *waiter);
+/* Runs the action `halt` on the node that has received it. */
+void halt_route(struct host *host, struct waiter *waiter, struct slice arguments);
 /* Runs the action `skip` on the leader. */
-void skip_ask(struct host *host, struct waiter *waiter, raft_index index);
+void skip_propose(struct host *host, struct waiter *waiter, struct slice arguments);
+
+/* ---- long_entry.c ---- */
+/* Adds `long_entry` to the status if an entry has been running for five seconds or more. */
+void long_entry_write_status(const struct host *host, struct mp_map *status);
+/* Returns when the running entry will count as long, or 0. */
+uint64_t long_entry_wakes_us(const struct host *host);
 
 /* ---- start.c ---- */
 /* Continues from what the disk holds, before the Raft core starts. */

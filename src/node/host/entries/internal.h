@@ -16,7 +16,7 @@ struct timer_costs {
 struct timers {
     uint64_t wake_us;                 /* when the leader must next check whether an entry is due */
     uint64_t reports, reports_second; /* the number of failures in the second `reports_second` */
-    uint64_t began_us; /* when the first timer or expiry of the current entry fired */
+    uint64_t began_us; /* when the current entry, or its first timer or expiry, began */
 
     /* The leader uses these to decide when to pause timers, or to refill their budget. */
     struct timer_costs measured;
@@ -159,11 +159,13 @@ void read_ahead_release(struct read_ahead *ahead, raft_index up_to); /* Drops th
 void read_ahead_deinit(struct read_ahead *ahead);
 
 /* ---- skip.c ---- */
-/* The entry that has crashed this node, and is not applied yet. */
-struct crash {
-    raft_index index; /* 0: none */
-    bool has_timers;  /* timers are due at that entry */
-    uint8_t type;     /* of that entry, once the node has halted */
+/* The entries that this node does not apply. */
+struct halt {
+    raft_index crashed_index;   /* it has crashed this node twice in a row; 0: none */
+    raft_index requested_index; /* an operator is about to skip it; 0: none */
+    /* These two describe the entry before which the node has halted. */
+    uint8_t type;
+    bool has_timers; /* timers are due at that entry */
 };
 
 void halt_init(struct host *host, const struct host_crash_marker *marker);
@@ -175,9 +177,35 @@ void skips_persisted(struct host *host, const struct raft_persist *persist);
 bool skip_lets_apply(struct host *host, const struct raft_entry *entry);
 /* Called when the state has reached this index. */
 void skip_passed(struct host *host, raft_index index);
+/* Exits if the cluster has skipped the entry that this node is running. */
+void skip_poll(struct host *host);
+/* Returns whether the entry that this node is running, or has halted before, could be skipped. */
+bool skip_is_possible(const struct host *host);
 /* If the replica has failed because it has applied an entry that the cluster skips, stops the node
  * with advice and returns true. */
 bool skip_report_divergence(struct host *host);
+
+/* ---- deploy.c ---- */
+/* The last DEPLOY that was skipped. */
+struct skipped_deploy {
+    uint64_t hash;     /* of its payload */
+    uint64_t until_us; /* a leader rejects the same deploy until this time */
+};
+
+void deploy_on_applied(struct host *host, const struct raft_entry *entry);
+
+/* ---- long_entry.c ---- */
+struct long_entry {
+    raft_index index; /* of the last entry that had a call in the background */
+    char work[96];    /* that call, such as "the command put" */
+    raft_index logged_index;
+};
+
+/* Remembers what the replica's pending call does. Call it before that moves to the background. */
+void long_entry_describe(struct host *host);
+void long_entry_poll(struct host *host);
+/* Returns the index of the entry that has been running for five seconds or more, or 0. */
+raft_index long_entry_index(const struct host *host);
 
 /* ---- apply.c ---- */
 struct apply {
@@ -186,7 +214,9 @@ struct apply {
     bool was_long;       /* the last slice took APPLY_LONG_US or more */
     bool deferred;       /* the last iteration has deferred its entries to this one */
     struct read_ahead ahead;
-    struct crash crash;
+    struct halt halt;
+    struct long_entry long_entry;
+    struct skipped_deploy skipped_deploy;
     struct timers timers;
     struct builds builds;
     struct backlog backlog;

@@ -1,5 +1,5 @@
 /*
- * Skipping entries that kill the process.
+ * Skipping entries that kill the process, or that do not end.
  *
  * Before each call of the machine the owner is told the index of the entry (ports.applying), so
  * after a crash the next process knows which entry killed the last one. After two crashes in a row
@@ -7,19 +7,21 @@
  * applies nothing, and leads only while no voter is fitter. It rejects commands and all queries
  * except stale ones; a halted follower sends them to the leader.
  *
- * An operator may then have the entry skipped by a SKIP entry (replicated/replica/skips.h). Two
- * rules make this safe:
+ * An operator may have an entry skipped by a SKIP entry (replicated/replica/skips.h). That is safe
+ * if no node has ever applied the entry, and none still can. Three rules ensure this:
  *
- * - Only a leader that has halted before the entry accepts the request: it has told no client a
- *   result of it. `moonclave repair skip` first asks the other members if one of them has applied
- *   it.
+ * - `moonclave repair skip` first asks every member to halt before the entry. A member refuses if
+ *   it has ever applied the entry, which it knows from its last hash (recorded.c). Otherwise it
+ *   stores the request, which lasts until a graceful stop. A call cannot be undone in the middle,
+ *   so a member that is running the entry exits.
+ * - Only a leader that has halted before the entry proposes the SKIP.
  * - A node must know the SKIP before it applies the entry, although SKIP comes later in the log. A
  *   node with a SKIP in its log waits before the entry until the SKIP is committed or removed.
  *   SKIPs are found in each write, and at the start in the durable log.
  *
- * A node that has applied the entry before it receives the SKIP (it had more memory, say) has a
- * different state, and stops. If its snapshot is older than the entry, it skips the entry after a
- * restart, because the SKIP is in its log then.
+ * A node that was not asked may meet the entry before the SKIP. If it is still running the entry
+ * when the SKIP is committed, it exits. If it has applied the entry, it has a different state, and
+ * stops. In both cases it skips the entry after a restart, unless its snapshot includes the entry.
  */
 #include "node/host/entries/internal.h"
 
@@ -31,7 +33,8 @@
 
 void halt_init(struct host *host, const struct host_crash_marker *marker)
 {
-    if (marker->count >= CRASHES_MAX) host->apply->crash.index = marker->index;
+    if (marker->count >= CRASHES_MAX) host->apply->halt.crashed_index = marker->index;
+    host->apply->halt.requested_index = marker->halt_index;
 }
 
 /* ---- the SKIPs in the log ---- */
@@ -64,15 +67,32 @@ bool skip_due(const struct host *host, raft_index index)
     return skip != NULL && skip->at <= host->committed;
 }
 
+static bool halts_before(const struct host *host, raft_index index)
+{
+    return host->apply->halt.crashed_index == index || host->apply->halt.requested_index == index;
+}
+
+static raft_index first_halt_index(const struct host *host)
+{
+    return sooner(host->apply->halt.crashed_index, host->apply->halt.requested_index);
+}
+
 static void halt(struct host *host, const struct raft_entry *entry)
 {
     assert(entry->index == host->replica.applied + 1);
-    struct crash *crash = &host->apply->crash;
+    struct halt *halt = &host->apply->halt;
     if (host->halted) return;
     host->halted = true;
-    crash->type = entry->type;
-    crash->has_timers = host->replica.timers_due_ms <= entry->time_ms ||
-                        host->replica.timers_due_ms <= host->replica.system.clock_ms;
+    halt->type = entry->type;
+    halt->has_timers = host->replica.timers_due_ms <= entry->time_ms ||
+                       host->replica.timers_due_ms <= host->replica.system.clock_ms;
+
+    if (halt->requested_index == entry->index) {
+        host_log(host, LOG_LEVEL_WARN,
+                 "has halted before entry %" PRIu64 ", as `moonclave repair skip` has asked",
+                 entry->index);
+        return;
+    }
     host_log(
         host, LOG_LEVEL_ERROR,
         "entry %" PRIu64
@@ -87,45 +107,196 @@ static void halt(struct host *host, const struct raft_entry *entry)
 bool skip_lets_apply(struct host *host, const struct raft_entry *entry)
 {
     if (skips_find(&host->replica.skips, entry->index) != NULL) return skip_due(host, entry->index);
-    if (host->apply->crash.index != entry->index) return true;
+    if (!halts_before(host, entry->index)) return true;
     halt(host, entry);
     return false;
 }
 
 raft_index host_halted(const struct host *host)
 {
-    return host->halted ? host->apply->crash.index : 0;
+    return host->halted ? first_halt_index(host) : 0;
 }
 
 void skip_reject(struct host *host, struct waiter *waiter)
 {
     answer_later(host, waiter, ERROR_UNAVAILABLE,
-                 "this node has halted before an entry that crashed it twice");
+                 "this node has halted before an entry: see `moonclave health`");
+}
+
+static void withdraw_request(struct host *host)
+{
+    host->apply->halt.requested_index = 0;
+    /* If this fails, the next process halts, which `health` reports. */
+    (void)host->ports.store_halt(host->ports.context, 0);
+}
+
+static void resume(struct host *host, raft_index index, const char *reason)
+{
+    host_log(host, LOG_LEVEL_INFO, "entry %" PRIu64 " is %s: this node applies again", index,
+             reason);
+    host->halted = false;
+    resume_requests(host);
 }
 
 void skip_passed(struct host *host, raft_index index)
 {
-    struct crash *crash = &host->apply->crash;
-    if (crash->index == 0 || index < crash->index) return;
-    report_applying(host, crash->index);
-    report_applying(host, 0);
-    if (host->halted) {
-        host_log(
-            host, LOG_LEVEL_INFO, "entry %" PRIu64 " is %s: this node applies again", crash->index,
-            system_has_skipped(&host->replica.system, crash->index) ? "skipped"
-                                                                    : "in the snapshot that came");
-        resume_requests(host);
+    struct halt *halt = &host->apply->halt;
+    const raft_index first = first_halt_index(host);
+    if (first == 0 || index < first) return;
+
+    if (halt->crashed_index != 0 && halt->crashed_index <= index) {
+        report_applying(host, halt->crashed_index);
+        report_applying(host, 0);
+        halt->crashed_index = 0;
     }
-    crash->index = 0;
-    host->halted = false;
+    if (halt->requested_index != 0 && halt->requested_index <= index) withdraw_request(host);
+
+    const bool is_skipped = system_has_skipped(&host->replica.system, first);
+    if (host->halted) resume(host, first, is_skipped ? "skipped" : "in the snapshot that came");
 }
 
-/* ---- the SKIP entry ---- */
-
-void skip_ask(struct host *host, struct waiter *waiter, raft_index index)
+/* Exits if this node is running the entry. The next process can skip it. */
+static void exit_if_running(struct host *host, raft_index index)
 {
-    const struct crash *crash = &host->apply->crash;
-    char text[256];
+    if (!half_applied(host) || host->replica.entry.index != index) return;
+    host_fail(host, ERROR_UNAVAILABLE,
+              "it is running entry %" PRIu64
+              ", which `moonclave repair skip` can end only in this way. Start it again",
+              index);
+}
+
+void skip_poll(struct host *host)
+{
+    /* A deploy changes nothing until its end, so requests/long.c can interrupt it instead. */
+    if (!half_applied(host) || deploy_is_running(host)) return;
+    const raft_index index = host->replica.entry.index;
+    if (skip_due(host, index) && !system_has_skipped(&host->replica.system, index))
+        exit_if_running(host, index);
+}
+
+/* ---- the operator's requests ---- */
+
+/* Rejects the request, and returns false, if it names no entry. */
+static bool read_index(struct host *host, struct waiter *waiter, struct slice arguments,
+                       raft_index *index)
+{
+    if (mp_get_u64(arguments, "index", index) && *index > 0) return true;
+    answer_error(host, waiter, ERROR_BAD_REQUEST,
+                 "`index` is that of the entry to skip: from 1 on");
+    return false;
+}
+
+/* A NOOP may take a step for new indexes and fills, which runs functions of the app. */
+static bool is_skippable(uint8_t type, bool has_timers)
+{
+    return type == RAFT_COMMAND || type == RAFT_DEPLOY || type == RAFT_LEVEL || type == RAFT_NOOP ||
+           has_timers;
+}
+
+bool skip_is_possible(const struct host *host)
+{
+    const struct replica *replica = &host->replica;
+    return host->halted ? is_skippable(host->apply->halt.type, host->apply->halt.has_timers)
+                        : is_skippable(replica->entry.type, replica->timers_firing);
+}
+
+/* Rejects the request, and returns false, unless the entry that holds up this node is skippable. */
+static bool check_skippable(struct host *host, struct waiter *waiter)
+{
+    if (skip_is_possible(host)) return true;
+    char text[128];
+    snprintf(
+        text, sizeof text,
+        "only commands, deploys and level changes can be skipped: its type is %s",
+        raft_entry_type_name(host->halted ? host->apply->halt.type : host->replica.entry.type));
+    answer_error(host, waiter, ERROR_CONFLICT, text);
+    return false;
+}
+
+/* Returns why this node cannot halt before the entry, even by force, or null if it can. */
+static const char *halt_obstacle(const struct host *host, raft_index index)
+{
+    if (host->replica.applied >= index || host->snapshot_index >= index)
+        return "it has applied that entry";
+    if (recorded_has_applied(host, index) && !halts_before(host, index))
+        return "it has applied that entry before its restart, and is replaying its log";
+    return NULL;
+}
+
+/* Returns why a skip of the entry needs force, or null if this node has never applied the entry. */
+static const char *skip_risk(const struct host *host, raft_index index)
+{
+    if (recorded_has_applied(host, index)) return "it has applied that entry before its restart";
+    if (!recorded_is_kept(host)) return "it keeps no record of the entries that it has applied";
+    return NULL;
+}
+
+/* Makes this node halt before the entry, also after a crash. Returns false if it has rejected the
+ * request, or has exited. */
+static bool request_halt(struct host *host, struct waiter *waiter, raft_index index)
+{
+    struct halt *halt = &host->apply->halt;
+    if (halt->requested_index == index) return true;
+    if (halt->requested_index != 0) {
+        answer_error(host, waiter, ERROR_UNAVAILABLE,
+                     "it was asked to halt before another entry, which it has not skipped yet");
+        return false;
+    }
+    if (host->ports.store_halt == NULL || !host->ports.store_halt(host->ports.context, index)) {
+        answer_error(host, waiter, ERROR_UNAVAILABLE,
+                     "it cannot store the request in its data folder: see its log");
+        return false;
+    }
+
+    halt->requested_index = index;
+    exit_if_running(host, index);
+    return !host->dead;
+}
+
+static void cancel_halt(struct host *host, struct waiter *waiter, raft_index index)
+{
+    const bool has_halted = host_halted(host) == index;
+    if (host->apply->halt.requested_index == index) withdraw_request(host);
+    if (has_halted && !halts_before(host, index)) resume(host, index, "not skipped after all");
+    answer_number(host, waiter, "cancelled", index);
+}
+
+void halt_route(struct host *host, struct waiter *waiter, struct slice arguments)
+{
+    raft_index index;
+    if (!read_index(host, waiter, arguments, &index)) return;
+    if (system_has_skipped(&host->replica.system, index)) {
+        answer_number(host, waiter, "skipped", index);
+        return;
+    }
+    if (mp_is_true(arguments, "cancel")) {
+        cancel_halt(host, waiter, index);
+        return;
+    }
+
+    const bool is_dry_run = mp_is_true(arguments, "dry_run");
+    const char *refusal = halt_obstacle(host, index), *risk = skip_risk(host, index);
+    if (refusal == NULL && !is_dry_run && !mp_is_true(arguments, "force")) refusal = risk;
+    if (refusal != NULL) {
+        answer_error(host, waiter, ERROR_CONFLICT, refusal);
+        return;
+    }
+
+    const bool is_running = long_entry_index(host) == index;
+    if ((is_running || host_halted(host) == index) && !check_skippable(host, waiter)) return;
+    if (!is_dry_run && !request_halt(host, waiter, index)) return;
+
+    struct mp_map map = scratch_map(host);
+    mp_put_boolean(&map, "halts", halts_before(host, index));
+    if (risk != NULL) mp_put_text(&map, "risk", risk);
+    mp_put_boolean(&map, "running", is_running);
+    answer_body(host, waiter, ERROR_OK, buffer_slice(&host->scratch));
+}
+
+void skip_propose(struct host *host, struct waiter *waiter, struct slice arguments)
+{
+    raft_index index;
+    if (!read_index(host, waiter, arguments, &index)) return;
     if (system_has_skipped(&host->replica.system, index)) {
         answer_number(host, waiter, "skipped", index);
         return;
@@ -135,24 +306,27 @@ void skip_ask(struct host *host, struct waiter *waiter, raft_index index)
         return;
     }
 
-    /* A leader that has halted before the entry has told no client a result of it. */
-    if (!host->halted || crash->index != index) {
+    if (host_halted(host) != index) {
+        char text[256];
         snprintf(text, sizeof text,
                  "only a leader that has halted before that entry can have it skipped: this one "
-                 "has applied up to "
-                 "%" PRIu64 "%s",
+                 "has applied up to %" PRIu64 "%s",
                  host->replica.applied, host->halted ? ", and has halted there" : " and continues");
         answer_error(host, waiter, ERROR_CONFLICT, text);
-    } else if (crash->type != RAFT_COMMAND && crash->type != RAFT_DEPLOY &&
-               crash->type != RAFT_LEVEL && !crash->has_timers) {
-        snprintf(text, sizeof text,
-                 "only commands, deploys and level changes can be skipped: its type is %s",
-                 raft_entry_type_name(crash->type));
-        answer_error(host, waiter, ERROR_CONFLICT, text);
-    } else {
-        skip_payload_encode(index, scratch_clear(host));
-        propose_for(host, waiter, RAFT_SKIP, buffer_slice(&host->scratch));
+        return;
     }
+    if (!check_skippable(host, waiter)) return;
+
+    /* The tool of 1.0.0 does not ask the members to halt, so nothing else has checked this. */
+    if (recorded_has_applied(host, index) && host->apply->halt.requested_index != index) {
+        answer_error(host, waiter, ERROR_CONFLICT,
+                     "the leader has applied that entry before its restart, so a skip could lose "
+                     "an acknowledged write: use `moonclave repair skip` of the leader's release");
+        return;
+    }
+
+    skip_payload_encode(index, scratch_clear(host));
+    propose_for(host, waiter, RAFT_SKIP, buffer_slice(&host->scratch));
 }
 
 bool skip_report_divergence(struct host *host)

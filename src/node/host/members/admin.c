@@ -421,17 +421,6 @@ static void run_resume(struct task *task)
     propose_pause(task, false);
 }
 
-/* Skips an entry that has crashed this leader (entries/skip.c). */
-static void run_skip(struct task *task)
-{
-    raft_index index = argument_u64(task, "index", 0);
-    if (index > 0)
-        skip_ask(task->host, task->waiter, index);
-    else
-        answer_error(task->host, task->waiter, ERROR_BAD_REQUEST,
-                     "`index` is that of the entry to skip: from 1 on");
-}
-
 static void run_purge(struct task *task)
 {
     propose_for(task->host, task->waiter, RAFT_PURGE, (struct slice){0});
@@ -481,7 +470,7 @@ static const struct action {
     {"rewind", NULL, NULL, rewind_propose, false, "forward"},
     {"purge", NULL, run_purge, NULL, false, ""},
     {"finalize", NULL, NULL, level_propose, false, ""},
-    {"skip", NULL, run_skip, NULL, false, "index"},
+    {"skip", NULL, NULL, skip_propose, false, "index"},
     {"restore", NULL, NULL, restore_propose, false, NULL},
     {"deploy", NULL, NULL, deploy_propose, false,
      "bundle, config, drop_dormant, first, inexact, keep_data, replaces, replaces_index, "
@@ -489,6 +478,7 @@ static const struct action {
     /* The node that receives one of these carries it out (requests/submit.c). */
     {"snapshot", NULL, NULL, NULL, false, ""},
     {"backup", NULL, NULL, NULL, false, "tables"},
+    {"halt", NULL, NULL, NULL, false, "index, cancel, dry_run, force"},
     {"tables", NULL, NULL, NULL, false, "id, bytes, offset"},
 };
 
@@ -517,7 +507,9 @@ static const char *wrong_argument(struct task *task, const struct action *action
         {"expected", MP_INTEGER, MP_NIL,
          "`expected` is the index of a configuration: a number from 0 on"},
         {"incarnation", MP_INTEGER, MP_NIL, "`incarnation` is a number from 1 on"},
+        {"cancel", MP_BOOLEAN, MP_NIL, "`cancel` is true or false"},
         {"drop_dormant", MP_BOOLEAN, MP_STRING, "`drop_dormant` is true, false or a text of names"},
+        {"dry_run", MP_BOOLEAN, MP_NIL, "`dry_run` is true or false"},
         {"first", MP_BOOLEAN, MP_NIL, "`first` is true or false"},
         {"force", MP_BOOLEAN, MP_NIL, "`force` is true or false"},
         {"forward", MP_BOOLEAN, MP_NIL, "`forward` is true or false"},

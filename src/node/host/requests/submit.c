@@ -238,15 +238,19 @@ static void answer_leader_address(struct host *host, struct waiter *waiter)
     answer_body(host, waiter, ERROR_NOT_LEADER, buffer_slice(&host->scratch));
 }
 
-/* Routes the admin requests that do not go to the leader: snapshots, backups, uploads of SQL tables
- * and a node's own settings. Also rejects a client's request with wrong arguments, which a leader
- * of an older release might ignore. Returns false for any other admin request. */
+/* Routes the admin requests that do not go to the leader: snapshots, backups, uploads of SQL
+ * tables, halts and a node's own settings. Also rejects a client's request with wrong arguments,
+ * which a leader of an older release might ignore. Returns false for any other admin request. */
 static bool route_local_admin(struct host *host, struct waiter *waiter)
 {
     struct slice arguments;
     if (!waiter->remote && !admin_check_arguments(host, waiter)) return true;
     if (is_admin_action(waiter, "tables", &arguments)) {
         if (admin_check_expected(host, waiter)) upload_route(host, waiter, arguments);
+        return true;
+    }
+    if (is_admin_action(waiter, "halt", &arguments)) {
+        if (admin_check_expected(host, waiter)) halt_route(host, waiter, arguments);
         return true;
     }
     if (!snapshot_is_asked(waiter)) return settings_ask(host, waiter);

@@ -6,21 +6,29 @@
  * however it ends. After a power loss the page may be older or missing. That is harmless: a node
  * that wrongly blames an entry only halts before it, and tries it once more after a graceful stop.
  *
- * The file is FOLDER/applying. It has 4096 bytes, and begins with four little-endian 64-bit fields:
+ * The file is FOLDER/applying. It has 4096 bytes, and begins with five little-endian 64-bit fields:
  *
  *    0  "mcD1" and version 1
  *    8  the entry that is being applied, or 0
  *   16  the suspect: the entry on which earlier processes crashed, or 0
  *   24  how many processes in a row crashed on the suspect
+ *   32  the entry before which `moonclave repair skip` has asked the node to halt, or 0
+ *
+ * Only a change of the last field is synced. 1.0.0 ignores that field.
  */
 #include "node/process/internal.h"
 
+#include "node/store/file.h"
+
 #include <errno.h>
+#include <limits.h>
+#include <stdio.h>
 #include <string.h>
+#include <sys/mman.h>
 
 #define MAGIC UINT64_C(0x000000013144636d)
 
-enum { AT_MAGIC, AT_APPLYING, AT_SUSPECT, AT_COUNT };
+enum { AT_MAGIC, AT_APPLYING, AT_SUSPECT, AT_COUNT, AT_HALT, FIELDS };
 
 struct host_crash_marker crash_marker_open(struct node *node)
 {
@@ -36,7 +44,7 @@ struct host_crash_marker crash_marker_open(struct node *node)
     /* `volatile` makes the compiler store each field whole, and in the order of the code. */
     volatile uint64_t *at = node->crash_marker = page;
     if (at[AT_MAGIC] != MAGIC) {
-        at[AT_APPLYING] = at[AT_SUSPECT] = at[AT_COUNT] = 0;
+        at[AT_APPLYING] = at[AT_SUSPECT] = at[AT_COUNT] = at[AT_HALT] = 0;
         at[AT_MAGIC] = MAGIC;
     }
 
@@ -50,9 +58,11 @@ struct host_crash_marker crash_marker_open(struct node *node)
         at[AT_APPLYING] = 0;
     }
 
-    if (at[AT_SUSPECT] == 0 || at[AT_COUNT] == 0) return (struct host_crash_marker){0};
-    return (struct host_crash_marker){.index = at[AT_SUSPECT],
-                                      .count = at[AT_COUNT] > 1000 ? 1000 : (unsigned)at[AT_COUNT]};
+    return (struct host_crash_marker){
+        .index = at[AT_COUNT] > 0 ? at[AT_SUSPECT] : 0,
+        .count = at[AT_COUNT] > 1000 ? 1000 : (unsigned)at[AT_COUNT],
+        .halt_index = at[AT_HALT],
+    };
 }
 
 void crash_marker_set(void *node, raft_index index)
@@ -64,10 +74,28 @@ void crash_marker_set(void *node, raft_index index)
     at[AT_APPLYING] = index;
 }
 
+bool crash_marker_store_halt(void *context, raft_index index)
+{
+    const struct node *node = context;
+    volatile uint64_t *at = node->crash_marker;
+    if (at == NULL) return false;
+
+    at[AT_HALT] = index;
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s/applying", node->options->data);
+    if (msync((void *)(uintptr_t)at, FIELDS * sizeof *at, MS_SYNC) == 0 && store_sync_parent(path))
+        return true;
+
+    at[AT_HALT] = 0;
+    log_write(LOG_LEVEL_WARN, "node", "%s: cannot be synced: %s", path, strerror(errno));
+    return false;
+}
+
 void crash_marker_close(struct node *node)
 {
     volatile uint64_t *at = node->crash_marker;
     if (at == NULL) return;
     if (node->status == EXIT_DONE && at[AT_COUNT] > 1) at[AT_COUNT] = 1;
+    if (node->status == EXIT_DONE && at[AT_HALT] != 0) (void)crash_marker_store_halt(node, 0);
     mapped_page_close((void *)(uintptr_t)at);
 }

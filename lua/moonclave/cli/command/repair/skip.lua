@@ -1,51 +1,240 @@
-local fail = require "moonclave.base.errors".fail
+-- A skip is safe only if no member has ever applied the entry, and none still can. This command
+-- therefore proposes it only after every member has agreed to halt before the entry, in one round
+-- of requests. src/node/host/entries/skip.c has the members' side.
+local errors = require "moonclave.base.errors"
 local flags = require "moonclave.cli.shell.flags"
+local prompt = require "moonclave.base.prompt"
 
-local RESPONSE_S = 5.0
+local fail = errors.fail
 
--- Raises an error if a member has applied the entry. In that case the entry does not crash every
--- node, and that member would have to stop after a skip.
-local function ask_members(cluster, index, force)
-  local unknown = 0
-  for _, member in ipairs(cluster:rpc "members") do
-    local status, err =
-      cluster.client:rpc("status", nil, { address = member.address, timeout = RESPONSE_S })
-    if not status then
-      io.stderr:write(("%s cannot be asked: %s\n"):format(member.id, err.message))
-      unknown = unknown + 1
-    elseif status.applied_index >= index then
-      fail(
-        "conflict",
-        "not done: %s has applied entry %d, so it does not crash every node: "
-          .. "give the nodes that crashed more memory, and restart them",
-        member.id,
-        index
-      )
-    end
+local RESPONSE_S = 3.0 -- how long to wait for the response of one member
+local PAUSE_S = 0.2 -- between two rounds
+local CANCEL_S = 10.0 -- how long to wait for members that must be told to continue
+
+-- The errors of a member that may respond to the next request.
+local TEMPORARY =
+  { overloaded = true, shutting_down = true, timeout = true, unavailable = true }
+
+local FORCE_LOSES = "If a member has applied the entry, its client may have been told that it "
+  .. "succeeded. That write is then lost, and later commands may have other results than they had"
+
+-- ---- asking the members ----
+
+-- A node of 1.0.0 cannot be asked to halt, and does not tell what it applied before its restart.
+local function response_of_old_release(status, index)
+  if status.applied_index >= index then return { refusal = "it has applied that entry" } end
+  if status.halted_at == index then
+    return {
+      halts = true,
+      risk = "it runs 1.0.0, which does not tell what it has applied before",
+    }
+  end
+  return {
+    obstacle = "it runs 1.0.0, which cannot be asked to halt. Upgrade or stop it, or kill it twice "
+      .. "while it is running the entry",
+  }
+end
+
+-- Sends the action `halt` to a member. Returns its result, or a table with one of these texts:
+--   refusal   why the member will never agree
+--   obstacle  why the member, which responds, cannot agree now
+--   absence   why the member has not responded
+local function ask(cluster, member, arguments)
+  local where = { address = member.current_address or member.address, timeout = RESPONSE_S }
+  local status, err = cluster.client:rpc("status", nil, where)
+  if not status then return { absence = "it cannot be asked: " .. err.message } end
+  if status.id ~= member.id then return { absence = "another node has its address" } end
+  if not status.halt_requested_at then
+    return response_of_old_release(status, arguments.index)
   end
 
-  if unknown == 0 or force then return end
+  local result
+  result, err = cluster.client:admin("halt", arguments, where)
+  if result then return result end
+  if err.code == "conflict" then return { refusal = err.message } end
+  if not TEMPORARY[err.code] then error(errors.of(err), 0) end
+  return { absence = "it cannot be asked: " .. err.message }
+end
+
+-- Returns the responses of all members, each with its `id`.
+local function ask_all(cluster, members, arguments_for)
+  local responses = {}
+  for i, member in ipairs(members) do
+    responses[i] = ask(cluster, member, arguments_for(member))
+    responses[i].id = member.id
+  end
+  return responses
+end
+
+local function any(responses, key)
+  for _, response in ipairs(responses) do
+    if response[key] then return response end
+  end
+end
+
+local function fail_refused(index, response)
   fail(
-    "unavailable",
-    "not done: a member that has applied the entry would have to stop, and %d could not "
-      .. "be asked: start them, or add --force",
-    unknown
+    "conflict",
+    "entry %d is not skipped, because %s refuses: %s. Let the other nodes finish the entry too. "
+      .. "Restart those that have crashed on it gracefully, with more memory if they lacked it",
+    index,
+    response.id,
+    response.refusal
   )
 end
 
+-- ---- before any member halts ----
+
+-- Raises an error if the entry should not be skipped. Otherwise returns a line for each member that
+-- needs --force, and the set of those members.
+local function review(responses, index, force)
+  local refusing, hindered = any(responses, "refusal"), any(responses, "obstacle")
+  if refusing then fail_refused(index, refusing) end
+  if hindered then fail("conflict", "not done: %s: %s", hindered.id, hindered.obstacle) end
+  if not any(responses, "halts") and not any(responses, "running") then
+    fail(
+      "conflict",
+      "not done: no member has halted before entry %d, or has been running it for five seconds. "
+        .. "`moonclave health` names the entry that holds up a node",
+      index
+    )
+  end
+
+  local lines, forced = {}, {}
+  for _, response in ipairs(responses) do
+    local doubt = response.absence or response.risk
+    if doubt then
+      lines[#lines + 1], forced[response.id] = ("  %s: %s"):format(response.id, doubt), true
+    end
+  end
+  if lines[1] and not force then
+    fail(
+      any(responses, "absence") and "unavailable" or "conflict",
+      "not done: it is not certain that no member has applied entry %d.\n%s\n"
+        .. "Start any member that is down, and restart a halted one gracefully to let it try the "
+        .. "entry again. If that cannot help, add --force. %s",
+      index,
+      table.concat(lines, "\n"),
+      FORCE_LOSES
+    )
+  end
+  return lines, forced
+end
+
+local function confirm(cluster, index)
+  cluster:confirm(
+    (
+      "entry %d will never be applied on any node (`%s inspect log DATA --from %d --to %d` shows "
+      .. "it on a stopped node). Nodes that are running it will exit, and must be started again"
+    ):format(index, arg[0], index, index)
+  )
+end
+
+-- ---- halting and skipping ----
+
+-- Lets the members that have agreed to halt continue. Some of them may be restarting. `health`
+-- reports any member that is not reached in time.
+local function cancel(cluster, members, index)
+  local deadline = prompt.clock() + CANCEL_S
+  repeat
+    local absent = {}
+    for _, member in ipairs(members) do
+      local response = ask(cluster, member, { index = index, cancel = true })
+      if response.absence then absent[#absent + 1] = member end
+    end
+    members = absent
+    if members[1] then cluster.sleep(PAUSE_S) end
+  until not members[1] or prompt.clock() > deadline
+end
+
+-- Asks every member of the configuration in `status` to halt, and has the entry skipped if all
+-- agree. Returns true, or false and the reason why another round is needed.
+local function try_round(cluster, status, index, forced)
+  local function arguments_for(member) return { index = index, force = forced[member.id] } end
+  local responses = ask_all(cluster, status.configuration, arguments_for)
+  if any(responses, "skipped") then return true end
+
+  for _, response in ipairs(responses) do
+    -- A member that has returned to 1.0.0 during this command was not part of the confirmation.
+    response.refusal = response.refusal or not forced[response.id] and response.risk
+    response.obstacle = response.obstacle or not forced[response.id] and response.absence
+  end
+  local refusing, hindered = any(responses, "refusal"), any(responses, "obstacle")
+  if refusing then
+    cancel(cluster, status.configuration, index)
+    fail_refused(index, refusing)
+  end
+  if hindered then return false, ("%s: %s"):format(hindered.id, hindered.obstacle) end
+
+  -- `expected` fails if the members that have agreed are no longer those of the cluster.
+  local arguments = { index = index, expected = status.configuration_index }
+  local result, err = cluster.client:admin("skip", arguments, { timeout = RESPONSE_S })
+  return result ~= nil, err and err.message
+end
+
+local function halt_and_skip(cluster, status, index, forced)
+  local deadline = prompt.clock() + cluster:left()
+  while true do
+    local is_skipped, reason = try_round(cluster, status, index, forced)
+    if is_skipped then return cluster:wait_text(nil) end
+    if prompt.clock() > deadline then
+      cluster:wait_text(nil)
+      fail(
+        "timeout",
+        "entry %d may not be skipped yet (%s). Start the nodes that have exited, and repeat this "
+          .. "command. To run the entry after all, restart the halted nodes gracefully",
+        index,
+        reason
+      )
+    end
+
+    cluster:wait_text "waiting for all members to halt: start those that have exited"
+    cluster.sleep(PAUSE_S)
+    local newer = cluster.client:rpc("status", nil, { timeout = PAUSE_S })
+    if newer and newer.configuration_index > status.configuration_index then status = newer end
+  end
+end
+
+local function run(options, cluster)
+  local index = options.index
+  local function dry_run() return { index = index, dry_run = true } end
+  local status = cluster:ask_leader("status", true)
+  local responses = ask_all(cluster, status.configuration, dry_run)
+
+  if not any(responses, "skipped") then
+    local lines, forced = review(responses, index, options.force)
+    if lines[1] then
+      io.stderr:write("--force ignores:\n", table.concat(lines, "\n"), "\n", FORCE_LOSES, ".\n")
+    end
+    if not options.yes then
+      confirm(cluster, index)
+      -- The entry may have ended while the question was open.
+      review(ask_all(cluster, status.configuration, dry_run), index, options.force)
+    end
+    halt_and_skip(cluster, status, index, forced)
+  end
+
+  return { skipped = index }, ("entry %d is skipped"):format(index)
+end
+
 return {
-  summary = "skip an entry that crashes every node",
+  summary = "skip an entry that does not end, or that crashes every node",
   usage = "INDEX [--addr HOST:PORT] [--force] [flags]",
   help = [[
-If a node crashes twice in a row while applying the same entry, it keeps running but stops applying
-entries. `moonclave status` and the node's log show which entry it is. If the node ran out of
-memory, give it more and restart it, so that it tries again.
+Every node applies the same entries in the same order, so one entry that does not end, or that
+crashes the nodes, stops the whole cluster. `moonclave health` names such an entry. First stop any
+client that keeps sending the command, or revoke its token. Otherwise the next copy blocks the
+cluster again.
 
-Use this command if the entry crashes every node. The entry then fails with command_failed on all
-nodes, and does not change the state. Timers that are due at that entry end, including periodic
-ones, until you retry them with `moonclave failures`. The leader accepts the request only if it has
-itself stopped at the entry. If any member has applied the entry, nothing is skipped. A voter that
-has applied it takes over as the leader automatically.
+A skipped entry fails with command_failed on all nodes, and does not change the state. Timers that
+are due at that entry end, including periodic ones, until you retry them with `moonclave failures`.
+
+This command asks every member to halt before the entry. Nodes that are running the entry exit, and
+the command waits until you or their supervisor have started them again. If any member has ever
+applied the entry, nothing is skipped.
+
+--force is needed if a member does not respond, runs 1.0.0, or has applied the entry earlier and now
+crashes on it. It can lose an acknowledged write, and change the results of later commands.
 
   moonclave repair skip 4711 --addr 127.0.0.1:5001
 ]],
@@ -53,7 +242,7 @@ has applied it takes over as the leader automatically.
   arguments = { "INDEX" },
   needs = 1,
   flags = {
-    { "force", "even if some members do not respond" },
+    { "force", "even if a member may have applied the entry" },
     { "json", "print the result as JSON; needs --yes" },
     { "yes", "do not ask for confirmation" },
   },
@@ -63,17 +252,5 @@ has applied it takes over as the leader automatically.
       flags.usage("%s: INDEX is an entry's index: a number, at least 1", options[1])
     end
   end,
-  run = function(options, cluster)
-    local index = options.index
-    ask_members(cluster, index, options.force)
-    if not options.yes then
-      cluster:confirm(
-        (
-          "entry %d will never be applied on any node (`%s inspect log DATA --from %d --to %d` "
-          .. "shows it on a stopped node)"
-        ):format(index, arg[0], index, index)
-      )
-    end
-    return cluster:admin("skip", { index = index }), ("entry %d is skipped"):format(index)
-  end,
+  run = run,
 }

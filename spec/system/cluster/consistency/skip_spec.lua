@@ -1,0 +1,193 @@
+-- An entry that does not end is named, and `repair skip` ends it without losing an acknowledged
+-- write. unit/node/host/entries/halt_spec.lua tests the rules of one node.
+local blocked = require "support.faults.blocked"
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local programs = require "support.compatibility.upgrades.programs"
+local releases = require "support.compatibility.releases"
+
+local EXIT_UNAVAILABLE = 3
+
+local function await_response(request)
+  cluster.eventually("the client has a response", function() return request.is_over end)
+  return request.status
+end
+
+-- Checks that the log, `status` and `health` name the entry. Returns its index.
+local function assert_named(b, work)
+  local index, leader = b:await_named(), b.c:leader()
+  local text = ("has been running entry %d (%s) for "):format(index, work)
+  assert.matches(text, b.c:log(leader), 1, true)
+  assert.matches(text, expect.exit(0, b:run "status"), 1, true)
+
+  local health = expect.exit(EXIT_UNAVAILABLE, b:run "health")
+  assert.matches("^unavailable: the leader cannot serve commands", health)
+  assert.matches(text, health, 1, true)
+  assert.matches("`moonclave repair skip " .. index .. "`", health, 1, true)
+  assert.matches(
+    'moonclave_problems{code="apply_blocked"',
+    b.c:http(leader, "GET", "/metrics").body
+  )
+  assert.is_true(b.c:ready(leader))
+  return index
+end
+
+describe("an entry that does not end #extra", function()
+  cluster.it("is named, and one `repair skip` ends it, if it is a command", function()
+    local b <close> = blocked.new()
+    b:supervise()
+    b:close_gate "a"
+    b:send("put", "a")
+    local index = assert_named(b, "the command put")
+
+    assert.matches("refuses: it has applied that entry", expect.exit(1, b:skip(index - 1)))
+    assert.matches("no member has halted before", expect.exit(1, b:skip(index + 1, "--force")))
+    assert.same({}, b.exits)
+
+    assert.equal(("entry %d is skipped\n"):format(index), expect.exit(0, b:skip(index)))
+    assert.is_false(b:await_agreement "a")
+    assert.same({ 1, 1, 1 }, b.exits)
+    assert.equal(("entry %d is skipped\n"):format(index), expect.exit(0, b:skip(index)))
+  end)
+
+  cluster.it("is named, and one `repair skip` ends it, if it is a timer", function()
+    local b <close> = blocked.new()
+    b:supervise()
+    b:close_gate "a"
+    b:send("schedule", "a")
+    expect.exit(0, b:skip(assert_named(b, "the timer put_later")))
+    assert.is_false(b:await_agreement "a")
+    assert.matches("put_later", select(2, b:run "failures"))
+  end)
+
+  cluster.it("is named, and one `repair skip` ends it, if it is a migration", function()
+    local b <close> = blocked.new()
+    b:supervise()
+    b:close_gate "migration"
+    local app = b:status("n1").app.hash
+    cluster.all {
+      function()
+        local text = expect.exit(1, b:run("deploy", b.next_app, "--yes", "--skip-dry-run"))
+        assert.matches("has just had this deploy skipped", text)
+      end,
+      function() expect.exit(0, b:skip(assert_named(b, "the migration of a deploy"))) end,
+    }
+    b:await_agreement "a"
+    assert.equal(app, b:status("n1").app.hash)
+  end)
+
+  cluster.it("is skipped without a supervisor, if the command is repeated", function()
+    local b <close> = blocked.new()
+    b:close_gate "a"
+    b:send("put", "a")
+    local index = b:await_named()
+    assert.matches(
+      "Start the nodes that have exited",
+      expect.exit(1, b:skip(index, "--timeout=2"))
+    )
+
+    b.c:launch()
+    for _, name in ipairs(b.c.names) do
+      b:await_halted(name)
+    end
+    local health = expect.exit(EXIT_UNAVAILABLE, b:run "health")
+    assert.matches("unfinished skip: repeat `moonclave repair skip " .. index, health, 1, true)
+
+    -- A graceful restart withdraws the request, so that node runs the entry again.
+    b.c:stop "n1"
+    b.c:launch "n1"
+    b:await_named "n1"
+    b:supervise()
+    expect.exit(0, b:skip(index))
+    assert.is_false(b:await_agreement "a")
+  end)
+
+  cluster.it("is ended on a member that was silent, when that learns of the skip", function()
+    local b <close> = blocked.new()
+    b:supervise()
+    b:close_gate "a"
+    b:send("put", "a")
+    local index, silent = b:await_named(), b.c:others(b.c:leader())[1]
+    b.c:signal(silent, "sigstop")
+    assert.matches(
+      silent .. ": it cannot be asked.*add %-%-force",
+      expect.exit(1, b:skip(index))
+    )
+    assert.same({}, b.exits)
+
+    assert.matches("That write is then lost", expect.exit(0, b:skip(index, "--force")))
+    b.c:signal(silent, "sigcont")
+    assert.is_false(b:await_agreement "a")
+    assert.same({ 1, 1, 1 }, b.exits)
+  end)
+end)
+
+describe("`repair skip` #extra", function()
+  cluster.it("does not let a leader that is cut off acknowledge the skipped command", function()
+    local b <close> = blocked.new()
+    local leader = b.c:leader()
+    b:close_gate "a"
+    local request = b:send("put", "a")
+    local followers = b.c:others(leader)
+    -- Each follower halts by itself, so that the leader keeps its majority.
+    local index = b:halt_by_kills(followers[1])
+    b:halt_by_kills(followers[2])
+    b.network:cut(leader, leader)
+    b.c:leader(leader)
+
+    b:supervise()
+    expect.exit(0, b:run("repair", "skip", tostring(index), "--yes"))
+    b:open_gate "a"
+    assert.not_equal(200, await_response(request))
+    b.network:heal()
+    assert.is_false(b:await_agreement "a")
+  end)
+
+  cluster.it("needs --force for an acknowledged command whose replay was killed", function()
+    local b <close> = blocked.new()
+    assert.equal(200, await_response(b:send("put", "a")))
+    assert.is_true(b:await_agreement "a")
+    b.c:kill "n1"
+    b.c:kill("n2", "n3")
+    b:close_gate "a"
+    b.c:launch()
+    local index = b:halt_by_kills("n1", "n2", "n3")
+    b.c:leader()
+    local refusal = expect.exit(1, b:skip(index))
+    assert.matches("n1: it has applied that entry before its restart", refusal)
+
+    -- While a node replays the entry, `health` advises to wait, and even --force is refused.
+    b.c:stop "n1"
+    b.c:launch "n1"
+    b:await_named "n1"
+    local health = select(2, cluster.moonclave("health", "--addr", b.c:address "n1"))
+    assert.matches("n1 has been running entry[^\n]*wait until it ends", health)
+    assert.matches("n1 refuses.*replaying its log", expect.exit(1, b:skip(index, "--force")))
+
+    b:halt_by_kills "n1"
+    assert.matches("That write is then lost", expect.exit(0, b:skip(index, "--force")))
+    assert.is_false(b:await_agreement "a")
+  end)
+
+  local old = releases.list()[2]
+  local it_with_release = programs.has_commit(old.commit) and cluster.it or pending
+
+  it_with_release("needs --force, and stops nothing before, if a member runs 1.0.0", function()
+    assert.equal("1.0.0", old.version)
+    local b <close> = blocked.new { programs = { n3 = programs.of_commit(old.commit) } }
+    b:close_gate "a"
+    b:send("put", "a")
+    local index = b:await_named("n1", "n2")
+    assert.matches(
+      "n3: it runs 1.0.0, which cannot be",
+      expect.exit(1, b:skip(index, "--force"))
+    )
+    b:halt_by_kills "n3"
+    assert.matches("n3: it runs 1.0.0.*add %-%-force", expect.exit(1, b:skip(index)))
+    assert.is_falsy(b.c.nodes.n1.process.exited or b.c.nodes.n2.process.exited)
+
+    b:supervise()
+    expect.exit(0, b:skip(index, "--force"))
+    assert.is_false(b:await_agreement "a")
+  end)
+end)
