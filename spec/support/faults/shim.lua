@@ -128,9 +128,9 @@ function M.gated_strcoll(path)
   )
 end
 
--- Like wrong_strtod, but puts the clocks of libcurl ahead by one second for each byte in the file
--- `path`.
-function M.libcurl_clock(path)
+-- Like wrong_strtod, but puts the clocks of libcurl and libuv ahead by one second for each byte in
+-- the file `path`. They do not go back while the file is rewritten.
+function M.http_clock(path)
   return preload(
     path,
     ([[
@@ -142,12 +142,15 @@ function M.libcurl_clock(path)
     #include <unistd.h>
     int clock_gettime(clockid_t clock, struct timespec *now)
     {
+        static _Atomic off_t ahead_s;
         Dl_info caller;
         struct stat file;
         int result = syscall(SYS_clock_gettime, clock, now);
-        if (syscall(SYS_newfstatat, 0, "%s", &file, 0) == 0 &&
-            dladdr(__builtin_return_address(0), &caller) && strstr(caller.dli_fname, "libcurl"))
-            now->tv_sec += file.st_size;
+        if (syscall(SYS_newfstatat, 0, "%s", &file, 0) == 0 && file.st_size > ahead_s)
+            ahead_s = file.st_size;
+        if (ahead_s > 0 && dladdr(__builtin_return_address(0), &caller) &&
+            (strstr(caller.dli_fname, "libcurl") || strstr(caller.dli_fname, "libuv")))
+            now->tv_sec += ahead_s;
         return result;
     }]]):format(path)
   )

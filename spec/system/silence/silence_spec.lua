@@ -3,11 +3,14 @@
 -- error. All options have their defaults, so the four cases of a row run at the same time.
 local cluster = require "support.cluster"
 local proxy = require "support.faults.proxy"
+local services = require "system.silence.services"
 
 -- Each row has a claim, and a scenario that is called as scenario(silence, moment). `silence` is
 -- "dropped" or "swallowed", and `moment` is "idle" or "transfer".
 local CONNECTIONS = {
   -- services
+  { "jobs that call a service go on, and none becomes a dead letter", services.jobs },
+  { "a node fetches the new key of an identity provider", services.new_key },
 
   -- nodes
 

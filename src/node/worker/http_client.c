@@ -15,15 +15,28 @@
 #define HEAD_BYTES_MAX     262144
 #define SPARE_CONNECTIONS  64 /* that stay open between bursts of requests */
 #define THREAD_STACK_BYTES 524288
-/* The greatest age of cached certificates, and of a connection that is reused. The two add up, so
- * a removed authority is trusted for ten minutes at most, unless its connection is never idle. */
+/* The greatest age of cached certificates, and of a connection that takes new requests. The two add
+ * up, so a removed authority is trusted for ten minutes at most. */
 #define TRUST_AGE_S_MAX 300L
+/* A service that keeps timing out costs the other services their connections only this often. */
+#define REPLACEMENT_INTERVAL_MS_MIN 5000
 
-/* A multi handle of libcurl, with the connections and the certificates that it caches. */
+/* The connections that transfers may reuse. libcurl cannot be told to stop using one connection,
+ * and keeps an HTTP/2 connection however many requests time out on it. The whole cache is therefore
+ * replaced. Transfers in progress keep the old cache, and the last of them closes it. */
+struct connection_cache {
+    CURLSH *share;
+    uint64_t expires_ms;  /* by the loop's clock; transfers that start later get a new cache */
+    long reference_count; /* its transfers, and its multi handle until the cache is replaced */
+};
+
+/* A multi handle of libcurl, with the certificates that it caches, and its connections. */
 struct multi {
     CURLM *handle;
     uv_timer_t timer;
     long transfer_count;
+    struct connection_cache *cache;
+    uint64_t next_replacement_ms_min;
 };
 
 struct polled_socket {
@@ -40,6 +53,7 @@ struct transfer {
     LIST_ENTRY(transfer) link;
     uint64_t request_id;
     struct multi *multi;
+    struct connection_cache *cache; /* NULL with public_only */
     CURL *easy;
     struct curl_slist *headers;
     struct buffer sent;
@@ -59,6 +73,48 @@ static struct {
     struct http_client_callbacks callbacks;
 } client;
 
+/* ---- caches of connections ---- */
+
+static void connections_release(struct connection_cache *cache)
+{
+    if (cache == NULL || --cache->reference_count > 0) return;
+    curl_share_cleanup(cache->share);
+    memory_free(cache);
+}
+
+/* Gives the transfer the current cache of its multi handle, after replacing an expired one. */
+static void connections_acquire(struct transfer *transfer)
+{
+    struct multi *multi = transfer->multi;
+    uint64_t now_ms = uv_now(multi->timer.loop);
+    if (multi->cache != NULL && now_ms >= multi->cache->expires_ms) {
+        connections_release(multi->cache);
+        multi->cache = NULL;
+        multi->next_replacement_ms_min = now_ms + REPLACEMENT_INTERVAL_MS_MIN;
+    }
+
+    if (multi->cache == NULL) {
+        multi->cache = memory_alloc(sizeof *multi->cache);
+        *multi->cache = (struct connection_cache){.share = curl_share_init(),
+                                                  .expires_ms = now_ms + TRUST_AGE_S_MAX * 1000,
+                                                  .reference_count = 1};
+        curl_share_setopt(multi->cache->share, CURLSHOPT_SHARE, CURL_LOCK_DATA_CONNECT);
+    }
+
+    transfer->cache = multi->cache;
+    transfer->cache->reference_count++;
+    curl_easy_setopt(transfer->easy, CURLOPT_SHARE, transfer->cache->share);
+}
+
+/* Expires the cache of a transfer that has timed out or is cancelled, as early as the interval
+ * allows. Its connection may have gone silent, and so may the idle ones, as when a NAT forgets
+ * them. A retry must not use any of them. */
+static void connections_expire(const struct transfer *transfer)
+{
+    if (transfer->cache != NULL)
+        transfer->cache->expires_ms = transfer->multi->next_replacement_ms_min;
+}
+
 /* ---- the end of a transfer ---- */
 
 static void transfer_free(struct transfer *transfer)
@@ -67,6 +123,7 @@ static void transfer_free(struct transfer *transfer)
     transfer->multi->transfer_count--;
     curl_multi_remove_handle(transfer->multi->handle, transfer->easy);
     curl_easy_cleanup(transfer->easy);
+    connections_release(transfer->cache);
     curl_slist_free_all(transfer->headers);
     buffer_deinit(&transfer->sent);
     buffer_deinit(&transfer->head.bytes);
@@ -79,7 +136,9 @@ void http_client_cancel(uint64_t request_id)
     struct transfer *transfer = LIST_FIRST(&client.transfers);
     while (transfer != NULL && transfer->request_id != request_id)
         transfer = LIST_NEXT(transfer, link);
-    if (transfer != NULL) transfer_free(transfer);
+    if (transfer == NULL) return;
+    connections_expire(transfer);
+    transfer_free(transfer);
 }
 
 static void finish(struct transfer *transfer, CURLcode result)
@@ -109,6 +168,7 @@ static void finish(struct transfer *transfer, CURLcode result)
                     transfer->problem[0] != 0 ? transfer->problem : curl_easy_strerror(result));
     }
 
+    if (result == CURLE_OPERATION_TIMEDOUT) connections_expire(transfer);
     transfer_free(transfer);
     client.callbacks.done(request_id,
                           &(struct reply){.code = ERROR_OK, .body = buffer_slice(&out)});
@@ -325,7 +385,6 @@ static void set_trust(CURL *easy, const char *ca_file)
     }
     curl_easy_setopt(easy, CURLOPT_CA_CACHE_TIMEOUT,
                      cache_age_s_max(ca_file != NULL ? ca_file : default_file));
-    curl_easy_setopt(easy, CURLOPT_MAXLIFETIME_CONN, TRUST_AGE_S_MAX);
 #endif
 
     /* A resumed TLS session is not verified again, so it would outlast its authority's removal. */
@@ -411,7 +470,10 @@ enum error_code http_client_start(uv_loop_t *loop, struct http_client_callbacks 
         set_request(transfer, options);
         set_response(transfer, options);
         set_trust(transfer->easy, has_ca_file ? terminated(ca_file) : NULL);
-        if (mp_is_true(options, "public_only")) limit_to_public(transfer);
+        if (mp_is_true(options, "public_only"))
+            limit_to_public(transfer);
+        else
+            connections_acquire(transfer);
         if (curl_multi_add_handle(multi->handle, transfer->easy) == CURLM_OK) return ERROR_OK;
         error_set(error, ERROR_OVERLOADED, "libcurl cannot start another request: try again later");
     }

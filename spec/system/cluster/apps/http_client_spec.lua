@@ -297,11 +297,8 @@ describe("moonclave.http", function()
   cluster.it(
     "replaces a busy connection after five minutes, to verify the server again",
     function()
-      if shell.run "pkg-config --atleast-version=7.87 libcurl" ~= 0 then
-        return pending "libcurl is too old"
-      end
       local clock = folder .. "/clock"
-      local asan, preload = table.unpack(shim.libcurl_clock(clock))
+      local asan, preload = table.unpack(shim.http_clock(clock))
       local node <close> = cluster.started {
         nodes = 1,
         app = folder,

@@ -81,7 +81,7 @@ describe("the trust of moonclave.http", function()
       folder .. "/app",
       { ["fsm.lua"] = "return { commands = {} }", ["api.lua"] = API }
     )
-    environment = shim.libcurl_clock(folder .. "/clock")
+    environment = shim.http_clock(folder .. "/clock")
     cluster.run(function()
       for _, name in ipairs { "a", "b", "c" } do
         start_server(name)
