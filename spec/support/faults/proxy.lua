@@ -31,6 +31,10 @@ local function silence_connection(connection, kind)
   end
 end
 
+local function is_affected(self, connection)
+  return not self.affects or self.affects(connection.first_data or "")
+end
+
 -- Ends a connection on both sides, after the data that was already forwarded.
 local function finish(self, connection)
   self.connections[connection] = nil
@@ -42,7 +46,7 @@ end
 -- Writes data to one side of a connection. If a silence is due within the data, only the part
 -- before it is written.
 local function deliver(self, connection, to, data)
-  local due = self.due
+  local due = is_affected(self, connection) and self.due
   connection.bytes = connection.bytes + #data
   self.bytes = self.bytes + #data
   local excess = due and connection.bytes - (due.bytes_before[connection] or 0) - due.bytes
@@ -61,7 +65,9 @@ local function forward(self, connection, from, to)
   local function on_data(_, data)
     if connection.is_silent or not self.connections[connection] then return end
     if not data then return finish(self, connection) end
-    if not self.bytes_per_second then return deliver(self, connection, to, data) end
+    connection.first_data = connection.first_data or data
+    local is_slow = self.bytes_per_second and is_affected(self, connection)
+    if not is_slow then return deliver(self, connection, to, data) end
 
     local at = 1
     from:read_stop()
@@ -102,6 +108,8 @@ end
 ---The proxy has its own `port`. It counts the connections that it has `accepted`, the `bytes` that
 ---it has forwarded, and its `silences`. Set `bytes_per_second` to slow each direction of each
 ---connection down. Close the proxy with `proxy:close()` or a `<close>` variable.
+---
+---To silence or slow down only some connections, set `affects` to a predicate of their first data.
 function M.to(target_port, claims)
   local server = uv.new_tcp()
   local self = setmetatable({
@@ -122,7 +130,7 @@ function Proxy:silence(kind)
   assert(kind == "dropped" or kind == "swallowed", kind)
   self.silences = self.silences + 1
   for connection in pairs(self.connections) do
-    silence_connection(connection, kind)
+    if is_affected(self, connection) then silence_connection(connection, kind) end
   end
 end
 

@@ -2,6 +2,7 @@
 -- it is idle and in the middle of a transfer. The work must go on, or a tool must end with a clear
 -- error. All options have their defaults, so the four cases of a row run at the same time.
 local cluster = require "support.cluster"
+local nodes = require "system.silence.nodes"
 local proxy = require "support.faults.proxy"
 local services = require "system.silence.services"
 
@@ -13,6 +14,8 @@ local CONNECTIONS = {
   { "a node fetches the new key of an identity provider", services.new_key },
 
   -- nodes
+  { "a leader reaches its follower again", nodes.leader_to_follower },
+  { "two followers elect a leader after the leader's death", nodes.follower_to_follower },
 
   -- clients and tools
 }

@@ -1,63 +1,14 @@
--- Nodes whose connections pass through relays that carry 4 Mbit/s each, so that a megabyte takes
--- two election timeouts.
+-- Nodes whose connections pass through proxies with little bandwidth.
 local cluster = require "support.cluster"
-local uv = require "luv"
+local proxied_cluster = require "support.faults.proxied_cluster"
 
-local TICK_MS, BYTES_PER_TICK = 10, 5000
+local BYTES_PER_SECOND = 500000 -- 4 Mbit/s, so that VALUE takes two election timeouts
 local VALUE = ("x"):rep(1000000)
 
--- Relays the connections to `port`. The relay has its own `port`, and counts the `bytes` that it
--- has passed on.
-local function relay_to(port, claims)
-  local relay, handles =
-    { port = cluster.free_port(claims), bytes = 0, bytes_per_tick = BYTES_PER_TICK }, {}
-  local function keep(handle)
-    handles[#handles + 1] = handle
-    return handle
+local function set_speed(c, bytes_per_second)
+  for _, link in pairs(c.links) do
+    link.bytes_per_second = bytes_per_second
   end
-  local function join(near, far)
-    local queue, at, timer = "", 1, keep(uv.new_timer())
-    near:read_start(function(_, bytes)
-      if bytes then
-        queue, at = queue:sub(at) .. bytes, 1
-      else
-        far:shutdown()
-      end
-    end)
-    far:read_start(function(_, bytes)
-      if bytes then
-        near:write(bytes)
-      else
-        near:shutdown()
-      end
-    end)
-    timer:start(0, TICK_MS, function()
-      local part = queue:sub(at, at + relay.bytes_per_tick - 1)
-      at, relay.bytes = at + #part, relay.bytes + #part
-      if #part > 0 then far:write(part) end
-    end)
-  end
-  local server = keep(uv.new_tcp())
-  assert(server:bind("127.0.0.1", relay.port))
-  server:listen(16, function()
-    local near, far = keep(uv.new_tcp()), keep(uv.new_tcp())
-    server:accept(near)
-    far:nodelay(true)
-    far:connect("127.0.0.1", port, function(problem)
-      if problem then
-        near:shutdown()
-      else
-        join(near, far)
-      end
-    end)
-  end)
-  return setmetatable(relay, {
-    __close = function()
-      for _, handle in ipairs(handles) do
-        handle:close()
-      end
-    end,
-  })
 end
 
 describe("on links of 4 Mbit/s #extra", function()
@@ -65,22 +16,8 @@ describe("on links of 4 Mbit/s #extra", function()
     "a large command or reply causes no election, crosses each link once, and delays no read",
     function()
       local c <close> =
-        cluster.new { flags = { "--request-timeout-ms=50000", "--follower-reads=off" } }
-      local r1 <close> = relay_to(c.nodes.n1.port, c.claims)
-      local r2 <close> = relay_to(c.nodes.n2.port, c.claims)
-      local r3 <close> = relay_to(c.nodes.n3.port, c.claims)
-      local relays = { n1 = r1, n2 = r2, n3 = r3 }
-      function c.peers()
-        return ("n1=127.0.0.1:%d,n2=127.0.0.1:%d,n3=127.0.0.1:%d"):format(
-          r1.port,
-          r2.port,
-          r3.port
-        )
-      end
-      function c.options.wrap(_, name, program, arguments)
-        table.insert(arguments, "--advertise=127.0.0.1:" .. relays[name].port)
-        return program, arguments
-      end
+        proxied_cluster.new { flags = { "--request-timeout-ms=50000", "--follower-reads=off" } }
+      set_speed(c, BYTES_PER_SECOND)
       c:start()
       local leader = c:leader()
       local follower, other = table.unpack(c:others(leader))
@@ -99,30 +36,80 @@ describe("on links of 4 Mbit/s #extra", function()
       )
       assert.is_true(#c:http(follower, "GET", "/kv/a").body >= #VALUE)
       assert.same(before, terms())
-      local function megabytes(name) return relays[name].bytes // #VALUE end
+      local function megabytes(name) return c.links[name].bytes // #VALUE end
       assert.same({ 1, 2, 1 }, { megabytes(leader), megabytes(follower), megabytes(other) })
 
-      -- The relays slow to a trickle halfway through the next command. A read needs a round of
+      -- The links slow to a trickle halfway through the next command. A read needs a round of
       -- heartbeats.
-      local limit = relays[other].bytes + #VALUE // 2
+      local limit = c.links[other].bytes + #VALUE // 2
       cluster.all {
         function() assert.equal(200, c:http(leader, "PUT", "/kv/b", VALUE).status) end,
         function()
           cluster.eventually(
             "half of the command has passed",
-            function() return relays[other].bytes > limit end
+            function() return c.links[other].bytes > limit end
           )
-          for _, relay in pairs(relays) do
-            relay.bytes_per_tick = 10
-          end
+          set_speed(c, 1000)
           local answer = c:http(leader, "GET", "/kv/b")
-          for _, relay in pairs(relays) do
-            relay.bytes_per_tick = BYTES_PER_TICK
-          end
+          set_speed(c, BYTES_PER_SECOND)
           assert.equal(404, answer.status)
         end,
       }
       assert.same(before, terms())
+    end
+  )
+end)
+
+describe("a transfer that takes longer than the limit of silence #extra", function()
+  local function find_affected(link)
+    for connection in pairs(link.connections) do
+      if link.affects(connection.first_data) then return connection end
+    end
+  end
+
+  -- n1 sends `bytes` to n2 in `count` entries. That takes 16 seconds, and a silent connection would
+  -- be replaced within 10. With `hands_over`, n3 becomes the leader meanwhile, so that the transfer
+  -- is between two followers, and Raft's messages give no sign of life.
+  local function transfer(case)
+    local bytes, count = case.bytes or 112000, case.count or 1
+    local c <close> = proxied_cluster.new { old = case.old }
+    proxied_cluster.start(c)
+    local link = proxied_cluster.link(c, "n1", "n2")
+    local connection = find_affected(link)
+    local accepted, wanted = link.accepted, connection.bytes + bytes
+
+    link.bytes_per_second = bytes // 16
+    for i = 1, count do
+      assert.equal(200, c:http("n1", "PUT", "/kv/" .. i, ("x"):rep(bytes // count)).status)
+    end
+    if case.hands_over then proxied_cluster.lead(c, "n3") end
+    cluster.eventually(
+      "the transfer has ended",
+      function() return connection.bytes >= wanted or link.accepted > accepted end
+    )
+    link.bytes_per_second = nil
+    c:catch_up "n2"
+    assert.equal(accepted, link.accepted, c:log "n1")
+  end
+
+  local function transfer_all(cases)
+    local bodies = {}
+    for i, case in ipairs(cases) do
+      bodies[i] = function() transfer(case) end
+    end
+    cluster.all(bodies)
+  end
+
+  proxied_cluster.it_with_old_nodes(
+    "is not cut off, also beside a node of 1.0.0",
+    function()
+      transfer_all {
+        { hands_over = true },
+        { old = { "n2" } },
+        { old = { "n2" }, hands_over = true },
+        { old = { "n2" }, hands_over = true, count = 14 },
+        { old = { "n1" }, hands_over = true },
+      }
     end
   )
 end)

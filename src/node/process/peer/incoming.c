@@ -23,6 +23,7 @@ struct incoming {
     char ip[ADDRESS_MAX + 1];      /* the source address of the connection */
     bool accepted;
     struct frames frames;
+    struct silence silence;
     bool reading;
     bool after_large; /* the last frame was a large request or reply */
     /* The time since which every read has ended in the middle of a transfer, or the time at which
@@ -125,6 +126,7 @@ static bool hello_received(struct incoming *incoming, const struct hello *hello)
 
     /* Every hello is answered, because its sender may be checking that this node still runs. */
     peers_write_hello(node, net_stream_output(incoming->stream));
+    if (first) silence_write_alive(incoming->stream);
     write_seen(incoming);
     peers_retry_now(node, hello, incoming->ip);
     return true;
@@ -168,6 +170,7 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     }
 
     switch (frame->type) {
+    case WIRE_ALIVE: incoming->silence.sends_alive = true; return true;
     case WIRE_FORWARD:
         host_forwarded(host, &incoming->from, frame->forward.request_id, &frame->forward.request);
         return true;
@@ -221,6 +224,7 @@ static void received(void *context)
     struct incoming *incoming = context;
     struct node *node = incoming->node;
     struct error error;
+    incoming->silence.ms = 0;
     incoming->reading = true;
     bool ok =
         frames_read(node, &incoming->stream, &incoming->frames, frame_received, incoming, &error);
@@ -247,8 +251,8 @@ static void closed(void *context, const char *why)
 {
     struct incoming *incoming = context;
     if (incoming->accepted) {
-        log_write(LOG_LEVEL_DEBUG, "net", "%s has closed its connection to this node: %s",
-                  incoming->from.id, why);
+        log_write(LOG_LEVEL_DEBUG, "net", "the connection from %s has ended: %s", incoming->from.id,
+                  why);
         host_peer_replies_lost(incoming->node->host, &incoming->id);
     }
     incoming_close(incoming);
@@ -294,6 +298,29 @@ bool incoming_send(struct node *node, const struct raft_id *id, const struct wir
     if (incoming == NULL || net_stream_queued(incoming->stream) > URGENT_BYTES_MAX) return false;
     wire_encode(frame, net_stream_output(incoming->stream));
     return true;
+}
+
+/* A node of 1.0.0 sends nothing on an idle connection. Its newest connection is therefore kept for
+ * as long as the node answers on the connection in the other direction. */
+static bool may_be_idle(const struct incoming *incoming)
+{
+    return !incoming->silence.sends_alive &&
+           incoming == newest_from(incoming->node, &incoming->id) &&
+           peers_connected(incoming->node, &incoming->id);
+}
+
+void incoming_check_silence(struct node *node)
+{
+    for (struct incoming *at = LIST_FIRST(&node->peers->incoming), *next; at != NULL; at = next) {
+        next = LIST_NEXT(at, link);
+        if (may_be_idle(at)) {
+            at->silence.ms = 0;
+        } else if (silence_is_too_long(node, &at->silence, 0)) {
+            closed(at, "nothing arrives on it");
+        } else if (at->silence.sends_alive) {
+            silence_write_alive(at->stream);
+        }
+    }
 }
 
 void incoming_close_all(struct node *node)

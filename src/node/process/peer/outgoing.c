@@ -14,6 +14,13 @@
 #include <stdio.h>
 #include <string.h>
 
+/* A node of 1.0.0 gives no sign of life except its answers to hellos, which wait behind the data on
+ * a slow link. It is therefore sent a hello after every HELLO_EVERY_BYTES. No hello can interrupt
+ * a frame, so a connection that has carried a larger frame may be silent for longer. */
+#define HELLO_EVERY_BYTES 16384
+#define EXTRA_MS_PER_MIB  40000 /* for each MiB, or part of it, of the largest frame */
+#define MIB               1048576
+
 /* ---- sending ---- */
 
 static struct outgoing *peers_find(struct peers *peers, const struct raft_id *id)
@@ -48,11 +55,32 @@ bool peers_is_behind(void *context, const struct raft_id *id)
            net_stream_queued(peer->stream) > node->options->settings.peer_queue_bytes_max / 8;
 }
 
+static void ask_for_hello(struct outgoing *peer)
+{
+    peers_write_hello(peer->node, net_stream_output(peer->stream));
+    peer->bytes_since_hello = 0;
+}
+
+static void write_between_hellos(struct outgoing *peer, const struct wire_frame *frame)
+{
+    if (peer->bytes_since_hello >= HELLO_EVERY_BYTES) ask_for_hello(peer);
+
+    struct buffer *out = net_stream_output(peer->stream);
+    size_t before = out->size;
+    wire_encode(frame, out);
+    size_t size = out->size - before;
+    peer->bytes_since_hello += size;
+    if (size > peer->largest_frame_bytes) peer->largest_frame_bytes = size;
+}
+
 bool peers_send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame)
 {
     struct outgoing *peer = peers_find(node->peers, to);
     if (peer == NULL || !peer->ready || !can_queue(peer)) return false;
-    wire_encode(frame, net_stream_output(peer->stream));
+    if (peer->silence.sends_alive)
+        wire_encode(frame, net_stream_output(peer->stream));
+    else
+        write_between_hellos(peer, frame);
     return true;
 }
 
@@ -166,6 +194,8 @@ static void disconnect(struct outgoing *peer)
     frames_reset(&peer->frames);
     peer->stream = NULL;
     peer->ready = false;
+    peer->silence = (struct silence){0};
+    peer->bytes_since_hello = peer->largest_frame_bytes = 0;
 }
 
 /* Closes the connection of a hint if its address belongs to a node that is already connected,
@@ -322,6 +352,8 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
         rejected(context, frame);
     } else if (frame->type == WIRE_SEEN && peer->ready) {
         seen_received(peer->node, frame);
+    } else if (frame->type == WIRE_ALIVE && peer->ready) {
+        peer->silence.sends_alive = true;
     } else {
         error_set(error, ERROR_BAD_REQUEST,
                   "it sent a message on a connection that only this node may use");
@@ -334,6 +366,7 @@ static void received(void *context)
 {
     struct outgoing *peer = context;
     struct error error;
+    peer->silence.ms = 0;
     if (frames_read(peer->node, &peer->stream, &peer->frames, frame_received, peer, &error)) return;
     if (peer->ready) peers_note_protocol_error(peer->node, &peer->id, &error);
     drop_connection(peer, LOG_LEVEL_WARN, error.text);
@@ -370,6 +403,7 @@ static void connected(void *context, struct net_stream *stream)
                                                                        : (unsigned)timeout_ms);
     buffer_append_text(net_stream_output(stream), WIRE_MAGIC);
     peers_write_hello(node, net_stream_output(stream));
+    silence_write_alive(stream);
 }
 
 static const struct net_peer_events peer_events = {connected, attempt_failed, silent,
@@ -391,6 +425,29 @@ static struct outgoing *outgoing_new(struct node *node, const struct host_peer *
     const char *ip = incoming_from(node, &peer->id);
     if (ip != NULL) net_peer_seen(peer->connection, ip);
     return peer;
+}
+
+/* ---- silent connections ---- */
+
+static uint64_t extra_silence_ms(const struct outgoing *peer)
+{
+    if (peer->silence.sends_alive || peer->largest_frame_bytes <= HELLO_EVERY_BYTES) return 0;
+    return (peer->largest_frame_bytes - HELLO_EVERY_BYTES + MIB - 1) / MIB * EXTRA_MS_PER_MIB;
+}
+
+void outgoing_check_silence(struct node *node)
+{
+    for (size_t i = 0; i < node->peers->count; i++) {
+        struct outgoing *peer = node->peers->outgoing[i];
+        if (!peer->ready) continue; /* net/peer.c limits the wait for the first hello */
+
+        if (silence_is_too_long(node, &peer->silence, extra_silence_ms(peer)))
+            drop_connection(peer, LOG_LEVEL_WARN, "it has stopped answering; connecting again");
+        else if (peer->silence.sends_alive)
+            silence_write_alive(peer->stream);
+        else
+            ask_for_hello(peer);
+    }
 }
 
 /* ---- the list of peers that the host asks for ---- */
@@ -484,6 +541,7 @@ void peers_open(struct node *node)
     node->peers = memory_zero(1, sizeof *node->peers);
     node->peers->node = node;
     node->peers->apply_wanted = (struct deferred){.run = set_wanted, .context = node->peers};
+    silence_start_checks(node->peers);
 }
 
 void peers_close(struct node *node)
@@ -495,7 +553,7 @@ void peers_close(struct node *node)
     memory_free(peers->outgoing);
     memory_free(peers->wanted);
     wire_entries_deinit(&peers->entries);
-    memory_free(peers);
+    uv_close((uv_handle_t *)&peers->silence_timer, net_free_data); /* frees `peers` */
     node->peers = NULL;
 }
 

@@ -2,8 +2,8 @@
  * The connections between nodes. node/protocol/wire/wire.h defines the bytes that they carry.
  *
  * Each pair of nodes has two connections, and each node sends its messages on the connection that
- * it opened (outgoing.c). Only HELLO frames, SEEN frames and urgent messages travel the other way
- * (incoming.c). frames.c splits a stream into frames for both directions.
+ * it opened (outgoing.c). Only HELLO, SEEN and ALIVE frames and urgent messages travel the other
+ * way (incoming.c). frames.c splits a stream into frames for both directions.
  *
  * A connection begins with WIRE_MAGIC and a HELLO from the node that opened it. The other node
  * answers with its own HELLO, or with HELLO_REJECTED. When a node's hello changes, for example
@@ -21,6 +21,14 @@
  * are still arriving, which counts as a sign of life (raft/slow_link.c). Raft marks its heartbeats
  * and their responses as urgent, and they overtake the data by using the idle direction of the
  * other connection.
+ *
+ * A proxy may acknowledge data and forward nothing, so TCP cannot tell whether a connection works.
+ * Both ends therefore send an ALIVE frame after their first hello and then at regular intervals,
+ * and close a connection on which nothing arrives (silence.c). A long transfer is not cut off: its
+ * receiver sees the data, and its sender sees the ALIVE frames in the idle direction.
+ *
+ * A node of 1.0.0 skips ALIVE frames and sends none, so it is sent hellos, which it answers. It
+ * does not replace its own connections when they go silent.
  */
 #ifndef MOONCLAVE_NODE_PROCESS_PEER_PEERS_H
 #define MOONCLAVE_NODE_PROCESS_PEER_PEERS_H
@@ -40,6 +48,12 @@ struct frames {
     size_t arrived;       /* the bytes of that frame that have arrived */
 };
 
+/* What one end of a connection has heard from the other end. Initially zero. */
+struct silence {
+    uint64_t ms;      /* how long nothing has arrived, in whole intervals between checks */
+    bool sends_alive; /* an ALIVE frame has arrived, so the other node is newer than 1.0.0 */
+};
+
 struct outgoing {
     struct node *node;
     struct raft_id id; /* "" until its hello has come */
@@ -50,6 +64,9 @@ struct outgoing {
     struct net_stream *stream; /* null: not connected */
     struct identity from;      /* the identity in its last accepted hello */
     struct frames frames;
+    struct silence silence;
+    /* These two are only counted for a node of 1.0.0. */
+    size_t bytes_since_hello, largest_frame_bytes;
     bool ready; /* its hello was accepted: messages may be sent */
     bool failed_before;
     /* After a change of secret, the connection `next` replaces this one as soon as it is ready. */
@@ -69,6 +86,7 @@ struct peers {
     struct host_peer *wanted;
     size_t wanted_count;
     struct deferred apply_wanted;
+    uv_timer_t silence_timer;
     struct wire_entries entries; /* reused for every frame decoded */
     struct log_gate gate;
     /* limit the log lines about rejected hellos, by the hash of the reason */
@@ -100,6 +118,18 @@ bool peers_receive(struct node *node, const struct identity *from, const struct 
 void incoming_close_all(struct node *node);
 void incoming_resend_hello(struct node *node);
 void incoming_close_revoked(struct node *node);
+
+/* ---- silence.c: connections on which the other node has stopped answering ---- */
+
+/* Starts the timer that calls the next two functions. */
+void silence_start_checks(struct peers *peers);
+/* These close the connections that have been silent for too long, and write to the others. */
+void incoming_check_silence(struct node *node);
+void outgoing_check_silence(struct node *node);
+/* Counts one check of a connection. Returns true if nothing has arrived on it for the usual limit
+ * plus `extra_ms`. */
+bool silence_is_too_long(const struct node *node, struct silence *silence, uint64_t extra_ms);
+void silence_write_alive(struct net_stream *stream);
 
 /* ---- frames.c: a stream as a sequence of frames ---- */
 

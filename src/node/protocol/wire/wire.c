@@ -103,6 +103,7 @@ static const struct field own_fields[][21] = {
     },
     [WIRE_OVERVIEW_REQUEST - WIRE_HELLO] = {{0}},
     [WIRE_CLOCK_REQUEST - WIRE_HELLO] = {{0}},
+    [WIRE_ALIVE - WIRE_HELLO] = {{0}},
     [WIRE_OVERVIEW_REPLY - WIRE_HELLO] = {
         {.name = "overview", PLAIN(overview_reply.overview)},
     },

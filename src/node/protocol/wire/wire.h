@@ -67,7 +67,8 @@ enum wire_protocol wire_protocol_of(uint8_t first);
     X(CLOCK_REQUEST,     73, "clock_request") \
     X(SEEN,              74, "seen") \
     X(REPORT_REQUEST,    75, "report_request") \
-    X(REPORT_REPLY,      76, "report_reply")
+    X(REPORT_REPLY,      76, "report_reply") \
+    X(ALIVE,             77, "alive")
 /* clang-format on */
 
 enum wire_type {

@@ -388,6 +388,12 @@ local golden = {
     [[07000000 4c 00 0000 9ddedf5b02c50a9f
       93a16107c40180]],
   },
+  {
+    "alive",
+    { type = "alive" },
+    [[01000000 4d 00 0000 a9b7cefcaa63063b
+      90]],
+  },
 }
 
 local function frame_of(name)
@@ -418,6 +424,7 @@ local NUMBERS = {
   seen = 74,
   report_request = 75,
   report_reply = 76,
+  alive = 77,
 }
 
 -- Builds a frame around a body by hand, following the layout in wire.h.
