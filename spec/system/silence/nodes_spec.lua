@@ -44,6 +44,16 @@ describe("a connection between nodes #extra", function()
     c:catch_up "n2"
   end)
 
+  cluster.it("is replaced before the limit of silence if its packets are lost", function()
+    local c <close> = proxied_cluster.new { nodes = 2 }
+    proxied_cluster.start(c)
+    c.links.n2:silence "dropped"
+    cluster.eventually(
+      "n1 has noticed the missing acknowledgements",
+      function() return c:log("n1"):find "lost n2 at %S+ connection timed out" end
+    )
+  end)
+
   -- With a secret, a new connection does not replace the previous one, which may still carry data.
   cluster.it("is also closed by the node that accepted it, when it goes silent", function()
     local c <close> = proxied_cluster.new { nodes = 2 }

@@ -159,10 +159,10 @@ const char *net_stream_name(const struct net_stream *stream);
  * detectable on a unix socket, but over TCP only after a reset. Makes a system call. */
 bool net_stream_hung_up(const struct net_stream *stream);
 
-/* Makes the stream fail if the other side does not acknowledge data for `ms`, instead of after the
- * kernel's default of many minutes. After a partition has healed, a new connection is faster than
- * the retransmissions of an old one. */
-void net_stream_set_ack_timeout(struct net_stream *stream, unsigned ms);
+/* Returns true if the kernel keeps retransmitting data, and has had no acknowledgement for `ms`.
+ * Unlike TCP_USER_TIMEOUT, this does not count a receiver that is only slow to read, and has closed
+ * its window. Makes a system call. */
+bool net_stream_is_unacknowledged(const struct net_stream *stream, uint64_t ms);
 
 /* Closes at once and drops unsent output; null is allowed. */
 void net_stream_close(struct net_stream *stream);

@@ -52,7 +52,17 @@ int stream_descriptor(const struct net_stream *stream)
     return descriptor;
 }
 
-void net_stream_set_ack_timeout(struct net_stream *stream, unsigned ms)
+bool net_stream_is_unacknowledged(const struct net_stream *stream, uint64_t ms)
+{
+    struct tcp_info info = {0};
+    socklen_t size = sizeof info;
+    (void)getsockopt(stream_descriptor(stream), IPPROTO_TCP, TCP_INFO, &info, &size);
+    /* After an idle time the last acknowledgement is old, so one lost packet must not count. */
+    return info.tcpi_retransmits > 1 && info.tcpi_last_ack_recv >= ms;
+}
+
+/* Makes the stream fail if its data is not acknowledged, or not read, for `ms`. */
+static void set_ack_timeout(struct net_stream *stream, unsigned ms)
 {
     setsockopt(stream_descriptor(stream), IPPROTO_TCP, TCP_USER_TIMEOUT, &ms, sizeof ms);
 }
@@ -147,7 +157,7 @@ void net_stream_finish(struct net_stream *stream)
     net_stream_consume(stream, net_stream_input(stream).size);
     stream->usage.charged = 0;
     stream->usage.awaits_input = false;
-    net_stream_set_ack_timeout(stream, FINISH_MS_MAX);
+    set_ack_timeout(stream, FINISH_MS_MAX);
     net_stream_resume(stream);
     net_stream_output(stream);
 }

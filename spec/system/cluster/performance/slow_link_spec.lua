@@ -74,6 +74,11 @@ describe("a transfer that takes longer than the limit of silence #extra", functi
     local bytes, count = case.bytes or 112000, case.count or 1
     local c <close> = proxied_cluster.new { old = case.old }
     proxied_cluster.start(c)
+    -- A new leader sends several entries at a time only after the follower has acknowledged one.
+    cluster.eventually(
+      "n1 replicates to both followers",
+      function() return select(2, (c:status "n1" or ""):gsub('"progress":"replicate"', "")) == 2 end
+    )
     local link = proxied_cluster.link(c, "n1", "n2")
     local connection = find_affected(link)
     local accepted, wanted = link.accepted, connection.bytes + bytes
@@ -100,16 +105,14 @@ describe("a transfer that takes longer than the limit of silence #extra", functi
     cluster.all(bodies)
   end
 
-  proxied_cluster.it_with_old_nodes(
-    "is not cut off, also beside a node of 1.0.0",
-    function()
-      transfer_all {
-        { hands_over = true },
-        { old = { "n2" } },
-        { old = { "n2" }, hands_over = true },
-        { old = { "n2" }, hands_over = true, count = 14 },
-        { old = { "n1" }, hands_over = true },
-      }
-    end
-  )
+  proxied_cluster.it_with_old_nodes("is not cut off, also beside a node of 1.0.0", function()
+    transfer_all {
+      { hands_over = true },
+      { bytes = 400000 }, -- more than the proxy's socket holds, so its TCP window closes
+      { old = { "n2" } },
+      { old = { "n2" }, hands_over = true },
+      { old = { "n2" }, hands_over = true, count = 7 }, -- no single frame counts as large
+      { old = { "n1" }, hands_over = true },
+    }
+  end)
 end)

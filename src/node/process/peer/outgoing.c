@@ -392,15 +392,12 @@ static void connected(void *context, struct net_stream *stream)
 {
     struct outgoing *peer = context;
     struct node *node = peer->node;
-    uint64_t timeout_ms = node->options->settings.election_timeout_ms * 2;
     peer->stream = stream;
     peer->ready = false;
     net_stream_keep_buffers(stream);
     net_stream_bind(stream, &stream_events, peer);
     struct tls *tls = auth_connect(node->server);
     if (tls != NULL) net_stream_secure(stream, tls);
-    net_stream_set_ack_timeout(stream, timeout_ms < ACK_TIMEOUT_MS_MIN ? ACK_TIMEOUT_MS_MIN
-                                                                       : (unsigned)timeout_ms);
     buffer_append_text(net_stream_output(stream), WIRE_MAGIC);
     peers_write_hello(node, net_stream_output(stream));
     silence_write_alive(stream);
@@ -435,13 +432,24 @@ static uint64_t extra_silence_ms(const struct outgoing *peer)
     return (peer->largest_frame_bytes - HELLO_EVERY_BYTES + MIB - 1) / MIB * EXTRA_MS_PER_MIB;
 }
 
+/* Lost packets are noticed sooner than other silence. After a partition has healed, a new
+ * connection is faster than the retransmissions of an old one. */
+static bool loses_packets(const struct outgoing *peer)
+{
+    uint64_t ms = 2 * peer->node->options->settings.election_timeout_ms;
+    if (ms < ACK_TIMEOUT_MS_MIN) ms = ACK_TIMEOUT_MS_MIN;
+    return net_stream_is_unacknowledged(peer->stream, ms);
+}
+
 void outgoing_check_silence(struct node *node)
 {
     for (size_t i = 0; i < node->peers->count; i++) {
         struct outgoing *peer = node->peers->outgoing[i];
         if (!peer->ready) continue; /* net/peer.c limits the wait for the first hello */
 
-        if (silence_is_too_long(node, &peer->silence, extra_silence_ms(peer)))
+        if (loses_packets(peer))
+            closed(peer, "connection timed out");
+        else if (silence_is_too_long(node, &peer->silence, extra_silence_ms(peer)))
             drop_connection(peer, LOG_LEVEL_WARN, "it has stopped answering; connecting again");
         else if (peer->silence.sends_alive)
             silence_write_alive(peer->stream);
