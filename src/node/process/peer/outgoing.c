@@ -16,7 +16,7 @@
 
 /* A node of 1.0.0 gives no sign of life except its answers to hellos, which wait behind the data on
  * a slow link. It is therefore sent a hello after every HELLO_EVERY_BYTES. No hello can interrupt
- * a frame, so a connection that has carried a larger frame may be silent for longer. */
+ * a frame, so the connection may be silent for longer while a larger frame is on its way. */
 #define HELLO_EVERY_BYTES 16384
 #define EXTRA_MS_PER_MIB  40000 /* for each MiB, or part of it, of the largest frame */
 #define MIB               1048576
@@ -58,7 +58,16 @@ bool peers_is_behind(void *context, const struct raft_id *id)
 static void ask_for_hello(struct outgoing *peer)
 {
     peers_write_hello(peer->node, net_stream_output(peer->stream));
+    peer->hellos_unanswered++;
     peer->bytes_since_hello = 0;
+}
+
+/* Once all hellos are answered, only the frames after the last one can still be on their way. */
+static void count_answer(struct outgoing *peer)
+{
+    if (peer->hellos_unanswered > 0) peer->hellos_unanswered--;
+    if (peer->hellos_unanswered == 0 && peer->largest_frame_bytes > peer->bytes_since_hello)
+        peer->largest_frame_bytes = peer->bytes_since_hello;
 }
 
 static void write_between_hellos(struct outgoing *peer, const struct wire_frame *frame)
@@ -147,7 +156,7 @@ void peers_resend_hello(struct node *node)
         /* A peer that has not answered the first hello yet also gets the new hello, because the
          * first is out of date. */
         struct outgoing *peer = peers->outgoing[i];
-        if (peer->stream != NULL) peers_write_hello(node, net_stream_output(peer->stream));
+        if (peer->stream != NULL) ask_for_hello(peer);
     }
     incoming_resend_hello(node);
 }
@@ -195,7 +204,7 @@ static void disconnect(struct outgoing *peer)
     peer->stream = NULL;
     peer->ready = false;
     peer->silence = (struct silence){0};
-    peer->bytes_since_hello = peer->largest_frame_bytes = 0;
+    peer->hellos_unanswered = peer->bytes_since_hello = peer->largest_frame_bytes = 0;
 }
 
 /* Closes the connection of a hint if its address belongs to a node that is already connected,
@@ -347,6 +356,7 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     if (peer->ready && wire_is_message(frame->type))
         return peers_receive(peer->node, &peer->from, frame, error);
     if (frame->type == WIRE_HELLO) {
+        count_answer(peer);
         hello_received(context, &frame->hello);
     } else if (frame->type == WIRE_HELLO_REJECTED) {
         rejected(context, frame);

@@ -65,8 +65,8 @@ struct outgoing {
     struct identity from;      /* the identity in its last accepted hello */
     struct frames frames;
     struct silence silence;
-    /* These two are only counted for a node of 1.0.0. */
-    size_t bytes_since_hello, largest_frame_bytes;
+    /* These estimate which data a node of 1.0.0 may still be receiving. */
+    size_t hellos_unanswered, bytes_since_hello, largest_frame_bytes;
     bool ready; /* its hello was accepted: messages may be sent */
     bool failed_before;
     /* After a change of secret, the connection `next` replaces this one as soon as it is ready. */
