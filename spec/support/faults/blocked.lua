@@ -70,8 +70,8 @@ function Blocked:__close()
   self.network:__close()
 end
 
----Restarts each node that exits, and lists the exit codes in `exits`.
-function Blocked:supervise()
+---Restarts each node that exits, within `restart_ms`, and lists the exit codes in `exits`.
+function Blocked:supervise(restart_ms)
   self.is_supervised = true
   cluster.spawn(function()
     while self.is_supervised do
@@ -81,7 +81,7 @@ function Blocked:supervise()
           self.c:launch(name)
         end
       end
-      cluster.sleep(RESTART_MS)
+      cluster.sleep(restart_ms or RESTART_MS)
     end
   end)
 end
