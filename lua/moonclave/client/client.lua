@@ -304,6 +304,13 @@ end
 -- ---- other methods ----
 
 local READ_ONLY = {
+  app = true,
+  ["app/bundles"] = true,
+  ["app/stats"] = true,
+  config = true,
+  health = true,
+  ["log/commands"] = true,
+  ["policy/view"] = true,
   status = true,
   members = true,
   events = true,
@@ -338,7 +345,7 @@ function client:rpc(method, params, options, extra)
     method = method,
     params = is_list and packed or "\x91" .. packed,
     safe = read_only or options.again,
-    effect = not read_only,
+    effect = not read_only and method ~= "backup/read", -- It only advances the open backup.
     target = target,
     long_poll = method == "events",
   }, deadline_of(self, options))

@@ -9,6 +9,8 @@
 --                cluster; `why` gives the reason
 --   "lost"       the request may have arrived, but no response will come; `why` gives the reason
 --
+-- A request for which a call waits also has the field `connection`.
+--
 -- If the request has a start time in `began`, `took` is set to the elapsed seconds. Then the
 -- request's `wake` function is called, if it has one. That function may use or close this
 -- connection.
@@ -19,6 +21,13 @@ connection.__index = connection
 
 -- A node answers this request at once, even while it runs a long command or query.
 local PROBE, NO_PARAMS = "members", "\x90"
+
+-- A connection is closed if nothing arrives for this long after a probe. The second limit applies
+-- if no call waits on the connection, so that closing it costs only a handshake.
+local SILENCE_S, SILENCE_S_UNUSED = 10, 2
+-- A probe cannot overtake the requests before it, and a node sends nothing while it receives them.
+-- The limits are therefore extended by the time that those requests take at this speed.
+local BYTES_PER_S_MIN = 10000
 
 -- Starts connecting to all resolved addresses at once, since some addresses of a name may be dead.
 -- Returns false if none could be started.
@@ -85,6 +94,8 @@ function connection.new(address, resolved, set, token)
     count = 0,
     unsent = {},
     last_id = 0,
+    sent_offset = 0, -- the end of the last request
+    answered_offset = 0, -- the end of the last request that the node has certainly read
   }, connection)
   self.dispatch_end = setmetatable({}, { __close = function() self.dispatching = false end })
   if not open_all(self, resolved, token) then return nil, self.why end
@@ -105,12 +116,13 @@ local function send(self, request)
   local id, end_offset = self.channel:send(request.method, request.params)
   request.id, request.end_offset = id, end_offset
   self.pending[id] = request
-  self.last_id = id
+  self.last_id, self.sent_offset = id, end_offset
   self.count = self.count + 1
 end
 
--- Returns false if the connection is closed, even if that was not noticed until now.
+-- Returns false if the connection is closed or silent, even if that was not noticed until now.
 function connection:alive()
+  self:close_if_silent()
   if self.state == "open" and self.count == 0 then
     self.channel:work()
     self:dispatch()
@@ -133,14 +145,44 @@ function connection:flush()
   if self.channel:state() == "closed" then self:dispatch() end
 end
 
--- Returns the seconds for which the node has sent no response, not even to a probe. The first call
--- after each response sends that probe.
-function connection:silent_s()
-  local now = channel.clock()
-  if self.probed_at then return now - self.probed_at end
-  self.probed_at = now
+-- Asks the node for a sign of life, unless that was already done after its last response.
+function connection:probe()
+  if self.probed_at then return end
+  self.probed_at = channel.clock()
+  self.heard_at, self.received = self.probed_at, self.channel:received()
+  self.upload_s = (self.sent_offset - self.answered_offset) / BYTES_PER_S_MIN
   self:submit { method = PROBE, params = NO_PARAMS }
-  return 0
+end
+
+-- Returns the seconds for which a probe has been waiting for any response, or 0.
+function connection:silent_s() return self.probed_at and channel.clock() - self.probed_at or 0 end
+
+local function has_waiting_call(self)
+  for _, requests in ipairs { self.pending, self.unsent } do
+    for _, request in pairs(requests) do
+      if request.connection then return true end
+    end
+  end
+  return false
+end
+
+-- Closes the connection if the node has not sent a single byte for too long after a probe. TCP does
+-- not notice this if a proxy acknowledges the data, and TCP_USER_TIMEOUT would also end an upload
+-- that a proxy forwards slowly.
+function connection:close_if_silent()
+  if self:silent_s() < SILENCE_S_UNUSED or self.state == "closed" then return end
+
+  -- This program may have been busy or paused while the response arrived.
+  self.channel:work()
+  self:dispatch()
+  local now, received = channel.clock(), self.channel:received()
+  if received ~= self.received then
+    self.heard_at, self.received = now, received
+  end
+
+  local limit_s = has_waiting_call(self) and SILENCE_S or SILENCE_S_UNUSED
+  if now - self.heard_at < limit_s + self.upload_s or not self.probed_at then return end
+  self:close(("the connection has been silent for %.0f s"):format(now - self.heard_at))
 end
 
 -- Cancels a request that is still queued. Returns true if the request was not sent, and so never
@@ -194,6 +236,7 @@ local function deliver_answers(self)
       if not KEEPS_NULLS[request.method:match "^%l*"] then without_nulls(result) end
       self.pending[id] = nil
       self.count = self.count - 1
+      self.answered_offset = math.max(self.answered_offset, request.end_offset)
 
       if is_from_another_cluster(err) then
         request.other_cluster = err.cluster

@@ -14,6 +14,7 @@ local M = {}
 -- A waiting call probes its node at the first of these intervals, and leaves a node that is silent
 -- for the second. That time then doubles, because a large response can delay a probe's response.
 local PROBE_S, SILENCE_S = 0.5, 0.9
+local PROBE_S_STAYING = 2.0 -- the interval for a call that cannot move to another node
 -- The first node gets this share of the whole time, within these limits, before another node is
 -- asked. Each further attempt gets twice as long, for requests that are slow on every node.
 local ATTEMPT_SHARE, ATTEMPT_S_MIN, ATTEMPT_S_MAX = 4, 1.0, 3.0
@@ -41,11 +42,16 @@ end
 -- Waits until the request has ended, and returns true. Returns false at the deadline, or when the
 -- node has been silent for `silence_s` (optional).
 local function wait(client, request, deadline, silence_s)
-  while silence_s and channel.clock() + PROBE_S < deadline do
-    if request.done or client.waiter:wait(request, channel.clock() + PROBE_S) then
+  local connection, probe_s = request.connection, silence_s and PROBE_S or PROBE_S_STAYING
+  while channel.clock() + probe_s < deadline do
+    if request.done or client.waiter:wait(request, channel.clock() + probe_s) then
       return true
     end
-    request.is_silent = request.connection:silent_s() >= silence_s
+    connection:close_if_silent()
+    if request.done then return true end
+
+    connection:probe()
+    request.is_silent = silence_s and connection:silent_s() >= silence_s
     if request.is_silent then return false end
   end
   return request.done or client.waiter:wait(request, deadline)
@@ -65,12 +71,12 @@ local function await(client, connection, request, first, last, silence_s)
 end
 
 -- Drops a request that nobody waits for, because it has timed out, its coroutine was closed, or a
--- hook has raised an error.
+-- hook has raised an error. The probe tells later calls whether the connection is to blame.
 local abandoned = {
   __close = function(request)
-    if not request.done and not request.connection:cancel(request) then
-      request.connection:forget(request)
-    end
+    if request.done then return end
+    if not request.connection:cancel(request) then request.connection:forget(request) end
+    request.connection:probe()
   end,
 }
 

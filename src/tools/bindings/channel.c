@@ -25,6 +25,8 @@
  *                                                 at this offset.
  *   channel:written() -> offset        Returns how many bytes were written. A request that ends
  *                                      later is not sent yet.
+ *   channel:received() -> bytes        Returns how many bytes were read, even of an incomplete
+ *                                      response.
  *   channel:work()                     Connects, reads and writes as far as possible without
  *                                      waiting.
  *   channel:flush()                    Only writes.
@@ -72,10 +74,8 @@
 #define ELEMENTS_MAX     (1u << 24)
 #define READ_SIZE        65536
 /* A buffer that is larger than this is freed when it becomes empty. */
-#define KEPT_MAX   (1u << 20)
-#define EVENTS_MAX 32 /* One wait handles this many events. The next wait finds the others. */
-/* The connection is closed if sent data is not acknowledged for this long. */
-#define LOST_MS     10000
+#define KEPT_MAX    (1u << 20)
+#define EVENTS_MAX  32 /* One wait handles this many events. The next wait finds the others. */
 #define SECONDS_MAX 86400.0
 
 enum channel_state { CONNECTING, OPEN, CLOSED };
@@ -94,7 +94,7 @@ struct channel {
     struct buffer output, input;
     /* The bytes at the front of `output` and of `input` that have been processed. */
     size_t output_written, input_taken;
-    uint64_t queued, written; /* bytes since the channel was opened */
+    uint64_t queued, written, received; /* bytes since the channel was opened */
     char why[ERROR_TEXT_MAX];
     bool unauthorized; /* the TLS handshake failed because the node does not accept the token */
 };
@@ -205,10 +205,8 @@ static void connected(struct channel *channel)
 static void begin(struct channel *channel, const struct sockaddr *address, socklen_t size)
 {
     channel->fd = socket(address->sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    if (channel->fd >= 0 && address->sa_family != AF_UNIX) {
+    if (channel->fd >= 0 && address->sa_family != AF_UNIX)
         (void)setsockopt(channel->fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
-        (void)setsockopt(channel->fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &(int){LOST_MS}, sizeof(int));
-    }
     if (channel->fd >= 0 && connect(channel->fd, address, size) == 0)
         connected(channel);
     else if (errno != EINPROGRESS)
@@ -324,6 +322,7 @@ static void read_input(struct channel *channel)
         ssize_t size = recv(channel->fd, into->data + into->size, capacity, 0);
         if (size > 0) {
             into->size += (size_t)size;
+            channel->received += (uint64_t)size;
             if (channel->tls != NULL) decrypt(channel);
             if ((size_t)size < capacity) return;
         } else if (size == 0) {
@@ -541,6 +540,11 @@ static int written(lua_State *L)
     return push_u64(L, to_channel(L, 1)->written);
 }
 
+static int received(lua_State *L)
+{
+    return push_u64(L, to_channel(L, 1)->received);
+}
+
 static int monotonic(lua_State *L)
 {
     struct timespec now;
@@ -573,9 +577,10 @@ static int random_unit(lua_State *L)
 int luaopen_moonclave_channel(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"send", send_request},   {"work", work},          {"flush", flush},
-        {"next", next_answer},    {"state", state},        {"written", written},
-        {"close", channel_close}, {"__gc", channel_close}, {NULL, NULL},
+        {"send", send_request}, {"work", work},           {"flush", flush},
+        {"next", next_answer},  {"state", state},         {"written", written},
+        {"received", received}, {"close", channel_close}, {"__gc", channel_close},
+        {NULL, NULL},
     };
     static const luaL_Reg set_methods[] = {
         {"add", set_add},     {"wait", set_wait},  {"fd", set_descriptor},
