@@ -16,6 +16,7 @@ local M = {}
 
 local ENOENT, NO_SUCH_FOLDER = 2, 3 -- the second is rclone's exit code
 local BYTES_PER_S_MIN = 100000 -- a command that stores a file more slowly counts as hanging
+local TIMEOUT_S = 60 -- for the commands of moonclave that have no --timeout
 
 -- Takes the results of an `io` function. Returns `done`, or raises an error that names the file.
 function M.written(path, done, why)
@@ -118,27 +119,49 @@ exec 3<&0 </dev/null
 %s "$@"
 status=$?; kill $!; exit $status]]
 
--- Runs the storage command, and returns its output. `bytes` is the amount to transfer, which
+-- Returns the size of the file that is being fetched. rclone adds a suffix to its name meanwhile.
+local function fetched_bytes(self)
+  local bytes = 0
+  for _, name in ipairs(program.folder(self.scratch) or {}) do
+    local file <close> = name:find "^fetched" and io.open(self.scratch .. "/" .. name, "rb")
+    bytes = bytes + (file and file:seek "end" or 0)
+  end
+  return bytes
+end
+
+-- Waits until the child has ended or hangs. Returns its output, and how it has ended or nil. The
+-- time starts again whenever a download grows. Its size also extends the limit, because a command
+-- may write the end of a file before the middle.
+local function await(self, child, upload_bytes)
+  local printed, ended = {}
+  local since, before, bytes = channel.clock(), fetched_bytes(self), upload_bytes
+  repeat
+    process.wait({ child }, 1)
+    printed[#printed + 1], ended = child:printed(), child:ended()
+
+    local arrived = fetched_bytes(self) - before
+    if arrived > bytes then
+      since, bytes = channel.clock(), arrived
+    end
+  until ended
+    or channel.clock() - since > (self.timeout_s or TIMEOUT_S) + bytes / BYTES_PER_S_MIN
+  return table.concat(printed), ended
+end
+
+-- Runs the storage command, and returns its output. `bytes` is the amount to upload, which
 -- extends the timeout. The command has no standard input, so it cannot wait for a password. The
 -- shell keeps running, so that the output pipe closes only when the command ends, even if the
 -- command redirects its own output. Errors do not quote `via`, which may contain a password.
 local function run(self, bytes, verb, ...)
-  local script, printed = SCRIPT:format(self.via), {}
-  local child, began =
-    process.run("/bin/sh", { "sh", "-c", script, "sh", verb, ... }), channel.clock()
-
-  local limit_s, ended = self.timeout_s + bytes / BYTES_PER_S_MIN
-  repeat
-    process.wait({ child }, 1)
-    printed[#printed + 1], ended = child:printed(), child:ended()
-  until ended or channel.clock() - began > limit_s
+  local child = process.run("/bin/sh", { "sh", "-c", SCRIPT:format(self.via), "sh", verb, ... })
+  local printed, ended = await(self, child, bytes)
   child:kill()
-  if ended and ended.status == 0 then return table.concat(printed) end
+  if ended and ended.status == 0 then return printed end
   if ended and verb == "lsf" and ended.status == NO_SUCH_FOLDER then return "" end
 
-  local why = not ended
-      and "it did not end in time, and was killed. If it is only slow, raise --timeout"
-    or table.concat(printed):match "([^\n]+)%s*$"
+  local advice = self.timeout_s and ". If it is only slow, raise --timeout" or ""
+  local why = not ended and "it did not end in time, and was killed" .. advice
+    or printed:match "([^\n]+)%s*$"
     or ended.status and "exit code " .. ended.status
     or "it was killed"
   fail(
@@ -155,7 +178,7 @@ function command:list()
   return names
 end
 
-function command:prepare(timeout_s) self.timeout_s = timeout_s end
+function command.prepare() end
 
 local function is_owner(self)
   local file <close> = io.open(self:fetch "owner", "rb")
@@ -229,18 +252,18 @@ for _, kind in ipairs { folder, command } do
 end
 
 -- Opens a storage location. `place` is a folder or, with `via`, any name that this command accepts.
+-- `timeout_s` is the value of --timeout, or nil. It limits each run of that command.
 -- The caller must close the result, which has these methods:
 --   list() -> names      returns the sorted names, or none if the location does not exist
 --   path(name) -> text   returns the name of a file for messages
 --   fetch(name) -> path  returns a local file, which is valid until the next fetch
---   prepare(timeout_s)   must be called before writing; locks a folder, or sets the timeout of each
---                        command
+--   prepare()            must be called before writing; locks a folder
 --   take_over()          makes check_owner() raise "conflict" in every earlier archiver
 --   write(draft, fill)   calls fill(write), which returns the file's name, and stores the file
 --                        durably. `draft` names the temporary file, and must differ between
 --                        processes that write at the same time.
 --   delete(name)         deletes a file
-function M.open(place, via)
+function M.open(place, via, timeout_s)
   if not via then return setmetatable({ place = place, scratch = place }, folder) end
   local temporary = M.temporary()
   return setmetatable({
@@ -248,7 +271,7 @@ function M.open(place, via)
     via = via,
     temporary = temporary,
     scratch = temporary.path,
-    timeout_s = math.huge,
+    timeout_s = timeout_s,
   }, command)
 end
 

@@ -50,6 +50,15 @@ case $1 in
   deletefile) rm "${2#far:}" && rm -f full ;;
 esac]]
 
+-- Like COMMAND, but its first download grows for six seconds.
+local SLOW_COMMAND = [[
+cd "$(dirname "$0")" || exit
+if [ "$1" = copyto ] && mkdir slowed 2>/dev/null; then
+  for _ in $(seq 12); do echo >> "$3.partial"; sleep 0.5; done
+  rm "$3.partial"
+fi
+exec sh command "$@"]]
+
 local folder, c, archiver, place
 
 local function path(name) return folder.path .. "/" .. name end
@@ -664,6 +673,29 @@ describe("an archive of one node #extra", function()
     assert.matches("failed at `lsf far:far`: exit code 1", text)
     assert.not_matches("tulip", text)
   end)
+end)
+
+describe("an archive that is read with --via #extra", function()
+  set_up(1)
+
+  cluster.it(
+    "ends a restore whose --via command hangs, but waits for a slow download",
+    function()
+      follow()
+      wait_for_archive()
+      end_archiver "sigterm"
+      local function verify(command)
+        local via = "--via=sh " .. shell.quote(path(command))
+        return cluster.moonclave("restore", place, "--verify", "--timeout=3", via)
+      end
+      shell.write(path "command", COMMAND)
+      shell.write(path "hang", "")
+      assert.matches("it did not end in time", expect.exit(74, verify "command"))
+
+      shell.write(path "slow", SLOW_COMMAND)
+      expect.exit(0, verify "slow")
+    end
+  )
 end)
 
 describe("an archive with three snapshots and three log files #extra", function()

@@ -93,11 +93,11 @@ end
 function M:__close() local _ <close> = self.storage end
 
 -- Opens an archive, which the caller must close. For reading, the archive must contain a snapshot.
--- The archiver passes `writing`, whose field `timeout` limits each storage command, in seconds.
-function M.open(place, via, writing)
-  local self = setmetatable({ storage = storages.open(place, via) }, M)
+-- `options` has the command's flags `via` and `timeout`. The archiver sets `writing`.
+function M.open(place, options, writing)
+  local self = setmetatable({ storage = storages.open(place, options.via, options.timeout) }, M)
   local done, err = pcall(function()
-    if writing then self.storage:prepare(writing.timeout) end
+    if writing then self.storage:prepare() end
     self:list()
     if writing or self.snapshots[1] then return end
     fail(

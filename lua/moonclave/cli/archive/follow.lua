@@ -524,7 +524,7 @@ return function(options)
 
   local kept <close> = persist(
     options,
-    function() return files.open(options.follow, options.via, options) end
+    function() return files.open(options.follow, options, true) end
   )
   local cluster <close> = persist(options, function() return connect(options) end)
 

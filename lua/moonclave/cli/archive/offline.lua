@@ -59,7 +59,7 @@ local function read(self, terminal, options, output)
   local temporary <close> = options.moment and storages.temporary()
   local path = options.backup
   if temporary then
-    local kept <close> = files.open(path, options.via)
+    local kept <close> = files.open(path, options)
     path = moments.make_backup(terminal, kept, options.moment, temporary.path)
   end
 

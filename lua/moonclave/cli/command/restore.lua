@@ -419,7 +419,7 @@ end
 -- Makes the backup of the moment that --to names. Returns its path, which is in the temporary
 -- folder, and the number of entries that no hash confirms.
 local function make_moment(options, cluster, temporary)
-  local kept <close> = files.open(options[1], options.via)
+  local kept <close> = files.open(options[1], options)
   return moments.make_backup(cluster, kept, options.moment, temporary.path, options.verify)
 end
 
@@ -447,7 +447,7 @@ end
 local function run_without_cluster(options)
   local alone = terminal.alone(options)
   if options.verify and not options.to then
-    local kept <close> = files.open(options[1], options.via)
+    local kept <close> = files.open(options[1], options)
     return moments.verify(alone, kept)
   end
 

@@ -251,7 +251,7 @@ The code of a one-off transaction follows its entry, with line numbers.
     end
 
     local is_archive = options.via or files.is_archive(options[1])
-    local folder <close> = is_archive and files.open(options[1], options.via)
+    local folder <close> = is_archive and files.open(options[1], options)
       or folders.open(options[1])
     local about, from, shown, damaged = folder:about(), options.from, 0, 0
 

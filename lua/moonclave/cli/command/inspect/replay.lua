@@ -767,7 +767,7 @@ local function replay(options, cluster)
 
   local kept <close> = options[1]
     and (options.via or files.is_archive(options[1]))
-    and files.open(options[1], options.via)
+    and files.open(options[1], options)
   local file <close> = options[1] and io.open(options[1], "rb")
   local folder <close> = options[1]
     and not kept
