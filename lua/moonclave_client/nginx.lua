@@ -55,13 +55,17 @@ function connection:keep() self.socket:setkeepalive(IDLE_MS, IDLE_MAX) end
 
 function connection:close() self.socket:close() end
 
+-- nginx cannot close the connections of a pool. So after a request without a response, its URL gets
+-- a pool with the next number, and the idle connections of the old pool expire.
+local pool_numbers = {}
+
 local function connect(node, deadline)
   local self = setmetatable({ socket = ngx.socket.tcp() }, connection)
   local name = node.name:find ":" and "[" .. node.name .. "]" or node.name
   -- The pool has its own name, so that it holds no connection whose certificate other code has left
   -- unverified.
-  local fine, why =
-    self:before(deadline):connect(name, node.port, { pool = "moonclave " .. node.url })
+  local pool = ("moonclave %d %s"):format(pool_numbers[node.url] or 0, node.url)
+  local fine, why = self:before(deadline):connect(name, node.port, { pool = pool })
   if fine and node.tls and self.socket:getreusedtimes() == 0 then
     fine, why = self:before(deadline):sslhandshake(false, node.name, true)
     -- lua-nginx-module 0.10.23 may close the socket for a rejected certificate without returning an
@@ -77,7 +81,7 @@ end
 
 -- The request has its own thread, so that the caller can watch it. A cosocket cannot wait in steps,
 -- because nginx logs each timeout as an error.
-function M.request(node, request, deadline)
+local function send(node, request, deadline)
   local done = semaphore.new()
   local sender = ngx.thread.spawn(function()
     local fine, status, body, sent = pcall(http.request, connect, node, request, deadline)
@@ -98,6 +102,12 @@ function M.request(node, request, deadline)
 
   local _, fine, status, body, sent = ngx.thread.wait(sender)
   if not fine then error(status, 0) end
+  return status, body, sent
+end
+
+function M.request(node, request, deadline)
+  local status, body, sent = send(node, request, deadline)
+  if sent then pool_numbers[node.url] = (pool_numbers[node.url] or 0) + 1 end
   return status, body, sent
 end
 

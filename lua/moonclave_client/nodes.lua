@@ -50,7 +50,8 @@ function M.request(client, node, request, deadline)
     node.resolve_at = host.now() + ADDRESS_S
   end
   local status, body, sent = host.request(node, request, deadline)
-  if client.closed then pool.close(node) end
+  -- If this connection has gone silent, the idle ones probably have too.
+  if client.closed or not status then pool.close(node) end
   if not status then node.resolve_at = 0 end
   return status, body, sent
 end

@@ -1,6 +1,6 @@
 -- The host for Tarantool, where the name "socket" belongs to a module of its own, so LuaSocket
--- cannot be loaded. Its HTTP client suspends only the calling fiber, and keeps the idle
--- connections.
+-- cannot be loaded. Its HTTP client suspends only the calling fiber. It asks the node to close each
+-- connection, so there are no idle ones that could go silent.
 local clock = require "moonclave_client.clock"
 local fiber = require "fiber"
 local http = require "http.client"

@@ -6,6 +6,7 @@
 // a node, so that checks that fail under load cannot starve the request.
 const PATIENCE_MS = 300;
 const CHECK_MS = 500; // the time limit of a readiness check, and the least time between two of them
+const BROWSER_CONNECTIONS = 6; // a browser keeps at most so many connections to a host
 const ADDRESS_MS = 30_000; // a host name is resolved again after this time, and after each failure
 // The first attempt gets a quarter of a request's time, within these limits.
 const ATTEMPT_MS_MIN = 1000, ATTEMPT_MS_MAX = 10_000;
@@ -61,7 +62,8 @@ const isOutcome = ({ status, code }) =>
 const isOutage = error => isTransient(error) ? !error.status : error.name === "TimeoutError";
 const networkError = cause =>
   new MoonclaveError({ code: "network", message: `no response: ${cause.cause?.message || cause.message}`, cause });
-const NOT_READY = new Error("the node is silent or not ready");
+const NOT_READY = new Error("the node is silent or not ready"), SILENT = new Error("the node is silent");
+const isSilence = reason => reason === SILENT || reason === NOT_READY || reason?.name === "TimeoutError";
 const pathOf = (kind, name) => `/v1/${kind}/${encodeURIComponent(name)}`;
 // randomUUID is faster, but a page without HTTPS does not have it.
 const randomText = () => crypto.randomUUID?.() ?? crypto.getRandomValues(new Uint32Array(4)).join("-");
@@ -298,6 +300,14 @@ const sendWithHttp = (url, hostname, path, { method, headers, body, signal }) =>
   request.end(body && buffer.Buffer.from(body)); // a string could change the encoding of the headers
 });
 
+// Closes the idle connections of sendWithHttp to one address. The agent lists them under names like "host:port:...".
+function closeFreeSockets({ protocol, port }, hostname) {
+  const { freeSockets = {}, defaultPort } = builtin(protocol.slice(0, -1)).globalAgent;
+  for (const [name, sockets] of Object.entries(freeSockets)) {
+    if (name.startsWith(`${hostname}:${port || defaultPort}:`)) for (const socket of sockets) socket.destroy();
+  }
+}
+
 // Treats the value of a header as fetch does, which for example accepts a token that was read with its line end.
 function headerValue(value) {
   const text = String(value).replace(/^[ \t\r\n]+|[ \t\r\n]+$/g, "");
@@ -307,7 +317,7 @@ function headerValue(value) {
 
 // One address of a URL's host. `nodes` is the list of all the client's nodes, which only grows.
 class ClusterNode {
-  #url; #parts; #name; #nodes; #fetch; #lookup; #check;
+  #url; #parts; #name; #nodes; #fetch; #lookup; #check; #sweep;
   #isResolved = false;
   #address; // undefined unless the host is known to have several
 
@@ -348,13 +358,16 @@ class ClusterNode {
     return new Promise(resume => this.#lookup.first.then(resume).finally(onAbort(signal, resume)));
   }
 
+  // A program that replaces the global fetch, as tests do, expects to see the requests.
+  #usesHttp() {
+    return this.#address || IS_NODE && !this.#fetch && globalThis.fetch === ORIGINAL_FETCH;
+  }
+
   async fetch(path, options) {
     await this.resolved(options.signal);
     try {
       options.signal.throwIfAborted();
-      // A program that replaces the global fetch, as tests do, expects to see the requests.
-      const usesHttp = this.#address || IS_NODE && !this.#fetch && globalThis.fetch === ORIGINAL_FETCH;
-      if (usesHttp) return await sendWithHttp(this.#parts, this.#address ?? this.#name, path, options);
+      if (this.#usesHttp()) return await sendWithHttp(this.#parts, this.#address ?? this.#name, path, options);
       return await sendWithFetch(this.#fetch ?? fetch, this.#url + path, options);
     } catch (error) {
       this.#lookup.age = () => Infinity;
@@ -362,9 +375,18 @@ class ClusterNode {
     }
   }
 
-  #isReady(closed) {
+  // If one connection has gone silent, the idle ones probably have too, and each retry would take the next of them.
+  closeIdleConnections(credentials, closed) {
+    if (this.#usesHttp()) return closeFreeSockets(this.#parts, this.#address ?? this.#name);
+    // fetch closes a connection only when a request on it is aborted, so each connection gets a readiness check.
+    // A browser has separate connections for requests with and without credentials.
+    const checks = () => Array.from({ length: BROWSER_CONNECTIONS }, () => this.#isReady(closed, credentials));
+    this.#sweep ??= Promise.all(checks()).then(() => this.#sweep = undefined);
+  }
+
+  #isReady(closed, credentials = "omit") {
     const { signal, close } = timeLimit(CHECK_MS, [closed]);
-    return this.fetch("/readyz", { credentials: "omit", cache: "no-store", signal })
+    return this.fetch("/readyz", { credentials, cache: "no-store", signal })
       .then(response => response.text().then(() => response.status < 500)).catch(() => false).finally(close);
   }
 
@@ -414,6 +436,7 @@ export function connect(...rest) {
     const node = current, attempt = new Signal(), headers = { "content-type": "application/json" };
     for (const name of Object.keys(once)) headers[name] = headerValue(once[name]);
     if (bearer) headers.authorization = headerValue("Bearer " + bearer);
+    const credentials = cookies ? "include" : "same-origin";
     let timer, watcher, substitute;
     async function watch() {
       const own = watcher, found = await node.substitute(closing.signal);
@@ -424,7 +447,7 @@ export function connect(...rest) {
     }
     function allow(ms) {
       [timer, watcher].forEach(clearTimeout);
-      const due = performance.now() + ms, giveUp = () => attempt.abort(new Error("the node is silent"));
+      const due = performance.now() + ms, giveUp = () => attempt.abort(SILENT);
       // Timers run before responses are read, so a program that is late must first look for the response.
       timer = setTimeout(() => performance.now() - due > LATE_MS ? timer = setTimeout(giveUp, LATE_MS) : giveUp(), ms);
       watcher = setTimeout(watch, patienceMs);
@@ -433,13 +456,13 @@ export function connect(...rest) {
     const forget = onAbort(signal, () => attempt.abort(signal.reason));
     allow(ms);
     try {
-      const credentials = cookies ? "include" : "same-origin";
       const response = await node.fetch(path, { method: "POST", body, headers, credentials, signal: attempt });
       if (response.status !== 200) throw await errorOf(response);
       return await read(response, allow);
     } catch (cause) {
       const isAnswer = cause instanceof MoonclaveError && cause !== signal.reason;
       const error = isAnswer ? cause : networkError(attempt.reason ?? cause);
+      if (isSilence(attempt.reason)) node.closeIdleConnections(credentials, closing.signal);
       if (isTransient(error) && current === node && (!signal.aborted || signal.reason?.name === "TimeoutError")) {
         current = substitute ?? node.others()[0] ?? node;
       }

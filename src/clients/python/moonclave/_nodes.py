@@ -173,6 +173,7 @@ class Node:
                 self.idle.append((connection, os.getpid(), stopwatch()))
             return response.status, text
         except (OSError, http.client.HTTPException) as problem:
+            self.close()  # If this connection has gone silent, the idle ones probably have too.
             raise error_of(code, f"no response: {problem}") from problem
         finally:
             if wire.socket:  # The next request could receive the late response to this one.
