@@ -2,6 +2,7 @@
 import { $ } from "./dom.js";
 
 const ROLES = ["read", "write", "operate", "admin"];
+const SILENCE_MS = 35000; // a stream without events has a comment every 15 s
 
 export const token = sessionStorage.getItem("token");
 export const [, role, holder] = token?.split(".") ?? [];
@@ -45,11 +46,20 @@ export async function ask(path, body, { headers, ms = 60000 } = {}) {
 // `listener` has heard(type, data), and may have broken(error, final) and `headers`. Its `id` says where to go on.
 export async function follow(path, body, signal, listener) {
   for (; !signal.aborted; await sleep(1000)) {
+    const silence = new AbortController();
+    let timer;
+    function restartTimer() {
+      clearTimeout(timer);
+      timer = setTimeout(() => silence.abort(), SILENCE_MS);
+    }
+
     try {
+      restartTimer();
       const headers = { ...listener.headers, ...listener.id && { "last-event-id": listener.id } };
-      const answer = await send(path, body, { signal, headers });
+      const answer = await send(path, body, { signal: AbortSignal.any([signal, silence.signal]), headers });
       const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
       for (let rest = "", piece; !(piece = await reader.read()).done && !signal.aborted;) {
+        restartTimer();
         const blocks = (rest + piece.value).split("\n\n");
         rest = blocks.pop();
         for (const block of blocks) {
@@ -63,6 +73,8 @@ export async function follow(path, body, signal, listener) {
       const final = error.status < 500 && error.status !== 429;
       if (!signal.aborted) listener.broken?.(error, final);
       if (final) return;
+    } finally {
+      clearTimeout(timer);
     }
   }
 }
