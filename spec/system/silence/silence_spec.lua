@@ -18,6 +18,18 @@ local CONNECTIONS = {
   { "two followers elect a leader after the leader's death", nodes.follower_to_follower },
 
   -- clients and tools
+  {
+    "the client libraries keep their locks, and their live queries, feeds and workers go on",
+    require "system.silence.clients".libraries,
+  },
+  {
+    "the dashboard and the JavaScript client go on in a browser, and the client keeps its lock",
+    require "system.silence.clients".browser,
+  },
+  {
+    "the tools go on, or end with a clear error",
+    require "system.silence.tools".commands,
+  },
 }
 
 describe("when a connection goes silent #extra", function()
