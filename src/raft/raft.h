@@ -413,6 +413,10 @@ size_t raft_uncommitted_bytes(const struct raft *raft); /* of a leader's proposa
 void raft_snapshot_prepare(const struct raft *raft, raft_index index,
                            struct raft_snapshot_meta *meta, struct buffer *configuration);
 
+/* Returns the configuration that was in effect at an applied index, not before the newest snapshot.
+ * It is valid until the next step. */
+const struct raft_configuration *raft_configuration_at(const struct raft *raft, raft_index index);
+
 /* Copies the newest runs of the log's terms, ascending, at most count_max of them. Returns their
  * number. */
 size_t raft_log_terms(const struct raft *raft, struct raft_term_run *runs, size_t count_max);

@@ -88,6 +88,12 @@ void raft_snapshot_prepare(const struct raft *raft, raft_index index,
     meta->configuration = buffer_slice(configuration);
 }
 
+const struct raft_configuration *raft_configuration_at(const struct raft *raft, raft_index index)
+{
+    assert(index >= raft->log.base.index);
+    return raft_log_configuration_at(&raft->log, index, &(raft_index){0});
+}
+
 /* A snapshot older than one installed meanwhile changes nothing. */
 enum error_code raft_snapshot_taken(struct raft *raft, const struct raft_event *event)
 {

@@ -137,7 +137,8 @@ local function send(cluster, request, seconds)
   elseif UNKNOWN[err.code] and request.dry_run then
     err = errors.new(
       "unavailable",
-      "the preview got no response, and nothing was changed: try again"
+      "the preview got no response, and nothing was changed: try again, unless "
+        .. "`moonclave health` says that it is still running"
     )
   elseif UNKNOWN[err.code] then
     err.message = err.message:gsub("%$exec", "the transaction")

@@ -1,5 +1,5 @@
--- A command, a timer and a migration each block the log, and are skipped. The supervisor takes up to
--- two seconds to restart a node, which is the delay of the shipped systemd unit.
+-- A command, a timer and a migration each block the log, and are skipped. The supervisor takes up
+-- to two seconds to restart a node, which is the delay of the shipped systemd unit.
 local blocked = require "support.faults.blocked"
 local cluster = require "support.cluster"
 local uv = require "luv"
@@ -36,7 +36,8 @@ cluster.run(function()
     b:await_agreement "a"
     local served_ms = uv.now() - began
 
-    local report = "a %s was named after %.1f s; all nodes served again %.1f s after `repair skip`"
+    local report =
+      "a %s was named after %.1f s; all nodes served again %.1f s after `repair skip`"
     print(report:format(name, named_ms / 1000, served_ms / 1000))
     assert(named_ms <= NAMED_MS and served_ms <= SERVED_MS, "that took too long")
   end

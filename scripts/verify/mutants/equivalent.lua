@@ -61,7 +61,6 @@ return {
   ["replicated/replica/restore.c restore_drop never: replica->staged.id == 0"] = "stage_end is harmless where nothing is staged (machine.h), "
     .. "and there is nothing else to free",
   ["replicated/replica/skips.c skips_add never: !skip_payload_decode(entry->payload.bytes, &skip.index)"] = "it would be noted as one of index 0, which no entry has",
-  ["node/host/entries/skip.c skip_passed remove: crash->index == 0"] = "nothing is being applied: that it is over is said once more",
   ["node/host/core/log_usage.c log_usage_note bound: usage->total_bytes - newest->bytes <= " .. "host->settings.trailing_bytes / LOG_PARTS"] = "about so many bytes: a sample an entry "
     .. "sooner or later",
   ["node/host/core/log_usage.c log_usage_keep_from bound: usage->total_bytes - sample->bytes >= host->settings.trailing_bytes"] = "about so many bytes: a mark more or less",

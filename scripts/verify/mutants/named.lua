@@ -1097,8 +1097,6 @@ return {
     "a deploy that crashed every node is tried although it is skipped",
     "`if (entry_is_skipped(replica)) return reject_skipped(replica);` if (!system->initialised)",
     "if (!ON) ...",
-    "if (deploy_is_running(host)) return !skip_due(host, host->replica.applied + 1);",
-    "if (!ON) ...",
   },
   {
     "migrate_half_kept",

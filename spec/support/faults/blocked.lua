@@ -1,6 +1,6 @@
 -- Real clusters in which an entry runs until the spec lets it end, without using the processor. The
--- command `put`, the timer `put_later` and the migration each wait at a gate, of which every node
--- has its own.
+-- command `put`, the timer `put_later`, the migration and the fill each wait at a gate, of which
+-- every node has its own.
 --
 --   local b <close> = blocked.new()
 --   b:close_gate "a"              -- on all nodes
@@ -10,6 +10,7 @@
 local cluster = require "support.cluster"
 local json = require "moonclave_client.json"
 local networks = require "support.faults.network"
+local secret = require "moonclave.secret"
 local shell = require "support.shell"
 local shim = require "support.faults.shim"
 
@@ -31,26 +32,46 @@ function fsm.commands.put(state, args) state.keys[args.key] = wait(args.key) end
 function fsm.commands.put_later(state, args) state.keys[args.key] = wait(args.key) end
 function fsm.commands.schedule(_, args, ctx) ctx.after(1, "put_later", { key = args.key }) end
 function fsm.queries.has(state, args) return { has = state.keys[args.key] == true } end
+fsm.sql = { tables = { t = { columns = { id = "integer" }, key = { "id" } } } }
+function fsm.commands.insert(_, _, ctx) ctx.sql.put("t", { id = 1 }) end
+%s
 return fsm
+]]
+local FILL = [[
+local function fill() return wait "fill" and 1 end
+fsm.sql.tables.t.columns.n = { type = "integer?", fill = fill }
 ]]
 
 local Blocked = {}
 Blocked.__index = Blocked
 
----Starts three nodes. The result has their cluster `c`, their `network`, and the path of a
----`next_app` with a migration. `options.flags` are for the nodes, and `options.programs` has the
----path of another program for some of them, by name.
+---Starts three nodes. The result has their cluster `c`, their `network`, and the paths of a
+---`next_app` with a migration and of a `fill_app` with a new column. `options.programs` has the
+---path of another program for some nodes, by name. With `options.has_secret`, requests and commands
+---use an admin token.
 function M.new(options)
   options = options or {}
-  local c = cluster.new { flags = options.flags, patient = true }
-  local self = setmetatable({ c = c, next_app = c.folder .. "/next", exits = {} }, Blocked)
+  local c = cluster.new { patient = true }
+  local self = setmetatable(
+    { c = c, next_app = c.folder .. "/next", fill_app = c.folder .. "/fill", exits = {} },
+    Blocked
+  )
   self.network = networks.new(c)
 
+  if options.has_secret then
+    self.secret_file = c.folder .. "/secret"
+    shell.must("'%s' secret > '%s'", cluster.program, self.secret_file)
+    c.flags = { "--secret-file=" .. self.secret_file }
+    self.token = assert(secret.token(self.secret_file, "admin", "ann", os.time() + 86400))
+    c.headers = { authorization = "Bearer " .. self.token }
+  end
+
   c.app = c.folder .. "/app"
-  shell.write_files(
-    c.folder,
-    { ["app/fsm.lua"] = FSM:format(1), ["next/fsm.lua"] = FSM:format(2) }
-  )
+  shell.write_files(c.folder, {
+    ["app/fsm.lua"] = FSM:format(1, ""),
+    ["next/fsm.lua"] = FSM:format(2, ""),
+    ["fill/fsm.lua"] = FSM:format(1, FILL),
+  })
   local sanitizer, library = table.unpack(shim.gated_strcoll(c.folder .. "/gates"))
   function c.options.wrap(_, name, program, arguments)
     local gates = ("GATES=%s/gate-%s-"):format(c.folder, name)
@@ -183,7 +204,9 @@ function Blocked:run(...)
   end
   local words = { ... }
   words[#words + 1] = "--addr=" .. table.concat(addresses, ",")
-  return cluster.execute(cluster.program, words, { limit_ms = LIMIT_MS })
+  table.insert(words, 1, cluster.program)
+  if self.token then table.insert(words, 1, "MOONCLAVE_TOKEN=" .. self.token) end
+  return cluster.execute("/usr/bin/env", words, { limit_ms = LIMIT_MS })
 end
 
 function Blocked:skip(index, ...)

@@ -488,6 +488,8 @@ bool host_member_lost(const struct host *host, const char *id);
 const struct platform *host_platform(const struct host *host, const char *id);
 /* Returns the index of the entry before which this node has halted (entries/skip.c), or 0. */
 raft_index host_halted(const struct host *host);
+/* Returns true if this node has halted, or has been running one entry for five seconds or more. */
+bool host_is_held_up(const struct host *host);
 /* These append the status as a msgpack map, and the members as an array of maps. The guide lists
  * the keys. The caller of host_status may add its own keys to the map that is returned. */
 struct mp_map host_status(const struct host *host, struct buffer *out);

@@ -421,6 +421,15 @@ static enum error_code check_role(const struct connection *connection, enum role
                      role_name(needed), access->name, role_name(access->role));
 }
 
+/* A skip restarts the nodes, and they cannot catch up until it is complete. They know the same
+ * revocations as before that restart. */
+static bool lets_catch_up(const struct server *server, const struct operation *operation)
+{
+    return operation != NULL && operation->kind == REQUEST_ADMIN &&
+           slice_is_listed(slice_text(operation->method), "admin/halt, admin/skip") &&
+           host_is_held_up(server->host);
+}
+
 enum error_code connection_admit(struct connection *connection, const struct operation *operation,
                                  enum role needed, struct slice asked, struct error *error)
 {
@@ -438,7 +447,7 @@ enum error_code connection_admit(struct connection *connection, const struct ope
     if (server->awaits_app && audience == ACCESS_CLIENTS && !has_secret)
         return error_set(error, ERROR_UNAVAILABLE, HOST_AWAITS_APP);
     if (!server->caught_up && !server->awaits_app && !has_secret &&
-        (audience == ACCESS_CLIENTS || needed > ROLE_READ))
+        (audience == ACCESS_CLIENTS || needed > ROLE_READ) && !lets_catch_up(server, operation))
         return error_set(error, ERROR_UNAVAILABLE,
                          "this node has not caught up since its start, and cannot tell yet "
                          "what a token allows: try again, or use the cluster's secret");

@@ -74,10 +74,9 @@ local function describe_long_entry(s)
     entry.elapsed_us // 1000000
   )
   if not entry.skippable then return text .. ": wait until it ends", "wait" end
-  return ("%s: if it will not end, stop its sender, and run `moonclave repair skip %d`"):format(
-    text,
-    entry.index
-  )
+  return text
+    .. ": if it will not end, stop any client that repeats it, and run "
+    .. ("`moonclave repair skip %d`"):format(entry.index)
 end
 
 local function describe_slow_apply(slow)

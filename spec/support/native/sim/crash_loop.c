@@ -15,6 +15,7 @@
 #include "base/msgpack/mp.h"
 
 #include <inttypes.h>
+#include <string.h>
 
 #define CRASHES_MAX 2
 
@@ -31,24 +32,37 @@ void crash_loop_begin(struct sim *sim)
     schedule_check(sim, world_draw(sim, STREAM_CRASH_LOOP, sim->plan.safety_us / 2 + 1));
 }
 
-/* A skip of an applied entry is rejected, unless it is the one that was skipped. */
-static void ask(struct sim *sim, struct sim_node *node, raft_index index, bool bogus)
+static void submit(struct sim_node *node, uint64_t request_id, const char *action, raft_index index)
 {
-    struct sim_crash_loop *crash_loop = &sim->extra->crash_loop;
     struct buffer body = {0};
-    uint64_t request_id = SIM_SKIPS + ++crash_loop->asked;
-    bool skipped = crash_loop->number != 0 && crash_loop->index == index;
-    if (bogus && (index > sim->history.applied || skipped)) return;
-    if (bogus) crash_loop->bogus = request_id;
     mp_write_array(&body, 2);
-    mp_write_text(&body, "skip");
+    mp_write_text(&body, action);
     struct mp_map map = mp_map_begin(&body);
     mp_put_u64(&map, "index", index);
+    /* A power cut or a repair may have erased the node's last hash. */
+    if (strcmp(action, "halt") == 0) mp_put_boolean(&map, "force", true);
+
     const struct request request = {.kind = REQUEST_ADMIN, .body = buffer_slice(&body)};
     node_enter(node);
     host_submit(node->host, request_id, &request);
     node_leave(node);
     buffer_deinit(&body);
+}
+
+/* A skip of an applied entry is rejected, unless it is the one that was skipped. */
+static void ask(struct sim *sim, struct sim_node *node, raft_index index, bool bogus)
+{
+    struct sim_crash_loop *crash_loop = &sim->extra->crash_loop;
+    bool skipped = crash_loop->number != 0 && crash_loop->index == index;
+    if (bogus && (index > sim->history.applied || skipped)) return;
+
+    /* No node can apply this entry, so only the leader's agreement is needed. */
+    if (!bogus) submit(node, SIM_SKIPS + ++crash_loop->asked, "halt", index);
+    if (!node_up(node)) return;
+
+    uint64_t request_id = SIM_SKIPS + ++crash_loop->asked;
+    if (bogus) crash_loop->bogus = request_id;
+    submit(node, request_id, "skip", index);
 }
 
 /* A node that was killed twice during one long call blames a harmless entry. Its log tells the
@@ -84,7 +98,7 @@ void crash_loop_reply(struct sim_node *node, uint64_t request_id, const struct r
 {
     struct sim *sim = node->sim;
     trace_event(sim, TRACE_REPLY, node->number, request_id, (uint64_t)reply->code);
-    if (reply->code != ERROR_OK) return;
+    if (reply->code != ERROR_OK || !mp_get_u64(reply->body, "skipped", &(uint64_t){0})) return;
     if (request_id == sim->extra->crash_loop.bogus)
         violation_report(sim, node, "skip_rejected",
                          "an entry that is applied is reported to be skipped");
@@ -110,7 +124,8 @@ struct host_crash_marker crash_loop_marker(struct sim_node *node)
         marker->suspect = marker->applying;
         marker->applying = 0;
     }
-    return (struct host_crash_marker){.index = marker->suspect, .count = marker->count};
+    return (struct host_crash_marker){
+        .index = marker->suspect, .count = marker->count, .halt_index = marker->halt_index};
 }
 
 void crash_loop_applying(void *context, raft_index index)
@@ -122,14 +137,23 @@ void crash_loop_applying(void *context, raft_index index)
     marker->applying = index;
 }
 
-/* A power cut may lose the last change of the crash marker. */
+bool crash_loop_store_halt(void *context, raft_index index)
+{
+    const struct sim_node *node = context;
+    if (!node->dying) marker_of(node)->halt_index = index;
+    return true;
+}
+
+/* A power cut may lose the last change of the crash marker, except for the request to halt. */
 void crash_loop_process_ended(struct sim_node *node)
 {
     struct sim *sim = node->sim;
     struct sim_crash_marker *marker = marker_of(node);
     if (!sim->extra->options.crash_loop) return;
     if (node->stopped && marker->count > 1) marker->count = 1;
-    if (world_chance(sim, STREAM_CRASH_LOOP, 100)) *marker = (struct sim_crash_marker){0};
+    if (node->stopped) marker->halt_index = 0;
+    if (world_chance(sim, STREAM_CRASH_LOOP, 100))
+        *marker = (struct sim_crash_marker){.halt_index = marker->halt_index};
 }
 
 static bool die(struct sim_node *node, raft_index index)

@@ -210,7 +210,7 @@ void retrying_end(struct sim *sim);
 /* ---- crash_loop.c: a command that kills each node that applies it, until it is skipped ---- */
 
 struct sim_crash_marker { /* as kept by node/process/disk/crash_marker.c: survives the process */
-    raft_index applying, suspect;
+    raft_index applying, suspect, halt_index;
     unsigned count;
 };
 
@@ -230,6 +230,7 @@ void crash_loop_begin(struct sim *sim);
 void crash_loop_on_event(struct sim *sim); /* operators check for halted nodes */
 struct host_crash_marker crash_loop_marker(struct sim_node *node);
 void crash_loop_applying(void *node, raft_index index);
+bool crash_loop_store_halt(void *node, raft_index index);
 void crash_loop_process_ended(struct sim_node *node);
 /* The machine is about to apply the command of that number, or has just tried the DEPLOY. Returns
  * true if it must return INTERNAL. */

@@ -111,7 +111,11 @@ static void port_fatal(void *context, const struct error *error)
     bool still_member = error->code == ERROR_WIPED && joins && node->extra->previous_count > 0;
     bool denied = error->code == ERROR_MEMBERSHIP_DENIED && joins &&
                   node->sim->extra->drawn.policy != SIM_POLICY_NONE;
-    if (damaged || replay_differs || still_member || denied || levels_may_stop(node, error))
+    bool is_skipped = error->code == ERROR_UNAVAILABLE &&
+                      node->sim->extra->crash_loop.number != 0 &&
+                      host_applied(node->host).index + 1 == node->sim->extra->crash_loop.index;
+    if (damaged || replay_differs || still_member || denied || is_skipped ||
+        levels_may_stop(node, error))
         node->expects_fatal = true;
     node_ports.fatal(node, error);
 }
@@ -140,6 +144,7 @@ static void wrap_ports(const struct sim *sim, struct host_ports *ports)
     ports->stopped = port_stopped;
     ports->fatal = port_fatal;
     ports->applying = crash_loop_applying;
+    ports->store_halt = crash_loop_store_halt;
     ports->store_hash = store_hash;
     if (sim->extra->drawn.policy != SIM_POLICY_NONE) ports->policy = policy_note;
     if (sim->extra->drawn.long_calls > 0 || sim->extra->drawn.slow_nodes != 0)

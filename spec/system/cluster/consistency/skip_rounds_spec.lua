@@ -48,7 +48,7 @@ end
 local function skip(b, index)
   return cluster.eventually("the skip has an outcome", function()
     local code, text = b:skip(index)
-    return (code == 0 or text:find "refuses: it has applied") and { code == 0 }, text
+    return (code == 0 or text:find "refuses: ") and { code == 0 }, text
   end, 300000)[1]
 end
 
@@ -72,14 +72,11 @@ local function play_round(b, key, draw)
   cluster.with_clients(6, read, function()
     cluster.all(actions)
     b:open_gate(key)
-    -- A refused skip lets the halted nodes continue, unless they have also been killed twice.
+    -- A node may have halted after two kills, or have been unreachable when the skip was refused.
+    -- `health` then advises a restart.
     for _, name in ipairs(is_skipped and {} or b.c.names) do
       cluster.eventually(name .. " has applied the entry", function()
         local status = b:status(name)
-        assert(
-          status.halted_at ~= index or status.halt_requested_at ~= index,
-          "it stays halted"
-        )
         if status.halted_at == index then b.c:signal(name, "sigterm") end
         return (status.applied_index or 0) >= index
       end)

@@ -51,7 +51,7 @@ describe("an entry that does not end #extra", function()
   end)
 
   cluster.it("is named, and one `repair skip` ends it, if it is a timer", function()
-    local b <close> = blocked.new()
+    local b <close> = blocked.new { has_secret = true }
     b:supervise()
     b:close_gate "a"
     b:send("schedule", "a")
@@ -75,6 +75,43 @@ describe("an entry that does not end #extra", function()
     b:await_agreement "a"
     assert.equal(app, b:status("n1").app.hash)
   end)
+
+  cluster.it("is not repeated before the app can be rolled back, if it is a fill", function()
+    local b <close> = blocked.new()
+    b:supervise()
+    assert.equal(200, await_response(b:send("insert", "a")))
+    b:close_gate "fill"
+    cluster.all {
+      function() b:run("deploy", b.fill_app, "--yes", "--skip-dry-run") end,
+      function() expect.exit(0, b:skip(assert_named(b, "a step of a new index or of a fill"))) end,
+    }
+    expect.exit(0, b:run("rollback", "--yes"))
+    b:await_agreement "a"
+  end)
+
+  cluster.it(
+    "is run after all, if one node has finished it before the skip is repeated",
+    function()
+      local b <close> = blocked.new()
+      b:close_gate "a"
+      b:send("put", "a")
+      local index = b:await_named()
+      b.c:signal("n3", "sigstop")
+      expect.exit(1, b:skip(index, "--force", "--timeout=1"))
+      b.c:kill "n3"
+      b:open_gate "a"
+      b.c:launch()
+      cluster.eventually(
+        "n3 applies the entry",
+        function() return b:has("n3", "a", "stale") end
+      )
+      b:await_halted "n1"
+      b:await_halted "n2"
+
+      assert.matches("n3 refuses: it has applied that entry", expect.exit(1, b:skip(index)))
+      assert.is_true(b:await_agreement "a")
+    end
+  )
 
   cluster.it("is skipped without a supervisor, if the command is repeated", function()
     local b <close> = blocked.new()

@@ -28,4 +28,15 @@ function M.die_twice(w)
   error "the nodes keep crashing"
 end
 
+-- Asks each node that has halted to agree to a skip of its entry, as `moonclave repair skip` does.
+function M.agree(w)
+  for _, node in ipairs(w.nodes) do
+    local index = node.host and not node.fatal and node.host:status().halted_at or 0
+    if index > 0 then
+      node:admin("halt", { index = index, force = true })
+      node:iterate()
+    end
+  end
+end
+
 return M

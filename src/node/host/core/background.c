@@ -10,7 +10,7 @@
  * The other thread then owns the machine, its state, the reply buffer and the read sets of live
  * queries. Code that uses any of them must test machine_busy first; the simulator checks that.
  * Raft, proposals and membership continue. The call is interrupted when its query has ended, when
- * its DEPLOY is skipped, when the node stops, and when a snapshot replaces the state.
+ * the node stops, and when a snapshot replaces the state.
  *
  * An entry that cannot read a row even in the background is suspended. The machine stays busy, and
  * sql/reads.c resumes the call when the file may be able to answer.

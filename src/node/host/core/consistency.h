@@ -14,6 +14,7 @@ struct recorded {
      * confirmed that state. */
     raft_index unconfirmed;
     struct host_last_hash last; /* as stored by this process, or else by an earlier one */
+    bool was_found;             /* an earlier process has left such a record */
     uint64_t in_log;            /* the last hash in the applied log */
     uint64_t record_us;         /* when the leader records the next one; 0: not planned */
 };

@@ -180,7 +180,7 @@ static void applied(struct host *host, const struct raft_entry *entry)
     if (host->dead) return;
     sql_applied(host);
     skip_passed(host, entry->index);
-    if (entry->type == RAFT_DEPLOY) deploy_on_applied(host, entry);
+    if (host->replica.skips.count > 0) skip_remember(host, entry);
     log_usage_note(host, entry);
     host->counters.applied++;
     keep_own_result(host, entry);
@@ -251,7 +251,7 @@ static inline enum replica_progress finish_call(struct host *host, enum error_co
 }
 
 /* Continues after a call in the background. An entry whose call was interrupted is not applied: the
- * node stops, restores a snapshot, or skips the entry. */
+ * node stops, or restores a snapshot. */
 static void call_ended(struct host *host, enum error_code code)
 {
     struct raft_entry entry = host->replica.entry;

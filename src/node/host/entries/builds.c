@@ -56,6 +56,9 @@ uint64_t builds_poll(struct host *host)
         propose_is_stuck(host))
         return retry_at(host);
 
+    noop_encode(NOOP_BUILD, host->replica.system.app_index, scratch_clear(host));
+    if (skip_was_recent(host, buffer_slice(&host->scratch))) return retry_at(host);
+
     builds->term = host->term;
     builds->proposed = propose_noop(host, NOOP_BUILD, host->replica.system.app_index);
     return builds->proposed != 0 ? 0 : retry_at(host);

@@ -9,7 +9,6 @@
  */
 #include "node/host/entries/internal.h"
 
-#include "base/hash.h"
 #include "node/host/core/peers.h"
 
 #include <inttypes.h>
@@ -17,7 +16,6 @@
 #include <string.h>
 
 #define LAST_COMMANDS_BYTES (4u << 20)
-#define SKIPPED_US          UINT64_C(60000000) /* how long a deploy is rejected after its skip */
 
 /* ---- the first app ---- */
 
@@ -119,24 +117,6 @@ static bool check_replaced_index(struct host *host, struct waiter *waiter, struc
     return false;
 }
 
-void deploy_on_applied(struct host *host, const struct raft_entry *entry)
-{
-    if (!system_has_skipped(&host->replica.system, entry->index)) return;
-    host->apply->skipped_deploy = (struct skipped_deploy){
-        .hash = hash_bytes(entry->payload.bytes.data, entry->payload.bytes.size),
-        .until_us = host->now_us + SKIPPED_US,
-    };
-}
-
-/* `moonclave deploy` repeats its request when the leader exits, which a skip makes it do. The
- * repeated deploy would block the log again. */
-static bool was_just_skipped(const struct host *host, struct slice payload)
-{
-    const struct skipped_deploy *skipped = &host->apply->skipped_deploy;
-    return host->now_us < skipped->until_us &&
-           hash_bytes(payload.data, payload.size) == skipped->hash;
-}
-
 /* Returns why the request does not fit the cluster's having an app or not, or null. The replica
  * decides again, because another entry may come first. */
 static const char *find_conflict(const struct host *host, struct slice arguments)
@@ -195,7 +175,8 @@ void deploy_propose(struct host *host, struct waiter *waiter, struct slice argum
     else
         deploy_payload_encode(&deploy, scratch_clear(host));
 
-    if (was_just_skipped(host, buffer_slice(&host->scratch)))
+    /* `moonclave deploy` repeats its request when the leader exits, as it does for a skip. */
+    if (skip_was_recent(host, buffer_slice(&host->scratch)))
         answer_error(host, waiter, ERROR_COMMAND_FAILED,
                      "an operator has just had this deploy skipped: correct the app, or deploy it "
                      "again in a minute");

@@ -110,16 +110,14 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
 bool recorded_compare(struct host *host, raft_index index, uint64_t recorded);
 /* Stores the hash after the applied entry for the next process. */
 void recorded_store(struct host *host);
-/* Returns true if this node records which entries it has applied. */
-bool recorded_is_kept(const struct host *host);
+/* Returns true if this node would have a record of having applied the entry. */
+bool recorded_covers(const struct host *host, raft_index index);
 /* Returns true if this process or an earlier one has recorded that it has applied the entry. */
 bool recorded_has_applied(const struct host *host, raft_index index);
 /* Keeps the stored record up to date between entries, and withdraws that of a wrong state. */
 void recorded_poll(struct host *host);
 
 /* ---- skip.c ---- */
-/* Returns whether a committed SKIP names this entry. */
-bool skip_due(const struct host *host, raft_index index);
 /* Rejects a request because this node has halted. */
 void skip_reject(struct host *host, struct waiter *waiter);
 /* Runs the action `halt` on the node that has received it. */

@@ -166,6 +166,8 @@ struct halt {
     /* These two describe the entry before which the node has halted. */
     uint8_t type;
     bool has_timers; /* timers are due at that entry */
+    /* The hash of the last skipped entry's payload, and until when that skip is recent. */
+    uint64_t skipped_hash, skipped_until_us;
 };
 
 void halt_init(struct host *host, const struct host_crash_marker *marker);
@@ -177,6 +179,11 @@ void skips_persisted(struct host *host, const struct raft_persist *persist);
 bool skip_lets_apply(struct host *host, const struct raft_entry *entry);
 /* Called when the state has reached this index. */
 void skip_passed(struct host *host, raft_index index);
+/* Called for an entry that was applied, which may have been skipped. */
+void skip_remember(struct host *host, const struct raft_entry *entry);
+/* Returns true if an entry with this payload was skipped in the last minute. A leader does not
+ * propose the same deploy or build step again meanwhile, so that the app can be corrected. */
+bool skip_was_recent(const struct host *host, struct slice payload);
 /* Exits if the cluster has skipped the entry that this node is running. */
 void skip_poll(struct host *host);
 /* Returns whether the entry that this node is running, or has halted before, could be skipped. */
@@ -184,15 +191,6 @@ bool skip_is_possible(const struct host *host);
 /* If the replica has failed because it has applied an entry that the cluster skips, stops the node
  * with advice and returns true. */
 bool skip_report_divergence(struct host *host);
-
-/* ---- deploy.c ---- */
-/* The last DEPLOY that was skipped. */
-struct skipped_deploy {
-    uint64_t hash;     /* of its payload */
-    uint64_t until_us; /* a leader rejects the same deploy until this time */
-};
-
-void deploy_on_applied(struct host *host, const struct raft_entry *entry);
 
 /* ---- long_entry.c ---- */
 struct long_entry {
@@ -216,7 +214,6 @@ struct apply {
     struct read_ahead ahead;
     struct halt halt;
     struct long_entry long_entry;
-    struct skipped_deploy skipped_deploy;
     struct timers timers;
     struct builds builds;
     struct backlog backlog;

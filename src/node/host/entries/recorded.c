@@ -24,9 +24,14 @@ static bool must_be_reproduced(const struct host *host)
     return comparing(host) && !state_diverged(host);
 }
 
-bool recorded_is_kept(const struct host *host)
+static bool is_kept(const struct host *host)
 {
     return host->ports.store_hash != NULL && must_be_reproduced(host);
+}
+
+bool recorded_covers(const struct host *host, raft_index index)
+{
+    return is_kept(host) && (host->recorded->was_found || index > host->last_at_start);
 }
 
 bool recorded_has_applied(const struct host *host, raft_index index)
@@ -37,7 +42,7 @@ bool recorded_has_applied(const struct host *host, raft_index index)
 void recorded_store(struct host *host)
 {
     struct recorded *recorded = host->recorded;
-    if (!recorded_is_kept(host) || replay_is_unchecked(host)) return;
+    if (!is_kept(host) || replay_is_unchecked(host)) return;
     recorded->last = (struct host_last_hash){
         .index = host->replica.applied,
         .log_chain = host->replica.log_chain,

@@ -14,7 +14,7 @@
  *   it has ever applied the entry, which it knows from its last hash (recorded.c). Otherwise it
  *   stores the request, which lasts until a graceful stop. A call cannot be undone in the middle,
  *   so a member that is running the entry exits.
- * - Only a leader that has halted before the entry proposes the SKIP.
+ * - Only a leader that has agreed, and has halted before the entry, proposes the SKIP.
  * - A node must know the SKIP before it applies the entry, although SKIP comes later in the log. A
  *   node with a SKIP in its log waits before the entry until the SKIP is committed or removed.
  *   SKIPs are found in each write, and at the start in the durable log.
@@ -25,11 +25,15 @@
  */
 #include "node/host/entries/internal.h"
 
+#include "base/hash.h"
+#include "node/host/core/peers.h"
+
 #include <assert.h>
 #include <inttypes.h>
 #include <stdio.h>
 
-#define CRASHES_MAX 2
+#define CRASHES_MAX  2
+#define NOT_AGAIN_US UINT64_C(60000000) /* see skip_was_recent */
 
 void halt_init(struct host *host, const struct host_crash_marker *marker)
 {
@@ -61,7 +65,8 @@ void skips_persisted(struct host *host, const struct raft_persist *persist)
 
 /* ---- halting ---- */
 
-bool skip_due(const struct host *host, raft_index index)
+/* Returns whether a committed SKIP names this entry. */
+static bool skip_due(const struct host *host, raft_index index)
 {
     const struct skip *skip = skips_find(&host->replica.skips, index);
     return skip != NULL && skip->at <= host->committed;
@@ -117,6 +122,11 @@ raft_index host_halted(const struct host *host)
     return host->halted ? first_halt_index(host) : 0;
 }
 
+bool host_is_held_up(const struct host *host)
+{
+    return host->halted || long_entry_index(host) != 0;
+}
+
 void skip_reject(struct host *host, struct waiter *waiter)
 {
     answer_later(host, waiter, ERROR_UNAVAILABLE,
@@ -155,6 +165,21 @@ void skip_passed(struct host *host, raft_index index)
     if (host->halted) resume(host, first, is_skipped ? "skipped" : "in the snapshot that came");
 }
 
+void skip_remember(struct host *host, const struct raft_entry *entry)
+{
+    if (!system_has_skipped(&host->replica.system, entry->index)) return;
+    host->apply->halt.skipped_hash =
+        hash_bytes(entry->payload.bytes.data, entry->payload.bytes.size);
+    host->apply->halt.skipped_until_us = host->now_us + NOT_AGAIN_US;
+}
+
+bool skip_was_recent(const struct host *host, struct slice payload)
+{
+    const struct halt *halt = &host->apply->halt;
+    return host->now_us < halt->skipped_until_us &&
+           hash_bytes(payload.data, payload.size) == halt->skipped_hash;
+}
+
 /* Exits if this node is running the entry. The next process can skip it. */
 static void exit_if_running(struct host *host, raft_index index)
 {
@@ -167,8 +192,7 @@ static void exit_if_running(struct host *host, raft_index index)
 
 void skip_poll(struct host *host)
 {
-    /* A deploy changes nothing until its end, so requests/long.c can interrupt it instead. */
-    if (!half_applied(host) || deploy_is_running(host)) return;
+    if (!half_applied(host)) return;
     const raft_index index = host->replica.entry.index;
     if (skip_due(host, index) && !system_has_skipped(&host->replica.system, index))
         exit_if_running(host, index);
@@ -223,11 +247,31 @@ static const char *halt_obstacle(const struct host *host, raft_index index)
     return NULL;
 }
 
-/* Returns why a skip of the entry needs force, or null if this node has never applied the entry. */
+/* Returns true if the entry holds up this node, and a node that was a member at its index no longer
+ * is. Nobody asks that node, which may have applied the entry as the leader. */
+static bool has_lost_member(const struct host *host, raft_index index)
+{
+    const bool is_next = index == host->replica.applied + 1;
+    if (!is_next || (!host->halted && !half_applied(host)) || host->replica.is_loading)
+        return false;
+    const struct raft_configuration *then =
+        raft_configuration_at(host->raft, host->replica.applied);
+    for (size_t i = 0; i < then->server_count; i++) {
+        const struct member *member = member_find(host, then->servers[i].id.text);
+        if (member == NULL || member->incarnation != then->servers[i].incarnation) return true;
+    }
+    return false;
+}
+
+/* Returns why a skip of the entry needs force, or null if this node knows of no reason. */
 static const char *skip_risk(const struct host *host, raft_index index)
 {
     if (recorded_has_applied(host, index)) return "it has applied that entry before its restart";
-    if (!recorded_is_kept(host)) return "it keeps no record of the entries that it has applied";
+    if (!recorded_covers(host, index)) return "it has no record of the entries that it has applied";
+    if (host->apply->backlog.others_applied >= index)
+        return "it has heard that another node has applied that entry";
+    if (has_lost_member(host, index))
+        return "a member that may have applied that entry has been removed since";
     return NULL;
 }
 
@@ -317,11 +361,10 @@ void skip_propose(struct host *host, struct waiter *waiter, struct slice argumen
     }
     if (!check_skippable(host, waiter)) return;
 
-    /* The tool of 1.0.0 does not ask the members to halt, so nothing else has checked this. */
-    if (recorded_has_applied(host, index) && host->apply->halt.requested_index != index) {
+    if (host->apply->halt.requested_index != index) {
         answer_error(host, waiter, ERROR_CONFLICT,
-                     "the leader has applied that entry before its restart, so a skip could lose "
-                     "an acknowledged write: use `moonclave repair skip` of the leader's release");
+                     "the members were not asked to halt, so a skip could lose an acknowledged "
+                     "write: use `moonclave repair skip` of the leader's release");
         return;
     }
 

@@ -12,6 +12,7 @@ void entries_start(struct host *host, const struct raft_durable *durable)
     host->last_at_start = durable->last_index;
     /* Only durable entries are applied, so a later hash was not made from this log. */
     if (host->recorded->last.index > durable->last_index) host->recorded->last.index = 0;
+    host->recorded->was_found = host->recorded->last.index != 0;
     host->clock->last_rewind = durable->last_rewind;
     skips_remember(host, durable);
 }

@@ -231,7 +231,6 @@ static void reject_after_turn(struct host *host)
 
 static bool is_wanted(const struct host *host)
 {
-    if (deploy_is_running(host)) return !skip_due(host, host->replica.applied + 1);
     return applying_long(host) || running_request(host) != NULL ||
            host->now_us < selects_recheck_ends_us(host);
 }

@@ -72,7 +72,24 @@ local function any(responses, key)
   end
 end
 
-local function fail_refused(index, response)
+-- Lets the members that have agreed to halt continue. Some of them may be restarting. `health`
+-- reports any member that is not reached in time.
+local function cancel(cluster, members, index)
+  local deadline = prompt.clock() + CANCEL_S
+  repeat
+    local absent = {}
+    for _, member in ipairs(members) do
+      local response = ask(cluster, member, { index = index, cancel = true })
+      if response.absence then absent[#absent + 1] = member end
+    end
+    members = absent
+    if members[1] then cluster.sleep(PAUSE_S) end
+  until not members[1] or prompt.clock() > deadline
+end
+
+-- Raises an error for a member's refusal, after letting these members continue.
+local function fail_refused(cluster, members, index, response)
+  cancel(cluster, members, index)
   fail(
     "conflict",
     "entry %d is not skipped, because %s refuses: %s. Let the other nodes finish the entry too. "
@@ -87,16 +104,21 @@ end
 
 -- Raises an error if the entry should not be skipped. Otherwise returns a line for each member that
 -- needs --force, and the set of those members.
-local function review(responses, index, force)
+local function review(cluster, members, responses, index, force)
   local refusing, hindered = any(responses, "refusal"), any(responses, "obstacle")
-  if refusing then fail_refused(index, refusing) end
+  -- Members may still be halted by an earlier run of this command.
+  if refusing then
+    fail_refused(cluster, any(responses, "halts") and members or {}, index, refusing)
+  end
   if hindered then fail("conflict", "not done: %s: %s", hindered.id, hindered.obstacle) end
   if not any(responses, "halts") and not any(responses, "running") then
+    local absent = any(responses, "absence")
     fail(
       "conflict",
       "not done: no member has halted before entry %d, or has been running it for five seconds. "
-        .. "`moonclave health` names the entry that holds up a node",
-      index
+        .. "`moonclave health` names the entry that holds up a node%s",
+      index,
+      absent and (".\n  %s: %s"):format(absent.id, absent.absence) or ""
     )
   end
 
@@ -132,21 +154,6 @@ end
 
 -- ---- halting and skipping ----
 
--- Lets the members that have agreed to halt continue. Some of them may be restarting. `health`
--- reports any member that is not reached in time.
-local function cancel(cluster, members, index)
-  local deadline = prompt.clock() + CANCEL_S
-  repeat
-    local absent = {}
-    for _, member in ipairs(members) do
-      local response = ask(cluster, member, { index = index, cancel = true })
-      if response.absence then absent[#absent + 1] = member end
-    end
-    members = absent
-    if members[1] then cluster.sleep(PAUSE_S) end
-  until not members[1] or prompt.clock() > deadline
-end
-
 -- Asks every member of the configuration in `status` to halt, and has the entry skipped if all
 -- agree. Returns true, or false and the reason why another round is needed.
 local function try_round(cluster, status, index, forced)
@@ -155,15 +162,12 @@ local function try_round(cluster, status, index, forced)
   if any(responses, "skipped") then return true end
 
   for _, response in ipairs(responses) do
-    -- A member that has returned to 1.0.0 during this command was not part of the confirmation.
+    -- A member that has returned to 1.0.0 during this command names a risk, but cannot refuse.
     response.refusal = response.refusal or not forced[response.id] and response.risk
     response.obstacle = response.obstacle or not forced[response.id] and response.absence
   end
   local refusing, hindered = any(responses, "refusal"), any(responses, "obstacle")
-  if refusing then
-    cancel(cluster, status.configuration, index)
-    fail_refused(index, refusing)
-  end
+  if refusing then fail_refused(cluster, status.configuration, index, refusing) end
   if hindered then return false, ("%s: %s"):format(hindered.id, hindered.obstacle) end
 
   -- `expected` fails if the members that have agreed are no longer those of the cluster.
@@ -199,17 +203,18 @@ local function run(options, cluster)
   local index = options.index
   local function dry_run() return { index = index, dry_run = true } end
   local status = cluster:ask_leader("status", true)
-  local responses = ask_all(cluster, status.configuration, dry_run)
+  local members = status.configuration
+  local responses = ask_all(cluster, members, dry_run)
 
   if not any(responses, "skipped") then
-    local lines, forced = review(responses, index, options.force)
+    local lines, forced = review(cluster, members, responses, index, options.force)
     if lines[1] then
       io.stderr:write("--force ignores:\n", table.concat(lines, "\n"), "\n", FORCE_LOSES, ".\n")
     end
     if not options.yes then
       confirm(cluster, index)
       -- The entry may have ended while the question was open.
-      review(ask_all(cluster, status.configuration, dry_run), index, options.force)
+      review(cluster, members, ask_all(cluster, members, dry_run), index, options.force)
     end
     halt_and_skip(cluster, status, index, forced)
   end
@@ -231,10 +236,14 @@ are due at that entry end, including periodic ones, until you retry them with `m
 
 This command asks every member to halt before the entry. Nodes that are running the entry exit, and
 the command waits until you or their supervisor have started them again. If any member has ever
-applied the entry, nothing is skipped.
+applied the entry, nothing is skipped. However, a member can forget what it applied in the last half
+minute before a power loss, so let nodes finish their replay after one.
 
---force is needed if a member does not respond, runs 1.0.0, or has applied the entry earlier and now
-crashes on it. It can lose an acknowledged write, and change the results of later commands.
+After a skipped deploy, or step of a fill or an index, you have a minute to deploy a corrected app.
+
+--force is needed if a member does not respond, runs 1.0.0, was removed, or has applied the entry
+earlier and now crashes on it. It can lose an acknowledged write, and change the results of later
+commands.
 
   moonclave repair skip 4711 --addr 127.0.0.1:5001
 ]],

@@ -323,6 +323,7 @@ describe("a deploy that crashes a node", function()
       assert.equal(index, node.host:status().halted_at)
       if node.role == "leader" then leader = node end
     end
+    crashes.agree(w)
     local request_id = leader:admin("skip", { index = index })
     w:advance(300)
     assert.same({ "ok", { skipped = index } }, { leader:reply_to(request_id) })
@@ -559,9 +560,9 @@ describe("a long deploy", function()
     assert.is_true(w.n3.disk.snapshot.index > app(w.n3).index)
   end)
 
-  it("is abandoned if an operator has it skipped", function()
+  it("makes its node exit if an operator has it skipped", function()
     local w <close> = cluster()
-    local _, steps = halfway(w, w.n3, 5)
+    halfway(w, w.n3, 5)
     local index = w.n3.host:status().applied_index + 1
     for _, node in ipairs(w.nodes) do
       if node ~= w.n3 then node:crash() end
@@ -580,15 +581,15 @@ describe("a long deploy", function()
     w:advance(5000)
     local leader = w.n1.role == "leader" and w.n1 or w.n2
     assert.equal(index, leader.host:status().halted_at)
+    crashes.agree(w)
     local request_id = leader:admin("skip", { index = index })
     w:advance(300)
     assert.equal("ok", (leader:reply_to(request_id)))
-    local done = steps()
     w:connect_all()
     w:advance(3000)
-    assert.is_nil(w.n3.machine.upgrade)
-    assert.is_true(steps() >= done)
+    assert.matches("it is running entry " .. index, w.n3.fatal.text)
     w.n3.iterate = nil
+    crashes.again(w, w.n3)
     assert.equal("ok done 1 a", write(w, leader, "a"))
     same_everywhere(w)
     assert.equal(FIRST, w.n3.machine.bundle)

@@ -109,8 +109,45 @@ describe("a request to halt before an entry", function()
   it("needs force if the node does not record what it has applied", function()
     local w <close> = world.lone { settings = { compare_states = 0 } }
     local index = #w.n1.disk.entries + 1
-    assert.matches("keeps no record", select(2, halt(w.n1, index)))
+    assert.matches("has no record", select(2, halt(w.n1, index)))
     assert.equal("ok", (halt(w.n1, index, { force = true })))
+  end)
+
+  it("needs force if the node has started without its last hash", function()
+    local w <close> = world.lone()
+    w.n1:submit "x"
+    w:settle()
+    local index = status(w.n1).applied_index
+    w.n1.disk.last_hash = nil
+    crashes.again(w, w.n1, { crash_index = index, crashes = 2 })
+    w:advance(5000)
+    assert.matches("has no record", select(2, halt(w.n1, index)))
+  end)
+
+  it("needs force if the node has heard that the leader has applied the entry", function()
+    local w <close> = world.cluster()
+    local index = block(w)
+    w.n1.host:background_done()
+    w:advance(300)
+    assert.matches("another node has applied", select(2, halt(w.n2, index)))
+  end)
+
+  it("needs force if a member was removed after the entry", function()
+    local w <close> = world.cluster()
+    local index = block(w)
+    assert.is_nil(select(2, halt(w.n2, index, { dry_run = true })).risk)
+    w.n1:admin("remove", { id = "n3" })
+    w:advance(300)
+    assert.matches("has been removed since", select(2, halt(w.n2, index)))
+  end)
+
+  it("is required before a leader accepts a skip", function()
+    local w <close> = world.lone()
+    w.n1:submit "exhaust it"
+    w:settle()
+    crashes.die_twice(w)
+    local _, error = w.n1:run_admin("skip", { index = status(w.n1).halted_at })
+    assert.matches("the members were not asked to halt", error.message)
   end)
 
   it("is rejected if it cannot be stored, or if one for another entry is pending", function()

@@ -1,6 +1,7 @@
 -- Tests the compatibility level in clusters whose nodes support different ranges of levels. The
 -- host takes its range from its platform, so these nodes have levels that no release has yet.
 local base = require "native.base"
+local crashes = require "unit.node.host.crash_support"
 local formats = require "native.formats"
 local merged = require "support.merged"
 local world = require "unit.node.host.world"
@@ -171,6 +172,7 @@ describe("finalize", function()
     w.n1:crash()
     local index = w.n1:plant { type = 11, payload = base.pack { level = 6 } }
     restart(w, "n1", { crash_index = index, crashes = 2 })
+    crashes.agree(w)
     assert.equal("ok", (run(w, "skip", { index = index })))
     assert.same({ 5 }, levels(w))
   end)
