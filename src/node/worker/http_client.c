@@ -203,9 +203,12 @@ static void on_socket(uv_poll_t *poll, int status, int events)
             (events & UV_WRITABLE ? CURL_CSELECT_OUT : 0));
 }
 
+/* The timer repeats (see set_timer), and libcurl does not stop a timer that has fired. */
 static void on_timer(uv_timer_t *timer)
 {
-    act(timer->data, CURL_SOCKET_TIMEOUT, 0);
+    struct multi *multi = timer->data;
+    if (multi->transfer_count == 0) uv_timer_stop(timer);
+    act(multi, CURL_SOCKET_TIMEOUT, 0);
 }
 
 static int poll_socket(CURL *easy, curl_socket_t fd, int what, void *context, void *assigned)

@@ -59,6 +59,17 @@ for _, protocol in ipairs(service.PROTOCOLS) do
       )
     end
 
+    local function count_worker_wakeups()
+      local pid, count = c.nodes.n1.process.pid, nil
+      for child in
+        cluster.read_file(("/proc/%d/task/%d/children"):format(pid, pid)):gmatch "%d+"
+      do
+        local status = cluster.read_file("/proc/" .. child .. "/status")
+        count = (count or 0) + status:match "\nvoluntary_ctxt_switches:%s*(%d+)"
+      end
+      return assert(count, "the node has no worker")
+    end
+
     -- Runs `body` while the service delays its response to a POST, which must then succeed. Returns
     -- the connection of the POST.
     local function during_slow_request(body)
@@ -122,6 +133,16 @@ for _, protocol in ipairs(service.PROTOCOLS) do
     cluster.it("does not reuse a connection whose first request has timed out", function()
       assert.equal("http_timeout", call("/hold", { timeout_ms = 500 }))
       assert.not_equal(remote:ask "/held", connection())
+    end)
+
+    cluster.it("lets the worker sleep after a timeout", function()
+      assert.equal("http_timeout", call("/hold", { timeout_ms = 500 }))
+      cluster.eventually("the workers are idle", function()
+        local before = count_worker_wakeups()
+        cluster.sleep(1000)
+        local count = count_worker_wakeups() - before
+        return count < 10, count .. " wakeups in a second"
+      end)
     end)
 
     cluster.it("replaces its connections after a request is cancelled", function()
