@@ -65,6 +65,15 @@ local function describe_halt(s)
     .. (s.leads and ". If the entry crashes every node, see `moonclave help repair skip`" or "")
 end
 
+local function has_voter_applied(s, index)
+  for _, peer in ipairs(s.peers) do
+    if not peer.learner and not peer.departed and peer.applied_index >= index then
+      return true
+    end
+  end
+  return false
+end
+
 local function describe_long_entry(s)
   local entry = s.long_entry
   if not entry then return nil end
@@ -73,6 +82,13 @@ local function describe_long_entry(s)
     entry.work,
     entry.elapsed_us // 1000000
   )
+
+  -- A leader keeps its role during a long call, even if it is the only node that is slow.
+  if s.leads and has_voter_applied(s, entry.index) then
+    return text
+      .. ": another voter has finished it, so wait, or run `moonclave member transfer`",
+      "wait"
+  end
   if not entry.skippable then return text .. ": wait until it ends", "wait" end
   return text
     .. ": if it will not end, stop any client that repeats it, and run "

@@ -113,6 +113,23 @@ describe("an entry that does not end #extra", function()
     end
   )
 
+  cluster.it("needs only another leader, if the other nodes have finished it", function()
+    local b <close> = blocked.new()
+    local leader = b.c:leader()
+    b:close_gate("a", leader)
+    b:send("put", "a")
+    b:await_named(leader)
+    cluster.eventually("health names the way out", function()
+      local _, health = b:run "health"
+      return health:find("run `moonclave member transfer`", 1, true), health
+    end)
+
+    expect.exit(0, b:run("member", "transfer"))
+    assert.not_equal(leader, b.c:leader())
+    local request = b:send("put", "b")
+    assert.equal(200, await_response(request))
+  end)
+
   cluster.it("is skipped without a supervisor, if the command is repeated", function()
     local b <close> = blocked.new()
     b:close_gate "a"
