@@ -26,7 +26,7 @@ local PROBE, NO_PARAMS = "members", "\x90"
 -- if no call waits on the connection, so that closing it costs only a handshake.
 local SILENCE_S, SILENCE_S_UNUSED = 10, 2
 -- A probe cannot overtake the requests before it, and a node sends nothing while it receives them.
--- The limits are therefore extended by the time that those requests take at this speed.
+-- The first limit is therefore extended by the time that those requests take at this speed.
 local BYTES_PER_S_MIN = 10000
 
 -- Starts connecting to all resolved addresses at once, since some addresses of a name may be dead.
@@ -180,8 +180,8 @@ function connection:close_if_silent()
     self.heard_at, self.received = now, received
   end
 
-  local limit_s = has_waiting_call(self) and SILENCE_S or SILENCE_S_UNUSED
-  if now - self.heard_at < limit_s + self.upload_s or not self.probed_at then return end
+  local limit_s = has_waiting_call(self) and SILENCE_S + self.upload_s or SILENCE_S_UNUSED
+  if now - self.heard_at < limit_s or not self.probed_at then return end
   self:close(("the connection has been silent for %.0f s"):format(now - self.heard_at))
 end
 
