@@ -12,16 +12,16 @@
 
 void net_defer(struct net *net, struct deferred *deferred)
 {
-    if (deferred->listed) return;
-    deferred->listed = true;
+    if (deferred->list != NULL) return;
+    deferred->list = &net->deferred;
     TAILQ_INSERT_TAIL(&net->deferred, deferred, link);
     net_request_iteration(net);
 }
 
-void net_cancel_deferred(struct net *net, struct deferred *deferred)
+void net_cancel_deferred(struct deferred *deferred)
 {
-    if (deferred->listed) TAILQ_REMOVE(&net->deferred, deferred, link);
-    deferred->listed = false;
+    if (deferred->list != NULL) TAILQ_REMOVE(deferred->list, deferred, link);
+    deferred->list = NULL;
 }
 
 bool net_has_deferred(const struct net *net)
@@ -32,12 +32,12 @@ bool net_has_deferred(const struct net *net)
 /* Takes one call at a time from the list, because each may cancel others. */
 bool net_run_deferred(struct net *net)
 {
-    struct deferred boundary = {.listed = true};
+    struct deferred boundary = {.list = &net->deferred};
     if (TAILQ_EMPTY(&net->deferred)) return false;
     TAILQ_INSERT_TAIL(&net->deferred, &boundary, link);
     for (;;) {
         struct deferred *deferred = TAILQ_FIRST(&net->deferred);
-        net_cancel_deferred(net, deferred);
+        net_cancel_deferred(deferred);
         if (deferred == &boundary) return true;
         deferred->run(deferred->context);
     }

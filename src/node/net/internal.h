@@ -14,6 +14,22 @@ struct net_iteration_times {
     uint64_t longest_us, before_us; /* in this window and the previous one */
 };
 
+/* For this long, work for the streams that take turns need not wait. That applies separately to
+ * their input, to their output, and to the new connections of each listener. */
+#define DIRECT_US       2000
+#define TURN_READ_BYTES (16 * 1024)
+#define TURN_BUCKETS    1024
+
+TAILQ_HEAD(deferred_list, deferred);
+
+struct turns {
+    uint64_t until_us; /* the end of the current turn; 0: the next stream begins DIRECT_US */
+    uint64_t seed;
+    TAILQ_HEAD(turn_order, turn_queue)
+    order; /* the addresses whose work waits; the first is next */
+    LIST_HEAD(turn_bucket, turn_queue) buckets[TURN_BUCKETS]; /* the same, by address */
+};
+
 struct net {
     uv_loop_t *loop;
     struct net_hooks hooks;
@@ -23,7 +39,8 @@ struct net {
     /* The streams that have output to flush, in the order in which they got it. */
     TAILQ_HEAD(, net_stream) dirty;
     TAILQ_HEAD(, net_stream) finishing; /* oldest first */
-    TAILQ_HEAD(, deferred) deferred;
+    struct deferred_list deferred;
+    struct turns turns;
     struct net_counters counters;
     struct net_iteration_times iteration_times;
     size_t held_bytes;               /* see net_held_bytes */
@@ -57,6 +74,16 @@ struct stream_usage {
     size_t flight_left;   /* unsent bytes of `flight` when they were last looked at */
 };
 
+/* The work of a stream that waits for its turn. */
+struct stream_turn {
+    uint64_t address; /* a hash of the other side's address; 0: the stream never takes turns */
+    bool takes_turns;
+    struct deferred input, output;
+    struct buffer unread; /* for `input`: bytes as they were received */
+    int end;              /* for `input`: UV_EOF or the error that follows those bytes, or 0 */
+    bool is_held;         /* reading has stopped until `input` has run */
+};
+
 struct net_stream {
     uv_tcp_t tcp;
     uv_write_t write;
@@ -84,6 +111,7 @@ struct net_stream {
     size_t backlog_shared;                  /* shared bytes of the backlog that are not taken yet */
     size_t backlog_own;                     /* the bytes after each piece but the last */
     struct stream_usage usage;
+    struct stream_turn turn;
     bool keeps_buffers;
     bool reading;
     bool want_drained;
@@ -101,11 +129,16 @@ struct net_stream {
 struct net_stream *stream_new(struct net *net);
 /* Names a stream that has connected or was accepted, sets its options, and starts reading. Returns
  * 0 or a libuv error. */
-int stream_begin(struct net_stream *stream);
+int stream_begin(struct net_stream *stream, bool is_accepted);
 void streams_flush(struct net *net);                    /* writes the output of all streams */
 int stream_descriptor(const struct net_stream *stream); /* returns -1 once the stream is closed */
 /* Closes the stream, and calls its owner's `closed` event. */
 void stream_fail(struct net_stream *stream, const char *why);
+
+void turns_init(struct turns *turns);
+/* Makes an accepted stream take turns, if its address is an IP address. */
+void turns_begin(struct net_stream *stream, const struct sockaddr_storage *address);
+void turns_serve(struct net *net); /* does a few milliseconds of the work that waits for turns */
 
 /* Moves the next part of the backlog, which must not be empty, to `out`. */
 void shared_backlog_take(struct net_stream *stream, struct buffer *out);

@@ -17,7 +17,22 @@ struct net_listener {
     struct net *net;
     net_accept accept;
     void *context;
+    uint64_t iteration, until_us; /* in that iteration, connections are accepted until this time */
+    struct deferred accept_later;
 };
+
+static void accept_one(void *context)
+{
+    struct net_listener *listener = context;
+    struct net_stream *stream = stream_new(listener->net);
+    if (uv_accept((uv_stream_t *)&listener->tcp, (uv_stream_t *)&stream->tcp) != 0 ||
+        stream_begin(stream, true) != 0) {
+        listener->net->counters.accepts_failed++;
+        net_stream_close(stream);
+        return;
+    }
+    listener->accept(listener->context, stream);
+}
 
 static struct net_listener *listener_new(struct net *net, net_accept accept, void *context)
 {
@@ -26,6 +41,7 @@ static struct net_listener *listener_new(struct net *net, net_accept accept, voi
     made->accept = accept;
     made->context = context;
     made->tcp.data = made;
+    made->accept_later = (struct deferred){.run = accept_one, .context = made};
     uv_tcp_init(net->loop, &made->tcp);
     return made;
 }
@@ -40,13 +56,18 @@ static void incoming(uv_stream_t *tcp, int status)
         net->counters.accepts_failed++;
         return;
     }
-    struct net_stream *stream = stream_new(net);
-    if (uv_accept(tcp, (uv_stream_t *)&stream->tcp) != 0 || stream_begin(stream) != 0) {
-        net->counters.accepts_failed++;
-        net_stream_close(stream);
-        return;
+
+    const uint64_t now_us = net_now_us();
+    if (listener->iteration != net->counters.iterations) {
+        listener->iteration = net->counters.iterations;
+        listener->until_us = now_us + DIRECT_US;
     }
-    listener->accept(listener->context, stream);
+
+    /* libuv offers no further connection until this one is accepted. */
+    if (now_us < listener->until_us)
+        accept_one(listener);
+    else
+        net_defer(net, &listener->accept_later);
 }
 
 /* Clients may use any address of the name: ::1 or 127.0.0.1. Addresses that this machine does not
@@ -164,6 +185,7 @@ void net_listener_close(struct net_listener *listener)
 {
     while (listener != NULL) {
         struct net_listener *next = listener->next;
+        net_cancel_deferred(&listener->accept_later);
         uv_close((uv_handle_t *)&listener->tcp, net_free_data);
         listener = next;
     }

@@ -52,10 +52,14 @@ static void iteration_ends(uv_prepare_t *prepare)
 {
     struct net *net = prepare->data;
     net->counters.iterations++;
+    turns_serve(net);
+
     net->again = false;
     if (net->hooks.iteration_end != NULL && net->hooks.iteration_end(net->hooks.context))
         net->again = true;
     streams_flush(net);
+    if (!TAILQ_EMPTY(&net->turns.order)) net->again = true;
+
     /* An active idle handle keeps poll from sleeping; poll's timeout is computed after this. */
     if (net->again)
         uv_idle_start(&net->idle, keep_awake);
@@ -72,6 +76,7 @@ struct net *net_new(uv_loop_t *loop, const struct net_hooks *hooks)
     TAILQ_INIT(&net->dirty);
     TAILQ_INIT(&net->deferred);
     TAILQ_INIT(&net->finishing);
+    turns_init(&net->turns);
     net->scratch = memory_alloc(NET_SCRATCH_SIZE);
     /* Measuring the idle time costs a system call before each sleep. */
     if (!hooks->lean) uv_loop_configure(loop, UV_METRICS_IDLE_TIME);
@@ -91,14 +96,22 @@ void net_close(struct net *net)
     uv_close((uv_handle_t *)&net->async, NULL);
 }
 
+static void finish_all_work(struct net *net)
+{
+    for (streams_flush(net); !TAILQ_EMPTY(&net->turns.order); streams_flush(net)) {
+        net->counters.iterations++;
+        turns_serve(net);
+    }
+}
+
 /* Finishing streams may still have output. It is flushed here, because the prepare handle is
  * closed. */
 void net_drain(struct net *net)
 {
     do
-        streams_flush(net);
+        finish_all_work(net);
     while (uv_run(net->loop, UV_RUN_ONCE) != 0);
-    streams_flush(net);
+    finish_all_work(net);
 }
 
 void net_free(struct net *net)

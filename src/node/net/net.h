@@ -10,6 +10,10 @@
  * All input passes through stream_received and all output through streams_flush (stream.c). TLS is
  * applied in these two functions.
  *
+ * Anybody may be at the other end of a stream that a TCP listener has accepted. Such streams take
+ * turns (turns.c): together they get a few milliseconds of each iteration, and the rest of their
+ * input, output and deferred calls wait. Their events may therefore come in a later iteration.
+ *
  * A stream belongs to the code that received it, until net_stream_close or its `closed` event,
  * whichever comes first; its memory is freed later. Only net_wake may be called from other threads.
  * The process must ignore SIGPIPE.
@@ -67,13 +71,14 @@ struct deferred {
     TAILQ_ENTRY(deferred) link;
     void (*run)(void *context);
     void *context;
-    bool listed;
+    struct deferred_list *list; /* in which it waits; null: it is not scheduled */
+    uint64_t iteration;         /* in which it began to wait for a turn */
 };
 
 /* Schedules the call. Does nothing if it is already scheduled. */
 void net_defer(struct net *net, struct deferred *deferred);
 /* Unschedules the call. This must happen before its owner is freed. */
-void net_cancel_deferred(struct net *net, struct deferred *deferred);
+void net_cancel_deferred(struct deferred *deferred);
 bool net_has_deferred(const struct net *net);
 /* Runs the calls that are scheduled now, but not the calls that those schedule. Returns false if
  * there were none. Call it from the `iteration_end` hook. */
@@ -170,6 +175,17 @@ void net_stream_close(struct net_stream *stream);
 void net_stream_finish(struct net_stream *stream);
 /* Closes the stream that has been finishing for the longest time, if there is one. */
 void net_shed(struct net *net);
+
+/* ---- turns ---- */
+
+/* Says whether a stream that a TCP listener has accepted takes turns, as it does at first. Other
+ * streams never do. */
+void net_stream_take_turns(struct net_stream *stream, bool takes_turns);
+/* Returns false if the stream's turn is over. An owner that has more work for it, such as pipelined
+ * requests, must then continue in a call of net_stream_defer. */
+bool net_stream_has_time(const struct net_stream *stream);
+/* Works like net_defer, but the call waits for the stream's turn, if the stream takes turns. */
+void net_stream_defer(struct net_stream *stream, struct deferred *deferred);
 
 /* ---- output that many streams share ---- */
 

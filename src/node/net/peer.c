@@ -114,7 +114,7 @@ static void connected(uv_connect_t *request, int status)
     assert(peer->state == PEER_CONNECTING && index < NET_ADDRESSES_MAX);
     peer->streams[index] = NULL;
 
-    if (status == 0) status = stream_begin(stream);
+    if (status == 0) status = stream_begin(stream, false);
     if (status != 0) {
         net_stream_close(stream);
         if (status == UV_ECONNREFUSED) peer->refused = true;

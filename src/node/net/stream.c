@@ -101,6 +101,7 @@ static void stream_free(uv_handle_t *handle)
     buffer_deinit(&stream->plain);
     buffer_deinit(&stream->output);
     buffer_deinit(&stream->flight);
+    buffer_deinit(&stream->turn.unread);
     memory_free(stream);
 }
 
@@ -109,6 +110,8 @@ void net_stream_close(struct net_stream *stream)
     if (stream == NULL || stream->closing) return;
     stream->closing = true;
     dirty_remove(stream);
+    net_cancel_deferred(&stream->turn.input);
+    net_cancel_deferred(&stream->turn.output);
     shared_backlog_clear(stream);
     usage_count(stream);
     if (stream->net->appending == stream) stream->net->appending = NULL;
@@ -244,17 +247,31 @@ static void compact_rest(struct net_stream *stream)
     stream->rest_start = 0;
 }
 
+static bool input_waits(const struct net_stream *stream)
+{
+    return stream->turn.input.list != NULL;
+}
+
+/* Returns true if input is read directly behind the unconsumed input, which saves a copy. */
+static bool reads_into_rest(const struct net_stream *stream)
+{
+    return stream->rest.size > 0 && stream->tls == NULL && !stream->turn.takes_turns &&
+           !input_waits(stream);
+}
+
 static void alloc_input(uv_handle_t *handle, size_t suggested, uv_buf_t *memory)
 {
     (void)suggested;
     struct net_stream *stream = handle->data;
-    if (stream->rest.size == 0 || stream->tls != NULL) {
-        *memory = uv_buf_init((char *)stream->net->scratch, NET_SCRATCH_SIZE);
-    } else {
+    if (reads_into_rest(stream)) {
         compact_rest(stream);
         buffer_reserve(&stream->rest, READ_MORE);
         memory->base = (char *)stream->rest.data + stream->rest.size;
         memory->len = stream->rest.capacity - stream->rest.size;
+    } else {
+        const bool is_limited = stream->turn.takes_turns || input_waits(stream);
+        memory->base = (char *)stream->net->scratch;
+        memory->len = is_limited ? TURN_READ_BYTES - stream->turn.unread.size : NET_SCRATCH_SIZE;
     }
 }
 
@@ -300,38 +317,98 @@ static bool decrypt(struct net_stream *stream, struct slice received)
     return plain->size > before;
 }
 
+/* Gives bytes to the owner, behind its unconsumed input. They are borrowed for the call. */
+static void deliver(struct net_stream *stream, struct slice bytes)
+{
+    if (stream->tls != NULL) {
+        if (!decrypt(stream, bytes)) return;
+    } else if (stream->rest.size == 0) {
+        stream->fresh = bytes;
+    } else {
+        compact_rest(stream);
+        buffer_append_slice(&stream->rest, bytes);
+    }
+
+    stream->events->received(stream->context);
+    keep_rest(stream);
+}
+
+/* Tells the owner that the input has ended with UV_EOF or an error. */
+static void deliver_end(struct net_stream *stream, int end)
+{
+    if (end != UV_EOF || stream->events->ended == NULL) {
+        stream_fail(stream, end == UV_EOF ? "closed by the other side" : uv_strerror(end));
+        return;
+    }
+    net_stream_pause(stream);
+    stream->ended = true;
+    stream->events->ended(stream->context);
+}
+
+/* Keeps the result of a read until the stream's turn. Stopping and resuming a stream costs system
+ * calls, so a stream is held only if it sends more than one small request meanwhile. */
+static void keep_for_turn(struct net_stream *stream, ssize_t count, const uv_buf_t *memory)
+{
+    struct stream_turn *turn = &stream->turn;
+    if (count > 0)
+        buffer_append(&turn->unread, memory->base, (size_t)count);
+    else
+        turn->end = (int)count;
+
+    turn->is_held = input_waits(stream) || count < 0 || turn->unread.size == TURN_READ_BYTES;
+    if (turn->is_held) uv_read_stop((uv_stream_t *)&stream->tcp);
+    net_stream_defer(stream, &turn->input);
+    usage_count(stream);
+}
+
 static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *memory)
 {
     struct net_stream *stream = tcp->data;
     struct net *net = stream->net;
     if (count == 0 || stream->closing) return;
 
-    if (count == UV_EOF && stream->events->ended != NULL) {
-        net_stream_pause(stream);
-        stream->ended = true;
-        stream->events->ended(stream->context);
-        return;
-    }
-    if (count < 0) {
-        stream_fail(stream, count == UV_EOF ? "closed by the other side" : uv_strerror((int)count));
-        return;
+    if (count > 0) {
+        net->counters.reads++;
+        net->counters.read_bytes += (uint64_t)count;
+        stream->active_ms = net_loop_ms(net);
+        usage_moved(stream, (size_t)count);
     }
 
-    net->counters.reads++;
-    net->counters.read_bytes += (uint64_t)count;
-    stream->active_ms = net_loop_ms(net);
-    usage_moved(stream, (size_t)count);
-
-    if (stream->tls != NULL) {
-        if (!decrypt(stream, slice_of(memory->base, (size_t)count))) return;
-    } else if (stream->rest.size == 0) {
-        stream->fresh = slice_of(memory->base, (size_t)count);
-    } else {
+    if (input_waits(stream) || !net_stream_has_time(stream)) {
+        keep_for_turn(stream, count, memory);
+    } else if (count < 0) {
+        deliver_end(stream, (int)count);
+    } else if (reads_into_rest(stream)) {
         stream->rest.size += (size_t)count;
+        stream->events->received(stream->context);
+        keep_rest(stream);
+    } else {
+        deliver(stream, slice_of(memory->base, (size_t)count));
     }
+}
 
-    stream->events->received(stream->context);
-    keep_rest(stream);
+static void start_reading(struct net_stream *stream)
+{
+    if (stream->reading && !stream->turn.is_held && !stream->closing)
+        uv_read_start((uv_stream_t *)&stream->tcp, alloc_input, stream_received);
+}
+
+static void deliver_in_turn(void *context)
+{
+    struct net_stream *stream = context;
+    struct stream_turn *turn = &stream->turn;
+    struct buffer unread = turn->unread;
+    turn->unread = (struct buffer){0};
+    if (unread.size > 0) deliver(stream, buffer_slice(&unread));
+    buffer_deinit(&unread);
+    usage_count(stream);
+
+    if (turn->end != 0 && !stream->closing) {
+        deliver_end(stream, turn->end);
+    } else if (turn->is_held) {
+        turn->is_held = false;
+        start_reading(stream);
+    }
 }
 
 void net_stream_secure(struct net_stream *stream, struct tls *tls)
@@ -352,7 +429,7 @@ void net_stream_resume(struct net_stream *stream)
 {
     if (stream->reading || stream->ended || stream->closing) return;
     stream->reading = true;
-    uv_read_start((uv_stream_t *)&stream->tcp, alloc_input, stream_received);
+    start_reading(stream);
 }
 
 bool net_stream_hung_up(const struct net_stream *stream)
@@ -364,6 +441,8 @@ bool net_stream_hung_up(const struct net_stream *stream)
 
 /* ---- opening a stream ---- */
 
+static void flush(void *stream);
+
 struct net_stream *stream_new(struct net *net)
 {
     struct net_stream *stream = memory_zero(1, sizeof *stream);
@@ -372,17 +451,20 @@ struct net_stream *stream_new(struct net *net)
     int status = uv_tcp_init(net->loop, &stream->tcp);
     assert(status == 0);
     stream->tcp.data = stream->write.data = stream->connect.data = stream->shutdown.data = stream;
+    stream->turn.input = (struct deferred){.run = deliver_in_turn, .context = stream};
+    stream->turn.output = (struct deferred){.run = flush, .context = stream};
     net->counters.streams++;
     return stream;
 }
 
-int stream_begin(struct net_stream *stream)
+int stream_begin(struct net_stream *stream, bool is_accepted)
 {
     struct sockaddr_storage address;
     int size = sizeof address;
     int status = uv_tcp_getpeername(&stream->tcp, (struct sockaddr *)&address, &size);
     if (status != 0) return status;
     net_address_name((struct sockaddr *)&address, stream->name, sizeof stream->name);
+    if (is_accepted) turns_begin(stream, &address);
     uv_tcp_nodelay(&stream->tcp, 1); /* output is collected here: Nagle would only delay it */
     uv_tcp_keepalive(&stream->tcp, 1, KEEPALIVE_SECONDS);
     stream->reading = true;
@@ -525,23 +607,44 @@ static bool send_output(struct net_stream *stream)
     return true;
 }
 
-static void flush(struct net_stream *stream)
+static void send_all(struct net_stream *stream)
 {
     if (stream->writing) return; /* `written` flushes again */
-    do {
+    if (!send_output(stream)) return;
+    while (stream->first_piece != NULL && stream->plain.size == 0) {
+        if (!net_stream_has_time(stream)) {
+            net_stream_defer(stream, &stream->turn.output);
+            return;
+        }
         if (!send_output(stream)) return;
-    } while (stream->first_piece != NULL && stream->plain.size == 0);
+    }
+
     if (stream->finishing)
         all_sent(stream);
     else if (stream->plain.size == 0) /* otherwise the other side has yet to authenticate */
         notify_drained(stream);
 }
 
+static void flush(void *context)
+{
+    struct net_stream *stream = context;
+    dirty_remove(stream);
+    net_cancel_deferred(&stream->turn.output);
+    send_all(stream);
+    usage_count(stream);
+}
+
 void streams_flush(struct net *net)
 {
+    net->turns.until_us = 0;
     for (struct net_stream *stream; (stream = TAILQ_FIRST(&net->dirty)) != NULL;) {
-        dirty_remove(stream);
-        flush(stream);
-        usage_count(stream);
+        if (net_stream_has_time(stream)) {
+            flush(stream);
+        } else {
+            dirty_remove(stream);
+            net_stream_defer(stream, &stream->turn.output);
+            usage_count(stream);
+        }
     }
+    net->turns.until_us = 0;
 }

@@ -34,7 +34,8 @@ static size_t unused_bytes(const struct buffer *buffer)
 /* Returns the bytes that the stream needs, including the whole of its shared output. */
 static size_t needed_bytes(const struct net_stream *stream)
 {
-    return stream->rest.size + stream->usage.charged + net_stream_queued(stream);
+    return stream->rest.size + stream->turn.unread.size + stream->usage.charged +
+           net_stream_queued(stream);
 }
 
 void usage_count(struct net_stream *stream)
@@ -138,7 +139,8 @@ static bool has_stalled(struct net_stream *stream, uint64_t stalled_ms)
     size_t left = uv_stream_get_write_queue_size((const uv_stream_t *)&stream->tcp);
     if (left < usage->flight_left) usage_moved(stream, usage->flight_left - left);
     usage->flight_left = left;
-    return (stream->writing || usage->awaits_input) &&
+    const bool awaits_input = usage->awaits_input && stream->turn.unread.size == 0;
+    return (stream->writing || awaits_input) &&
            net_loop_ms(stream->net) - usage->progress_ms >= stalled_ms;
 }
 

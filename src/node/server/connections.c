@@ -289,7 +289,7 @@ void connection_deinit(struct connection *connection)
     net_stream_close(connection->stream);
     connection->stream = NULL;
     pending_cancel_all(server, &connection->pending);
-    net_cancel_deferred(server->net, &connection->deferred);
+    net_cancel_deferred(&connection->deferred);
     users_end_streams(&connection->principal);
     blob_unref(connection->principal.user);
     connection->principal.user = NULL;
@@ -308,7 +308,17 @@ void connection_finish(struct connection *connection)
 void connection_wake(void *context)
 {
     struct connection *connection = context;
-    net_defer(connection->server->net, &connection->deferred);
+    net_stream_defer(connection->stream, &connection->deferred);
+}
+
+bool connection_ends_turn(struct connection *connection)
+{
+    struct net_stream *stream = connection->stream;
+    if (stream == NULL) return false;
+    net_stream_take_turns(stream, connection->principal.access.role <= ROLE_USER);
+    if (net_stream_input(stream).size == 0 || net_stream_has_time(stream)) return false;
+    connection_wake(connection);
+    return true;
 }
 
 void connection_ended(void *context)

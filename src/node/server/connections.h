@@ -59,8 +59,12 @@ void connection_idle(struct connection *connection);
 void connection_deinit(struct connection *connection);
 /* Closes the connection, but still sends what is queued. */
 void connection_finish(struct connection *connection);
-/* Makes the connection read its input again at the end of the event loop iteration. */
+/* Makes the connection read its input again at the end of the event loop iteration, or in its next
+ * turn. */
 void connection_wake(void *connection);
+/* Call this after each request. A connection takes turns (node/net/net.h) unless its last request
+ * had a token of the cluster. Returns true if its remaining input must wait until it is woken. */
+bool connection_ends_turn(struct connection *connection);
 /* for net_stream_events.ended: sets `ended`, and serves the input */
 void connection_ended(void *connection);
 void connection_broken(void *connection, const char *why); /* for net_stream_events.closed */

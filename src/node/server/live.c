@@ -56,7 +56,7 @@ static void live_free(void *context)
 {
     for (struct live_query *live = context, *next; live != NULL; live = next) {
         next = live->next;
-        net_cancel_deferred(live->connection->server->net, &live->deferred);
+        net_cancel_deferred(&live->deferred);
         net_stream_charge(live->connection->stream, -(int64_t)live->query.body.size);
         memory_free(live);
     }
@@ -126,7 +126,7 @@ static void submit(void *context)
 static void wanted(void *context)
 {
     for (struct live_query *live = context; live != NULL; live = live->next) {
-        if (!live->waits) net_defer(live->connection->server->net, &live->deferred);
+        if (!live->waits) net_stream_defer(live->connection->stream, &live->deferred);
     }
 }
 
@@ -395,7 +395,7 @@ static bool withhold(struct live_query *live, struct slice reply, bool loading)
     if (!live->how.streams) add_pending(live);
     if (!loading || !mp_get_text(reply, "tag", live->withheld, sizeof live->withheld))
         live->withheld[0] = 0;
-    net_defer(live->connection->server->net, &live->deferred);
+    net_stream_defer(live->connection->stream, &live->deferred);
     return true;
 }
 

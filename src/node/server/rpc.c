@@ -533,15 +533,15 @@ static void pump(void *context)
                 log_write(LOG_LEVEL_WARN, "rpc", "%s a client, %s: %s",
                           client->failed ? "closed" : "rejected a call of",
                           net_stream_name(connection->stream), error.text);
-            net_stream_consume(connection->stream, size);
-            continue;
+        } else {
+            if (size == 0 || (client->paused = waits_for_roles(client, message.method))) break;
+            uint64_t id = message.type == RPC_NOTIFICATION ? NO_ANSWER : message.id;
+            if (serve(client, id, &message, &error) != ERROR_OK)
+                send_error(client, id, error.code, error.text);
         }
 
-        if (size == 0 || (client->paused = waits_for_roles(client, message.method))) break;
-        uint64_t id = message.type == RPC_NOTIFICATION ? NO_ANSWER : message.id;
-        if (serve(client, id, &message, &error) != ERROR_OK)
-            send_error(client, id, error.code, error.text);
         net_stream_consume(connection->stream, size);
+        if (!client->failed && (client->paused = connection_ends_turn(connection))) break;
     }
 
     if (client->failed)

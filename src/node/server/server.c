@@ -132,7 +132,7 @@ void server_close(struct server *server)
 
     pending_cancel_all(server, &server->orphans);
     client_memory_close(server);
-    net_cancel_deferred(server->net, &server->events.deferred);
+    net_cancel_deferred(&server->events.deferred);
 
     uv_close((uv_handle_t *)&server->events.timer, NULL);
     uv_close((uv_handle_t *)&server->auth_timer, NULL);

@@ -557,7 +557,7 @@ void workers_free(struct workers *pool)
         pool->all = worker->next;
         waitpid(worker->pid, NULL, 0);
     }
-    net_cancel_deferred(pool->net, &pool->maintain);
+    net_cancel_deferred(&pool->maintain);
     buffer_deinit(&pool->newest);
     buffer_deinit(&pool->good);
     buffer_deinit(&pool->scratch);

@@ -278,6 +278,7 @@ static void limit_unidentified(struct node *node)
 void peers_incoming(struct node *node, struct net_stream *stream)
 {
     limit_unidentified(node);
+    net_stream_take_turns(stream, false);
     struct incoming *incoming = memory_zero(1, sizeof *incoming);
     incoming->node = node;
     incoming->stream = stream;

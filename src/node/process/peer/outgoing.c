@@ -261,7 +261,7 @@ static void outgoing_free(struct outgoing *peer)
 {
     if (peer == NULL) return;
     outgoing_free(peer->next);
-    net_cancel_deferred(peer->node->net, &peer->report);
+    net_cancel_deferred(&peer->report);
     disconnect(peer);
     net_peer_close(peer->connection);
     memory_free(peer);
@@ -567,7 +567,7 @@ void peers_close(struct node *node)
     struct peers *peers = node->peers;
     set_peers(node, NULL, 0);
     incoming_close_all(node);
-    net_cancel_deferred(node->net, &peers->apply_wanted);
+    net_cancel_deferred(&peers->apply_wanted);
     memory_free(peers->outgoing);
     memory_free(peers->wanted);
     wire_entries_deinit(&peers->entries);

@@ -248,7 +248,7 @@ static void pump(void *context)
     struct web_connection *connection = context;
     if (connection->pumping) return;
     connection->pumping = true;
-    while (take_request(connection))
+    while (take_request(connection) && !connection_ends_turn(&connection->base))
         continue;
     connection->pumping = false;
 
