@@ -288,7 +288,7 @@ end)
 
 describe("the health rules", function()
   -- A rule that reads a missing key would never fire. These keys are absent while all is well.
-  local OPTIONAL = " error rejected_token rejected_user slow_apply snapshot_transfer "
+  local OPTIONAL = " error long_entry rejected_token rejected_user slow_apply snapshot_transfer "
     .. "dormant tables_copy tables_damage tables_delay tables_fills tables_indexes "
     .. "tables_wait waiting warning "
 
