@@ -31,6 +31,8 @@ route("POST /crash", function() error "a bug" end)
 local function ok() return 200 end
 route("POST /upload", ok, { body_bytes = 8e6 })
 route("POST /hook", ok, { rate_per_node = 1000 })
+route("POST /steady", ok, { rate_per_node = 1, body_bytes = 8e6 })
+route("POST /rare", ok, { rate_per_node = 1 / 60 })
 api.routes["POST /closed"] = { limits = { rate_per_node = 1000 }, handler = ok }
 
 local cluster = require "moonclave.cluster"
@@ -197,6 +199,31 @@ describe("a node that serves strangers", function()
   cluster.it("counts a large upload as no more than 65 requests", function()
     assert.equal(200, post("10.0.9.1", nil, "/upload", LARGE:rep(30)).status)
     assert.is_true(tonumber(post("10.0.9.1").headers["retry-after"]) <= 56)
+  end)
+
+  cluster.it("counts each 4 KiB of headers as a request, under every kind of limit", function()
+    -- Two such requests count as 32, which is more than three bursts.
+    local function status_of_third(address, token, path)
+      local function send()
+        return post(address, token, path, nil, { cookie = LARGE:sub(-62000) })
+      end
+      assert.not_equal(429, send().status)
+      send()
+      return send().status
+    end
+    assert.equal(429, status_of_third "10.0.12.1")
+    assert.equal(429, status_of_third("10.0.12.2", nil, "/steady"))
+    assert.equal(429, status_of_third("10.0.12.3", "1"))
+    assert.equal(429, status_of_third("10.0.12.4", "invented"))
+    assert.equal(200, status_of_third("10.0.12.5", admin, "/steady"))
+  end)
+
+  cluster.it("does not let large cookies multiply the interval of a low rate", function()
+    assert.equal(
+      200,
+      post("10.0.13.1", nil, "/rare", nil, { cookie = LARGE:sub(-5000) }).status
+    )
+    assert.is_true(tonumber(post("10.0.13.1", nil, "/rare").headers["retry-after"]) <= 52)
   end)
 
   cluster.it("counts an unfinished upload against the memory of its address", function()

@@ -15,7 +15,8 @@
 #define WAYS          8
 #define BURST_US      10000000 /* a full bucket holds the requests of this time */
 #define REQUEST_BYTES 1024     /* a request counts once more for each multiple of this size */
-#define EXTRA_MAX     64 /* up to this often, so that an upload does not lock its sender out */
+#define EXTRA_MAX     64   /* up to this often, so that an upload does not lock its sender out */
+#define HEADER_BYTES  4096 /* likewise for its headers, without a maximum */
 
 struct rates {
     uint64_t seed; /* keeps clients from choosing keys that evict each other */
@@ -53,6 +54,25 @@ static uint64_t weight_of(const struct http_request *http)
 {
     uint64_t extra = (http->path.size + http->query.size + http->body.size) / REQUEST_BYTES;
     return 1 + (extra < EXTRA_MAX ? extra : EXTRA_MAX);
+}
+
+/* Returns how many further requests this one counts as under every limit, including the rate of a
+ * route or a user. */
+static uint64_t surcharge_of(const struct http_request *http)
+{
+    if (http->client == 0) return 0;
+    size_t header_bytes = 0;
+    for (size_t i = 0; i < http->header_count; i++)
+        header_bytes += http->headers[i].name.size + http->headers[i].value.size;
+    return header_bytes / HEADER_BYTES;
+}
+
+/* Returns what each request of a surcharge costs under a rate with this interval. It is never more
+ * than under user_rate_max, so that large cookies do not halve a low rate. */
+static uint64_t surcharge_cost_us(const struct server *server, uint64_t interval_us)
+{
+    const uint64_t usual_us = default_cost_us(server, 1);
+    return interval_us < usual_us ? interval_us : usual_us;
 }
 
 static void reject(struct web_connection *connection, const struct http_request *http,
@@ -101,34 +121,44 @@ static bool take(struct web_connection *connection, const struct http_request *h
     return true;
 }
 
+/* Like `take`, under the rate of a route or a user. */
+static bool take_own_rate(struct web_connection *connection, const struct http_request *http,
+                          uint64_t key, uint64_t interval_us, const char *limit)
+{
+    const uint64_t unit_us = surcharge_cost_us(connection->base.server, interval_us);
+    return take(connection, http, key, interval_us + surcharge_of(http) * unit_us, limit);
+}
+
 bool rate_take(struct web_connection *connection, const struct http_request *http,
                const struct outline_route *route)
 {
     const struct connection *base = &connection->base;
     const bool has_rate = route != NULL && route->interval_us != 0;
     uint64_t rate;
-    if (has_rate && !take(connection, http, hash_pair(connection_client(base), route->key),
-                          route->interval_us, "the route's rate_per_node"))
+    if (has_rate && !take_own_rate(connection, http, hash_pair(connection_client(base), route->key),
+                                   route->interval_us, "the route's rate_per_node"))
         return false;
     if (http->client == 0) return true;
     if (mp_get_u64(http->access->user, "rate_per_node", &rate) && rate > 0)
-        return take(connection, http, http->client, 1000000 / rate, "the user's rate_per_node");
+        return take_own_rate(connection, http, http->client, 1000000 / rate,
+                             "the user's rate_per_node");
     /* Otherwise a closed route would let strangers guess credentials at its own rate. */
     if (has_rate && http->access->role >= route->rule.role) return true;
-    return take(connection, http, http->client, default_cost_us(base->server, weight_of(http)),
+    return take(connection, http, http->client,
+                default_cost_us(base->server, weight_of(http) + surcharge_of(http)),
                 "user_rate_max");
 }
 
 /* Calls of api.authenticate have a rate limit of their own, under the complement of a client's key,
  * and a request that is then served gets the cost back. Credentials that were valid before count
- * for their user, so invented ones from the same address do not lock that user out. Their size is
+ * for their user, so invented ones from the same address do not lock that user out. Their body is
  * not counted, because the user may be allowed many uploads at once. */
 bool rate_deposit(struct web_connection *connection, const struct http_request *http,
                   uint64_t owner)
 {
     connection->deposit_key = ~(owner != 0 ? owner : connection->base.address_key);
-    connection->deposit_us =
-        default_cost_us(connection->base.server, owner != 0 ? 1 : weight_of(http));
+    const uint64_t requests = (owner != 0 ? 1 : weight_of(http)) + surcharge_of(http);
+    connection->deposit_us = default_cost_us(connection->base.server, requests);
     return take(connection, http, connection->deposit_key, connection->deposit_us, "user_rate_max");
 }
 
