@@ -72,6 +72,8 @@ static int connection_feed(lua_State *L)
     const struct http_request *request;
     struct error error;
     enum error_code code = http_feed(connection, check_slice(L, 2), &consumed, &request, &error);
+    for (size_t added; code == ERROR_OK && http_is_compressed(connection);)
+        code = http_inflate(connection, &added, &request, &error);
     lua_pushinteger(L, (lua_Integer)consumed);
     if (code) {
         lua_pushnil(L);

@@ -20,6 +20,7 @@ function api.authenticate(request)
   calls = calls + 1
   if name == "raises" then error "a bug" end
   if name == "invented" then error { code = "unauthorized" } end
+  if name == "by-body" then return { id = request.body } end
   return name and { id = name, rate_per_node = tonumber(name) }
 end
 local function route(pattern, handler, limits)
@@ -32,6 +33,10 @@ local function ok() return 200 end
 route("POST /upload", ok, { body_bytes = 8e6 })
 route("POST /hook", ok, { rate_per_node = 1000 })
 route("POST /steady", ok, { rate_per_node = 1, body_bytes = 8e6 })
+route("POST /megabytes", ok, { rate_per_node = 1, body_bytes = 3e6 })
+route("POST /user", function(request) return 200, request.user.id end)
+local function echo(request) return 200, request.body end
+route("POST /echo", echo, { rate_per_node = 1 / 60, body_bytes = 8e6 })
 route("POST /rare", ok, { rate_per_node = 1 / 60 })
 api.routes["POST /closed"] = { limits = { rate_per_node = 1000 }, handler = ok }
 
@@ -165,6 +170,50 @@ describe("a node that serves strangers", function()
       function() return c:log("n1"):find "413: .*user_body_bytes_max" end
     )
   end)
+
+  local function post_gzip(address, token, path, text)
+    cluster.write_file(folder .. "/body", text)
+    local packed = shell.output("gzip -nc " .. folder .. "/body")
+    return post(address, token, path, packed, { ["content-encoding"] = "gzip" })
+  end
+
+  cluster.it("checks the rate and the access before it decompresses a body", function()
+    -- Only decompression can find out that this body is not gzip.
+    local function status(path)
+      return post("10.0.14.1", nil, path, "plain", { ["content-encoding"] = "gzip" }).status
+    end
+    assert.equal(200, post("10.0.14.1").status) -- Now the node knows that this is no user.
+    assert.equal(400, status "/address")
+    assert.equal(401, status "/closed")
+    assert.equal(200, post("10.0.14.1", nil, nil, LARGE).status)
+    assert.equal(429, status "/address")
+  end)
+
+  cluster.it("counts what it decompresses, even if the body proves too large", function()
+    assert.equal(200, post_gzip("10.0.15.1", nil, nil, LARGE).status)
+    assert.equal(429, post("10.0.15.1").status)
+    assert.equal(200, post_gzip("10.0.15.2", nil, "/steady", LARGE:rep(50)).status)
+    assert.equal(429, post("10.0.15.2", nil, "/steady").status)
+    assert.equal(200, post_gzip("10.0.15.3", "gil", "/steady", LARGE:rep(50)).status)
+    assert.equal(429, post("10.0.15.3", "gil", "/steady").status)
+    assert.equal(200, post("10.0.15.4").status)
+    assert.equal(413, post_gzip("10.0.15.4", nil, "/megabytes", LARGE:rep(60)).status)
+    assert.equal(429, post("10.0.15.4", nil, "/megabytes").status)
+  end)
+
+  cluster.it(
+    "charges a compressed request once, and gives its whole body to the app",
+    function()
+      local numbers = {}
+      for i = 1, 100000 do
+        numbers[i] = i * i
+      end
+      local text = table.concat(numbers, ",")
+      assert.is_true(text == post_gzip("10.0.16.1", nil, "/echo", text).body)
+      assert.is_true(text == post_gzip("10.0.16.2", "hal", "/echo", text).body)
+      assert.equal("signed", post_gzip("10.0.16.3", "by-body", "/user", "signed").body)
+    end
+  )
 
   cluster.it("grants a route's higher rate only to those who may call the route", function()
     assert.equal(401, post("10.0.99.1", nil, "/closed", LARGE).status)

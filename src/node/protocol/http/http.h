@@ -27,9 +27,9 @@ void http_connection_free(struct http_connection *connection);
  * Parses received bytes, up to the end of the next complete request, and sets *consumed to their
  * number.
  *
- * On OK, *request is null if more bytes are needed. Otherwise it is the request, with its body
- * already decompressed, and is valid until the next call. Make that call only when the request has
- * been answered, so that pipelined requests keep their order.
+ * On OK, *request is null if more bytes are needed. Otherwise it is the request, which is
+ * valid until the next call. Make that call only when the request has been answered, so that
+ * pipelined requests keep their order. While http_is_compressed, the request's body is empty.
  *
  * Fails with BAD_REQUEST or TOO_LARGE, and a text. The caller must then answer with the status from
  * http_error_status and close the connection. That status is 415 for a body compressed other than
@@ -37,6 +37,14 @@ void http_connection_free(struct http_connection *connection);
  */
 enum error_code http_feed(struct http_connection *connection, struct slice bytes, size_t *consumed,
                           const struct http_request **request, struct error *error);
+/* Returns true if the last complete request has a gzip body that http_inflate has not finished. */
+bool http_is_compressed(const struct http_connection *connection);
+/* Decompresses the next part of that body, which takes less than a millisecond. Always sets *added
+ * to the number of new bytes, at most 64 KiB, and *request to the request. After the last part, the
+ * request has its body, and no headers about its encoding and length. Fails with TOO_LARGE or
+ * BAD_REQUEST, after which the connection can still take its next request. */
+enum error_code http_inflate(struct http_connection *connection, size_t *added,
+                             const struct http_request **request, struct error *error);
 /* These return whether the connection may stay open after the last request, and whether that
  * request was a HEAD. */
 bool http_keep_alive(const struct http_connection *connection);

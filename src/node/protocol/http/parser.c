@@ -12,14 +12,15 @@
  * 6.3): both lengths given, two lengths, an encoding that is not exactly "chunked", a chunked
  * HTTP/1.0 request. Limits do not depend on how the bytes were split.
  *
- * A gzip body is decompressed here; the limit applies to both sizes. Other encodings are rejected
- * at the head.
+ * A gzip body is decompressed in steps, when the caller asks for it; the limit applies to both
+ * sizes. Other encodings are rejected at the head.
  */
 #include "node/protocol/http/http.h"
 
 #include "base/limits.h"
 #include "base/memory.h"
 
+#include <assert.h>
 #include <string.h>
 #include <zlib.h>
 
@@ -44,7 +45,8 @@ typedef llhttp_settings_t http_parser_settings;
 #define KEEP_BYTES_MAX   (16 * 1024)  /* larger buffers are not kept for the next request */
 /* The most consecutive bytes of a request that are not body, including white space. */
 #define GAP_BYTES_MAX (4 * 1024 * 1024)
-#define GZIP_PIECE    (64 * 1024)
+#define GZIP_INPUT    (8 * 1024)       /* the most bytes that one step reads */
+#define GZIP_OUTPUT   (64 * 1024)      /* and that it writes */
 #define GZIP_WINDOW   (MAX_WBITS + 16) /* accepts only the header and checksum of gzip */
 
 /* Offsets into the head, which still moves while it grows. */
@@ -71,6 +73,8 @@ struct http_connection {
     size_t span_count;
     struct http_header headers[HEADERS_MAX];
     struct buffer body;
+    struct buffer compressed; /* a complete gzip body, until all of it is decompressed to `body` */
+    z_stream *inflater;       /* reads `compressed`; null before the first step */
     /* the bytes since the request began, or since its last byte of body, up to `mark` */
     size_t gap;
     const char *mark; /* in the bytes that are being fed */
@@ -260,16 +264,22 @@ static int on_value(http_parser *parser, const char *at, size_t size)
     return 0;
 }
 
-static int body_too_large(struct http_connection *connection)
+static enum error_code body_too_large(const struct http_connection *connection, struct error *error)
 {
-    error_set(&connection->failure, ERROR_TOO_LARGE,
-              connection->body_bytes_max < connection->limits.body_bytes_max
-                  ? "the request's body has more than %zu bytes, the limit without a token of the "
-                    "cluster. Send less" OR_RAISE_ON_NODE(user_body_bytes_max)
-                  : "the request's body is too large: it has more than %zu bytes "
-                    "(http_body_bytes_max). Send the data in several requests" OR_RAISE_ON_NODE(
-                        http_body_bytes_max),
-              connection->body_bytes_max);
+    return error_set(
+        error, ERROR_TOO_LARGE,
+        connection->body_bytes_max < connection->limits.body_bytes_max
+            ? "the request's body has more than %zu bytes, the limit without a token of the "
+              "cluster. Send less" OR_RAISE_ON_NODE(user_body_bytes_max)
+            : "the request's body is too large: it has more than %zu bytes "
+              "(http_body_bytes_max). Send the data in several requests" OR_RAISE_ON_NODE(
+                  http_body_bytes_max),
+        connection->body_bytes_max);
+}
+
+static int reject_body(struct http_connection *connection)
+{
+    body_too_large(connection, &connection->failure);
     return STOP;
 }
 
@@ -295,7 +305,7 @@ static int on_head(http_parser *parser)
     connection->body_bytes_max = max < limits->body_bytes_max ? max : limits->body_bytes_max;
 
     if (has_length && parser->content_length > connection->body_bytes_max)
-        return body_too_large(connection);
+        return reject_body(connection);
     buffer_reserve(&connection->body, length < BODY_RESERVE_MAX ? length : BODY_RESERVE_MAX);
     return 0;
 }
@@ -304,7 +314,7 @@ static int on_chunk(http_parser *parser)
 {
     struct http_connection *connection = parser->data;
     size_t remaining = connection->body_bytes_max - connection->body.size;
-    return parser->content_length > remaining ? body_too_large(connection) : 0;
+    return parser->content_length > remaining ? reject_body(connection) : 0;
 }
 
 static int on_body(http_parser *parser, const char *at, size_t size)
@@ -314,53 +324,8 @@ static int on_body(http_parser *parser, const char *at, size_t size)
     if (count_gap(connection, at)) return STOP;
     connection->gap = 0;
     connection->mark = at + size;
-    if (size > connection->body_bytes_max - connection->body.size)
-        return body_too_large(connection);
+    if (size > connection->body_bytes_max - connection->body.size) return reject_body(connection);
     buffer_append(&connection->body, at, size);
-    return 0;
-}
-
-/* Appends at most bytes_max bytes to the empty `out`. The limit is checked after every piece,
- * because a kilobyte can expand to a megabyte. Fails with TOO_LARGE if there would be more, and
- * with BAD_REQUEST if the bytes are not gzip, or are incomplete. */
-static enum error_code gunzip(const struct buffer *compressed, size_t bytes_max, struct buffer *out)
-{
-    z_stream stream = {.next_in = compressed->data, .avail_in = (uInt)compressed->size};
-    int status = compressed->size <= UINT32_MAX ? inflateInit2(&stream, GZIP_WINDOW) : Z_DATA_ERROR;
-    while (status == Z_OK && out->size <= bytes_max) {
-        buffer_reserve(out, GZIP_PIECE);
-        stream.next_out = out->data + out->size;
-        stream.avail_out = GZIP_PIECE;
-        status = inflate(&stream, Z_NO_FLUSH);
-        out->size += GZIP_PIECE - stream.avail_out;
-        /* A file may have several members, as after `cat a.gz b.gz`. */
-        if (status == Z_STREAM_END && stream.avail_in > 0) status = inflateReset(&stream);
-    }
-    if (status == Z_MEM_ERROR) memory_fail(GZIP_PIECE);
-    inflateEnd(&stream);
-    if (out->size > bytes_max) return ERROR_TOO_LARGE;
-    return status == Z_STREAM_END ? ERROR_OK : ERROR_BAD_REQUEST;
-}
-
-/* Decompresses the body, and removes the headers that describe the compressed bytes. Returns 0 or
- * STOP. */
-static int decompress_body(struct http_connection *connection)
-{
-    struct buffer plain = {0};
-    enum error_code code = gunzip(&connection->body, connection->body_bytes_max, &plain);
-    buffer_deinit(&connection->body);
-    connection->body = plain;
-    if (code == ERROR_TOO_LARGE) return body_too_large(connection);
-    if (code)
-        return reject(connection,
-                      "the body is not gzip, or is incomplete, though content-encoding says so");
-    size_t kept = 0;
-    for (size_t i = 0; i < connection->request.header_count; i++) {
-        struct slice name = connection->headers[i].name;
-        if (!slice_is_word(name, "content-encoding") && !slice_is_word(name, "content-length"))
-            connection->headers[kept++] = connection->headers[i];
-    }
-    connection->request.header_count = kept;
     return 0;
 }
 
@@ -368,8 +333,10 @@ static int on_complete(http_parser *parser)
 {
     struct http_connection *connection = parser->data;
     connection->expects_continue = false;
-    if (connection->gzipped && connection->body.size > 0 && decompress_body(connection) != 0)
-        return STOP;
+    if (connection->gzipped && connection->body.size > 0) {
+        connection->compressed = connection->body;
+        connection->body = (struct buffer){0};
+    }
     connection->request.body = buffer_slice(&connection->body);
     connection->keep_alive = http_should_keep_alive(parser);
     connection->accepts_chunks = parser->http_minor >= 1;
@@ -425,6 +392,87 @@ static const char *execute(struct http_connection *connection, const char *bytes
 }
 #endif
 
+/* ---- gzip ---- */
+
+static void drop_compressed(struct http_connection *connection)
+{
+    if (connection->compressed.size == 0) return;
+    if (connection->inflater != NULL) inflateEnd(connection->inflater);
+    memory_free(connection->inflater);
+    connection->inflater = NULL;
+    buffer_deinit(&connection->compressed);
+}
+
+/* Decompresses a part of the body, and returns zlib's status. That is Z_STREAM_END only at the end
+ * of the input. */
+static int inflate_step(struct http_connection *connection)
+{
+    const struct buffer *in = &connection->compressed;
+    struct buffer *out = &connection->body;
+    z_stream *stream = connection->inflater;
+    int status = Z_OK;
+    if (stream == NULL) {
+        stream = connection->inflater = memory_zero(1, sizeof *stream);
+        stream->next_in = in->data;
+        status = inflateInit2(stream, GZIP_WINDOW);
+    }
+
+    const uint8_t *end = in->data + in->size;
+    const size_t left = (size_t)(end - stream->next_in);
+    buffer_reserve(out, GZIP_OUTPUT);
+    stream->avail_in = left < GZIP_INPUT ? (uInt)left : GZIP_INPUT;
+    stream->next_out = out->data + out->size;
+    stream->avail_out = GZIP_OUTPUT;
+    while (status == Z_OK) {
+        status = inflate(stream, Z_NO_FLUSH);
+        /* A file may have several members, as after `cat a.gz b.gz`. */
+        if (status == Z_STREAM_END && stream->next_in < end) status = inflateReset(stream);
+        if (stream->avail_in == 0 || stream->avail_out == 0) break;
+    }
+    out->size += GZIP_OUTPUT - stream->avail_out;
+    if (status == Z_MEM_ERROR) memory_fail(GZIP_OUTPUT);
+    return status;
+}
+
+/* Removes the headers that describe the compressed bytes. */
+static void drop_encoding_headers(struct http_connection *connection)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < connection->request.header_count; i++) {
+        struct slice name = connection->headers[i].name;
+        if (!slice_is_word(name, "content-encoding") && !slice_is_word(name, "content-length"))
+            connection->headers[kept++] = connection->headers[i];
+    }
+    connection->request.header_count = kept;
+}
+
+bool http_is_compressed(const struct http_connection *connection)
+{
+    return connection->compressed.size > 0;
+}
+
+enum error_code http_inflate(struct http_connection *connection, size_t *added,
+                             const struct http_request **request, struct error *error)
+{
+    assert(http_is_compressed(connection));
+    const size_t before = connection->body.size;
+    const int status = inflate_step(connection);
+    *added = connection->body.size - before;
+    *request = &connection->request;
+
+    if (connection->body.size > connection->body_bytes_max)
+        return body_too_large(connection, error);
+    if (status == Z_OK) return ERROR_OK;
+    if (status != Z_STREAM_END)
+        return error_set(error, ERROR_BAD_REQUEST,
+                         "the body is not gzip, or is incomplete, though content-encoding says so");
+
+    drop_compressed(connection);
+    drop_encoding_headers(connection);
+    connection->request.body = buffer_slice(&connection->body);
+    return ERROR_OK;
+}
+
 /* ---- requests of a connection ---- */
 
 struct http_connection *http_connection_new(const struct http_parser_limits *limits)
@@ -438,6 +486,7 @@ struct http_connection *http_connection_new(const struct http_parser_limits *lim
 void http_connection_free(struct http_connection *connection)
 {
     if (!connection) return;
+    drop_compressed(connection);
     buffer_deinit(&connection->head);
     buffer_deinit(&connection->body);
     memory_free(connection);
@@ -451,6 +500,7 @@ static void drop_large(struct buffer *buffer)
 
 void http_release_request(struct http_connection *connection)
 {
+    drop_compressed(connection);
     drop_large(&connection->head);
     drop_large(&connection->body);
 }
@@ -515,7 +565,7 @@ size_t http_head_bytes(const struct http_connection *connection)
 
 size_t http_body_bytes(const struct http_connection *connection)
 {
-    return connection->body.size;
+    return connection->body.size + connection->compressed.size;
 }
 
 bool http_expects_continue(const struct http_connection *connection)

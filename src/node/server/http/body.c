@@ -23,16 +23,26 @@ static const struct outline_route *limiting_route(const struct connection *conne
     return connection_is_anonymous(connection) && route->rule.role > ROLE_USER ? NULL : route;
 }
 
+/* Returns true if the client may get a higher limit once api.lua has loaded. */
+static bool awaits_limits(const struct connection *connection)
+{
+    const struct server *server = connection->server;
+    return connection_is_anonymous(connection) && (!server->caught_up || server->app.api_loading);
+}
+
 /* Most bodies are small, and need no check of the token. */
 size_t body_bytes_max(void *context, const struct http_request *head, size_t size)
 {
-    struct connection *connection = context;
+    struct web_connection *web = context;
+    struct connection *connection = &web->base;
     struct server *server = connection->server;
     const size_t max = server->settings->user_body_bytes_max;
+    web->limit_is_guess = false;
     if (size <= max) return max;
     const bool for_app =
         operation_access(operation_of_request(server, head, &(struct slice){0})) == ACCESS_CLIENTS;
     (void)auth_identify_http(server, &connection->principal, head, for_app, &(struct error){0});
+    web->limit_is_guess = awaits_limits(connection);
     const struct outline_route *route = limiting_route(connection, head);
     if (route == NULL) return connection_is_anonymous(connection) ? max : SIZE_MAX;
     /* The user is not known before the body is complete, so its memory counts for the address. */
@@ -43,15 +53,15 @@ size_t body_bytes_max(void *context, const struct http_request *head, size_t siz
     return (size_t)route->body_bytes_max;
 }
 
-void body_explain_limit(const struct connection *connection, const struct http_request *head,
+void body_explain_limit(const struct web_connection *connection, const struct http_request *head,
                         struct error *error)
 {
-    const struct server *server = connection->server;
-    if (connection_is_anonymous(connection) && (!server->caught_up || server->app.api_loading))
+    const struct server *server = connection->base.server;
+    if (connection->limit_is_guess || awaits_limits(&connection->base))
         error_set(error, ERROR_UNAVAILABLE,
                   "api.lua has not loaded, so the limits of its routes are not known: try again");
     else
-        (void)body_check_size(limiting_route(connection, head),
+        (void)body_check_size(limiting_route(&connection->base, head),
                               server->settings->http_body_bytes_max, error);
 }
 

@@ -11,12 +11,13 @@
 #include "base/msgpack/mp.h"
 #include "node/server/http/web.h"
 
-#define SETS          8192
-#define WAYS          8
-#define BURST_US      10000000 /* a full bucket holds the requests of this time */
-#define REQUEST_BYTES 1024     /* a request counts once more for each multiple of this size */
-#define EXTRA_MAX     64   /* up to this often, so that an upload does not lock its sender out */
-#define HEADER_BYTES  4096 /* likewise for its headers, without a maximum */
+#define SETS           8192
+#define WAYS           8
+#define BURST_US       10000000 /* a full bucket holds the requests of this time */
+#define REQUEST_BYTES  1024     /* a request counts once more for each multiple of this size */
+#define EXTRA_MAX      64   /* up to this often, so that an upload does not lock its sender out */
+#define HEADER_BYTES   4096 /* likewise for its headers, without a maximum */
+#define INFLATED_BYTES (64 * 1024) /* and for a body that the node decompresses */
 
 struct rates {
     uint64_t seed; /* keeps clients from choosing keys that evict each other */
@@ -49,22 +50,28 @@ static uint64_t default_cost_us(const struct server *server, uint64_t requests)
     return rate == 0 ? 0 : requests * 1000000 / rate;
 }
 
+/* Returns how many further requests these bytes of a URL and a body count as. */
+static uint64_t extra_for(size_t bytes)
+{
+    return bytes / REQUEST_BYTES < EXTRA_MAX ? bytes / REQUEST_BYTES : EXTRA_MAX;
+}
+
 /* Returns how many requests this one counts as. */
 static uint64_t weight_of(const struct http_request *http)
 {
-    uint64_t extra = (http->path.size + http->query.size + http->body.size) / REQUEST_BYTES;
-    return 1 + (extra < EXTRA_MAX ? extra : EXTRA_MAX);
+    return 1 + extra_for(http->path.size + http->query.size + http->body.size);
 }
 
 /* Returns how many further requests this one counts as under every limit, including the rate of a
  * route or a user. */
-static uint64_t surcharge_of(const struct http_request *http)
+static uint64_t surcharge_of(const struct web_connection *connection,
+                             const struct http_request *http)
 {
     if (http->client == 0) return 0;
     size_t header_bytes = 0;
     for (size_t i = 0; i < http->header_count; i++)
         header_bytes += http->headers[i].name.size + http->headers[i].value.size;
-    return header_bytes / HEADER_BYTES;
+    return header_bytes / HEADER_BYTES + connection->charges.inflated_bytes / INFLATED_BYTES;
 }
 
 /* Returns what each request of a surcharge costs under a rate with this interval. It is never more
@@ -105,6 +112,11 @@ static void reject(struct web_connection *connection, const struct http_request 
               &(struct reply){ERROR_OVERLOADED, .body = buffer_slice(&server->error_body)});
 }
 
+static void add_cost(struct bucket *bucket, uint64_t now_us, uint64_t cost_us)
+{
+    bucket->full_us = (bucket->full_us > now_us ? bucket->full_us : now_us) + cost_us;
+}
+
 /* A request may cost more than the bucket holds, so that none is too large ever to pass. */
 static bool take(struct web_connection *connection, const struct http_request *http, uint64_t key,
                  uint64_t cost_us, const char *limit)
@@ -117,7 +129,7 @@ static bool take(struct web_connection *connection, const struct http_request *h
         reject(connection, http, (bucket->full_us - now_us - BURST_US) / 1000 + 1, limit);
         return false;
     }
-    bucket->full_us = (bucket->full_us > now_us ? bucket->full_us : now_us) + cost_us;
+    add_cost(bucket, now_us, cost_us);
     return true;
 }
 
@@ -125,8 +137,25 @@ static bool take(struct web_connection *connection, const struct http_request *h
 static bool take_own_rate(struct web_connection *connection, const struct http_request *http,
                           uint64_t key, uint64_t interval_us, const char *limit)
 {
-    const uint64_t unit_us = surcharge_cost_us(connection->base.server, interval_us);
-    return take(connection, http, key, interval_us + surcharge_of(http) * unit_us, limit);
+    struct web_charges *charges = &connection->charges;
+    charges->key = key;
+    charges->unit_us = surcharge_cost_us(connection->base.server, interval_us);
+    charges->counts_body = false;
+    const uint64_t cost_us = interval_us + surcharge_of(connection, http) * charges->unit_us;
+    return take(connection, http, key, cost_us, limit);
+}
+
+/* Returns what the request costs under user_rate_max, and notes that `key` is to pay for it. */
+static uint64_t price_default(struct web_connection *connection, const struct http_request *http,
+                              uint64_t key, bool counts_body)
+{
+    const struct server *server = connection->base.server;
+    struct web_charges *charges = &connection->charges;
+    charges->key = key;
+    charges->unit_us = default_cost_us(server, 1);
+    charges->counts_body = counts_body;
+    const uint64_t weight = counts_body ? weight_of(http) : 1;
+    return default_cost_us(server, weight + surcharge_of(connection, http));
 }
 
 bool rate_take(struct web_connection *connection, const struct http_request *http,
@@ -135,6 +164,9 @@ bool rate_take(struct web_connection *connection, const struct http_request *htt
     const struct connection *base = &connection->base;
     const bool has_rate = route != NULL && route->interval_us != 0;
     uint64_t rate;
+    if (connection->charges.is_paid) return true;
+    connection->charges.is_paid = true; /* or else it is rejected below */
+
     if (has_rate && !take_own_rate(connection, http, hash_pair(connection_client(base), route->key),
                                    route->interval_us, "the route's rate_per_node"))
         return false;
@@ -144,9 +176,8 @@ bool rate_take(struct web_connection *connection, const struct http_request *htt
                              "the user's rate_per_node");
     /* Otherwise a closed route would let strangers guess credentials at its own rate. */
     if (has_rate && http->access->role >= route->rule.role) return true;
-    return take(connection, http, http->client,
-                default_cost_us(base->server, weight_of(http) + surcharge_of(http)),
-                "user_rate_max");
+    const uint64_t cost_us = price_default(connection, http, http->client, true);
+    return take(connection, http, http->client, cost_us, "user_rate_max");
 }
 
 /* Calls of api.authenticate have a rate limit of their own, under the complement of a client's key,
@@ -156,14 +187,33 @@ bool rate_take(struct web_connection *connection, const struct http_request *htt
 bool rate_deposit(struct web_connection *connection, const struct http_request *http,
                   uint64_t owner)
 {
-    connection->deposit_key = ~(owner != 0 ? owner : connection->base.address_key);
-    const uint64_t requests = (owner != 0 ? 1 : weight_of(http)) + surcharge_of(http);
-    connection->deposit_us = default_cost_us(connection->base.server, requests);
-    return take(connection, http, connection->deposit_key, connection->deposit_us, "user_rate_max");
+    struct web_charges *charges = &connection->charges;
+    if (charges->deposit_key != 0) return true;
+    charges->deposit_key = ~(owner != 0 ? owner : connection->base.address_key);
+    charges->deposit_us = price_default(connection, http, charges->deposit_key, owner == 0);
+    return take(connection, http, charges->deposit_key, charges->deposit_us, "user_rate_max");
 }
 
 void rate_refund(struct web_connection *connection)
 {
-    struct bucket *bucket = bucket_of(connection->base.server, connection->deposit_key);
-    if (bucket->full_us > connection->deposit_us) bucket->full_us -= connection->deposit_us;
+    struct web_charges *charges = &connection->charges;
+    if (charges->deposit_us == 0) return;
+    struct bucket *bucket = bucket_of(connection->base.server, charges->deposit_key);
+    if (bucket->full_us > charges->deposit_us) bucket->full_us -= charges->deposit_us;
+    charges->deposit_key = charges->deposit_us = 0;
+}
+
+void rate_add_inflated(struct web_connection *connection, size_t bytes, bool is_complete)
+{
+    struct server *server = connection->base.server;
+    struct web_charges *charges = &connection->charges;
+    const size_t before = charges->inflated_bytes;
+    charges->inflated_bytes += bytes;
+
+    uint64_t requests = charges->inflated_bytes / INFLATED_BYTES - before / INFLATED_BYTES;
+    if (is_complete && charges->counts_body) requests += extra_for(charges->inflated_bytes);
+    const uint64_t cost_us = requests * charges->unit_us;
+    if (charges->key == 0 || cost_us == 0) return;
+    add_cost(bucket_of(server, charges->key), 1000 * server_now_ms(server), cost_us);
+    if (charges->key == charges->deposit_key) charges->deposit_us += cost_us;
 }

@@ -6,6 +6,7 @@
 #include "base/msgpack/mp.h"
 #include "base/uri.h"
 #include "replicated/codecs/json.h"
+#include "node/protocol/http/http.h"
 #include "node/script/api/api.h"
 #include "node/server/http/web.h"
 #include "node/server/operations.h"
@@ -494,6 +495,7 @@ static void authenticate(struct web_connection *connection, const struct http_re
 {
     struct server *server = connection->base.server;
     if (!rate_deposit(connection, http, users_last_owner(server, http, false))) return;
+    if (web_awaits_body(connection)) return; /* api.authenticate may read it */
     /* This counts a call that ends without an answer, for example at its time limit. */
     count_for_route(connection, outline_authenticator(server->app.outline));
     server->api.serve(server->api.context, connection, http, 0, true);
@@ -585,13 +587,18 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
     if (code == ERROR_OK) access_log_caller(connection);
     http.client = connection_user(&connection->base);
 
+    /* A request with a token is decompressed first, so that it is admitted and audited once. */
+    if (code == ERROR_OK && http.client == 0 && web_awaits_body(connection)) return;
+
     /* A request that has failed already keeps its error, which costs no more than a 429. */
     bool is_probe = operation != NULL && operation->role == ROLE_ANYBODY &&
-                    (served == NULL || served->interval_us == 0);
+                    (served == NULL || served->interval_us == 0) &&
+                    !http_is_compressed(connection->parser);
     if (code == ERROR_OK && !is_probe && !rate_take(connection, &http, served)) return;
-    if (answer.size > 0 && code == ERROR_OK) rate_refund(connection);
+    if (code == ERROR_OK) rate_refund(connection);
 
     if (code == ERROR_OK) code = admit(connection, &http, operation, served, &error);
+    if (code == ERROR_OK && web_awaits_body(connection)) return;
     if (code == ERROR_OK) code = body_check_size(served, http.body.size, &error);
     if (code == ERROR_OK && client_memory_check_user(&connection->base, &error) == ERROR_OK)
         route(connection, &http, operation, rest, served, path_known);

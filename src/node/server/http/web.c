@@ -24,6 +24,7 @@
 #define BODY_AHEAD    (256 * 1024) /* unsent bytes of an endless body */
 /* When an event loop iteration has served this many bytes of large bodies, further bodies wait. */
 #define ITERATION_BYTES (1024 * 1024)
+#define INFLATE_BYTES   (ITERATION_BYTES / 8) /* what a step of decompression counts as */
 /* a reserved connection that sends nothing for this long is closed */
 #define RESERVED_MS  1000
 #define SWEEP_MS_MIN 20
@@ -174,7 +175,61 @@ static void explain_too_large(struct web_connection *connection, struct error *e
         error_set(error, ERROR_UNAVAILABLE,
                   "api.lua has not loaded, so its token_header is not known yet: try again");
     else if (head != NULL && may_send_body(connection, error))
-        body_explain_limit(&connection->base, head, error);
+        body_explain_limit(connection, head, error);
+}
+
+static size_t parser_bytes(const struct web_connection *connection)
+{
+    const struct http_connection *parser = connection->parser;
+    return parser != NULL ? http_head_bytes(parser) + http_body_bytes(parser) : 0;
+}
+
+bool web_awaits_body(struct web_connection *connection)
+{
+    if (!http_is_compressed(connection->parser)) return false;
+    connection->inflating = true;
+    if (!connection->pumping) connection_wake(connection);
+    return true;
+}
+
+/* Frees the request's memory, unless its body may yet be decompressed. */
+static void release_request(struct web_connection *connection)
+{
+    if (!connection->busy || !http_is_compressed(connection->parser))
+        http_release_request(connection->parser);
+}
+
+/* Decompresses a part of the request's body, and routes the request again after the last part.
+ * Returns true if the caller is to continue. */
+static bool inflate_body(struct web_connection *connection)
+{
+    struct client_memory *memory = &connection->base.server->client_memory;
+    if (memory->iteration_bytes >= ITERATION_BYTES) {
+        connection_wake(connection);
+        return false;
+    }
+
+    size_t added;
+    const struct http_request *request;
+    struct error error;
+    enum error_code code = http_inflate(connection->parser, &added, &request, &error);
+    const bool is_complete = !http_is_compressed(connection->parser);
+    memory->iteration_bytes += is_complete ? added : INFLATE_BYTES;
+    rate_add_inflated(connection, added, is_complete);
+    if (code == ERROR_TOO_LARGE) body_explain_limit(connection, request, &error);
+    if (code == ERROR_OK && !is_complete) {
+        client_memory_keep(&connection->base, parser_bytes(connection), false);
+        code = body_check_memory(&connection->base, http_body_bytes(connection->parser), &error);
+        if (code == ERROR_OK) return true;
+    }
+
+    connection->inflating = false;
+    if (code == ERROR_OK)
+        connection->handler(connection, request);
+    else
+        web_fail(connection, error.code, error.text);
+    release_request(connection);
+    return true;
 }
 
 /* Reads one request, or as much of it as has arrived. Returns true if the caller is to call
@@ -183,6 +238,7 @@ static bool take_request(struct web_connection *connection)
 {
     struct net_stream *stream = connection->base.stream;
     assert(connection->pumping); /* An answer must not free the connection here. */
+    if (stream != NULL && connection->inflating) return inflate_body(connection);
     if (stream == NULL || connection->busy) return false;
     if (net_stream_queued(stream) > ANSWERS_AHEAD) {
         net_stream_want_drained(stream);
@@ -224,11 +280,12 @@ static bool take_request(struct web_connection *connection)
         connection->waits_since_us = 0;
         connection->busy = true;
         connection->startup = STARTUP_UNDECIDED;
+        connection->charges = (struct web_charges){0};
         stamp_request(connection);
         if (request->body.size > SMALL_REQUEST_BYTES) memory->iteration_bytes += request->body.size;
 
         connection->handler(connection, request);
-        http_release_request(connection->parser);
+        release_request(connection);
     } else if (!may_send_body(connection, &error) ||
                body_check_memory(&connection->base, http_body_bytes(connection->parser), &error) !=
                    ERROR_OK) {
@@ -256,10 +313,7 @@ static void pump(void *context)
     release_memory(connection);
     if (stream == NULL) return;
 
-    const struct http_connection *parser = connection->parser;
-    client_memory_keep(&connection->base,
-                       parser != NULL ? http_head_bytes(parser) + http_body_bytes(parser) : 0,
-                       !connection->busy);
+    client_memory_keep(&connection->base, parser_bytes(connection), !connection->busy);
 
     if (net_stream_input(stream).size > INPUT_AHEAD)
         net_stream_pause(stream);
@@ -422,6 +476,10 @@ static void answered(struct web_connection *connection)
     assert(connection->base.pending.count == 0);
     connection->busy = connection->live = false;
     connection->source = (struct web_source){0};
+    if (!connection->pumping && http_is_compressed(connection->parser)) {
+        http_release_request(connection->parser); /* its body was never needed */
+        client_memory_keep(&connection->base, 0, true);
+    }
     users_end_streams(&connection->base.principal);
     connection_idle(&connection->base);
     connection->quiet_since_ms = net_loop_ms(connection->base.server->net);

@@ -21,15 +21,31 @@ enum web_streaming { STREAMING_NONE, STREAMING_BYTES, STREAMING_EVENTS };
 /* Whether a request waits for the node's start. See startup.c. */
 enum web_startup { STARTUP_UNDECIDED, STARTUP_WAITS, STARTUP_PASSED };
 
+/* What the current request has been charged (rate.c). A request may be routed several times, for
+ * example before and after its body is decompressed, and pays only once. */
+struct web_charges {
+    bool is_paid;         /* rate_take has admitted the request */
+    uint64_t deposit_key; /* the rate limit that has paid for api.authenticate; 0: none */
+    uint64_t deposit_us;  /* how much it has paid */
+    /* The rate limit that was charged last, what a further request costs there, and whether it
+     * counts each KiB of a body. */
+    uint64_t key, unit_us;
+    bool counts_body;
+    size_t inflated_bytes; /* of the body, so far */
+};
+
 struct web_connection {
     struct connection base;
     struct http_connection *parser;
     web_handler *handler;
-    bool busy;     /* a request is being answered */
-    bool live;     /* that request is a live query, which ends when the client sends no more */
-    bool endless;  /* its response is a stream of the node's events, so no other request follows */
-    bool on_route; /* the path of that request is the app's, and its response has not begun */
-    bool pumping;  /* input is being served, so the connection must not be freed yet */
+    bool busy;      /* a request is being answered */
+    bool live;      /* that request is a live query, which ends when the client sends no more */
+    bool endless;   /* its response is a stream of the node's events, so no other request follows */
+    bool on_route;  /* the path of that request is the app's, and its response has not begun */
+    bool pumping;   /* input is being served, so the connection must not be freed yet */
+    bool inflating; /* the body of that request is being decompressed */
+    /* the limit on its body was chosen before api.lua had loaded (body.c) */
+    bool limit_is_guess;
     /* api.authenticate has rejected the request, so the message is meant for its client */
     bool denied_by_app;
     /* The handler may have had an effect, and the stream that it has returned has not begun. */
@@ -44,8 +60,6 @@ struct web_connection {
     uint64_t stats_outline;    /* `stats` is valid while server_app.outlines has this value */
     enum web_startup startup;  /* of the request that is arriving */
     uint64_t startup_since_ms; /* when that request began to wait */
-    uint64_t deposit_key;      /* the rate limit that has paid for its call of api.authenticate */
-    uint64_t deposit_us;       /* how much it has paid */
     char *cors;                /* owned; for http_response.cors of that request's response */
     char id[LOG_ID_SIZE];      /* of that request */
     /* when that request began to wait as a long poll; 0: it has not */
@@ -53,6 +67,7 @@ struct web_connection {
     /* The route to which `stats` belongs, and their name. Both are valid as long as `stats` is. */
     struct outline_route *stats_route;
     struct slice stats_name;
+    struct web_charges charges;
     struct access_line *access; /* owned; null without the access log */
 };
 
@@ -67,6 +82,9 @@ void web_close(void *connection); /* closes at once: the rest of the response is
 /* Sets the client's identity from the request, and records a rejection. See auth_identify_http. */
 enum error_code web_identify(struct web_connection *connection, const struct http_request *http,
                              bool for_app, struct error *error);
+/* If the request's body is still compressed, begins to decompress it, and returns true. The request
+ * is then routed again with its body, or is rejected. */
+bool web_awaits_body(struct web_connection *connection);
 void web_send(struct web_connection *connection, const struct http_response *response);
 /* Answers with an error and this status. `allowed` is the value of an Allow header, or null. A
  * status that denies any effect becomes 504 if the request's handler may have had one. */
@@ -124,8 +142,11 @@ bool rate_take(struct web_connection *connection, const struct http_request *htt
 /* Like rate_take, for a call of api.authenticate. `owner` is from users_last_owner. */
 bool rate_deposit(struct web_connection *connection, const struct http_request *http,
                   uint64_t owner);
-/* Reverses the connection's last successful rate_deposit. */
+/* Reverses the request's rate_deposit, if it has made one. */
 void rate_refund(struct web_connection *connection);
+/* Counts newly decompressed bytes against the limit that the request was charged to last. It
+ * rejects only later requests. `is_complete` says that these were the last bytes of the body. */
+void rate_add_inflated(struct web_connection *connection, size_t bytes, bool is_complete);
 
 /* ---- errors.c ---- */
 
@@ -154,7 +175,7 @@ bool errors_are_formatted(const struct web_connection *connection);
 /* For http_parser_limits, with the connection as its context. */
 size_t body_bytes_max(void *context, const struct http_request *head, size_t size);
 /* Corrects the parser's TOO_LARGE if the limit was that of a route, or is not known yet. */
-void body_explain_limit(const struct connection *connection, const struct http_request *head,
+void body_explain_limit(const struct web_connection *connection, const struct http_request *head,
                         struct error *error);
 /* Checks that more of a body may be read, after `arrived` bytes. Fails with OVERLOADED. */
 enum error_code body_check_memory(struct connection *connection, size_t arrived,
