@@ -278,7 +278,7 @@ void server_api_loaded(struct server *server, struct outline *outline)
     server->app.outlines++;
     server->app.api_down = false;
     server->app.actions_down_ms = 0;
-    users_forget(server, UINT64_MAX);
+    users_reset(server);
     if (outline_authenticates(outline)) {
         users_open(server);
         uv_timer_start(&server->auth_timer, auth_tick, AUTH_TICK_MS, AUTH_TICK_MS);

@@ -31,6 +31,9 @@ struct users {
     /* the header names of the last response that was remembered; it ends with two zeros, for
      * slice_is_listed */
     char headers[256];
+    /* whether api.authenticate has given answers that may be reused, and others, since its deploy
+     */
+    bool has_reusable, has_unreusable;
     size_t bytes; /* of all answers */
     struct remembered_answer answers[SLOTS];
     LIST_HEAD(, user_streams) streams[SLOTS]; /* by owner */
@@ -38,7 +41,16 @@ struct users {
 
 void users_open(struct server *server)
 {
-    if (server->users == NULL) server->users = memory_zero(1, sizeof *server->users);
+    if (server->users != NULL) return;
+    server->users = memory_zero(1, sizeof *server->users);
+    strcpy(server->users->headers, "authorization"); /* a guess, for users_sharing_key */
+}
+
+void users_reset(struct server *server)
+{
+    if (server->users == NULL) return;
+    users_forget(server, UINT64_MAX);
+    server->users->has_reusable = server->users->has_unreusable = false;
 }
 
 void users_close(struct server *server)
@@ -121,6 +133,13 @@ uint64_t users_last_owner(struct server *server, const struct http_request *http
     return answer->owner;
 }
 
+uint64_t users_sharing_key(struct server *server, const struct http_request *http)
+{
+    if (server->users->has_unreusable && !server->users->has_reusable) return 0;
+    struct slice credentials = credentials_of(server, http);
+    return hash_pair(hash_bytes(credentials.data, credentials.size), server->app.outlines) | 1;
+}
+
 /* Credentials that were not accepted are not remembered, because they may become valid at any
  * moment. With a `cache_ms` of 0, the answer has expired at once, and only its owner is used. */
 static void remember(struct server *server, const struct http_request *http, struct blob *user,
@@ -166,10 +185,18 @@ enum error_code users_take(struct server *server, struct principal *principal,
         code = auth_identify_user(server, principal, user, error);
     }
 
-    uint64_t cache_ms;
-    if (code == ERROR_OK && current && mp_get_u64(answer, "cache_ms", &cache_ms) &&
-        mp_get_text(answer, "headers", server->users->headers, sizeof server->users->headers - 2))
-        remember(server, http, user, cache_ms);
+    struct users *users = server->users;
+    if (code == ERROR_OK && current) {
+        uint64_t cache_ms = 0;
+        const bool has_headers =
+            mp_get_u64(answer, "cache_ms", &cache_ms) &&
+            mp_get_text(answer, "headers", users->headers, sizeof users->headers - 2);
+        if (has_headers) remember(server, http, user, cache_ms);
+        if (has_headers && cache_ms > 0)
+            users->has_reusable = true;
+        else
+            users->has_unreusable = true;
+    }
     blob_unref(user);
     return code;
 }

@@ -20,8 +20,10 @@
 struct connection;
 
 void users_open(struct server *server); /* may be called again */
-/* These two do nothing unless users_open was called. */
+/* These three do nothing unless users_open was called. */
 void users_close(struct server *server);
+/* Drops what is known about the answers of the previous api.lua. */
+void users_reset(struct server *server);
 /* Drops the remembered answers that expire by `until_ms`, on the clock of net_loop_ms. */
 void users_forget(struct server *server, uint64_t until_ms);
 
@@ -31,6 +33,9 @@ bool users_recall(struct server *server, struct principal *principal,
 /* Returns the owner of the user for whom these credentials were last accepted, or 0. That is only a
  * hint for the rate limit, and is erased if they have now been `rejected`. */
 uint64_t users_last_owner(struct server *server, const struct http_request *http, bool rejected);
+/* Returns a number that is equal for requests that are likely to share a remembered answer, or 0 if
+ * the app's answers are never reused. That is only a hint for waiting: users_recall decides. */
+uint64_t users_sharing_key(struct server *server, const struct http_request *http);
 /* Sets the anonymous client's user from a new answer, which is remembered only if `current`.
  * Fails with UNAUTHORIZED, UNAVAILABLE or INTERNAL. */
 enum error_code users_take(struct server *server, struct principal *principal,

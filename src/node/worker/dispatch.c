@@ -7,6 +7,11 @@
  *
  * A handler is cancelled when its client leaves, unless it has sent a command. Its job then
  * continues without a connection, so that no client can stop a handler between two commands.
+ *
+ * A request that needs api.authenticate waits if that is already running for the same credentials.
+ * When the run ends, however it ends, the request is routed again. It then finds the answer in the
+ * server's cache, or gets a run of its own. So it never gets an answer that the cache would not
+ * have given it.
  */
 #include "node/worker/internal.h"
 
@@ -34,6 +39,11 @@ struct job {
     bool authenticates; /* it runs api.authenticate, after which the request is routed */
     bool must_finish;   /* its handler has sent a command, and has not returned a stream */
     unsigned ticks;     /* since it began to authenticate, or since its client left */
+    /* If other requests may wait for its run of api.authenticate: its web_sharing_key, its place in
+     * the pool's `runs`, and those requests. Otherwise the key is 0. */
+    uint64_t sharing_key;
+    LIST_ENTRY(job) run_link;
+    struct jobs sharers;
     char log_id[LOG_ID_SIZE];
     size_t size;
     uint8_t request[]; /* the body of its LINK_SERVE */
@@ -60,12 +70,45 @@ static void job_set_must_finish(struct job *job, bool must_finish)
     job->must_finish = must_finish;
 }
 
+/* Returns the job that runs api.authenticate for this key, or null. */
+static struct job *run_find(const struct workers *pool, uint64_t key)
+{
+    struct job *run = LIST_FIRST(&pool->runs[key % RUN_LISTS]);
+    while (run != NULL && run->sharing_key != key)
+        run = LIST_NEXT(run, run_link);
+    return run;
+}
+
+static void run_begin(struct job *run, uint64_t key)
+{
+    run->sharing_key = key;
+    TAILQ_INIT(&run->sharers.all);
+    LIST_INSERT_HEAD(&run->pool->runs[key % RUN_LISTS], run, run_link);
+}
+
+/* Has the requests that wait for the job routed again. If its run was abandoned instead of reaching
+ * an outcome, they can share the next one. */
+static void run_end(struct job *run, bool is_abandoned)
+{
+    if (run->sharing_key == 0) return;
+    if (run->sharers.count > 0) net_defer(run->pool->net, &run->pool->maintain);
+    while (run->sharers.count > 0) {
+        struct job *job = TAILQ_FIRST(&run->sharers.all);
+        if (!is_abandoned) web_note_shared_run(job->connection, run->sharing_key);
+        job_unlist(job);
+        job_list(job, &run->pool->waiting);
+    }
+    LIST_REMOVE(run, run_link);
+    run->sharing_key = 0;
+}
+
 /* Removes the job from the pool, but does not free it. */
 static void job_detach(struct job *job)
 {
     struct workers *pool = job->pool;
     if (job->list->worker != NULL && job->list->worker->state == WORKER_RETIRED)
         net_defer(pool->net, &pool->maintain);
+    run_end(job, false);
     job_unlist(job);
     job_set_must_finish(job, false);
     shares_remove(&pool->job_count, job->client, 1);
@@ -100,6 +143,7 @@ static struct web_connection *job_abort(struct job *job)
 static void job_cancelled(void *context)
 {
     struct job *job = context;
+    run_end(job, true);
     if (job->must_finish && job->connection != NULL)
         job->connection = NULL;
     else
@@ -176,6 +220,7 @@ void dispatch_recall(struct worker *worker)
         if (job->write_id != 0) {
             web_fail(job_abort(job), ERROR_UNAVAILABLE, REPLACED);
         } else if (job->number > begun) {
+            run_end(job, true);
             job_unlist(job);
             job_list(job, &worker->pool->waiting);
         }
@@ -304,10 +349,14 @@ void dispatch_serve(void *context, struct web_connection *connection,
     job->exchange = web_hold(connection, (struct pending){.owner = job, .cancel = job_cancelled});
     shares_add(&pool->job_count, client, 1);
     shares_add(&pool->job_bytes, client, job->size);
-    job_list(job, worker != NULL ? &worker->jobs : &pool->waiting);
+
+    const uint64_t key = authenticates && worker != NULL ? web_sharing_key(connection, http) : 0;
+    struct job *run = key != 0 ? run_find(pool, key) : NULL;
+    job_list(job, run != NULL ? &run->sharers : worker != NULL ? &worker->jobs : &pool->waiting);
     if (pool->draining) pending_interrupt(pool->server, job->exchange);
 
-    if (worker == NULL) return;
+    if (worker == NULL || run != NULL) return;
+    if (key != 0) run_begin(job, key);
     job->number = ++worker->jobs_sent;
     const enum link_type type = authenticates ? LINK_AUTHENTICATE : LINK_SERVE;
     worker_send(worker, (struct link_head){type, 0, job->exchange, literals}, buffer_slice(head),

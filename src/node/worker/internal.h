@@ -11,11 +11,13 @@
  * report mentions the fault. */
 #define FAULT_MS 60000
 
+#define RUN_LISTS 1021 /* a prime, because the keys are odd */
+
 /* A list of HTTP requests for handlers, oldest first. */
 struct jobs {
     TAILQ_HEAD(, job) all;
     size_t count;
-    struct worker *worker; /* null: the jobs wait for a worker */
+    struct worker *worker; /* null: the jobs wait for a worker, or for another job */
 };
 
 enum worker_state {
@@ -69,6 +71,8 @@ struct workers {
     struct app_version newest_version, good_version;
     uint64_t epoch_index; /* as given to workers_load */
     struct jobs waiting;
+    /* the jobs whose runs of api.authenticate other requests may share, by their keys */
+    LIST_HEAD(, job) runs[RUN_LISTS];
     struct shares job_count, job_bytes; /* of all jobs */
     size_t must_finish;                 /* the number of jobs whose handlers have sent a command */
     bool draining;                      /* the node is about to stop */

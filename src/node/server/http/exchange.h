@@ -51,6 +51,12 @@ enum error_code web_still_valid(struct web_connection *connection, struct error 
  * `current` is false if the response may come from an earlier version of the app. */
 void web_authenticated(struct web_connection *connection, const struct http_request *http,
                        struct slice answer, bool current);
+/* Returns a number that is equal for requests that one run of api.authenticate is likely to serve.
+ * Returns 0 if the request needs a run of its own. */
+uint64_t web_sharing_key(struct web_connection *connection, const struct http_request *http);
+/* Records that the request has waited for the end of a run with this key. If that run has left no
+ * answer that the request can use, it needs its own. */
+void web_note_shared_run(struct web_connection *connection, uint64_t key);
 /* Checks the client's role and routes its request, from the beginning. */
 void web_dispatch(struct web_connection *connection, const struct http_request *http);
 

@@ -501,6 +501,17 @@ static void authenticate(struct web_connection *connection, const struct http_re
     server->api.serve(server->api.context, connection, http, 0, true);
 }
 
+uint64_t web_sharing_key(struct web_connection *connection, const struct http_request *http)
+{
+    const uint64_t key = users_sharing_key(connection->base.server, http);
+    return key != connection->shared_run ? key : 0;
+}
+
+void web_note_shared_run(struct web_connection *connection, uint64_t key)
+{
+    connection->shared_run = key;
+}
+
 /* Counts an answer of api.authenticate. A bug also counts for `served`, which may be null. */
 static void count_authentication(struct web_connection *connection, struct outline_route *served,
                                  enum error_code code)

@@ -281,6 +281,7 @@ static bool take_request(struct web_connection *connection)
         connection->busy = true;
         connection->startup = STARTUP_UNDECIDED;
         connection->charges = (struct web_charges){0};
+        connection->shared_run = 0;
         stamp_request(connection);
         if (request->body.size > SMALL_REQUEST_BYTES) memory->iteration_bytes += request->body.size;
 

@@ -68,6 +68,7 @@ struct web_connection {
     struct outline_route *stats_route;
     struct slice stats_name;
     struct web_charges charges;
+    uint64_t shared_run;        /* from web_note_shared_run for that request, or 0 */
     struct access_line *access; /* owned; null without the access log */
 };
 
