@@ -86,7 +86,11 @@ struct server {
 
     struct server_app app;
     /* descriptions of the app, kept until it changes; empty: not made yet */
-    struct buffer about, openapi;
+    struct buffer about, openapi; /* in msgpack, and in JSON */
+    struct public_files {
+        struct public_file *all; /* sorted by name (http/static.c) */
+        size_t count, capacity;
+    } public_files;
     struct auth auth;
     struct expiry expiry;
     struct events events;

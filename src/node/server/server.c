@@ -154,6 +154,7 @@ void server_free(struct server *server)
     memory_free(server->proxies);
 
     outline_free(server->app.outline);
+    memory_free(server->public_files.all);
     buffer_deinit(&server->app.bundle);
     buffer_deinit(&server->app.config);
     buffer_deinit(&server->about);
@@ -249,6 +250,7 @@ void server_set_app(struct server *server, struct slice bundle, struct slice con
     buffer_clear(&server->openapi);
     buffer_clear(&app->bundle);
     buffer_append_slice(&app->bundle, bundle);
+    static_index_files(server);
     buffer_clear(&app->config);
     buffer_append_slice(&app->config, config);
     app->load_due = app->api_loading = true;

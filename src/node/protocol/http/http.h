@@ -67,6 +67,9 @@ int http_error_status(const struct http_connection *connection, enum error_code 
 #define HTTP_LAST_CHUNK "0\r\n\r\n"
 #define HTTP_CONTINUE   "HTTP/1.1 100 Continue\r\n\r\n"
 
+/* Returns text/plain or application/octet-stream, as a constant, for a body without a type. */
+const char *http_guess_type(struct slice body);
+
 /* Below, `defaults` has whole header lines, each of which is omitted if the response has its own
  * header of that name. */
 

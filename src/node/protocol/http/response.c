@@ -70,9 +70,9 @@ static void write_status(struct buffer *out, int status)
     buffer_append_text(out, "\r\n");
 }
 
-/* Guesses the content type of a body that has none. It is never HTML: a client may have written the
- * body, and a browser would run its scripts with the rights of the reader. */
-static const char *type_of(struct slice body)
+/* The type is never HTML: a client may have written the body, and a browser would run its scripts
+ * with the rights of the reader. */
+const char *http_guess_type(struct slice body)
 {
     for (size_t i = 0; i < body.size; i++) {
         uint8_t byte = body.data[i];
@@ -173,7 +173,7 @@ void http_write_headers(struct buffer *out, const char *defaults,
     if (has_type) return;
     buffer_append_text(out, "content-type: ");
     buffer_append_text(out, response->kind == HTTP_BODY_VALUE ? "application/json"
-                                                              : type_of(response->body));
+                                                              : http_guess_type(response->body));
     buffer_append_text(out, "\r\n");
 }
 

@@ -269,13 +269,23 @@ static enum error_code describe_app(const struct call *call, struct error *error
     if (!server->app.loaded || server->app.load_due)
         return error_set(error, ERROR_UNAVAILABLE, "%s", server_why_no_app(server));
     if (server->app.api_failed) return error_set(error, ERROR_UNAVAILABLE, ROUTES_UNKNOWN);
-    enum error_code code = ERROR_OK;
-    if (server->openapi.size == 0)
-        code = openapi_write(server->fsm, buffer_slice(&server->app.bundle), server->app.outline,
-                             &server->openapi, error);
-    if (code == ERROR_OK)
-        web_reply(call->connection, &(struct reply){.body = buffer_slice(&server->openapi)});
-    return code;
+
+    if (server->openapi.size == 0) {
+        struct buffer value = {0};
+        enum error_code code = openapi_write(server->fsm, buffer_slice(&server->app.bundle),
+                                             server->app.outline, &value, error);
+        if (code == ERROR_OK) code = json_from_value(buffer_slice(&value), &server->openapi, error);
+        buffer_deinit(&value);
+        if (code != ERROR_OK) {
+            buffer_clear(&server->openapi);
+            return code;
+        }
+    }
+
+    const struct http_header type = {slice_text("content-type"), slice_text("application/json")};
+    web_send(call->connection, &(struct http_response){200, &type, 1, HTTP_BODY_BYTES,
+                                                       .body = buffer_slice(&server->openapi)});
+    return ERROR_OK;
 }
 
 static enum error_code browse(const struct call *call, struct error *error)

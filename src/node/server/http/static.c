@@ -5,7 +5,11 @@
  * The public port serves neither the dashboard nor the guide.
  *
  * Lua turns a topic of the guide into HTML when it is first asked for. That happens on a thread of
- * libuv's pool, so the loop never waits for it. The process keeps the result.
+ * libuv's pool, so the loop never waits for it. The process keeps the result, as it keeps the
+ * library's files once they are read.
+ *
+ * No rate limit applies here, so a request must not do work for the bytes of a file that it does
+ * not get. The app's files have an index, which keeps what is derived from their contents.
  */
 #include "base/hash.h"
 #include "base/memory.h"
@@ -13,9 +17,11 @@
 #include "base/uri.h"
 #include "replicated/vm/bundle.h"
 #include "replicated/vm/library.h"
+#include "node/protocol/http/http.h"
 #include "node/server/http/web.h"
 
 #include <inttypes.h>
+#include <stdlib.h>
 
 #define FILE_MAX 64
 #define HTML     "text/html; charset=utf-8"
@@ -63,6 +69,40 @@ static struct topic {
     struct error error;
     struct topic *next;
 } * topics;
+
+static struct library_file {
+    char name[FILE_MAX + 32];
+    struct buffer text;
+    struct library_file *next;
+} * library_cache;
+
+struct public_file {
+    struct slice name, contents; /* borrowed from the bundle */
+    const char *type;            /* null until the file is first asked for */
+    char tag[20];                /* valid once `type` is set */
+};
+
+/* Finds a file of the library, whose text stays valid. Returns false if there is none. */
+static bool find_library_file(const char *name, struct slice *text)
+{
+    struct library_file *file = library_cache;
+    while (file != NULL && strcmp(file->name, name) != 0)
+        file = file->next;
+
+    if (file == NULL) {
+        struct buffer read = {0};
+        if (!library_read(name, &read)) {
+            buffer_deinit(&read);
+            return false;
+        }
+        file = memory_alloc(sizeof *file);
+        *file = (struct library_file){.text = read, .next = library_cache};
+        snprintf(file->name, sizeof file->name, "%s", name);
+        library_cache = file;
+    }
+    *text = buffer_slice(&file->text);
+    return true;
+}
 
 static const char *type_of(const char *name)
 {
@@ -139,14 +179,30 @@ static void answer_readers(uv_work_t *work, int status)
     buffer_deinit(&topic->readers);
 }
 
-/* All readers of a topic share one job, so that anonymous clients cannot fill the pool. */
-static void send_topic(struct web_connection *connection, const char *name)
+static bool topic_exists(const char *name)
+{
+    static const char *const parts[] = {"tutorials", "concepts", "howto", "reference", "appendix"};
+    char file[FILE_MAX + 32];
+    struct buffer text = {0};
+    bool found = *name == 0;
+    for (size_t i = 0; !found && i < sizeof parts / sizeof *parts; i++) {
+        snprintf(file, sizeof file, "src/guide/%s/%s.md", parts[i], name);
+        found = library_read(file, &text);
+    }
+    buffer_deinit(&text);
+    return found;
+}
+
+/* Returns false if there is no such topic. All readers of a topic share one job, so that anonymous
+ * clients cannot fill the pool. */
+static bool send_topic(struct web_connection *connection, const char *name)
 {
     struct topic *topic = topics;
     while (topic != NULL && strcmp(topic->name, name) != 0)
         topic = topic->next;
     bool is_made = topic != NULL && topic->readers.size == 0;
     if (topic == NULL) {
+        if (!topic_exists(name)) return false;
         topic = memory_alloc(sizeof *topic);
         *topic =
             (struct topic){.work.data = topic, .server = connection->base.server, .next = topics};
@@ -158,59 +214,90 @@ static void send_topic(struct web_connection *connection, const char *name)
     put_u64(request_id, web_hold(connection, (struct pending){send_html, .owner = connection}));
     buffer_append(&topic->readers, request_id, sizeof request_id);
     if (is_made) answer_readers(&topic->work, 0);
+    return true;
 }
 
 /* ---- the app's files ---- */
 
-/* A browser must ask each time whether its copy is current, so that a deploy reaches it at once. */
-static void send_public(struct web_connection *connection, const struct http_request *http,
-                        const char *type, struct slice contents)
+static int compare_files(const void *a, const void *b)
 {
-    char tag[20];
-    struct slice known;
-    snprintf(tag, sizeof tag, "\"%016" PRIx64 "\"", hash_bytes(contents.data, contents.size));
-    bool unchanged =
-        http_single_header(http, "if-none-match", &known, NULL) == ERROR_OK && known.size > 0 &&
-        (memmem(known.data, known.size, tag, strlen(tag)) != NULL || slice_is_word(known, "*"));
-    const struct http_header headers[] = {
-        {slice_text("etag"), slice_text(tag)},
-        {slice_text("cache-control"), slice_text("no-cache")},
-        {slice_text("x-content-type-options"), slice_text("nosniff")},
-        {slice_text("content-type"), slice_text(type != NULL ? type : "")},
-    };
-    web_send(connection,
-             &(struct http_response){unchanged ? 304 : 200, headers, type != NULL ? 4 : 3,
-                                     unchanged ? HTTP_BODY_NONE : HTTP_BODY_BYTES, contents,
-                                     .caching = HTTP_CACHE_ANY});
+    return slice_compare(((const struct public_file *)a)->name,
+                         ((const struct public_file *)b)->name);
 }
 
-/* Finds the file whose name is the decoded path followed by `ending`. Leaves that name in
- * server->scratch. */
-static bool find_public(struct server *server, struct slice path, const char *ending,
-                        struct slice *contents)
+void static_index_files(struct server *server)
 {
+    const size_t prefix = strlen(BUNDLE_PUBLIC);
+    struct public_files *files = &server->public_files;
+    struct mp_reader pairs = mp_get_pairs(buffer_slice(&server->app.bundle), "files");
+    files->count = 0;
+    for (struct slice name, contents;
+         mp_read_string(&pairs, &name) && mp_read_string(&pairs, &contents);) {
+        if (name.size < prefix || memcmp(name.data, BUNDLE_PUBLIC, prefix) != 0) continue;
+        files->all = memory_grow(files->all, files->count, &files->capacity, sizeof *files->all);
+        /* The name keeps the slash, with which the path of a request begins. */
+        files->all[files->count++] =
+            (struct public_file){slice_from(name, prefix - 1), .contents = contents};
+    }
+    if (files->count > 0) qsort(files->all, files->count, sizeof *files->all, compare_files);
+}
+
+static void describe_file(struct server *server, struct public_file *file)
+{
+    const struct slice contents = file->contents;
+    snprintf(file->tag, sizeof file->tag, "\"%016" PRIx64 "\"",
+             hash_bytes(contents.data, contents.size));
+    buffer_clear(&server->scratch);
+    buffer_append_slice(&server->scratch, file->name);
+    buffer_append_byte(&server->scratch, 0);
+    file->type = type_of((const char *)server->scratch.data);
+    if (file->type == NULL) file->type = http_guess_type(contents);
+}
+
+/* A browser must ask each time whether its copy is current, so that a deploy reaches it at once. */
+static void send_public(struct web_connection *connection, const struct http_request *http,
+                        struct public_file *file)
+{
+    struct slice known;
+    if (file->type == NULL) describe_file(connection->base.server, file);
+    bool unchanged = http_single_header(http, "if-none-match", &known, NULL) == ERROR_OK &&
+                     known.size > 0 &&
+                     (memmem(known.data, known.size, file->tag, strlen(file->tag)) != NULL ||
+                      slice_is_word(known, "*"));
+    const struct http_header headers[] = {
+        {slice_text("etag"), slice_text(file->tag)},
+        {slice_text("cache-control"), slice_text("no-cache")},
+        {slice_text("x-content-type-options"), slice_text("nosniff")},
+        {slice_text("content-type"), slice_text(file->type)},
+    };
+    web_send(connection, &(struct http_response){unchanged ? 304 : 200, headers, 4,
+                                                 unchanged ? HTTP_BODY_NONE : HTTP_BODY_BYTES,
+                                                 file->contents, .caching = HTTP_CACHE_ANY});
+}
+
+/* Returns the file whose name is the decoded path followed by `ending`, or null. Uses
+ * server->scratch. */
+static struct public_file *find_public(struct server *server, struct slice path, const char *ending)
+{
+    const struct public_files *files = &server->public_files;
     struct buffer *name = &server->scratch;
     buffer_clear(name);
-    buffer_append(name, BUNDLE_PUBLIC, strlen(BUNDLE_PUBLIC) - 1);
-    if (uri_percent_decode(path, false, name) != ERROR_OK ||
-        memchr(name->data, 0, name->size) != NULL)
-        return false;
-    buffer_append(name, ending, strlen(ending) + 1);
-    return bundle_file(buffer_slice(&server->app.bundle), (const char *)name->data, contents);
+    if (files->count == 0 || uri_percent_decode(path, false, name) != ERROR_OK) return NULL;
+    buffer_append_text(name, ending);
+    const struct public_file wanted = {.name = buffer_slice(name)};
+    return bsearch(&wanted, files->all, files->count, sizeof *files->all, compare_files);
 }
 
 /* Like find_public, but a path that ends in a slash stands for its index.html. */
-static bool find_file(struct server *server, struct slice path, struct slice *contents)
+static struct public_file *find_file(struct server *server, struct slice path)
 {
     const bool is_folder = path.size > 0 && path.data[path.size - 1] == '/';
-    return find_public(server, path, is_folder ? "index.html" : "", contents);
+    return find_public(server, path, is_folder ? "index.html" : "");
 }
 
 bool static_has_file(struct server *server, struct slice path)
 {
-    struct slice contents;
-    return find_file(server, path, &contents) ||
-           find_public(server, path, "/index.html", &contents);
+    return find_file(server, path) != NULL || find_public(server, path, "/index.html") != NULL;
 }
 
 /* A route wins over a file if its first segment is fixed. So a route for every path does not hide
@@ -218,14 +305,13 @@ bool static_has_file(struct server *server, struct slice path)
 static bool serve_public(struct web_connection *connection, const struct http_request *http)
 {
     struct server *server = connection->base.server;
-    struct slice path = http->path, contents;
+    struct slice path = http->path;
     if (server->app.api_loading || path.size == 0 || path.data[0] != '/' ||
         outline_serves(server->app.outline, http, 1, &(bool){false}))
         return false;
-    bool is_file = find_file(server, path, &contents);
-    if (!is_file && !find_public(server, path, "/index.html", &contents)) return false;
-    const char *type = type_of((const char *)server->scratch.data);
-    is_file ? send_public(connection, http, type, contents) : send_to_folder(connection, http);
+    struct public_file *file = find_file(server, path);
+    if (file == NULL && find_public(server, path, "/index.html") == NULL) return false;
+    file != NULL ? send_public(connection, http, file) : send_to_folder(connection, http);
     return true;
 }
 
@@ -242,38 +328,20 @@ static const struct site *site_of(struct slice path)
     }
 }
 
-static bool topic_exists(const char *name)
-{
-    static const char *const parts[] = {"tutorials", "concepts", "howto", "reference", "appendix"};
-    char file[FILE_MAX + 32];
-    struct buffer text = {0};
-    bool found = false;
-    for (size_t i = 0; !found && i < sizeof parts / sizeof *parts; i++) {
-        snprintf(file, sizeof file, "src/guide/%s/%s.md", parts[i], name);
-        found = library_read(file, &text);
-    }
-    buffer_deinit(&text);
-    return found;
-}
-
 /* Returns false if there is no such file. A name has no slash, so it cannot leave its folder. */
 static bool send_file(struct web_connection *connection, const char *folder, struct slice asked)
 {
     char name[FILE_MAX + 1], file[FILE_MAX + 32];
     snprintf(name, sizeof name, "%.*s", SLICE_PRINTF(asked));
     if (strspn(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != asked.size) return false;
-    if (strcmp(folder, "guide") == 0 && strchr(name, '.') == NULL) {
-        if (*name != 0 && !topic_exists(name)) return false;
-        send_topic(connection, name);
-        return true;
-    }
+    if (strcmp(folder, "guide") == 0 && strchr(name, '.') == NULL)
+        return send_topic(connection, name);
     if (*name == 0) strcpy(name, "index.html");
     const char *type = type_of(name);
     snprintf(file, sizeof file, "src/%s/%s", folder, name);
-    struct buffer text = {0};
-    bool found = type != NULL && library_read(file, &text);
-    if (found) send_text(connection, type, buffer_slice(&text));
-    buffer_deinit(&text);
+    struct slice text;
+    bool found = type != NULL && find_library_file(file, &text);
+    if (found) send_text(connection, type, text);
     return found;
 }
 
@@ -292,14 +360,13 @@ static bool send_client(struct web_connection *connection, const struct http_req
         {slice_text("access-control-allow-origin"), slice_text("*")},
     };
 
-    struct buffer text = {0};
-    library_read(is_module ? "src/clients/javascript/client.js"
-                           : "src/clients/javascript/client.d.ts",
-                 &text);
+    struct slice text = {0};
+    find_library_file(is_module ? "src/clients/javascript/client.js"
+                                : "src/clients/javascript/client.d.ts",
+                      &text);
     size_t count = cors_allows(connection, http) ? 2 : 3; /* browsers reject two origins */
-    web_send(connection, &(struct http_response){200, headers, count, HTTP_BODY_BYTES,
-                                                 buffer_slice(&text), .caching = HTTP_CACHE_ANY});
-    buffer_deinit(&text);
+    web_send(connection, &(struct http_response){200, headers, count, HTTP_BODY_BYTES, text,
+                                                 .caching = HTTP_CACHE_ANY});
     return true;
 }
 

@@ -544,9 +544,11 @@ void web_send(struct web_connection *connection, const struct http_response *res
     const struct http_response sent = for_client(connection, response);
     bool head_only = http_head_only(connection->parser);
     enum answer_format format = sent.kind == HTTP_BODY_VALUE ? ANSWER_JSON : ANSWER_BYTES;
-    struct net_shared *body = sent.kind != HTTP_BODY_NONE
-                                  ? answers_share(connection->base.server, format, sent.body)
-                                  : NULL;
+    /* For HEAD, only the size of the encoded body is needed. */
+    struct net_shared *body =
+        sent.kind == HTTP_BODY_VALUE || (sent.kind == HTTP_BODY_BYTES && !head_only)
+            ? answers_share(connection->base.server, format, sent.body)
+            : NULL;
 
     struct buffer *out = net_stream_output(connection->base.stream);
     if (body == NULL)

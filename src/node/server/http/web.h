@@ -237,6 +237,8 @@ bool cors_is_preflight(const struct http_request *http);
 
 /* ---- static.c ---- */
 
+/* Lists the files of the app's public/. Call it whenever server->app.bundle has changed. */
+void static_index_files(struct server *server);
 /* Answers with a file of the app's public/, of the dashboard or of the guide. Returns false if
  * the request is for something else. */
 bool static_serve(struct web_connection *connection, const struct http_request *http);
