@@ -16,18 +16,18 @@ local OPTIONS = {
 local SAME_SITE = { Strict = true, Lax = true, None = true }
 
 local function byte_of(hex) return string.char(tonumber(hex, 16)) end
-local function trim(text) return text:find "%S" and text:match("^.*%S", (text:find "%S")) or "" end
+local function trim_end(text) return text:match "^.*%S" or "" end
 
 ---Returns the cookies of a Cookie header, which may be nil. If a name is repeated, the first cookie
 ---is used, because it has the longest path.
 function M.parse(header)
   local cookies = moonclave.object()
-  for pair in (header or ""):gmatch "[^;]+" do
-    local name, value = pair:match "^([^=]*)=(.*)$"
-    if name then
-      name, value = trim(name), trim(value)
-      value = (value:match '^"(.*)"$' or value):gsub("%%(%x%x)", byte_of)
-      cookies[name] = cookies[name] or value
+  -- This pattern matches everywhere, so it never backtracks.
+  for name, equals, value in (header or ""):gmatch "%s*([^;=]*)(=?)%s*([^;]*);?" do
+    name = equals == "=" and trim_end(name)
+    if name and not cookies[name] then
+      value = trim_end(value)
+      cookies[name] = (value:match '^"(.*)"$' or value):gsub("%%(%x%x)", byte_of)
     end
   end
   return cookies
