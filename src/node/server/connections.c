@@ -311,12 +311,13 @@ void connection_wake(void *context)
     net_stream_defer(connection->stream, &connection->deferred);
 }
 
-bool connection_ends_turn(struct connection *connection)
+bool connection_ends_turn(struct connection *connection, bool has_other_work)
 {
     struct net_stream *stream = connection->stream;
     if (stream == NULL) return false;
-    net_stream_take_turns(stream, connection->principal.access.role <= ROLE_USER);
-    if (net_stream_input(stream).size == 0 || net_stream_has_time(stream)) return false;
+    net_stream_take_turns(stream, !connection_has_token(connection));
+    const bool has_work = has_other_work || net_stream_input(stream).size > 0;
+    if (!has_work || net_stream_has_time(stream)) return false;
     connection_wake(connection);
     return true;
 }

@@ -63,8 +63,9 @@ void connection_finish(struct connection *connection);
  * turn. */
 void connection_wake(void *connection);
 /* Call this after each request. A connection takes turns (node/net/net.h) unless its last request
- * had a token of the cluster. Returns true if its remaining input must wait until it is woken. */
-bool connection_ends_turn(struct connection *connection);
+ * had a token of the cluster. Returns true if its remaining input, or its other work, must wait
+ * until it is woken. */
+bool connection_ends_turn(struct connection *connection, bool has_other_work);
 /* for net_stream_events.ended: sets `ended`, and serves the input */
 void connection_ended(void *connection);
 void connection_broken(void *connection, const char *why); /* for net_stream_events.closed */
@@ -109,6 +110,12 @@ enum error_code connection_prepare_call(const struct connection *connection,
 static inline bool connection_is_anonymous(const struct connection *connection)
 {
     return connection->principal.access.role <= ROLE_ANYBODY;
+}
+
+/* Returns true if the client's role is above that of a user. */
+static inline bool connection_has_token(const struct connection *connection)
+{
+    return connection->principal.access.role > ROLE_USER;
 }
 
 /* Returns the number of the connection's token, user or anonymous address (base/shares.h). */

@@ -541,7 +541,7 @@ static void pump(void *context)
         }
 
         net_stream_consume(connection->stream, size);
-        if (!client->failed && (client->paused = connection_ends_turn(connection))) break;
+        if (!client->failed && (client->paused = connection_ends_turn(connection, false))) break;
     }
 
     if (client->failed)

@@ -199,22 +199,37 @@ static void release_request(struct web_connection *connection)
         http_release_request(connection->parser);
 }
 
+/* Decoding takes time, and many large bodies in one event loop iteration would delay the heartbeats
+ * of Raft. Only clients with a token are counted. The others take turns, and must not be able to
+ * use up the allowance of every iteration. */
+static void count_large_body(struct web_connection *connection, size_t bytes)
+{
+    if (connection_has_token(&connection->base))
+        connection->base.server->client_memory.iteration_bytes += bytes;
+}
+
+/* Returns true if a large body must wait for the next iteration, and has the connection woken. */
+static bool delays_large_body(struct web_connection *connection)
+{
+    if (!connection_has_token(&connection->base) ||
+        connection->base.server->client_memory.iteration_bytes < ITERATION_BYTES)
+        return false;
+    connection_wake(connection);
+    return true;
+}
+
 /* Decompresses a part of the request's body, and routes the request again after the last part.
  * Returns true if the caller is to continue. */
 static bool inflate_body(struct web_connection *connection)
 {
-    struct client_memory *memory = &connection->base.server->client_memory;
-    if (memory->iteration_bytes >= ITERATION_BYTES) {
-        connection_wake(connection);
-        return false;
-    }
+    if (delays_large_body(connection)) return false;
 
     size_t added;
     const struct http_request *request;
     struct error error;
     enum error_code code = http_inflate(connection->parser, &added, &request, &error);
     const bool is_complete = !http_is_compressed(connection->parser);
-    memory->iteration_bytes += is_complete ? added : INFLATE_BYTES;
+    count_large_body(connection, is_complete ? added : INFLATE_BYTES);
     rate_add_inflated(connection, added, is_complete);
     if (code == ERROR_TOO_LARGE) body_explain_limit(connection, request, &error);
     if (code == ERROR_OK && !is_complete) {
@@ -252,14 +267,8 @@ static bool take_request(struct web_connection *connection)
     }
     if (startup_delays(connection)) return false;
 
-    /* Decoding takes time, and many large bodies in one event loop iteration would delay the
-     * heartbeats of Raft. */
-    struct client_memory *memory = &connection->base.server->client_memory;
-    if (memory->iteration_bytes >= ITERATION_BYTES &&
-        http_body_bytes(connection->parser) + input.size > SMALL_REQUEST_BYTES) {
-        connection_wake(connection);
-        return false;
-    }
+    const bool is_large = http_body_bytes(connection->parser) + input.size > SMALL_REQUEST_BYTES;
+    if (is_large && delays_large_body(connection)) return false;
 
     size_t consumed;
     const struct http_request *request;
@@ -283,7 +292,8 @@ static bool take_request(struct web_connection *connection)
         connection->charges = (struct web_charges){0};
         connection->shared_run = 0;
         stamp_request(connection);
-        if (request->body.size > SMALL_REQUEST_BYTES) memory->iteration_bytes += request->body.size;
+        if (request->body.size > SMALL_REQUEST_BYTES)
+            count_large_body(connection, request->body.size);
 
         connection->handler(connection, request);
         release_request(connection);
@@ -306,7 +316,8 @@ static void pump(void *context)
     struct web_connection *connection = context;
     if (connection->pumping) return;
     connection->pumping = true;
-    while (take_request(connection) && !connection_ends_turn(&connection->base))
+    while (take_request(connection) &&
+           !connection_ends_turn(&connection->base, connection->inflating))
         continue;
     connection->pumping = false;
 
