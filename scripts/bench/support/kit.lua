@@ -203,7 +203,7 @@ local function servers_of(c, clients)
     local node = c.nodes[name]
     servers[i] = {
       "127.0.0.1",
-      node.tls_port or node[c.over_http and "http_port" or "port"],
+      node.tls_port or c.over_http and (node.public_port or node.http_port) or node.port,
     }
   end
   return servers

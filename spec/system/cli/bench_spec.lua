@@ -32,6 +32,33 @@ describe("the benchmarks #deep", function()
     end)
   end)
 
+  it("flood every surface that a stranger reaches, and get the expected responses", function()
+    cluster.in_folder(function(folder)
+      local _, text = run("strangers", folder, "--only=bounds --flood=0.05 --addresses=2")
+      assert.matches("\n| heads +| 2 +| [%d,]+ +| 100 +| %-?%d", text)
+      assert.not_matches("could not be measured", text)
+      assert.not_matches("FAIL: responses", text)
+    end)
+  end)
+
+  it("fail if a node admits more requests of strangers than their rate allows", function()
+    cluster.in_folder(function(folder)
+      local flags = "--only=bounds --rows=json --addresses=1 --flags=--user-rate-max=0"
+      local text = expect.exit(1, run("strangers", folder, flags))
+      assert.matches("json from 1: FAIL: [%a, ]*units", text)
+    end)
+  end)
+
+  it("count elections during a flood, and compare the cost of public requests", function()
+    cluster.in_folder(function(folder)
+      local flags =
+        "--only=elections,cost --rows=https --addresses=2 --endurance=0.1 --against="
+      local _, text = run("strangers", folder, flags .. cluster.program)
+      assert.matches("\n| https +| 2 +| [%d,]+ +| %d+ +| [1-9]", text)
+      assert.matches("\n| a query, 1,000 users behind a proxy +| [%d,.]+ +| %d", text)
+    end)
+  end)
+
   it("measure a short command", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("operations", folder, "--only=status"))
