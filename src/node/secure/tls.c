@@ -11,6 +11,14 @@
 #define RECORD_SIZE     SSL3_RT_MAX_PLAIN_LENGTH
 #define RECORDS_PER_KEY (UINT64_C(1) << 20) /* RFC 8446, section 5.5, allows 2^24.5 */
 
+/* Limits on the work that the other side can ask for. A browser's hello with a post-quantum key
+ * share has 2 KiB, and nodes and tools offer one name. Both may be sent twice (RFC 8446, section
+ * 4.1.4). */
+#define HANDSHAKE_BYTES_MAX  (16 * 1024)
+#define KEY_NAMES_MAX        4
+#define KEY_UPDATES_FREE     32
+#define BYTES_PER_KEY_UPDATE 1024 /* this much data allows one more key update */
+
 struct tls {
     SSL *ssl;
     bool failed;
@@ -24,15 +32,47 @@ struct tls {
     char key_name[KEY_NAME_MAX + 1]; /* OpenSSL reads it during the handshake */
     tls_find find;
     void *context;
-    bool rejected; /* the other side's key was not accepted here */
+    bool rejected;         /* the other side's key was not accepted here */
+    bool awaits_handshake; /* this is a server, and the client has not finished its handshake */
+    size_t handshake_bytes;
+    unsigned key_names;
+    uint64_t key_updates, data_bytes; /* received */
+    const char *excess;               /* says which limit the other side has exceeded, or null */
 };
+
+/* ---- limits ---- */
+
+/* Ends the connection: OpenSSL gets no more input, and tls_decrypt fails with this reason. */
+static void exceed(struct tls *tls, const char *why)
+{
+    tls->excess = why;
+    tls->received.size = 0;
+}
+
+/* OpenSSL accepts any number of key updates, each of which derives new keys. It declines a
+ * renegotiation of TLS 1.2 with a warning, and continues to read. */
+static void limit_messages(const SSL *ssl, int event, int alert)
+{
+    struct tls *tls = SSL_get_app_data(ssl);
+    if (event == SSL_CB_HANDSHAKE_DONE) tls->awaits_handshake = false;
+    if (event == SSL_CB_WRITE_ALERT && (alert & 0xff) == SSL_AD_NO_RENEGOTIATION)
+        exceed(tls, "no renegotiation");
+    if (event == SSL_CB_ACCEPT_LOOP && SSL_get_state(ssl) == TLS_ST_SR_KEY_UPDATE &&
+        ++tls->key_updates > KEY_UPDATES_FREE + tls->data_bytes / BYTES_PER_KEY_UPDATE)
+        exceed(tls, "the client updates its key too often");
+}
 
 /* ---- OpenSSL reads the caller's memory, so that it keeps no bytes that it does not use ---- */
 
 static int bio_read(BIO *bio, char *bytes, size_t capacity, size_t *size)
 {
-    struct slice *received = &((struct tls *)BIO_get_data(bio))->received;
+    struct tls *tls = BIO_get_data(bio);
+    struct slice *received = &tls->received;
     *size = capacity < received->size ? capacity : received->size;
+    if (tls->awaits_handshake && (tls->handshake_bytes += *size) > HANDSHAKE_BYTES_MAX) {
+        exceed(tls, "the handshake is larger than 16 KiB");
+        *size = 0;
+    }
     if (*size == 0) return 0;
     memcpy(bytes, received->data, *size);
     *received = slice_from(*received, *size);
@@ -97,10 +137,16 @@ static int offer_key(SSL *ssl, const EVP_MD *hash, const unsigned char **name, s
     return *session != NULL;
 }
 
+/* HTTPS has no keys, but its session tickets are offered as names, and OpenSSL tries each one. */
 static int find_key(SSL *ssl, const unsigned char *name, size_t size, SSL_SESSION **session)
 {
     struct tls *tls = SSL_get_app_data(ssl);
     *session = NULL;
+    if (++tls->key_names > KEY_NAMES_MAX) {
+        exceed(tls, "the client offers too many names of keys");
+        return 0;
+    }
+    if (tls->find == NULL) return 1;
     tls->rejected = !tls->find(tls->context, slice_of(name, size), &tls->credential);
     if (tls->rejected) return 1; /* without a key and a certificate the handshake fails */
     *session = session_of(ssl, &tls->credential);
@@ -126,6 +172,7 @@ static SSL_CTX *psk_context(void)
     /* Keeping the buffers would save 8% of OpenSSL's instructions for a small record, and take
      * 33 KiB for each connection. */
     SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
+    SSL_CTX_set_info_callback(context, limit_messages);
     SSL_CTX_set_psk_use_session_callback(context, offer_key);
     SSL_CTX_set_psk_find_session_callback(context, find_key);
     return context;
@@ -136,16 +183,6 @@ static SSL_CTX *psk_context(void)
 struct tls_certificate {
     SSL_CTX *context;
 };
-
-/* OpenSSL declines a renegotiation of TLS 1.2 with a warning, and continues to read, so a client
- * could request one endlessly. This callback ends the connection instead. */
-static void end_at_renegotiation(const SSL *ssl, int event, int alert)
-{
-    struct tls *tls = SSL_get_app_data(ssl);
-    if (event != SSL_CB_WRITE_ALERT || (alert & 0xff) != SSL_AD_NO_RENEGOTIATION) return;
-    ERR_raise(ERR_LIB_SSL, SSL_R_NO_RENEGOTIATION); /* for SSL_get_error */
-    tls->received.size = 0;
-}
 
 struct tls_certificate *tls_certificate_read(const char *path, const char *key_path,
                                              struct error *error)
@@ -175,7 +212,11 @@ struct tls_certificate *tls_certificate_read(const char *path, const char *key_p
     }
 
     SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS);
-    SSL_CTX_set_info_callback(context, end_at_renegotiation);
+    SSL_CTX_set_psk_find_session_callback(context, find_key);
+    /* Clients resume with tickets. A cache would keep 20,480 sessions of closed connections. */
+    SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
+    SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION); /* even if the system allows it */
+    SSL_CTX_set_info_callback(context, limit_messages);
     struct tls_certificate *certificate = memory_alloc(sizeof *certificate);
     certificate->context = context;
     return certificate;
@@ -255,6 +296,7 @@ struct tls *tls_accept(tls_find find, void *context)
     tls->pre_shared = true;
     tls->find = find;
     tls->context = context;
+    tls->awaits_handshake = true;
     SSL_set_accept_state(tls->ssl);
     return tls;
 }
@@ -262,6 +304,7 @@ struct tls *tls_accept(tls_find find, void *context)
 struct tls *tls_serve(const struct tls_certificate *certificate)
 {
     struct tls *tls = tls_new(certificate->context);
+    tls->awaits_handshake = true;
     SSL_set_accept_state(tls->ssl);
     return tls;
 }
@@ -302,6 +345,7 @@ static enum error_code fail(struct tls *tls, struct error *error)
     ERR_clear_error();
     tls->failed = true;
 
+    if (tls->excess != NULL) return error_set(error, ERROR_BAD_REQUEST, "TLS: %s", tls->excess);
     if (reason == SSL_R_CERTIFICATE_VERIFY_FAILED)
         return error_set(error, ERROR_UNAUTHORIZED,
                          "the server shows a certificate instead of the cluster's secret: "
@@ -332,7 +376,10 @@ static bool read_received(struct tls *tls, struct buffer *plain)
         /* A handshake that did not use the pre-shared key has not authenticated the other side. */
         if (tls->pre_shared && SSL_is_init_finished(tls->ssl) && SSL_session_reused(tls->ssl) != 1)
             return false;
-        if (result == 1) plain->size += size;
+        if (tls->excess != NULL) return false;
+        if (result != 1) continue;
+        plain->size += size;
+        tls->data_bytes += size;
     }
     return outcome == SSL_ERROR_NONE || outcome == SSL_ERROR_WANT_READ ||
            outcome == SSL_ERROR_ZERO_RETURN;

@@ -40,7 +40,8 @@ struct tls *tls_serve(const struct tls_certificate *certificate);
 struct tls *tls_connect_unverified(void);
 
 /* Decrypts received bytes and appends the data to `plain`. Returns UNAUTHORIZED if one side does
- * not accept the other's key, and BAD_REQUEST if the bytes are not TLS or were modified in transit.
+ * not accept the other's key, and BAD_REQUEST if the bytes are not TLS, were modified in transit,
+ * or exceed a limit on the size of a handshake, its names of keys, or the number of key updates.
  * After an error, still send the output of tls_encrypt, which is the alert for the other side. */
 enum error_code tls_decrypt(struct tls *tls, struct slice received, struct buffer *plain,
                             struct error *error);

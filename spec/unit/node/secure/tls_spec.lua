@@ -1,4 +1,5 @@
 -- TLS with pre-shared keys derived from the cluster's secret. Both ends run in memory.
+local hellos = require "support.clients.hellos"
 local secure = require "native.secure"
 local shell = require "support.shell"
 local uv = require "luv"
@@ -168,5 +169,19 @@ describe("a TLS server", function()
       local plain, code = secrets_of(secret):listen():open(text)
       assert.same({ nil, "bad_request" }, { plain, code })
     end
+  end)
+end)
+
+describe("the limits of a TLS server with a secret", function()
+  local function reason(hello) return (select(3, secrets_of(secret):listen():open(hello))) end
+
+  it("allow four names of keys", function()
+    assert.matches("its secret differs", reason(hellos.make(4)))
+    assert.matches("too many names", reason(hellos.make(5)))
+  end)
+
+  it("allow a handshake of 16 KiB, including the headers of its records", function()
+    assert.matches("its secret differs", reason(hellos.make(1, 16384 - 5)))
+    assert.matches("larger than 16 KiB", reason(hellos.make(1, 16384 - 4)))
   end)
 end)
