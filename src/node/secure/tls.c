@@ -7,6 +7,7 @@
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <string.h>
+#include <strings.h>
 
 #define RECORD_SIZE     SSL3_RT_MAX_PLAIN_LENGTH
 #define RECORDS_PER_KEY (UINT64_C(1) << 20) /* RFC 8446, section 5.5, allows 2^24.5 */
@@ -184,6 +185,54 @@ struct tls_certificate {
     SSL_CTX *context;
 };
 
+static struct tls *tls_new(SSL_CTX *context);
+
+/* The key exchanges that are cheap for a server. Those with finite fields take up to 100 ms. */
+static bool is_cheap_group(const char *name)
+{
+    static const char *const cheap[] = {
+        "x25519",         "secp256r1",         "secp384r1",
+        "X25519MLKEM768", "SecP256r1MLKEM768", "SecP384r1MLKEM1024",
+    };
+    for (size_t i = 0; name != NULL && i < sizeof cheap / sizeof *cheap; i++) {
+        if (strcasecmp(name, cheap[i]) == 0) return true;
+    }
+    return false;
+}
+
+/* Keeps the cheap ones among the groups that the library and the system's configuration allow.
+ * Returns false if there are none. OpenSSL 3.0 tells only which groups the other side has offered,
+ * so the server is sent the hello of a client that has the system's configuration. */
+static bool keep_cheap_groups(SSL_CTX *context)
+{
+    SSL_CTX *system = SSL_CTX_new(TLS_client_method());
+    struct tls *client = tls_new(system), *server = tls_new(context);
+    SSL_connect(client->ssl);
+    server->received = buffer_slice(&client->pending);
+    SSL_accept(server->ssl);
+
+    const int count = (int)SSL_get1_groups(server->ssl, NULL);
+    int *groups = memory_zero((size_t)count + 1, sizeof *groups);
+    struct buffer list = {0};
+    SSL_get1_groups(server->ssl, groups);
+    for (int i = 0; i < count; i++) {
+        const char *name = SSL_group_to_name(server->ssl, groups[i]);
+        if (!is_cheap_group(name)) continue;
+        if (list.size > 0) buffer_append_text(&list, ":");
+        buffer_append_text(&list, name);
+    }
+    buffer_append(&list, "", 1);
+    const bool kept = list.size > 1 && SSL_CTX_set1_groups_list(context, (char *)list.data) == 1;
+
+    buffer_deinit(&list);
+    memory_free(groups);
+    tls_free(client);
+    tls_free(server);
+    SSL_CTX_free(system);
+    ERR_clear_error();
+    return kept;
+}
+
 struct tls_certificate *tls_certificate_read(const char *path, const char *key_path,
                                              struct error *error)
 {
@@ -207,6 +256,14 @@ struct tls_certificate *tls_certificate_read(const char *path, const char *key_p
         error_set(error, ERROR_USAGE, "%s cannot be used for TLS: %s", wrong,
                   why != NULL ? why : "it cannot be read");
         ERR_clear_error();
+        SSL_CTX_free(context);
+        return NULL;
+    }
+
+    if (!keep_cheap_groups(context)) {
+        error_set(error, ERROR_USAGE,
+                  "HTTPS needs X25519, P-256 or P-384, and this system's OpenSSL configuration "
+                  "allows none of them: add one to its Groups");
         SSL_CTX_free(context);
         return NULL;
     }

@@ -23,7 +23,8 @@ void tls_free(struct tls *tls); /* null is allowed */
 
 /* A certificate with its key, for clients that have no secret: browsers, Prometheus. Both are read
  * from PEM files, and the certificate's file may hold the whole chain. tls_certificate_read returns
- * null, with USAGE in `error`, if the files cannot be read or do not match. */
+ * null, with USAGE in `error`, if the files cannot be read or do not match, or if the system allows
+ * none of X25519, P-256, P-384 and their post-quantum hybrids, which are the only key exchanges. */
 struct tls_certificate;
 struct tls_certificate *tls_certificate_read(const char *path, const char *key_path,
                                              struct error *error);

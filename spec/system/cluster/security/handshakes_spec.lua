@@ -110,3 +110,41 @@ describe("the limits of HTTPS", function()
     logs(c, "the client updates its key too often")
   end)
 end)
+
+describe("the key exchanges of HTTPS", function()
+  local function accepted(c, version)
+    local groups = {}
+    for group in ("X25519 P-256 P-384 P-521 X448 ffdhe2048"):gmatch "%S+" do
+      local flags = ("%s -cipher kECDHE:kDHE -groups %s"):format(version, group)
+      if connects(c, flags) then groups[#groups + 1] = group end
+    end
+    return table.concat(groups, " ")
+  end
+
+  cluster.it("are X25519, P-256 and P-384, and a hybrid if OpenSSL has it", function()
+    local c <close> = started()
+    assert.equal("X25519 P-256 P-384", accepted(c, "-tls1_3"))
+    assert.equal("X25519 P-256 P-384", accepted(c, "-tls1_2"))
+    assert.is_false(connects(c, "-tls1_2 -cipher kDHE"))
+    assert.is_true(connects(c, "-groups ffdhe2048:X25519")) -- The client is asked to try again.
+    local has_hybrid = shell.run "openssl list -kem-algorithms | grep -q X25519MLKEM768" == 0
+    assert.equal(has_hybrid, connects(c, "-groups X25519MLKEM768"))
+  end)
+
+  cluster.it("omit those that the system forbids", function()
+    local c <close> = started "Groups = P-521:P-384:ffdhe2048"
+    assert.equal("P-384", accepted(c, "-tls1_3"))
+    assert.equal("P-384", accepted(c, "-tls1_2"))
+  end)
+
+  cluster.it("do not restrict the curve of the certificate", function()
+    local c <close> = started(nil, "P-521")
+    assert.is_true(connects(c, "-tls1_2"))
+  end)
+
+  cluster.it("keep the node from starting if the system forbids them all", function()
+    local c <close> = launch "Groups = P-521"
+    logs(c, "HTTPS needs X25519, P-256 or P-384")
+    assert.equal(2, (cluster.wait(c.nodes.n1.process)))
+  end)
+end)
