@@ -137,6 +137,8 @@ void net_stream_bind(struct net_stream *stream, const struct net_stream_events *
 void net_stream_secure(struct net_stream *stream, struct tls *tls);
 /* Returns the credential that the other side authenticated with, or null. */
 const struct credential *net_stream_credential(const struct net_stream *stream);
+/* Returns the stream's TLS, or null if it is not encrypted. */
+const struct tls *net_stream_tls(const struct net_stream *stream);
 /* Returns true if TLS has failed, because the other side has a different secret, or speaks a
  * different protocol. */
 bool net_stream_tls_failed(const struct net_stream *stream);
@@ -211,6 +213,8 @@ enum net_tracking {
 #define NET_HOLDER_BYTES 4096
 
 void net_stream_track(struct net_stream *stream, enum net_tracking tracking);
+/* Limits the output that waits in the kernel. Output that is on its way is not limited. */
+void net_stream_limit_unsent(struct net_stream *stream);
 /* Adds to the bytes that the owner holds for this stream outside its buffers, or subtracts from
  * them. Does nothing if the stream is null. */
 void net_stream_charge(struct net_stream *stream, int64_t bytes);
@@ -223,7 +227,8 @@ void net_stream_set_account(struct net_stream *stream, uint64_t account);
 void net_stream_keep_buffers(struct net_stream *stream);
 /* Frees the empty buffers that the stream keeps for later use. */
 void net_stream_trim(struct net_stream *stream);
-/* Returns the memory of all tracked streams, with their charges. Shared output counts once. */
+/* Returns the memory of all tracked streams, with their charges and their TLS. Shared output counts
+ * once. */
 size_t net_held_bytes(struct net *net);
 /* Returns the memory of the clients' streams of one account. It walks over all streams that hold
  * NET_HOLDER_BYTES. */

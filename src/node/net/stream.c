@@ -35,6 +35,11 @@ const struct credential *net_stream_credential(const struct net_stream *stream)
     return stream->tls != NULL ? tls_credential(stream->tls) : NULL;
 }
 
+const struct tls *net_stream_tls(const struct net_stream *stream)
+{
+    return stream->tls;
+}
+
 bool net_stream_tls_failed(const struct net_stream *stream)
 {
     return stream->tls_failed;
@@ -308,6 +313,7 @@ static bool decrypt(struct net_stream *stream, struct slice received)
     buffer_clear(&net->plain);
     size_t before = plain->size;
     bool opened = tls_decrypt(stream->tls, received, plain, &error) == ERROR_OK;
+    usage_count(stream);
     if (tls_has_output(stream->tls) || stream->plain.size > 0) net_stream_output(stream);
     if (!opened) {
         fail_tls(stream, error.text);

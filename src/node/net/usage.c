@@ -14,7 +14,8 @@
 
 #include <netinet/tcp.h>
 
-#define PROGRESS_SHARE 32
+#define PROGRESS_SHARE   32
+#define UNUSED_BYTES_MAX (64 * 1024)
 /* Limits the unsent output in the kernel, which also counts as the memory of a container. */
 #define SYSTEM_BYTES_MAX (256 * 1024)
 
@@ -26,33 +27,37 @@ void usage_restart_stall(struct net_stream *stream)
     stream->usage.moved = 0;
 }
 
+/* The end of a large buffer takes no memory until it is written for the first time. */
 static size_t unused_bytes(const struct buffer *buffer)
 {
-    return buffer->size == 0 ? buffer->capacity : 0;
+    const size_t unused = buffer->capacity - buffer->size;
+    return buffer->size == 0 || unused < UNUSED_BYTES_MAX ? unused : UNUSED_BYTES_MAX;
 }
 
 /* Returns the bytes that the stream needs, including the whole of its shared output. */
 static size_t needed_bytes(const struct net_stream *stream)
 {
     return stream->rest.size + stream->turn.unread.size + stream->usage.charged +
-           net_stream_queued(stream);
+           net_stream_queued(stream) + (stream->tls != NULL ? tls_held_bytes(stream->tls) : 0);
 }
 
 void usage_count(struct net_stream *stream)
 {
     struct stream_usage *usage = &stream->usage;
     struct net *net = stream->net;
-    if (usage->tracking == NET_UNTRACKED) return;
+    if (usage->tracking == NET_UNTRACKED && usage->counted == 0) return;
 
     size_t needed = needed_bytes(stream);
     size_t counted = needed - stream->backlog_shared + unused_bytes(&stream->rest) +
                      unused_bytes(&stream->plain) + unused_bytes(&stream->output) +
-                     unused_bytes(&stream->flight);
-    if (stream->closing) needed = counted = 0;
+                     unused_bytes(&stream->flight) + stream->flight_start;
+    if (stream->closing || usage->tracking == NET_UNTRACKED) needed = counted = 0;
     net->held_bytes += counted - usage->counted;
     usage->counted = counted;
 
-    bool is_holder = usage->tracking == NET_CLIENT && needed >= NET_HOLDER_BYTES;
+    /* Strangers must not be able to have the handshakes of nodes and tools closed. */
+    bool is_holder = usage->tracking == NET_CLIENT && needed >= NET_HOLDER_BYTES &&
+                     (stream->tls == NULL || !tls_is_proving_key(stream->tls));
     if (is_holder == usage->is_holder) return;
     usage->is_holder = is_holder;
     if (is_holder) {
@@ -74,11 +79,12 @@ void net_stream_track(struct net_stream *stream, enum net_tracking tracking)
 {
     stream->usage.tracking = tracking;
     usage_count(stream);
-#ifdef TCP_NOTSENT_LOWAT
-    if (tracking == NET_CLIENT)
-        setsockopt(stream_descriptor(stream), IPPROTO_TCP, TCP_NOTSENT_LOWAT,
-                   &(int){SYSTEM_BYTES_MAX}, sizeof(int));
-#endif
+}
+
+void net_stream_limit_unsent(struct net_stream *stream)
+{
+    setsockopt(stream_descriptor(stream), IPPROTO_TCP, TCP_NOTSENT_LOWAT, &(int){SYSTEM_BYTES_MAX},
+               sizeof(int));
 }
 
 void net_stream_charge(struct net_stream *stream, int64_t bytes)

@@ -20,8 +20,13 @@
 #define KEY_UPDATES_FREE     32
 #define BYTES_PER_KEY_UPDATE 1024 /* this much data allows one more key update */
 
+/* What OpenSSL allocates, rounded up. It does not report that itself. */
+#define PARTIAL_RECORD_BYTES (20 * 1024)
+#define HANDSHAKE_BYTES      (64 * 1024)
+#define PARTIAL_HELLO_BYTES  (224 * 1024) /* some versions allocate the announced size at once */
+
 struct tls {
-    SSL *ssl;
+    SSL *ssl; /* null once it has failed */
     bool failed;
     bool pre_shared;
     uint64_t records;      /* sent with the current key */
@@ -34,6 +39,7 @@ struct tls {
     tls_find find;
     void *context;
     bool rejected;         /* the other side's key was not accepted here */
+    bool awaits_record;    /* OpenSSL may have read only a part of a record */
     bool awaits_handshake; /* this is a server, and the client has not finished its handshake */
     size_t handshake_bytes;
     unsigned key_names;
@@ -55,7 +61,7 @@ static void exceed(struct tls *tls, const char *why)
 static void limit_messages(const SSL *ssl, int event, int alert)
 {
     struct tls *tls = SSL_get_app_data(ssl);
-    if (event == SSL_CB_HANDSHAKE_DONE) tls->awaits_handshake = false;
+    if (event == SSL_CB_HANDSHAKE_DONE) tls->awaits_handshake = tls->awaits_record = false;
     if (event == SSL_CB_WRITE_ALERT && (alert & 0xff) == SSL_AD_NO_RENEGOTIATION)
         exceed(tls, "no renegotiation");
     if (event == SSL_CB_ACCEPT_LOOP && SSL_get_state(ssl) == TLS_ST_SR_KEY_UPDATE &&
@@ -75,6 +81,7 @@ static int bio_read(BIO *bio, char *bytes, size_t capacity, size_t *size)
         *size = 0;
     }
     if (*size == 0) return 0;
+    tls->awaits_record = true;
     memcpy(bytes, received->data, *size);
     *received = slice_from(*received, *size);
     return 1;
@@ -382,7 +389,25 @@ bool tls_ready(const struct tls *tls)
 
 bool tls_ended(const struct tls *tls)
 {
-    return (SSL_get_shutdown(tls->ssl) & SSL_RECEIVED_SHUTDOWN) != 0;
+    return !tls->failed && (SSL_get_shutdown(tls->ssl) & SSL_RECEIVED_SHUTDOWN) != 0;
+}
+
+bool tls_is_proving_key(const struct tls *tls)
+{
+    return tls->pre_shared && tls->awaits_handshake && !tls->failed &&
+           SSL_session_reused(tls->ssl) == 1;
+}
+
+bool tls_awaits_handshake(const struct tls *tls)
+{
+    return tls->awaits_handshake;
+}
+
+size_t tls_held_bytes(const struct tls *tls)
+{
+    if (tls->failed || (tls->awaits_handshake && tls->handshake_bytes == 0)) return 0;
+    if (SSL_is_init_finished(tls->ssl)) return tls->awaits_record ? PARTIAL_RECORD_BYTES : 0;
+    return SSL_get_state(tls->ssl) == TLS_ST_SR_CLNT_HELLO ? PARTIAL_HELLO_BYTES : HANDSHAKE_BYTES;
 }
 
 const struct credential *tls_credential(const struct tls *tls)
@@ -401,6 +426,8 @@ static enum error_code fail(struct tls *tls, struct error *error)
     const char *why = ERR_reason_error_string(ERR_peek_last_error());
     ERR_clear_error();
     tls->failed = true;
+    SSL_free(tls->ssl); /* the connection may linger, and needs only the alert in `pending` */
+    tls->ssl = NULL;
 
     if (tls->excess != NULL) return error_set(error, ERROR_BAD_REQUEST, "TLS: %s", tls->excess);
     if (reason == SSL_R_CERTIFICATE_VERIFY_FAILED)
@@ -435,6 +462,7 @@ static bool read_received(struct tls *tls, struct buffer *plain)
             return false;
         if (tls->excess != NULL) return false;
         if (result != 1) continue;
+        tls->awaits_record = false;
         plain->size += size;
         tls->data_bytes += size;
     }

@@ -57,6 +57,13 @@ void tls_encrypt(struct tls *tls, struct buffer *plain, struct buffer *encrypted
 void tls_end(struct tls *tls, struct buffer *encrypted);
 /* Returns true once both sides are authenticated. */
 bool tls_ready(const struct tls *tls);
+/* Returns true for a server whose client has not finished its handshake. */
+bool tls_awaits_handshake(const struct tls *tls);
+/* Returns true if such a client's hello was made with a pre-shared key. That does not authenticate
+ * the client yet, because a hello can be replayed. */
+bool tls_is_proving_key(const struct tls *tls);
+/* Returns an upper estimate of a server's memory for an unfinished handshake or record. */
+size_t tls_held_bytes(const struct tls *tls);
 /* Returns the credential that authenticated the connection. It is valid as long as `tls`. */
 const struct credential *tls_credential(const struct tls *tls);
 

@@ -262,6 +262,8 @@ void *connection_new(struct server *server, const struct connection_type *type,
                   server->metrics.clients);
 
     net_stream_track(stream, NET_CLIENT);
+    net_stream_await_input(stream, true);
+    net_stream_limit_unsent(stream);
     struct connection *connection = memory_zero(1, type->size);
     *connection = (struct connection){type, server, stream,
                                       .principal = {.local = local, .is_public = is_public}};

@@ -3,6 +3,9 @@
  * first byte tells them apart. Until that byte arrives, a connection is unidentified. When there
  * are too many of those, the oldest is closed, so that idle connections cannot keep the other nodes
  * out.
+ *
+ * A TLS handshake counts as the memory of clients, and has a deadline. Once its hello has shown a
+ * key of the cluster, it is not closed to make space for strangers.
  */
 #include "node/process/internal.h"
 
@@ -13,11 +16,14 @@
 #include <string.h>
 #include <unistd.h>
 
-#define WAITING_MIN 16 /* independent of clients_max, because other nodes connect here too */
+#define WAITING_MIN  16 /* independent of clients_max, because other nodes connect here too */
+#define HANDSHAKE_MS 20000
+#define SWEEP_MS     1000
 
 struct unidentified {
     struct node *node;
     struct net_stream *stream;
+    uint64_t deadline_ms; /* for its handshake, if it has begun one */
     TAILQ_ENTRY(unidentified) link;
 };
 
@@ -26,6 +32,7 @@ struct listeners {
     struct net_listener *http, *public_http, *local; /* null: there is no such port */
     TAILQ_HEAD(, unidentified) unidentified;         /* in order of arrival */
     size_t waiting;                                  /* how many are unidentified */
+    uv_timer_t sweep_timer;                          /* runs while there are handshakes */
     struct log_gate log_gate;
     char local_path[4096];
 };
@@ -72,6 +79,43 @@ static void unidentified_free(struct unidentified *connection)
     memory_free(connection);
 }
 
+static void unidentified_close(struct unidentified *connection)
+{
+    net_stream_close(connection->stream);
+    unidentified_free(connection);
+}
+
+static void close_late_handshakes(uv_timer_t *timer)
+{
+    struct node *node = timer->data;
+    bool any = false;
+    for (struct unidentified *at = TAILQ_FIRST(&node->listeners->unidentified), *next; at != NULL;
+         at = next) {
+        next = TAILQ_NEXT(at, link);
+        const struct tls *tls = net_stream_tls(at->stream);
+        if (tls == NULL || !tls_awaits_handshake(tls)) continue;
+        any = true;
+        if (net_loop_ms(node->net) < at->deadline_ms) continue;
+        report_closed(node, at->stream, "it did not finish its TLS handshake in time");
+        unidentified_close(at);
+    }
+    if (!any) uv_timer_stop(timer);
+}
+
+/* Calls `received` again when there are decrypted bytes. */
+static void begin_handshake(struct unidentified *connection)
+{
+    struct node *node = connection->node;
+    uv_timer_t *timer = &node->listeners->sweep_timer;
+    connection->deadline_ms = net_loop_ms(node->net) + HANDSHAKE_MS;
+    if (!uv_is_active((uv_handle_t *)timer))
+        uv_timer_start(timer, close_late_handshakes, SWEEP_MS, SWEEP_MS);
+
+    net_stream_track(connection->stream, NET_CLIENT);
+    net_stream_await_input(connection->stream, true);
+    net_stream_secure(connection->stream, auth_accept(node->server));
+}
+
 static void received(void *context)
 {
     struct unidentified *connection = context;
@@ -82,12 +126,12 @@ static void received(void *context)
     const struct credential *credential = net_stream_credential(stream);
 
     if (protocol == WIRE_PROTOCOL_TLS && credential == NULL && auth_required(node->server)) {
-        /* This function is called again with the decrypted bytes. */
-        net_stream_secure(stream, auth_accept(node->server));
+        begin_handshake(connection);
         return;
     }
 
     unidentified_free(connection);
+    net_stream_track(stream, NET_UNTRACKED); /* its next owner decides */
     bool is_node = credential != NULL && strcmp(credential->identity, "node") == 0 &&
                    auth_accepts(node->server, credential);
     if (protocol == WIRE_PROTOCOL_NODE && auth_required(node->server) && !is_node)
@@ -110,11 +154,17 @@ static void closed(void *context, const char *why)
 
 static const struct net_stream_events stream_events = {.received = received, .closed = closed};
 
+/* Closes the oldest connection that is not proving a key. Only the first few are considered, which
+ * bounds the search. */
 static void close_oldest(struct listeners *listeners)
 {
-    struct unidentified *oldest = TAILQ_FIRST(&listeners->unidentified);
-    net_stream_close(oldest->stream);
-    unidentified_free(oldest);
+    struct unidentified *at = TAILQ_FIRST(&listeners->unidentified);
+    for (int i = 0; i < WAITING_MIN && TAILQ_NEXT(at, link) != NULL; i++) {
+        const struct tls *tls = net_stream_tls(at->stream);
+        if (tls == NULL || !tls_is_proving_key(tls)) break;
+        at = TAILQ_NEXT(at, link);
+    }
+    unidentified_close(at);
 }
 
 /* Unidentified connections, and those that are being closed, do not count as clients. Closes one of
@@ -185,6 +235,8 @@ enum error_code listener_open(struct node *node, struct error *error)
     const struct node_options *options = node->options;
     struct listeners *listeners = node->listeners = memory_zero(1, sizeof *listeners);
     TAILQ_INIT(&listeners->unidentified);
+    uv_timer_init(&node->loop, &listeners->sweep_timer);
+    listeners->sweep_timer.data = node;
 
     if (listen_on(node, options->address, "--addr", accepted, &listeners->listener, error) !=
             ERROR_OK ||
@@ -222,4 +274,5 @@ void listener_close(struct node *node)
     net_listener_close(listeners->local);
     while (listeners->waiting > 0)
         close_oldest(listeners);
+    uv_close((uv_handle_t *)&listeners->sweep_timer, NULL);
 }

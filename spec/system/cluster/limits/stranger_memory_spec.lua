@@ -1,0 +1,175 @@
+-- The memory that clients without a token hold outside the node's own buffers.
+local cluster = require "support.cluster"
+local hellos = require "support.clients.hellos"
+local secret = require "moonclave.secret"
+local secure = require "native.secure"
+local shell = require "support.shell"
+local sockets = require "support.clients.sockets"
+
+local KIB = 1024
+local API = [[return { access = { ["GET /*"] = "public" }, routes = {
+  ["GET /large"] = function() return 200, ("x"):rep(300 * 1024) end,
+  ["GET /hold"] = function() sleep(3600 * 1000) end } }]]
+
+local node = {}
+node.__index = node
+
+function node:metric(name)
+  local text = shell.must(
+    "curl -sSk --noproxy '*' -H 'authorization: Bearer %s' %s://127.0.0.1:%d/metrics",
+    self.token,
+    self.scheme,
+    self.http
+  )
+  return tonumber(text:match("\nmoonclave_" .. name .. " (%d+)"))
+end
+
+function node:used() return self:metric 'limit_used{limit="client_memory"}' end
+
+function node:counts(bytes)
+  cluster.eventually(
+    "the memory is counted",
+    function() return self:used() >= bytes, self:used() end
+  )
+end
+
+function node:counts_less(bytes)
+  cluster.eventually(
+    "the memory is free",
+    function() return self:used() < bytes, self:used() end
+  )
+end
+
+function node:evicts()
+  cluster.eventually(
+    "strangers are closed",
+    function() return self:metric "client_evictions_total" > 0 end
+  )
+end
+
+-- Begins a handshake on --addr with the cluster's secret. Returns a function that finishes it, and
+-- checks that a request is answered.
+function node:begin_handshake(crowd)
+  local tls = assert(secure.read(self.c.folder .. "/secret")):connect "node"
+  local one, text, seen = crowd:open(self.rpc, tls:seal()), "", 0
+  local function decrypt(received)
+    text, seen = text .. assert(tls:open(received:sub(seen + 1))), #received
+    return text
+  end
+  one:read_until(function(received) return decrypt(received) and tls:ready() end)
+  return function()
+    one.stream:write(tls:seal "\x94\0\1\xa6status\x90")
+    one:read_until(function(received) return decrypt(received):find "applied_index" end)
+    assert.matches("applied_index", text)
+  end
+end
+
+-- Runs `body` with a node that has a secret, and with a crowd of raw connections.
+local function scenario(title, scheme, flags, body)
+  cluster.it(title, function()
+    local c <close> = cluster.new { nodes = 1, flags = flags }
+    local file = c.folder .. "/secret"
+    c.app = c.folder .. "/app"
+    shell.write_files(
+      c.folder,
+      {
+        secret = secret.make(),
+        ["app/api.lua"] = API,
+        ["app/fsm.lua"] = "return { commands = {} }",
+      }
+    )
+    shell.must("chmod 600 '%s'", file)
+    table.insert(c.flags, "--secret-file=" .. file)
+    table.insert(c.flags, "--user-rate-max=0")
+    if scheme == "https" then
+      shell.must(
+        "cd '%s' && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes "
+          .. "-subj /CN=node -keyout key -out certificate 2>&1 && chmod 600 key",
+        c.folder
+      )
+      table.insert(c.flags, "--tls-cert=" .. c.folder .. "/certificate")
+      table.insert(c.flags, "--tls-key=" .. c.folder .. "/key")
+    end
+    c:launch()
+    local n1 = c.nodes.n1
+    cluster.eventually(
+      "the node is ready",
+      function()
+        return shell.run(
+          "curl -sfk --noproxy '*' %s://127.0.0.1:%d/readyz",
+          scheme,
+          n1.http_port
+        ) == 0
+      end
+    )
+
+    local token = assert(secret.token(file, "admin", "admin", 4102444800))
+    local crowd <close> = sockets.crowd()
+    body(
+      setmetatable(
+        { c = c, http = n1.http_port, rpc = n1.port, scheme = scheme, token = token },
+        node
+      ),
+      crowd
+    )
+  end)
+end
+
+describe("unfinished handshakes", function()
+  local begun = hellos.make(1):sub(1, 50)
+
+  scenario("count as the memory of clients on both ports", "https", {}, function(self, crowd)
+    for _, port in ipairs { self.http, self.rpc } do
+      for _ = 1, 10 do
+        crowd:open(port, begun)
+      end
+      self:counts(10 * 44 * KIB)
+      local before = self:used()
+      crowd:open(port, "\x16\3\1\0\4" .. hellos.make(1):sub(6, 9)) -- the first of several records
+      self:counts(before + 173 * KIB)
+      crowd:close()
+      self:counts_less(32 * KIB)
+    end
+  end)
+
+  scenario(
+    "are closed when memory is short, unless they have shown a key",
+    "https",
+    { "--client-memory-max=8MiB" },
+    function(self, crowd)
+      local finish = self:begin_handshake(crowd)
+      for i = 1, 200 do
+        crowd:open(i % 2 == 0 and self.http or self.rpc, begun)
+      end
+      self:evicts()
+      assert.is_true(select(2, crowd[2]:read_until()))
+      finish()
+    end
+  )
+
+  scenario(
+    "that have shown a key outlast silent connections at clients_max",
+    "http",
+    { "--clients-max=8" },
+    function(self, crowd)
+      local finish = self:begin_handshake(crowd)
+      for _ = 1, 40 do
+        crowd:open(self.rpc)
+      end
+      assert.is_true(select(2, crowd[2]:read_until()))
+      finish()
+    end
+  )
+
+  scenario(
+    "have a deadline on both ports #extra",
+    "https",
+    { "--http-idle-ms=10s" },
+    function(self, crowd)
+      for _, one in ipairs { crowd:open(self.http, begun), crowd:open(self.rpc, begun) } do
+        assert.is_true(select(2, one:read_until()))
+      end
+      assert.matches("did not finish its TLS handshake in time", self.c:log "n1")
+    end
+  )
+end)
