@@ -128,7 +128,7 @@ local SYSTEM = {}
 for name in
   (
     "arpa/inet dirent dlfcn fcntl fnmatch ftw getopt glob grp libgen link locale malloc "
-    .. "linux/filter linux/fs linux/magic netdb netinet/in "
+    .. "linux/filter linux/fs linux/magic linux/sock_diag netdb netinet/in "
     .. "poll pthread pwd setjmp signal spawn sys/epoll sys/file sys/ioctl "
     .. "sys/mman sys/prctl sys/queue "
     .. "sys/random sys/vfs netinet/tcp sched sys/platform/x86 "

@@ -72,6 +72,9 @@ struct stream_usage {
     uint64_t progress_ms; /* the net_loop_ms of its last progress */
     size_t moved;         /* bytes sent or received since then */
     size_t flight_left;   /* unsent bytes of `flight` when they were last looked at */
+    bool counts_kernel;
+    size_t kernel_output, kernel_input; /* the socket's memory when it was last measured */
+    size_t unmeasured;                  /* bytes written since then */
 };
 
 /* The work of a stream that waits for its turn. */
@@ -149,7 +152,10 @@ size_t shared_backlog_share(const struct net_stream *stream);
 
 void usage_count(struct net_stream *stream); /* call it when the stream's buffers have changed */
 void usage_moved(struct net_stream *stream, size_t bytes); /* records bytes sent or received */
-void usage_restart_stall(struct net_stream *stream);       /* the stream has made progress */
+void usage_wrote(struct net_stream *stream, size_t bytes); /* records bytes passed to the kernel */
+/* Measures the socket, and returns true if it has output that counts. */
+bool usage_has_kernel_output(struct net_stream *stream);
+void usage_restart_stall(struct net_stream *stream); /* the stream has made progress */
 
 /* Writes the "host:port" of a socket address. */
 void net_address_name(const struct sockaddr *address, char *name, size_t size);

@@ -215,6 +215,14 @@ enum net_tracking {
 void net_stream_track(struct net_stream *stream, enum net_tracking tracking);
 /* Limits the output that waits in the kernel. Output that is on its way is not limited. */
 void net_stream_limit_unsent(struct net_stream *stream);
+/* Says whether the socket's memory in the kernel counts as the stream's. */
+void net_stream_count_kernel(struct net_stream *stream, bool counts);
+/* Measures again the sockets that had memory, or are paused: the kernel does not report changes.
+ * Returns true if there are any, and should then be called again soon. */
+bool net_measure_kernel(struct net *net);
+/* Makes net_stream_close reset the connection if the kernel has output that counts. Otherwise the
+ * kernel would keep that output after the stream is gone. Does nothing if the stream is null. */
+void net_stream_discard(struct net_stream *stream);
 /* Adds to the bytes that the owner holds for this stream outside its buffers, or subtracts from
  * them. Does nothing if the stream is null. */
 void net_stream_charge(struct net_stream *stream, int64_t bytes);

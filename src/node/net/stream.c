@@ -78,9 +78,16 @@ static void dirty_remove(struct net_stream *stream)
     stream->dirty = false;
 }
 
+/* A finishing stream stays open, and so is counted, while its output is in the kernel. The end of
+ * the process does not wait for that. */
+static bool is_delivered(struct net_stream *stream)
+{
+    return uv_is_closing((uv_handle_t *)&stream->net->prepare) || !usage_has_kernel_output(stream);
+}
+
 static void linger_ends(uv_timer_t *timer)
 {
-    net_stream_close(timer->data);
+    if (is_delivered(timer->data)) net_stream_close(timer->data);
 }
 
 static void linger(uv_shutdown_t *shutdown, int status)
@@ -94,7 +101,7 @@ static void linger(uv_shutdown_t *shutdown, int status)
     stream->linger = memory_alloc(sizeof *stream->linger);
     uv_timer_init(stream->net->loop, stream->linger);
     stream->linger->data = stream;
-    uv_timer_start(stream->linger, linger_ends, LINGER_MS, 0);
+    uv_timer_start(stream->linger, linger_ends, LINGER_MS, LINGER_MS);
 }
 
 static void stream_free(uv_handle_t *handle)
@@ -130,6 +137,7 @@ void net_stream_close(struct net_stream *stream)
 
 void net_shed(struct net *net)
 {
+    net_stream_discard(TAILQ_FIRST(&net->finishing));
     net_stream_close(TAILQ_FIRST(&net->finishing));
 }
 
@@ -143,7 +151,7 @@ static void ignore_received(void *context)
 static void close_if_sent(void *context)
 {
     struct net_stream *stream = context;
-    if (stream->lingering) net_stream_close(stream);
+    if (stream->lingering && is_delivered(stream)) net_stream_close(stream);
 }
 
 static void ignore_closed(void *context, const char *why)
@@ -177,10 +185,11 @@ void net_stream_finish(struct net_stream *stream)
  */
 static void all_sent(struct net_stream *stream)
 {
-    if (stream->ended || stream->lingering) {
+    if ((stream->ended || stream->lingering) && is_delivered(stream)) {
         net_stream_close(stream);
         return;
     }
+    if (stream->lingering) return;
     stream->lingering = true;
     if (uv_shutdown(&stream->shutdown, (uv_stream_t *)&stream->tcp, linger) != 0)
         net_stream_close(stream);
@@ -190,6 +199,7 @@ void stream_fail(struct net_stream *stream, const char *why)
 {
     assert(!stream->closing);
     const struct net_stream_events *events = stream->events;
+    net_stream_discard(stream);
     net_stream_close(stream);
     events->closed(stream->context, why);
 }
@@ -530,6 +540,7 @@ static void count_write(struct net_stream *stream, size_t size)
     counters->write_bytes += size;
     if (size > 0) stream->active_ms = net_loop_ms(stream->net);
     usage_moved(stream, size);
+    usage_wrote(stream, size);
     if (stream->written_iteration != counters->iterations) stream->writes_in_iteration = 0;
     stream->written_iteration = counters->iterations;
     if (++stream->writes_in_iteration > counters->writes_per_iteration_max)
@@ -553,6 +564,7 @@ static void written(uv_write_t *write, int status)
         return;
     }
     stream->net->counters.write_bytes += stream->flight.size - stream->flight_start;
+    usage_wrote(stream, stream->flight.size - stream->flight_start);
     stream->flight_start = 0;
     stream->active_ms = net_loop_ms(stream->net);
     trim(stream, &stream->flight);

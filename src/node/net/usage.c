@@ -6,12 +6,17 @@
  * call, so the stream that was last asked for its output is counted when the next one is asked, or
  * when the total is read.
  *
+ * The memory of a socket in the kernel is measured after every NET_HOLDER_BYTES of output, and then
+ * periodically until it is free. A small socket buffer would bound it too, but would also bound the
+ * throughput of a link with latency.
+ *
  * A stream has stalled if it waits for the other side to read or to send, and has not moved a
  * PROGRESS_SHARE-th of its bytes for some time. So a client cannot keep a large buffer alive by
  * sending a byte now and then.
  */
 #include "node/net/internal.h"
 
+#include <linux/sock_diag.h>
 #include <netinet/tcp.h>
 
 #define PROGRESS_SHARE   32
@@ -38,7 +43,8 @@ static size_t unused_bytes(const struct buffer *buffer)
 static size_t needed_bytes(const struct net_stream *stream)
 {
     return stream->rest.size + stream->turn.unread.size + stream->usage.charged +
-           net_stream_queued(stream) + (stream->tls != NULL ? tls_held_bytes(stream->tls) : 0);
+           net_stream_queued(stream) + stream->usage.kernel_output + stream->usage.kernel_input +
+           (stream->tls != NULL ? tls_held_bytes(stream->tls) : 0);
 }
 
 void usage_count(struct net_stream *stream)
@@ -122,6 +128,76 @@ size_t net_account_bytes(const struct net *net, uint64_t account)
     return bytes;
 }
 
+/* ---- memory in the kernel ---- */
+
+static size_t unless_small(size_t bytes)
+{
+    return bytes < NET_HOLDER_BYTES ? 0 : bytes;
+}
+
+static bool is_reading(const struct net_stream *stream)
+{
+    return stream->reading && !stream->turn.is_held;
+}
+
+static void measure_kernel(struct net_stream *stream)
+{
+    struct stream_usage *usage = &stream->usage;
+    uint32_t memory[SK_MEMINFO_VARS] = {0};
+    if (usage->counts_kernel)
+        (void)getsockopt(stream_descriptor(stream), SOL_SOCKET, SO_MEMINFO, memory,
+                         &(socklen_t){sizeof memory});
+
+    const size_t output = unless_small(memory[SK_MEMINFO_WMEM_QUEUED]);
+    if (output < usage->kernel_output) usage_moved(stream, usage->kernel_output - output);
+    if (output > 0 && usage->kernel_output == 0) usage_restart_stall(stream);
+    usage->kernel_output = output;
+    usage->kernel_input = is_reading(stream) ? 0 : unless_small(memory[SK_MEMINFO_RMEM_ALLOC]);
+    usage->unmeasured = 0;
+    usage_count(stream);
+}
+
+void usage_wrote(struct net_stream *stream, size_t bytes)
+{
+    struct stream_usage *usage = &stream->usage;
+    if (usage->counts_kernel && (usage->unmeasured += bytes) >= NET_HOLDER_BYTES)
+        measure_kernel(stream);
+}
+
+bool usage_has_kernel_output(struct net_stream *stream)
+{
+    if (stream->usage.kernel_output > 0) measure_kernel(stream);
+    return stream->usage.kernel_output > 0;
+}
+
+void net_stream_count_kernel(struct net_stream *stream, bool counts)
+{
+    stream->usage.counts_kernel = counts;
+}
+
+bool net_measure_kernel(struct net *net)
+{
+    bool any = false;
+    for (struct net_stream *stream = LIST_FIRST(&net->holders), *next; stream != NULL;
+         stream = next) {
+        const struct stream_usage *usage = &stream->usage;
+        next = LIST_NEXT(stream, usage.link);
+        if (usage->kernel_output + usage->kernel_input == 0 &&
+            (is_reading(stream) || !usage->counts_kernel))
+            continue;
+        measure_kernel(stream);
+        any = true;
+    }
+    return any;
+}
+
+void net_stream_discard(struct net_stream *stream)
+{
+    if (stream == NULL || stream->closing || !usage_has_kernel_output(stream)) return;
+    setsockopt(stream_descriptor(stream), SOL_SOCKET, SO_LINGER, &(struct linger){.l_onoff = 1},
+               sizeof(struct linger));
+}
+
 /* ---- freeing memory ---- */
 
 void net_stream_keep_buffers(struct net_stream *stream)
@@ -146,7 +222,7 @@ static bool has_stalled(struct net_stream *stream, uint64_t stalled_ms)
     if (left < usage->flight_left) usage_moved(stream, usage->flight_left - left);
     usage->flight_left = left;
     const bool awaits_input = usage->awaits_input && stream->turn.unread.size == 0;
-    return (stream->writing || awaits_input) &&
+    return (stream->writing || usage->kernel_output > 0 || awaits_input) &&
            net_loop_ms(stream->net) - usage->progress_ms >= stalled_ms;
 }
 

@@ -169,9 +169,15 @@ void client_memory_poll(struct server *server)
     bool remembers = answers_forget(server, now_ms - (memory->is_near ? TICK_MS : REMEMBER_MS));
     memory->iteration_bytes = 0;
 
+    if (now_ms - memory->measured_ms >= TICK_MS) {
+        memory->measures = net_measure_kernel(server->net);
+        memory->measured_ms = now_ms;
+    }
+
     memory->is_near =
         limit_is_near((struct limit_use){client_memory_used(server), settings->client_memory_max});
-    if ((memory->is_near || remembers) && !uv_is_active((uv_handle_t *)&memory->timer))
+    if ((memory->is_near || remembers || memory->measures) &&
+        !uv_is_active((uv_handle_t *)&memory->timer))
         uv_timer_start(&memory->timer, tick, TICK_MS, 0);
     if (!memory->is_near) return;
 

@@ -17,6 +17,8 @@
  * near its limit. Results of commands and updates of live queries cannot be
  * rejected. If those push the total far beyond the limit, the largest holders are closed, too.
  *
+ * For a client without a token, the memory of its socket in the kernel counts too.
+ *
  * The queues to other nodes are not counted here: peer_queue_bytes_max bounds each of them.
  */
 #ifndef MOONCLAVE_NODE_SERVER_CLIENT_MEMORY_H
@@ -43,9 +45,12 @@ struct client_memory {
     bool is_near; /* the total was near its limit at the end of the last event loop iteration */
     size_t iteration_bytes; /* of the large HTTP bodies that this iteration has served */
     uint64_t checked_ms;    /* when stalled clients were last looked for */
+    uint64_t measured_ms;   /* when the sockets' memory in the kernel was last measured */
+    bool measures;          /* some of them must be measured again */
     struct shared_answer answers[SHARED_ANSWERS];
     size_t answer_bytes; /* of their values */
-    uv_timer_t timer;    /* wakes the loop while `is_near`, or while answers are remembered */
+    uv_timer_t
+        timer; /* wakes the loop while `is_near`, or while there is something to check again */
     struct log_gate log_gate, pause_gate; /* for closed clients, and for paused ones */
 };
 

@@ -232,8 +232,15 @@ static void assign_place(struct connection *connection, bool displaces)
     if (!connection->reserved) count_against(connection, client);
 }
 
+/* Call it when the connection's role may have changed. */
+static void note_role(struct connection *connection)
+{
+    net_stream_count_kernel(connection->stream, connection->principal.access.role <= ROLE_USER);
+}
+
 void connection_identified(struct connection *connection)
 {
+    note_role(connection);
     if (connection->principal.access.role > ROLE_USER) assign_place(connection, false);
 }
 
@@ -288,6 +295,7 @@ void connection_deinit(struct connection *connection)
     server->connections.reserved -= connection->reserved;
     server->connections.reserved_public -= connection->reserved && connection->principal.is_public;
     count_against(connection, 0);
+    if (!server->stopping) net_stream_discard(connection->stream);
     net_stream_close(connection->stream);
     connection->stream = NULL;
     pending_cancel_all(server, &connection->pending);
@@ -453,6 +461,7 @@ enum error_code connection_admit(struct connection *connection, const struct ope
 
     connection->was_checked = true;
     auth_recheck(server, &connection->principal);
+    note_role(connection);
     if (check_role(connection, needed, asked, error) != ERROR_OK) return error->code;
 
     /* A node knows the roles and the revoked names only after it has caught up. */

@@ -70,14 +70,11 @@ local function scenario(title, scheme, flags, body)
     local c <close> = cluster.new { nodes = 1, flags = flags }
     local file = c.folder .. "/secret"
     c.app = c.folder .. "/app"
-    shell.write_files(
-      c.folder,
-      {
-        secret = secret.make(),
-        ["app/api.lua"] = API,
-        ["app/fsm.lua"] = "return { commands = {} }",
-      }
-    )
+    shell.write_files(c.folder, {
+      secret = secret.make(),
+      ["app/api.lua"] = API,
+      ["app/fsm.lua"] = "return { commands = {} }",
+    })
     shell.must("chmod 600 '%s'", file)
     table.insert(c.flags, "--secret-file=" .. file)
     table.insert(c.flags, "--user-rate-max=0")
@@ -170,6 +167,74 @@ describe("unfinished handshakes", function()
         assert.is_true(select(2, one:read_until()))
       end
       assert.matches("did not finish its TLS handshake in time", self.c:log "n1")
+    end
+  )
+end)
+
+describe("a stranger's memory in the kernel", function()
+  -- Returns the unacknowledged output of the node's HTTP sockets, including closed ones.
+  local function kernel_output(self)
+    local total = 0
+    local pattern = (":%04X %%x+:%%x+ %%x+ (%%x+):"):format(self.http)
+    for bytes in shell.read("/proc/net/tcp"):gmatch(pattern) do
+      total = total + tonumber(bytes, 16)
+    end
+    return total
+  end
+
+  -- Requests a response that fits into the node's socket, and does not read it.
+  local function request(self, crowd, version, from)
+    return crowd:open(self.http, "GET /large HTTP/" .. version .. "\r\n\r\n", from)
+  end
+
+  scenario(
+    "counts until the client has read it, also after the last response",
+    "http",
+    {},
+    function(self, crowd)
+      for i = 1, 12 do
+        local one = request(self, crowd, i % 3 == 0 and "1.1" or "1.0")
+        if i % 3 == 1 then one.stream:shutdown() end
+      end
+      cluster.eventually(
+        "the kernel has the responses",
+        function() return kernel_output(self) > 12 * 32 * KIB end
+      )
+      cluster.sleep(2500) -- A connection lingers for two seconds after its last response.
+      self:counts(kernel_output(self))
+      for _, one in ipairs(crowd) do
+        assert.is_true(#one:read_until(function(text) return #text > 300 * KIB end) > 300 * KIB)
+      end
+      self:counts_less(4 * 80 * KIB) -- Four connections stay open, and keep an empty buffer.
+    end
+  )
+
+  scenario(
+    "is freed when memory is short",
+    "http",
+    { "--client-memory-max=8MiB" },
+    function(self, crowd)
+      for i = 1, 80 do
+        request(self, crowd, "1.1", "127.0.1." .. i)
+      end
+      self:evicts()
+      cluster.eventually(
+        "what is left is counted, and within the limit",
+        function() return kernel_output(self) <= math.min(self:used(), 8 * KIB * KIB) end
+      )
+    end
+  )
+
+  scenario(
+    "includes the input of a connection that is not read",
+    "http",
+    {},
+    function(self, crowd)
+      local one = crowd:open(self.http, "GET /hold HTTP/1.1\r\n\r\n" .. ("x"):rep(70 * KIB))
+      self:counts(70 * KIB)
+      local before = self:used()
+      one.stream:write(("x"):rep(60 * KIB))
+      self:counts(before + 30 * KIB)
     end
   )
 end)
