@@ -53,38 +53,17 @@ static bool is_full(const struct server *server)
     return server->metrics.clients - server->connections.reserved >= server_clients_max(server);
 }
 
-enum among { AMONG_ALL, AMONG_TOKENLESS, AMONG_PUBLIC_TOKENLESS, AMONG_COUNTED };
-
-static bool is_among(const struct connection *connection, enum among among)
+/* Closes the connection that has been idle for longest, if that is at least IDLE_MS. Returns false
+ * otherwise. With ACTIVITY_IDLE_COUNTED, only those that count against a client are considered. */
+static bool evict_long_idle(struct server *server, enum activity activity_max)
 {
-    if (among == AMONG_ALL) return true;
-    if (among == AMONG_COUNTED) return connection->client != 0;
-    return connection->principal.access.role <= ROLE_USER &&
-           (among == AMONG_TOKENLESS || connection->principal.is_public);
-}
-
-static struct connection *longest_idle(const struct server *server, enum among among)
-{
-    struct connection *longest = NULL, *at;
-    LIST_FOREACH (at, &server->connections.all, link) {
-        if (at->reserved || at->principal.local || !is_among(at, among) || at->type->is_busy(at))
-            continue;
-        if (longest == NULL ||
-            net_stream_active_ms(at->stream) <= net_stream_active_ms(longest->stream))
-            longest = at;
-    }
-    return longest;
-}
-
-/* Closes a connection that has been idle for IDLE_MS. Returns false if there is none. *next_ms
- * keeps the time at which there may be one, which saves a search for each client of a burst. */
-static bool evict_long_idle(struct server *server, enum among among, uint64_t *next_ms)
-{
-    uint64_t now_ms = net_loop_ms(server->net);
-    if (now_ms < *next_ms) return false;
-    struct connection *victim = longest_idle(server, among);
-    *next_ms = (victim != NULL ? net_stream_active_ms(victim->stream) : now_ms) + IDLE_MS;
-    if (victim == NULL || now_ms < *next_ms) return false;
+    const struct rank_range idle = {.public_port = true,
+                                    .other_ports = true,
+                                    .role_max = ROLE_NODE,
+                                    .activity_max = activity_max};
+    struct connection *victim = ranking_first(&server->connections.ranking, idle);
+    if (victim == NULL || net_loop_ms(server->net) < net_stream_active_ms(victim->stream) + IDLE_MS)
+        return false;
     victim->type->close(victim);
     return true;
 }
@@ -92,10 +71,13 @@ static bool evict_long_idle(struct server *server, enum among among, uint64_t *n
 /* Closes an idle connection that is not reserved. Returns false if none may be closed. */
 static bool evict_idle(struct server *server, bool for_public)
 {
-    const enum among among = for_public ? AMONG_PUBLIC_TOKENLESS : AMONG_TOKENLESS;
-    struct connection *victim = auth_required(server) ? longest_idle(server, among) : NULL;
-    if (victim == NULL)
-        return evict_long_idle(server, AMONG_ALL, &server->connections.next_evict_ms);
+    const struct rank_range tokenless = {.public_port = true,
+                                         .other_ports = !for_public,
+                                         .role_max = ROLE_USER,
+                                         .activity_max = ACTIVITY_IDLE};
+    struct connection *victim =
+        auth_required(server) ? ranking_first(&server->connections.ranking, tokenless) : NULL;
+    if (victim == NULL) return evict_long_idle(server, ACTIVITY_IDLE);
     victim->type->close(victim);
     return true;
 }
@@ -112,21 +94,13 @@ static unsigned importance(const struct connection *connection)
     return 3 * connection->principal.access.role + busy;
 }
 
-static bool may_replace(const struct connection *newcomer, const struct connection *other)
-{
-    if (other->principal.local) return false;
-    if (other->principal.is_public == newcomer->principal.is_public) return true;
-    return other->principal.is_public && !other->reserved;
-}
-
-/* Returns the least important of the reserved connections, or of the others, or null if there is
- * none. Among equally important connections it chooses the one that has been silent longest.
- * Only connections that the newcomer may replace are considered. */
-static struct connection *least_important(const struct connection *newcomer, bool reserved)
+/* Returns the least important reserved connection of the newcomer's kind of port, or null. Among
+ * equally important connections it chooses the one that has been silent longest. */
+static struct connection *least_reserved(const struct connection *newcomer)
 {
     struct connection *least = NULL, *at;
-    LIST_FOREACH (at, &newcomer->server->connections.all, link) {
-        if (at->reserved != reserved || !may_replace(newcomer, at)) continue;
+    LIST_FOREACH (at, &newcomer->server->connections.reserved_ones, in_reserved) {
+        if (at->principal.is_public != newcomer->principal.is_public) continue;
         if (least == NULL || importance(at) < importance(least) ||
             (importance(at) == importance(least) &&
              net_stream_active_ms(at->stream) <= net_stream_active_ms(least->stream)))
@@ -135,24 +109,47 @@ static struct connection *least_important(const struct connection *newcomer, boo
     return least;
 }
 
+/* Likewise for the ordinary connections with a lower role than the newcomer's. A client of the
+ * public port does not replace those of other ports. */
+static struct connection *least_ordinary(const struct connection *newcomer)
+{
+    struct ranking *ranking = &newcomer->server->connections.ranking;
+    struct rank_range range = {.public_port = true, .other_ports = !newcomer->principal.is_public};
+    for (enum role role = ROLE_ANYBODY; role < newcomer->principal.access.role; role++) {
+        range.role_min = range.role_max = role;
+        for (range.activity_max = ACTIVITY_IDLE; range.activity_max <= ACTIVITY_BUSY;
+             range.activity_max++) {
+            struct connection *least = ranking_first(ranking, range);
+            if (least != NULL) return least;
+        }
+    }
+    return NULL;
+}
+
+static void unreserve(struct connection *connection)
+{
+    struct server *server = connection->server;
+    assert(connection->reserved);
+    assert(server->connections.reserved > 0);
+    connection->reserved = false;
+    LIST_REMOVE(connection, in_reserved);
+    server->connections.reserved--;
+    server->connections.reserved_public -= connection->principal.is_public;
+}
+
 /* Makes a reserved connection an ordinary one if a place is free. With `displaces`, it may also
  * take the place of a client with a lower role. */
 static void promote(struct connection *connection, bool displaces)
 {
     struct server *server = connection->server;
-    assert(connection->reserved);
-    assert(server->connections.reserved > 0);
     if (is_full(server)) {
         struct connection *victim =
-            displaces && auth_required(server) ? least_important(connection, false) : NULL;
-        if (victim == NULL || victim->principal.access.role >= connection->principal.access.role)
-            return;
+            displaces && auth_required(server) ? least_ordinary(connection) : NULL;
+        if (victim == NULL) return;
         victim->type->close(victim);
         server->metrics.clients_closed++;
     }
-    connection->reserved = false;
-    server->connections.reserved--;
-    server->connections.reserved_public -= connection->principal.is_public;
+    unreserve(connection);
 }
 
 /* Counts the reserved connections of the public port, or those of all other ports. */
@@ -169,12 +166,14 @@ static void reserve(struct connection *connection)
     assert(!connection->principal.local); /* The unix socket serves every request. */
     assert(connection->client == 0);
     if (count_reserved(server, connection->principal.is_public) == RESERVED) {
-        struct connection *victim = least_important(connection, true);
+        struct connection *victim = least_reserved(connection);
         assert(victim != NULL);
         victim->type->close(victim);
     }
     assert(count_reserved(server, connection->principal.is_public) < RESERVED);
     connection->reserved = true;
+    LIST_INSERT_HEAD(&server->connections.reserved_ones, connection, in_reserved);
+    ranking_update(connection);
     server->connections.reserved++;
     server->connections.reserved_public += connection->principal.is_public;
 }
@@ -225,17 +224,18 @@ static void assign_place(struct connection *connection, bool displaces)
         return;
     count_against(connection, 0);
     bool fits = !exceeds_share(connection, client) ||
-                (client & CLIENT_TOKEN &&
-                 evict_long_idle(server, AMONG_COUNTED, &server->connections.next_replace_ms));
+                (client & CLIENT_TOKEN && evict_long_idle(server, ACTIVITY_IDLE_COUNTED));
     if (fits && connection->reserved) promote(connection, displaces);
     if (!fits && !connection->reserved) reserve(connection);
     if (!connection->reserved) count_against(connection, client);
+    if (connection->ranked.rank == NULL || client & CLIENT_TOKEN) ranking_update(connection);
 }
 
 /* Call it when the connection's role may have changed. */
 static void note_role(struct connection *connection)
 {
     net_stream_count_kernel(connection->stream, connection->principal.access.role <= ROLE_USER);
+    if (connection->principal.access.role != connection->ranked.role) ranking_update(connection);
 }
 
 void connection_identified(struct connection *connection)
@@ -247,6 +247,7 @@ void connection_identified(struct connection *connection)
 void connection_idle(struct connection *connection)
 {
     if (!(connection->client & CLIENT_TOKEN)) count_against(connection, 0);
+    ranking_update(connection);
 }
 
 /* ---- one connection ---- */
@@ -274,6 +275,7 @@ void *connection_new(struct server *server, const struct connection_type *type,
     struct connection *connection = memory_zero(1, type->size);
     *connection = (struct connection){type, server, stream,
                                       .principal = {.local = local, .is_public = is_public}};
+    connection->ranked.arrival = server->connections.ranking.arrivals++;
     if (full) reserve(connection);
     connection->deferred = (struct deferred){.run = type->events.received, .context = connection};
     LIST_INSERT_HEAD(&server->connections.all, connection, link);
@@ -291,13 +293,12 @@ void connection_deinit(struct connection *connection)
 {
     struct server *server = connection->server;
     assert(server->metrics.clients > 0);
-    assert(server->connections.reserved >= connection->reserved);
-    server->connections.reserved -= connection->reserved;
-    server->connections.reserved_public -= connection->reserved && connection->principal.is_public;
+    if (connection->reserved) unreserve(connection);
     count_against(connection, 0);
     if (!server->stopping) net_stream_discard(connection->stream);
     net_stream_close(connection->stream);
     connection->stream = NULL;
+    ranking_update(connection);
     pending_cancel_all(server, &connection->pending);
     net_cancel_deferred(&connection->deferred);
     users_end_streams(&connection->principal);
@@ -406,6 +407,8 @@ void connections_recheck(struct server *server, bool secrets_changed)
         next = LIST_NEXT(at, link);
         if (auth_grace_has_ended(server, &at->principal, secrets_changed) && at->type->is_busy(at))
             at->type->close(at);
+        else
+            note_role(at);
     }
 }
 

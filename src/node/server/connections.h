@@ -24,7 +24,8 @@ struct connection {
     const struct connection_type *type;
     struct server *server;
     struct net_stream *stream; /* null: the connection is closed, but not freed yet */
-    LIST_ENTRY(connection) link;
+    LIST_ENTRY(connection) link, in_reserved;
+    struct ranked ranked;
     struct principal principal;
     struct pending_list pending;
     size_t kept_bytes;    /* as last given to client_memory_keep */

@@ -15,6 +15,7 @@
 #include "node/server/events.h"
 #include "node/server/expiry.h"
 #include "node/server/pending.h"
+#include "node/server/ranking.h"
 #include "node/server/server.h"
 #include "replicated/fsm/fsm.h"
 #include "replicated/request/access.h"
@@ -115,9 +116,8 @@ struct server {
         size_t reserved_public;        /* how many of the reserved ones use the public port */
         struct shares shares;          /* those that count against a client */
         size_t of_role[ROLE_INTERNAL]; /* the same connections, by their role */
-        /* before these times, no connection has been idle for long enough to be evicted: among all,
-         * and among those that count against a client */
-        uint64_t next_evict_ms, next_replace_ms;
+        LIST_HEAD(, connection) reserved_ones; /* the latest first */
+        struct ranking ranking;                /* the others, in the order of eviction */
         struct log_gate full;
     } connections;
     /* the last reply to a live query's stream, and the server-sent event that was made of it */

@@ -105,6 +105,7 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
         }
     }
 
+    if (client->base.pending.count == 0) ranking_update(&client->base);
     if (client->paused || client->failed || client->base.ended) connection_wake(client);
 }
 
@@ -359,6 +360,7 @@ static enum error_code authenticate(struct rpc_client *client, uint64_t id, stru
         connection_identified(&client->base);
         return send_nil(client, id);
     }
+    connection_identified(&client->base); /* it is anonymous now */
     connection_deny(&client->base, slice_text("auth"));
     return error->code;
 }

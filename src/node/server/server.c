@@ -130,6 +130,7 @@ void server_close(struct server *server)
     assert(LIST_EMPTY(&server->events.subscribers));
     assert(server->events.shares.total == 0);
 
+    ranking_deinit(&server->connections.ranking);
     pending_cancel_all(server, &server->orphans);
     client_memory_close(server);
     net_cancel_deferred(&server->events.deferred);

@@ -90,3 +90,40 @@ describe("a node at its connection limit", function()
     assert.is_true((select(2, remote:read_until())))
   end)
 end)
+
+describe("a node with a secret at its connection limit", function()
+  cluster.it("evicts strangers in the order in which they fell silent", function()
+    local c <close> = cluster.new { nodes = 1, flags = { "--clients-max=24" } }
+    local file, port = c.folder .. "/secret", c.nodes.n1.http_port
+    shell.must("umask 077; '%s' secret >'%s'", cluster.program, file)
+    table.insert(c.flags, "--secret-file=" .. file)
+    c:start()
+    local bearer = "authorization: Bearer "
+      .. secret.token(file, "read", "read", FOREVER)
+      .. "\r\n"
+    local crowd <close> = sockets.crowd()
+    local function ask(one, path, header)
+      cluster.sleep(3) -- The node's clock counts milliseconds.
+      one.text = ""
+      one.stream:write(("GET %s HTTP/1.1\r\n%s\r\n"):format(path, header or ""))
+      assert.matches("^HTTP/1.1 200", (one:read_until "\r\n\r\n"))
+      return one
+    end
+
+    -- The first three show a token. One of them goes on without it, and so is a stranger again.
+    for i = 1, 24 do
+      ask(crowd:open(port), "/healthz", i <= 3 and bearer or nil)
+    end
+    local order = {}
+    for i = 1, 22 do
+      order[i] = ask(crowd[3 + i * 7 % 22], "/healthz")
+    end
+
+    for _, victim in ipairs(order) do
+      ask(crowd:open(port), "/healthz")
+      assert.is_true(select(2, victim:read_until()))
+    end
+    ask(crowd[1], "/v1/status", bearer)
+    ask(crowd[2], "/v1/status", bearer)
+  end)
+end)
