@@ -390,7 +390,18 @@ function M.listed_secrets(bundle)
   return names.of(found)
 end
 
+---Returns the effective access rules in a report of worker/load.lua, which is empty for an app
+---without an API. `served` is the result of machine:names().
+function M.rules_of(report, served)
+  local effective = report.rules or access.resolve({}, served)
+  for kind, by_name in pairs(effective) do
+    effective[kind] = channel.object(by_name) -- a JSON object even if it is empty
+  end
+  return effective
+end
+
 ---Loads api.lua, with its start(config), and policy.lua, each in the VM that runs it on a node.
+---api.lua has no sandbox, so its author gets the rights of the user who runs this program.
 ---@param bundle string
 ---@param config string      msgpack
 ---@param served? table the app's commands and queries, from machine:names(); nil if not known
@@ -418,11 +429,7 @@ function M.load_scripts(bundle, config, served, ports, problem)
 
   if not outline or not served then return secrets end
   local report = outline == "" and {} or channel.unpack(outline)[1]
-  local effective = report.rules or access.resolve({}, served)
-  for kind, by_name in pairs(effective) do
-    effective[kind] = channel.object(by_name) -- a JSON object even if it is empty
-  end
-  return secrets, effective, report
+  return secrets, M.rules_of(report, served), report
 end
 
 return M

@@ -264,7 +264,7 @@ local function check_without_state(options, cluster, found)
   if fits and not options.force then check_space(options, cluster, found, tables) end
 
   scripts.check(found, cluster, {}, machine, found.report.warnings)
-  if not found.report.access then
+  if not found.report.access and not found.is_from_cluster then
     table.insert(
       found.report.warnings,
       "without the dry run, api.lua is checked with an empty app_config, so it may still load on "
@@ -403,9 +403,9 @@ local function send(options, cluster, found, trial_only)
   end
 end
 
--- Raises an error if a member cannot load the app, and warns if a member has not tried it.
-local function try_on_members(options, cluster, found)
-  io.stdout:flush()
+-- Lets the members load the app, and warns if one has not tried it. Returns the leader's response,
+-- or an empty table, and that warning. Raises an error if a member cannot load the app.
+local function ask_members(options, cluster, found)
   local passed, result = pcall(send, options, cluster, found, true)
   local warning
   if not passed then
@@ -417,9 +417,15 @@ local function try_on_members(options, cluster, found)
       table.concat(result.untried, ", ")
     )
   end
-  if not warning then return end
-  table.insert(found.report.warnings, warning)
-  if not options.json then print("warning   " .. format.printable(warning)) end
+  if warning then table.insert(found.report.warnings, warning) end
+  return passed and result or {}, warning
+end
+
+-- Asks the members after the report has been printed.
+local function try_on_members(options, cluster, found)
+  io.stdout:flush()
+  local _, warning = ask_members(options, cluster, found)
+  if warning and not options.json then print("warning   " .. format.printable(warning)) end
 end
 
 -- Completes the report after the deploy. `response.from` is nil if an earlier attempt was applied.
@@ -590,6 +596,7 @@ is never applied twice.
     local found, node = begin_report(options, cluster)
     if options.first then return deploy_first(options, cluster, found) end
     level.check(found.bundle, found.status)
+    function found.try_on_members() return (ask_members(options, cluster, found)) end
 
     if not found.report.same and not options.skip_dry_run then dry_run(options, node, found) end
     if not found.report.same and not found.trial then
@@ -610,7 +617,10 @@ is never applied twice.
     review(options, found)
 
     -- The deploy has a trial of its own, so this one is only for a user who has yet to decide.
-    if options.dry_run or not options.yes then try_on_members(options, cluster, found) end
+    -- An app from the cluster was tried for the report.
+    if not found.is_from_cluster and (options.dry_run or not options.yes) then
+      try_on_members(options, cluster, found)
+    end
     if options.dry_run then return found.report, "dry run: nothing has changed" end
 
     local effect = options.drop_dormant and "it deletes the dormant data for good"

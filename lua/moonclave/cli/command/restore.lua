@@ -290,7 +290,7 @@ end
 -- Prints the change of the code, and what the restored state will do at once. Returns the same as a
 -- table. A cluster whose app does not load has no version.
 local function print_preview(cluster, options, backup, status, api)
-  local app = (status.app or {}).loaded and cluster:rpc "app"
+  local app = (status.app or {}).loaded and scripts.running_app(cluster, status)
   local running = app and scripts.running_declarations(cluster, app, nil, status.level)
   local preview =
     previews.make(backup.reader, backup.about, status, app, options.without_rows, api, running)

@@ -10,7 +10,8 @@ return {
   help = [[
 Deploys the app that ran before the last deploy. The cluster keeps that app, so you do not need its
 files. The command shows the same report as `moonclave deploy`, and asks for confirmation. It
-warns you if the previous app had errors, or if data that it needs has been dropped.
+warns you if the previous app had errors, or if data that it needs has been dropped. Only the nodes
+load its api.lua, so a dry run needs the role admin to show how the access rules change.
 
 A rollback deletes nothing. Tables, columns and modules that the previous app does not know
 become dormant, and return when you deploy a version that knows them. If the last deploy has raised

@@ -1,5 +1,7 @@
--- Loads api.lua and policy.lua in this process, and asks the nodes for the secrets that api.lua
--- needs.
+-- Checks that api.lua and policy.lua load, and asks the nodes for the secrets that api.lua needs.
+--
+-- Only the user's own api.lua is loaded in this process. It has no sandbox, so one that comes from
+-- the cluster would give whoever has deployed it the rights of the operator.
 local access = require "moonclave.cli.check.access"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
@@ -12,6 +14,10 @@ local source = require "moonclave.cli.check.source"
 local M = {}
 
 local RESPONSE_S = 2
+local RULES_UNREPORTED = "the leader has not reported the app's access rules, so changes to them "
+  .. "are not shown"
+local RULES_UNKNOWN = "the node does not know the running app's access rules, so `opens` lists "
+  .. "everything that the new version allows"
 
 -- Adds to report.problems each secret that a node lacks, because that node could not load api.lua.
 function M.check_secrets(report, cluster, secrets)
@@ -80,12 +86,15 @@ function M.running_declarations(cluster, app, settings, level, bundle)
   }
 end
 
--- Checks that the scripts of found.bundle load, and adds the reason for each failure to `list`.
--- Adds to found.report.warnings, and sets the report's `access`, `opens`, `reveals`, `closes` and
--- `narrows`. Sets its `rejected` if a node lacks a secret, because the trial would fail there.
--- Sets found.api to the report of worker/load.lua, if api.lua loads. `machine` has loaded the new
--- version.
-function M.check(found, cluster, config, machine, list)
+-- Returns the response to the method `app`, or nil. Waits if the node with this status is loading
+-- api.lua, as it does after a start, because it reports no access rules or earlier ones meanwhile.
+function M.running_app(cluster, status)
+  if status.workers.loading then cluster:await_applied(status.app.index) end
+  return (cluster.client:rpc("app", nil, { again = true }))
+end
+
+-- Returns the results of source.load_scripts.
+local function load_here(found, cluster, config, machine, list)
   local function packed(method)
     return function() return channel.pack(cluster:rpc(method)) end
   end
@@ -95,16 +104,53 @@ function M.check(found, cluster, config, machine, list)
     config = packed "config",
   }
   local function problem(_, why) list[#list + 1] = why end
-  local secrets, rules, api =
-    source.load_scripts(found.bundle, channel.pack(config), machine:names(), ports, problem)
+  return source.load_scripts(
+    found.bundle,
+    channel.pack(config),
+    machine:names(),
+    ports,
+    problem
+  )
+end
+
+-- Returns the same as load_here, from the nodes' trial.
+local function load_on_nodes(found, machine, list)
+  local loads, _, why = scripts.check_policy(found.bundle) -- A policy runs in the sandbox.
+  if not loads then list[#list + 1] = why end
+
+  local secrets, names = source.listed_secrets(found.bundle), machine:names()
+  local has_api = found.contents["api.lua"] or names.modules
+  local api = found.try_on_members().api or not has_api and {} or nil
+  return secrets, api and source.rules_of(api, names), api
+end
+
+-- Checks that the scripts of found.bundle load, and adds the reason for each failure to `list`.
+-- Adds to found.report.warnings, and sets the report's `access`, `opens`, `reveals`, `closes` and
+-- `narrows`. Sets its `rejected` if a node lacks a secret, because the trial would fail there.
+-- Sets found.api to the report of worker/load.lua, if api.lua loads. `machine` has loaded the new
+-- version. For a bundle from the cluster, found.try_on_members() must return the response to a
+-- trial on the nodes, or an empty table.
+function M.check(found, cluster, config, machine, list)
+  local secrets, rules, api
+  if found.is_from_cluster then
+    secrets, rules, api = load_on_nodes(found, machine, list)
+  else
+    secrets, rules, api = load_here(found, cluster, config, machine, list)
+  end
 
   local missing = {}
   M.check_secrets({ problems = missing, warnings = found.report.warnings }, cluster, secrets)
   if missing[1] then found.report.rejected = table.concat(missing, ";\n") end
-  if not rules then return end
+  if not rules then
+    if found.is_from_cluster and not found.report.rejected then
+      table.insert(found.report.warnings, RULES_UNREPORTED)
+    end
+    return
+  end
 
-  local app = cluster.client:rpc("app", nil, { again = true })
+  local app = M.running_app(cluster, found.status)
   local running = access.running(app)
+  if not app or app.roles_unknown then table.insert(found.report.warnings, RULES_UNKNOWN) end
   if app and app.token_header and app.token_header ~= api.token_header then
     local text = "api.token_header is no longer %s: clients that send their token in that header "
       .. "will be locked out"

@@ -9,8 +9,10 @@ functions that this program lacks. It also compares the compatibility levels, an
 Lua and SQLite.
 
 The report lists problems, warnings, and the parts of the app that the check could not cover. The
-exit code is 1 if there is a problem. The cluster keeps serving, and its data is not changed. As in
-the dry run of a deploy, api.lua and its start function run here, with placeholders for secrets.
+exit code is 1 if there is a problem. The cluster keeps serving, and its data is not changed.
+
+The cluster's api.lua and its start function run here, without a sandbox, and with placeholders for
+secrets. So run the check as an unprivileged user, with a token of the role operate.
 
   moonclave upgrade check --addr 127.0.0.1:5002
 ]],
