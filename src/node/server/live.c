@@ -76,6 +76,21 @@ static struct web_connection *web_of(const struct live_query *live)
     return (struct web_connection *)live->connection;
 }
 
+static void begin_stream(struct live_query *live)
+{
+    if (!web_of(live)->endless) web_begin_events(web_of(live));
+    live->begun = true;
+}
+
+/* Returns true if the stream rests on the decision of a handler or of api.authenticate, and another
+ * version of api.lua has loaded since. */
+static bool is_outdated(const struct live_query *live)
+{
+    const struct connection *connection = live->connection;
+    return live->how.streams && (live->how.relayed || connection->principal.streams != NULL) &&
+           web_of(live)->stats_outline != connection->server->app.outlines;
+}
+
 static void submit(void *context)
 {
     struct live_query *live = context;
@@ -83,6 +98,11 @@ static void submit(void *context)
     struct request request = live->query;
     if (live->ends_stream) {
         connection_finish(live->connection);
+        return;
+    }
+    if (is_outdated(live)) {
+        begin_stream(live);
+        web_expire_stream(web_of(live));
         return;
     }
 
@@ -128,12 +148,6 @@ static void wanted(void *context)
     for (struct live_query *live = context; live != NULL; live = live->next) {
         if (!live->waits) net_stream_defer(live->connection->stream, &live->deferred);
     }
-}
-
-static void begin_stream(struct live_query *live)
-{
-    if (!web_of(live)->endless) web_begin_events(web_of(live));
-    live->begun = true;
 }
 
 static bool is_transient(enum error_code code)
@@ -401,7 +415,11 @@ static bool withhold(struct live_query *live, struct slice reply, bool loading)
 
 static enum error_code check_rights(struct live_query *live, struct error *error)
 {
-    if (live->how.relayed) return web_still_valid(web_of(live), error);
+    if (live->how.relayed) {
+        if (web_still_valid(web_of(live), error) != ERROR_OK) return error->code;
+        return connections_know_roles(live->connection->server, error);
+    }
+
     enum error_code code = live->anonymous
                                ? ERROR_OK
                                : auth_still_valid(live->connection->server,
@@ -440,6 +458,10 @@ static void answered(const struct pending *pending, const struct reply *reply)
     enum error_code code = check_rights(live, &error);
     const bool loading = code == ERROR_UNAVAILABLE && (app->api_loading || app->load_due);
     if (reply->code == ERROR_OK && withhold(live, reply->body, loading)) return;
+    if (code == ERROR_OK && is_outdated(live)) { /* `submit` ends the stream. */
+        net_defer(live->connection->server->net, &live->deferred);
+        return;
+    }
 
     struct buffer hidden = {0};
     if (code != ERROR_OK)

@@ -423,10 +423,16 @@ bool dispatch_write(struct worker *worker, const struct link_head *head, struct 
     if (job->authenticates || head->number == 0) return false;
     job->write_id = head->number;
     job_set_must_finish(job, false);
+
+    /* After a deploy, the piece may show data that the new app hides from this client. The stream
+     * still begins, because an EventSource would not connect again after an error status. */
+    const struct server_app *app = worker->pool->app;
+    const bool is_replaced = worker->state != WORKER_SERVING || app->api_loading || app->api_failed;
+    if (is_replaced) piece.http.body = NOTHING;
+
     enum error_code code =
         web_write_stream(job->connection, &piece.http, is_events, written, job, &error);
-    if (code == ERROR_OK && worker->state != WORKER_SERVING)
-        code = error_set(&error, ERROR_UNAVAILABLE, REPLACED);
+    if (code == ERROR_OK && is_replaced) code = error_set(&error, ERROR_UNAVAILABLE, REPLACED);
     if (code != ERROR_OK) web_fail(job_abort(job), code, error.text);
     return true;
 }
