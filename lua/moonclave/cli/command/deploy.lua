@@ -433,10 +433,6 @@ local function describe_result(options, found, response, unconfirmed)
   local report = found.report
   report.deployed, report.index, report.unconfirmed =
     true, response.index, unconfirmed[1] and unconfirmed
-  local rest = unconfirmed[1]
-    and ("\nnot confirmed by %s: a node serves the new version when it has caught up"):format(
-      table.concat(unconfirmed, ", ")
-    )
   if response.from then report.version = { from = response.from, to = response.to } end
   local version = report.version
   return report,
@@ -447,7 +443,7 @@ local function describe_result(options, found, response, unconfirmed)
         or version.from == version.to and "version " .. version.to
         or ("version %d -> %d"):format(version.from, version.to),
       report.hash
-    ) .. (rest or "")
+    ) .. reports.unconfirmed(unconfirmed)
 end
 
 -- Checks that the nodes with these statuses, which have applied the deploy, serve the app. Returns
@@ -608,8 +604,9 @@ is never applied twice.
         "the cluster runs this app already (app %s, since index %d): there is nothing to do"
       local left_out = found.report.left_out and "\nleft out  " .. found.report.left_out or ""
       local text = since:format(found.report.hash, found.status.app.index) .. left_out
-      local _, statuses = node:await_applied(found.status.app.index)
-      return check_nodes(statuses, found.report, text)
+      local unconfirmed, statuses = node:await_applied(found.status.app.index)
+      found.report.unconfirmed = unconfirmed[1] and unconfirmed
+      return check_nodes(statuses, found.report, text .. reports.unconfirmed(unconfirmed))
     end
 
     check_stored_data(node, found)

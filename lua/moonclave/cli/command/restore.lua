@@ -18,6 +18,7 @@ local previews = require "moonclave.cli.archive.preview"
 local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
+local reports = require "moonclave.cli.deploy.report"
 local rocks = require "moonclave.base.rocks"
 local scripts = require "moonclave.cli.deploy.scripts"
 local selects = require "moonclave.cli.check.selects"
@@ -706,11 +707,15 @@ The exit code is 70 if a file is damaged.
     if about.tables and not job.without_rows then send_tables(job, cluster, path) end
     job.answered_at = channel.clock()
     response.index = restore(job, cluster, path, reader).index
+
+    -- A user who has pressed Ctrl-C during the commit does not want to wait.
+    local unconfirmed = process.take_signal() and {} or cluster:await_applied(response.index)
+    response.unconfirmed = unconfirmed[1] and unconfirmed
     return response,
       ("restored at index %d: %s, as of index %d of the backup"):format(
         response.index,
         format.plural(about.items, "item"),
         about.index
-      )
+      ) .. reports.unconfirmed(unconfirmed)
   end,
 }

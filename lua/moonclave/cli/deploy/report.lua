@@ -612,4 +612,13 @@ function M.text(found)
   return table.concat(lines, "\n")
 end
 
+-- Returns a line, after a line break, about the nodes with these ids, which have not confirmed a
+-- new app. Returns "" if there are none.
+function M.unconfirmed(ids)
+  if not ids[1] then return "" end
+  local text = "\nnot confirmed by %s: until such a node has caught up, it still admits requests "
+    .. "by the previous app's access rules. To close a call at once, stop the node"
+  return text:format(table.concat(ids, ", "))
+end
+
 return M

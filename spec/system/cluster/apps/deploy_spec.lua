@@ -414,9 +414,20 @@ describe("moonclave deploy", function()
       assert.not_matches("not confirmed", deploy(app(c.folder, "v2", V2)))
       assert.equal("new", c:http(slow, "GET", "/new").body)
       c:kill(slow)
+      local warning = "not confirmed by "
+        .. slow
+        .. ": .* still admits requests by the previous"
+      local v3, backup =
+        app(c.folder, "v3", { ["fsm.lua"] = V2["fsm.lua"] }), c.folder .. "/backup"
+      assert.matches(warning, deploy(v3))
+      assert.matches("nothing to do\n" .. warning, deploy(v3))
+
+      local address = "--addr=" .. c:address(leader)
+      expect.exit(0, cluster.moonclave("backup", backup, address))
+      assert.matches(warning, (expect.exit(0, cluster.moonclave("rollback", "--yes", address))))
       assert.matches(
-        "not confirmed by " .. slow,
-        deploy(app(c.folder, "v3", { ["fsm.lua"] = V2["fsm.lua"] }))
+        warning,
+        (expect.exit(0, cluster.moonclave("restore", backup, "-y", address)))
       )
     end
   )
