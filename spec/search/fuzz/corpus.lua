@@ -1,5 +1,5 @@
 -- A corpus is one text file, spec/search/fuzz/TARGET.txt: a line for each input, with %XX for bytes
--- that are not printable.
+-- that are not printable. TARGET-kept.txt may have further inputs, which `pack` never replaces.
 --   corpus.lua unpack TARGET FOLDER   writes a file for each input
 --   corpus.lua pack TARGET CONTROL    keeps the inputs that reached new code, by libFuzzer's merge
 --                                     control file
@@ -14,6 +14,13 @@ local lines, kept = {}, {}
 for line in io.lines(action == "unpack" and corpus or target) do
   lines[#lines + 1] = line
 end
+local by_hand <close> = action == "unpack" and io.open((corpus:gsub("%.txt$", "-kept.txt")))
+if by_hand then
+  for line in by_hand:lines() do
+    lines[#lines + 1] = line
+  end
+end
+
 for i, line in ipairs(lines) do
   if action == "unpack" then
     write(

@@ -24,14 +24,26 @@
 
 /* The first byte of an input says how the others are sent. */
 enum { PIECES = 0x07, WITH_TOKEN = 0x08, OVER_TLS = 0x30, HANG_UP = 0xc0 };
+/* The target `public` has these in place of OVER_TLS. */
+enum { FROM_PROXY = 0x10, TO_OPERATORS_PORT = 0x20 };
+
+#define PROXY       "127.0.0.1"
+#define VISITOR     "127.0.0.2"
+#define NODE_ORIGIN "https://shop.example"
+#define APP_ORIGIN  "https://app.example" /* as in app/api.lua */
 
 static struct node *node;
-static struct sockaddr_in node_port, http_port;
-static struct credential writer;
+static struct sockaddr_in node_port, http_port, public_port;
+static const char *own_address = VISITOR;
+static struct credential writer, admin;
 static char token[TOKEN_TEXT_MAX + 1];
 static void (*target)(uint8_t how, struct slice bytes);
 static int argument_count;
 static char **arguments;
+/* how many inputs of the target `public` got each kind of response */
+static struct {
+    int served, signed_in, cross_origin, forwarded;
+} reached;
 
 /* ---- what the linker replaces (--wrap) ---- */
 
@@ -96,13 +108,18 @@ static void say(int connection, struct tls *tls, struct slice bytes, struct buff
 }
 
 /* Sends the bytes on a new connection. A stranger must neither read nor write, nobody here may
- * change the members, and nothing of the connection may stay in the node. */
+ * change the members, and nothing of the connection may stay in the node. `check` gets the bytes
+ * and the node's answers, and may be null. */
 static void visit(const struct sockaddr_in *port, uint8_t how, bool stranger, struct tls *tls,
-                  struct slice bytes)
+                  struct slice bytes, void (*check)(struct slice sent, struct slice answers))
 {
     struct host_counters before = host_counters(node->host);
     struct buffer answers = {0}, plain = {0};
+    const struct slice sent = bytes;
+    struct sockaddr_in from;
     int connection = socket(AF_INET, SOCK_STREAM, 0);
+    uv_ip4_addr(own_address, 0, &from);
+    assert(bind(connection, (const struct sockaddr *)&from, sizeof from) == 0);
     setsockopt(connection, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
     /* frees the port */
     setsockopt(connection, SOL_SOCKET, SO_LINGER, &(struct linger){1, 0}, sizeof(struct linger));
@@ -138,6 +155,8 @@ static void visit(const struct sockaddr_in *port, uint8_t how, bool stranger, st
     static struct raft_status status;
     raft_status(host_raft(node->host), &status);
     assert(status.configuration_index == 0);
+    assert(workers_report(node->workers).serving > 0);
+    if (check != NULL) check(sent, buffer_slice(&answers));
     buffer_deinit(&answers);
     buffer_deinit(&plain);
 }
@@ -160,10 +179,23 @@ static void check_json(struct slice text, json_conversion *decode, json_conversi
     buffer_deinit(&again);
 }
 
-/* WITH_TOKEN: every request line is followed by a valid token. */
-static void fuzz_http(uint8_t how, struct slice bytes)
+/* Appends the requests to `out`. WITH_TOKEN: every request line is followed by a valid token. */
+static void write_requests(uint8_t how, struct slice bytes, struct buffer *out)
 {
     static const char version[] = "HTTP/1.1\r\n";
+    const uint8_t *at, *end = bytes.data + bytes.size;
+    while ((how & WITH_TOKEN) &&
+           (at = memmem(bytes.data, bytes.size, version, strlen(version))) != NULL) {
+        at += strlen(version);
+        buffer_append(out, bytes.data, (size_t)(at - bytes.data));
+        buffer_append_format(out, "Authorization: Bearer %s\r\n", token);
+        bytes = slice_of(at, (size_t)(end - at));
+    }
+    buffer_append_slice(out, bytes);
+}
+
+static void fuzz_http(uint8_t how, struct slice bytes)
+{
     const uint8_t *at = memmem(bytes.data, bytes.size, "\r\n\r\n", 4),
                   *end = bytes.data + bytes.size;
     struct buffer sent = {0};
@@ -172,15 +204,65 @@ static void fuzz_http(uint8_t how, struct slice bytes)
         check_json(body, json_to_data, json_from_value);
         check_json(body, json_to_plain_data, json_from_plain_value);
     }
-    while ((how & WITH_TOKEN) &&
-           (at = memmem(bytes.data, bytes.size, version, strlen(version))) != NULL) {
-        at += strlen(version);
-        buffer_append(&sent, bytes.data, (size_t)(at - bytes.data));
-        buffer_append_format(&sent, "Authorization: Bearer %s\r\n", token);
-        bytes = slice_of(at, (size_t)(end - at));
-    }
-    buffer_append_slice(&sent, bytes);
-    visit(&http_port, how, !(how & WITH_TOKEN), NULL, buffer_slice(&sent));
+    write_requests(how, bytes, &sent);
+    visit(&http_port, how, !(how & WITH_TOKEN), NULL, buffer_slice(&sent), NULL);
+    buffer_deinit(&sent);
+}
+
+static size_t occurrences(struct slice bytes, const char *text)
+{
+    size_t count = 0;
+    for (const uint8_t *at;
+         bytes.size > 0 && (at = memmem(bytes.data, bytes.size, text, strlen(text))) != NULL;
+         count++)
+        bytes = slice_of(at + 1, (size_t)(bytes.data + bytes.size - at - 1));
+    return count;
+}
+
+#define ALLOWS "\r\naccess-control-allow-origin: "
+
+/* The headers that begin with x- are those of app/api.lua. */
+static void check_app_answers(struct slice sent, struct slice answers)
+{
+    assert(occurrences(answers, "HTTP/1.1 500 Internal Server Error\r\n") == 0);
+    /* An error message may quote the request. */
+    assert(occurrences(answers, "for-operators") == 0 || occurrences(sent, "for-operators") > 0);
+
+    const size_t users = occurrences(answers, "\r\nx-user: ");
+    /* A cookie may have the password in percent-encoded form. */
+    assert(users <= occurrences(sent, "sesame") + occurrences(sent, "%"));
+
+    const size_t of_app = occurrences(answers, ALLOWS APP_ORIGIN "\r\n");
+    const size_t of_node = occurrences(answers, ALLOWS NODE_ORIGIN "\r\n");
+    const size_t of_all = occurrences(answers, ALLOWS "*\r\n");
+    assert(occurrences(answers, ALLOWS) == of_app + of_node + of_all);
+    assert(of_all <= occurrences(sent, "client.")); /* Every page may load the client library. */
+    assert(of_app <= occurrences(sent, APP_ORIGIN) && of_node <= occurrences(sent, NODE_ORIGIN));
+    assert(occurrences(answers, "\r\naccess-control-allow-credentials: ") <= of_app);
+
+    char unchanged[64];
+    snprintf(unchanged, sizeof unchanged, "\r\nx-address: %s\r\n", own_address);
+    const size_t served = occurrences(answers, "\r\nx-address: ");
+    const size_t forwarded = served - occurrences(answers, unchanged);
+    assert(forwarded == 0 || strcmp(own_address, PROXY) == 0);
+
+    reached.served += served > 0;
+    reached.signed_in += users > 0;
+    reached.cross_origin += of_app + of_node > 0;
+    reached.forwarded += forwarded > 0;
+}
+
+/* The node runs the app in the folder `app`, which has users and public routes. On the public port,
+ * the token has the role admin, which must count as no more than write. */
+static void fuzz_public(uint8_t how, struct slice bytes)
+{
+    const bool is_public = !(how & TO_OPERATORS_PORT);
+    struct buffer sent = {0};
+    own_address = how & FROM_PROXY ? PROXY : VISITOR;
+    token_write(is_public ? &admin : &writer, token);
+    write_requests(how, bytes, &sent);
+    visit(is_public ? &public_port : &http_port, how, false, NULL, buffer_slice(&sent),
+          check_app_answers);
     buffer_deinit(&sent);
 }
 
@@ -198,7 +280,7 @@ static void fuzz_rpc(uint8_t how, struct slice bytes)
     /* The node's buffers are larger than their content, which would hide a read beyond the end. */
     struct mp_limits limits = rpc_limits(bytes.size);
     rpc_next(&(struct rpc_parser){0}, bytes, &limits, &(struct rpc_message){0}, &(size_t){0}, NULL);
-    visit(&node_port, how, !(how & WITH_TOKEN), tls, buffer_slice(&sent));
+    visit(&node_port, how, !(how & WITH_TOKEN), tls, buffer_slice(&sent), NULL);
     buffer_deinit(&sent);
     tls_free(tls);
 }
@@ -265,7 +347,7 @@ static void fuzz_hello(uint8_t how, struct slice bytes)
     if (how & WITH_TOKEN)
         check_frame(how, bytes, true);
     else
-        visit(&node_port, how, true, NULL, bytes);
+        visit(&node_port, how, true, NULL, bytes, NULL);
 }
 
 /* ---- the process ---- */
@@ -297,6 +379,9 @@ int __wrap_uv_run(uv_loop_t *loop, uv_run_mode mode)
     struct host_counters counters = host_counters(node->host);
     printf("%d inputs, %llu proposals\n", argument_count - 1,
            (unsigned long long)counters.proposals);
+    if (target == fuzz_public)
+        printf("%d served, %d signed in, %d cross-origin, %d forwarded\n", reached.served,
+               reached.signed_in, reached.cross_origin, reached.forwarded);
     exit(0);
 }
 
@@ -315,8 +400,11 @@ int main(int count, char **words)
     static const struct {
         const char *name;
         void (*run)(uint8_t how, struct slice bytes);
-    } targets[] = {
-        {"http", fuzz_http}, {"rpc", fuzz_rpc}, {"frames", fuzz_frames}, {"hello", fuzz_hello}};
+    } targets[] = {{"http", fuzz_http},
+                   {"public", fuzz_public},
+                   {"rpc", fuzz_rpc},
+                   {"frames", fuzz_frames},
+                   {"hello", fuzz_hello}};
     if (count == 2 && strcmp(words[1], "worker") == 0) {
         worker_run();
         return EXIT_USAGE;
@@ -325,12 +413,13 @@ int main(int count, char **words)
         if (strcmp(words[1], targets[i].name) == 0) target = targets[i].run;
     }
     if (target == NULL)
-        return fputs("usage: fuzz http|rpc|frames|hello FOLDER [ARGUMENT ...]\n", stderr),
+        return fputs("usage: fuzz http|public|rpc|frames|hello FOLDER [ARGUMENT ...]\n", stderr),
                EXIT_USAGE;
     argument_count = count - 2;
     arguments = words + 2;
 
     char secret[SECRET_TEXT_SIZE + 1], secret_file[4096], data[4096], address[32], http[32];
+    char public_http[32];
     struct secrets secrets;
     snprintf(secret_file, sizeof secret_file, "%s/secret", words[2]);
     snprintf(data, sizeof data, "%s/data", words[2]);
@@ -338,6 +427,7 @@ int main(int count, char **words)
     dprintf(open(secret_file, O_WRONLY | O_CREAT | O_TRUNC, 0600), "%s\n", secret);
     assert(secrets_read(secret_file, &secrets, NULL) == ERROR_OK);
     secrets_credential(&secrets, "write.fuzzer.9999999999", &writer);
+    secrets_credential(&secrets, "admin.fuzzer.9999999999", &admin);
     token_write(&writer, token);
 
     struct node_options options = {.id = "n1",
@@ -349,9 +439,16 @@ int main(int count, char **words)
                                    .secret_file = secret_file,
                                    .app = "examples/kv",
                                    .config = slice_text("\x80"),
-                                   .origins = {{"https://shop.example"}, 1},
+                                   .origins = {{NODE_ORIGIN}, 1},
                                    .log_level = "error"};
+    if (target == fuzz_public) {
+        options.app = "spec/search/fuzz/app";
+        options.public_http = address_of(18080, &public_port, public_http);
+        options.proxies = (struct node_list){{PROXY, "10.0.0.0/8", "fd00::/12"}, 3};
+    }
+
     settings_init(&options.settings);
+    options.settings.user_rate_max = 100000; /* Otherwise most strangers would only get 429. */
     options.settings.snapshot_log_bytes = options.settings.log_cache_bytes_max = 1 << 20;
     options.settings.state_bytes_max = 1 << 16;
     options.settings.api_stall_ms = 600000; /* A busy machine must not restart a worker. */
