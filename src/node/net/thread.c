@@ -8,7 +8,7 @@
 #include <string.h>
 #include <unistd.h>
 
-/* The usual stack size of the main thread. Scripts and SELECTs nest as deeply on other threads. */
+/* The usual stack size of the main thread. Scripts nest as deeply on other threads. */
 #define STACK_BYTES (8u << 20)
 
 #define REMEDY \
@@ -28,8 +28,12 @@ uv_thread_t thread_start(const char *purpose, uv_thread_cb run, void *context)
                                          .stack_size = STACK_BYTES};
     uv_thread_t thread;
     int status = uv_thread_create_ex(&thread, &options, run, context);
-    if (status == 0) return thread;
+    if (status != 0) thread_fail(purpose, status);
+    return thread;
+}
 
+void thread_fail(const char *purpose, int status)
+{
     char line[256];
     snprintf(line, sizeof line, "moonclave: cannot start a thread for %s: %s: " REMEDY, purpose,
              uv_strerror(status));

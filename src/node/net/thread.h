@@ -11,6 +11,10 @@
  * for" in the error message. */
 uv_thread_t thread_start(const char *purpose, uv_thread_cb run, void *context);
 
+/* Ends the process as thread_start does, for a thread that was to be started in another way.
+ * `status` is an error code of libuv. */
+_Noreturn void thread_fail(const char *purpose, int status);
+
 /* Starts libuv's thread pool, unless an earlier call has. Call it on the main thread, before
  * anything uses the pool. The loop must run before it is closed. */
 void thread_pool_start(uv_loop_t *loop);

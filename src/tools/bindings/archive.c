@@ -290,7 +290,7 @@ static int reader_select(lua_State *L)
     struct slice select = push_encoded(L, 2), why = {0};
     struct select_outcome outcome;
     struct error error;
-    sql_reader_select(*reader, select, RESULT_BYTES, &outcome);
+    sql_reader_select_in_thread(*reader, select, RESULT_BYTES, &outcome);
     push_buffer(L, &outcome.body);
     if (outcome.code == ERROR_OK) return as_msgpack ? 1 : push_data(L, check_slice(L, -1));
     (void)mp_get_string(check_slice(L, -1), "message", &why);

@@ -13,10 +13,12 @@
  */
 #include "node/process/disk/select_threads.h"
 
+#include "base/log.h"
 #include "base/memory.h"
 #include "node/net/thread.h"
 #include "node/tables/control/readers.h"
 #include "node/tables/reading/reader.h"
+#include "node/tables/reading/stack.h"
 
 #include <assert.h>
 #include <sys/queue.h>
@@ -27,6 +29,7 @@
 #define SHORT_US         100000
 #define TURN_US          10000
 #define PAUSE_US         500000
+#define SHALLOW_US       1000 /* a faster SELECT has had no time to touch much of the stack */
 
 /* Measuring the tables reads all of their pages, so it is rare and has a time limit. */
 #define SIZES_TOKEN        UINT64_MAX
@@ -48,7 +51,7 @@ TAILQ_HEAD(jobs, job);
 
 struct thread {
     struct select_threads *all;
-    uv_thread_t id;
+    pthread_t id;
     struct sql_reader *reader;
     struct job *job; /* null: the thread is idle */
 };
@@ -145,6 +148,7 @@ static void run(struct thread *thread, struct job *job)
     else
         sql_reader_select(thread->reader, job->select.bytes, job->select.bytes_max, &job->outcome);
     job->outcome.took_us = net_now_us() - job->began_us;
+    if (job->outcome.took_us > SHALLOW_US) select_stack_trim();
     uv_mutex_lock(&all->mutex);
 
     all->running--;
@@ -220,13 +224,21 @@ struct select_threads *select_threads_new(uv_loop_t *loop, struct net *net, cons
     if (status == 0) status = uv_mutex_init(&all->mutex);
     if (status == 0) status = uv_cond_init(&all->changed);
     if (status == 0) status = uv_cond_init(&all->ran);
-
-    for (struct thread *thread = all->threads; status == 0 && thread < all->threads + THREADS;
-         thread++) {
-        *thread = (struct thread){.all = all, .reader = sql_reader_new(folder)};
-        thread->id = thread_start("SELECTs", thread_main, thread);
-    }
     assert(status == 0);
+
+    size_t smallest = SELECT_STACK_BYTES;
+    for (struct thread *thread = all->threads; thread < all->threads + THREADS; thread++) {
+        *thread = (struct thread){.all = all, .reader = sql_reader_new(folder)};
+        const size_t stack_bytes = select_stack_start(&thread->id, thread_main, thread);
+        if (stack_bytes == 0) thread_fail("SELECTs", UV_EAGAIN);
+        if (stack_bytes < smallest) smallest = stack_bytes;
+    }
+    if (smallest < SELECT_STACK_BYTES)
+        log_write(
+            LOG_LEVEL_WARN, "node",
+            "the address space is limited (`ulimit -v`, `ulimit -d`, vm.overcommit_memory=2), "
+            "so SELECTs get a stack of %zu MiB instead of %zu, and very large ones are rejected",
+            smallest >> 20, SELECT_STACK_BYTES >> 20);
     return all;
 }
 
@@ -347,7 +359,7 @@ void select_threads_close(struct select_threads *all)
     uv_cond_broadcast(&all->changed);
     uv_mutex_unlock(&all->mutex);
     for (size_t i = 0; i < THREADS; i++) {
-        uv_thread_join(&all->threads[i].id);
+        pthread_join(all->threads[i].id, NULL);
         sql_reader_free(all->threads[i].reader);
     }
     buffer_deinit(&all->sizes);

@@ -13,6 +13,7 @@
 #include "node/tables/expired.h"
 #include "node/tables/internal.h"
 #include "node/tables/reading/select_cache.h"
+#include "node/tables/reading/stack.h"
 #include "node/tables/search/search.h"
 #include "replicated/request/request.h"
 #include "replicated/rows/changes.h"
@@ -118,12 +119,22 @@ void sql_reader_limit_memory(void)
     assert(status == SQLITE_OK);
 }
 
+/* On a small stack, a lower limit on memory keeps the parse tree from becoming too deep. */
 static int compile(struct sql_reader *reader, const char *text, size_t size,
                    sqlite3_stmt **statement, const char **rest)
 {
+    const int64_t bytes_max = select_stack_compile_bytes_max();
+    const int64_t withheld = reader->spare_bytes > bytes_max ? reader->spare_bytes - bytes_max : 0;
+    reader->spare_bytes -= withheld;
     spare_bytes = &reader->spare_bytes;
     int status = sqlite3_prepare_v2(reader->db, text, (int)size, statement, rest);
     spare_bytes = NULL;
+    reader->spare_bytes += withheld;
+
+    if (status == SQLITE_NOMEM && withheld > 0)
+        error_set(&reader->denied, ERROR_TOO_LARGE,
+                  "the statement is too large for a process with limited address space: split it, "
+                  "or lift that limit (`ulimit -v`, `ulimit -d`, vm.overcommit_memory=2)");
     return status;
 }
 
@@ -403,6 +414,8 @@ static enum error_code fail(struct sql_reader *reader, int status, struct error 
     case SQLITE_TOOBIG:
         return error_set(error, ERROR_TOO_LARGE, "a value is larger than value_bytes_max");
     case SQLITE_NOMEM:
+        if (reader->denied.code == ERROR_TOO_LARGE)
+            return error_set(error, ERROR_TOO_LARGE, "%s", reader->denied.text);
         return error_set(error, ERROR_TOO_LARGE,
                          "the SELECT needs too much memory: let it read fewer large values");
     case SQLITE_FULL:
@@ -877,6 +890,25 @@ void sql_reader_select(struct sql_reader *reader, struct slice select, size_t by
         reply_write_error(&outcome->body, outcome->code, shown.text);
 }
 
+struct select_call {
+    struct sql_reader *reader;
+    struct slice select;
+    size_t bytes_max;
+    struct select_outcome *outcome;
+};
+
+static void call_select(void *context)
+{
+    const struct select_call *call = context;
+    sql_reader_select(call->reader, call->select, call->bytes_max, call->outcome);
+}
+
+void sql_reader_select_in_thread(struct sql_reader *reader, struct slice select, size_t bytes_max,
+                                 struct select_outcome *outcome)
+{
+    select_stack_call(call_select, &(struct select_call){reader, select, bytes_max, outcome});
+}
+
 void sql_reader_measure(struct sql_reader *reader, struct select_outcome *outcome)
 {
     /* In a table without a rowid, the interior pages hold rows too. A table without a root page is
@@ -919,7 +951,7 @@ void sql_select_on(sqlite3 *db, struct slice select, size_t bytes_max,
     const int length_max = sqlite3_limit(db, SQLITE_LIMIT_LENGTH, -1);
     if (!mp_is_true(select, "internal"))
         sqlite3_progress_handler(db, SIMULATED_STEPS_MAX, end_now, NULL);
-    sql_reader_select(&(struct sql_reader){.db = db}, select, bytes_max, outcome);
+    sql_reader_select_in_thread(&(struct sql_reader){.db = db}, select, bytes_max, outcome);
     sqlite3_progress_handler(db, 0, NULL, NULL);
     sqlite3_set_authorizer(db, NULL, NULL);
     sqlite3_limit(db, SQLITE_LIMIT_LENGTH, length_max);
@@ -938,8 +970,8 @@ static enum error_code write_plan(struct sql_reader *reader, sqlite3_stmt *state
     return code;
 }
 
-enum error_code sql_check_select(struct slice schema, struct slice sql, struct buffer *out,
-                                 struct error *error)
+static enum error_code check_select(struct slice schema, struct slice sql, struct buffer *out,
+                                    struct error *error)
 {
     struct sql_reader reader = {0};
     struct columns columns = {0};
@@ -963,6 +995,27 @@ enum error_code sql_check_select(struct slice schema, struct slice sql, struct b
     sqlite3_finalize(statement);
     sqlite3_close(reader.db);
     return code;
+}
+
+struct check_call {
+    struct slice schema, sql;
+    struct buffer *out;
+    struct error *error;
+    enum error_code code;
+};
+
+static void call_check(void *context)
+{
+    struct check_call *call = context;
+    call->code = check_select(call->schema, call->sql, call->out, call->error);
+}
+
+enum error_code sql_check_select(struct slice schema, struct slice sql, struct buffer *out,
+                                 struct error *error)
+{
+    struct check_call call = {schema, sql, out, error, ERROR_OK};
+    select_stack_call(call_check, &call);
+    return call.code;
 }
 
 const char *sql_release(void)

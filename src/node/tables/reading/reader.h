@@ -23,9 +23,12 @@ void sql_reader_close(struct sql_reader *reader); /* Closes the file. */
 void sql_reader_free(struct sql_reader *reader);
 
 /* Runs a SELECT, and fills in *outcome, except for took_us. The caller frees outcome->body.
- * bytes_max limits the result and every value on the way to it. */
+ * bytes_max limits the result and every value on the way to it. Call it on a thread of stack.h. */
 void sql_reader_select(struct sql_reader *reader, struct slice select, size_t bytes_max,
                        struct select_outcome *outcome);
+/* Does the same for any other thread: it starts a thread of stack.h, and waits for it. */
+void sql_reader_select_in_thread(struct sql_reader *reader, struct slice select, size_t bytes_max,
+                                 struct select_outcome *outcome);
 
 /* Appends the msgpack list [{bytes, name, rows}] of the app's tables to outcome->body. `bytes`
  * includes a table's indexes, except for full-text search. This reads all of their pages, and can
@@ -36,15 +39,15 @@ void sql_reader_measure(struct sql_reader *reader, struct select_outcome *outcom
  * a statement's first step, so repeat the call until the SELECT has returned. */
 void sql_reader_interrupt(struct sql_reader *reader);
 
-/* Works like sql_reader_select on the writer's connection, for a simulated disk. It limits steps
- * instead of time. */
+/* Works like sql_reader_select_in_thread on the writer's connection, for a simulated disk. It
+ * limits steps instead of time. */
 void sql_select_on(struct sqlite3 *db, struct slice select, size_t bytes_max,
                    struct select_outcome *outcome);
 
 /* Prepares the statement of a named query on empty tables of this schema
  * (replicated/rows/schema.h), without running it. Appends the rows of EXPLAIN QUERY PLAN. Returns
  * FORBIDDEN if it calls a function that no node allows, and COMMAND_FAILED if it is invalid for
- * another reason. */
+ * another reason. Any thread may call it. */
 enum error_code sql_check_select(struct slice schema, struct slice sql, struct buffer *out,
                                  struct error *error);
 
