@@ -52,23 +52,23 @@ local function is_callback(modules, name)
   return false
 end
 
--- Returns nil if no rule covers the name, so that tokens need the usual role.
-local function rule_of_name(access, modules, name)
+-- Returns nil if no rule covers the name, so that tokens need the usual role. `default` is the rule
+-- of a module that api.access does not name.
+local function rule_of_name(access, modules, name, default)
   if access[name] then return access[name] end
   if is_callback(modules, name) then return "internal" end
   local prefix, own = name:match "^([^.]+)%.(.+)"
   local module = modules[prefix]
   if not module then return access["*"] end
-  local opened, restricted =
-    access[prefix .. ".*"] or MODULE_DEFAULT, (module.access or {})[own]
+  local opened, restricted = access[prefix .. ".*"] or default, (module.access or {})[own]
   if not restricted then return opened end
   -- Naming the clients of a module does not take its repair commands from the operators.
   return type(opened) == "table" and restricted or Rule.intersection(opened, restricted)
 end
 
 -- `module` is the name of the module that has added the route, or nil. A prefix such as "GET /*"
--- can restrict a module's route, but does not open it.
-local function rule_of_route(access, pattern, module)
+-- can restrict a module's route, but does not open it. `default` is as for rule_of_name.
+local function rule_of_route(access, pattern, module, default)
   local rule
   for _, key in ipairs(keys_of_route(pattern)) do
     rule = rule or access[key]
@@ -76,7 +76,7 @@ local function rule_of_route(access, pattern, module)
   local usual = (pattern:find "^GET " or pattern:find "^HEAD ") and "read" or "write"
   rule = effective(rule, usual)
   if module and not access[pattern] then
-    local opened = access[module .. ".*"] or MODULE_DEFAULT
+    local opened = access[module .. ".*"] or default
     return Rule.intersection(
       rule or "public",
       opened == "read" and usual or effective(opened, usual)
@@ -85,9 +85,14 @@ local function rule_of_route(access, pattern, module)
   return rule or usual
 end
 
+local function is_privileged(rule)
+  return rule ~= nil and Rule.level(effective(rule, "read")) >= Rule.LEVELS.operate
+end
+
 ---Returns the effective rules, `{ commands = { NAME = rule }, queries = ..., routes = ... }`. The
 ---second result has the rules by name for the node, without those that are only defaults. There,
----the role read stands for the usual role, because a command and a query can share a name.
+---the role read stands for the usual role, because a command and a query can share a name. The
+---third result is the set of the names and routes that only a module's default restricts.
 ---@param api table what api.lua has returned, or an empty table
 ---@param names table the lists `commands` and `queries` of the state machine, its `modules`, and
 ---  in `access` the rules that fsm.declare gives to the app's own names
@@ -95,18 +100,29 @@ end
 function M.resolve(api, names, owners)
   local access, modules = api.access or {}, modules_of(names)
   local rules = { commands = {}, queries = {}, routes = {} }
-  local declared = {}
+  local declared, by_default = {}, {}
   for list, usual in pairs { commands = "write", queries = "read" } do
     for _, name in ipairs(names[list] or {}) do
-      local rule = (names.access or {})[name] or rule_of_name(access, modules, name)
+      local own = (names.access or {})[name]
+      local rule = own or rule_of_name(access, modules, name, MODULE_DEFAULT)
+      local without_default = own or rule_of_name(access, modules, name, "public")
+      if is_privileged(rule) and not is_privileged(without_default) then
+        by_default[name] = true
+      end
       declared[name] = effective(rule, "read")
       rules[list][name] = rule ~= "read" and effective(rule, usual) or usual
     end
   end
   for pattern in pairs(api.routes or {}) do
-    rules.routes[pattern] = rule_of_route(access, pattern, (owners or {})[pattern])
+    local module = (owners or {})[pattern]
+    local rule = rule_of_route(access, pattern, module, MODULE_DEFAULT)
+    local without_default = rule_of_route(access, pattern, module, "public")
+    if is_privileged(rule) and not is_privileged(without_default) then
+      by_default[pattern] = true
+    end
+    rules.routes[pattern] = rule
   end
-  return rules, declared
+  return rules, declared, by_default
 end
 
 -- Returns all keys that would cover something. The value is "command" for the name of a command.

@@ -221,7 +221,7 @@ local function access_report(app, routes, names, owners)
   }
   access.check(api, names, distance)
   local report = { authenticates = api.authenticate ~= nil, public = false }
-  report.rules, report.declared = access.resolve(api, names or {}, owners)
+  report.rules, report.declared, report.by_default = access.resolve(api, names or {}, owners)
   for _, rules in ipairs { api.access, names and names.access } do
     for _, rule in pairs(rules) do
       report.public = report.public or rule == "public"

@@ -29,9 +29,8 @@
 
 #include <assert.h>
 
-#define AUDIT_SERIES_MS 60000
-#define IDLE_MS         10000
-#define RESERVED        16
+#define IDLE_MS  10000
+#define RESERVED 16
 #define NOT_FOR_USERS \
     "this does not exist, or is not open to users: access rules say what users may call"
 
@@ -351,30 +350,29 @@ void connection_broken(void *context, const char *why)
 
 /* ---- access control ---- */
 
-/* Dry runs, exports and imports repeat one request many times. Its audit event has no arguments, so
- * the repetitions would add nothing. Returns true if this client's previous request of that kind
- * was recorded a short time ago. */
-static bool continues_series(struct connection *connection, const struct operation *operation)
-{
-    if (operation == NULL ||
-        (operation->does != OPERATION_STATE && operation->does != OPERATION_IMPORT &&
-         !(operation->does == OPERATION_SUBMIT && operation->kind == REQUEST_QUERY &&
-           operation->role == ROLE_OPERATE)))
-        return false;
-    const struct audited now = {operation, access_owner(&connection->principal.access),
-                                net_loop_ms(connection->server->net)};
-    const struct audited *last = &connection->audited;
-    if (last->operation == operation && last->client == now.client &&
-        now.time_ms < last->time_ms + AUDIT_SERIES_MS)
-        return true;
-    connection->audited = now;
-    return false;
-}
-
 static void audit(const struct connection *connection, enum event_type type, const char *name,
                   struct slice asked)
 {
     events_audit(connection->server, type, name, asked, net_stream_name(connection->stream));
+}
+
+/* Dry runs, exports, imports and the app's clients repeat one request many times. Its audit event
+ * has no arguments, so the repetitions would add nothing. */
+static bool comes_in_series(const struct operation *operation)
+{
+    return operation_access(operation) == ACCESS_CLIENTS || operation->does == OPERATION_STATE ||
+           operation->does == OPERATION_IMPORT;
+}
+
+/* Records that the client's request was accepted. A series gets one event a minute. */
+static void audit_accepted(const struct connection *connection, struct slice asked, bool in_series)
+{
+    struct server *server = connection->server;
+    const char *identity = connection->principal.access.name;
+    if (!auth_required(server)) return;
+    if (!in_series ||
+        !events_continues_series(server, identity, asked, net_stream_name(connection->stream)))
+        audit(connection, EVENT_AUDIT, identity, asked);
 }
 
 void connection_deny(const struct connection *connection, struct slice asked)
@@ -455,7 +453,8 @@ static bool lets_catch_up(const struct server *server, const struct operation *o
 }
 
 enum error_code connection_admit(struct connection *connection, const struct operation *operation,
-                                 enum role needed, struct slice asked, struct error *error)
+                                 enum role needed, bool is_module_default, struct slice asked,
+                                 struct error *error)
 {
     struct server *server = connection->server;
     const struct access *access = &connection->principal.access;
@@ -477,16 +476,16 @@ enum error_code connection_admit(struct connection *connection, const struct ope
                          "this node has not caught up since its start, and cannot tell yet "
                          "what a token allows: try again, or use the cluster's secret");
 
-    bool acts =
-        needed >= ROLE_OPERATE && (operation == NULL || operation->does != OPERATION_BACKUP_READ);
+    bool acts = needed >= ROLE_OPERATE && !is_module_default &&
+                (operation == NULL || operation->does != OPERATION_BACKUP_READ);
     if (acts && operation != NULL &&
         (operation->does == OPERATION_LOG || operation->does == OPERATION_ARCHIVED)) {
         /* An archiver repeats these requests constantly, so only its first is recorded. */
         acts = !connection->archives;
         connection->archives = true;
     }
-    if (acts && auth_required(server) && !continues_series(connection, operation))
-        audit(connection, EVENT_AUDIT, access->name, asked);
+    if (acts) audit_accepted(connection, asked, comes_in_series(operation));
+    connection->is_audited = acts;
 
     if (connection->principal.local) return ERROR_OK;
     if (audience == ACCESS_LOCAL)
@@ -557,23 +556,25 @@ static bool is_built_in(struct slice name)
     return slice_is(name, SELECT_NAME) || fsm_names_repair(name);
 }
 
-/* Returns true if fsm.declare closes the name to all clients. This is known without api.lua. */
-static bool is_declared_internal(const struct fsm *fsm, struct slice name)
+/* Returns true if fsm.declare gives the name one of these rules, which are separated by commas.
+ * This is known without api.lua. */
+static bool is_declared_as(const struct fsm *fsm, struct slice name, const char *rules)
 {
     struct mp_reader pairs = mp_get_pairs(fsm_names(fsm), "access");
     for (struct slice listed, rule; mp_read_string(&pairs, &listed) && mp_skip(&pairs, &rule);) {
         struct mp_reader reader = mp_reader_of(rule);
         if (slice_equal(listed, name))
-            return mp_read_string(&reader, &rule) && slice_is(rule, "internal");
+            return mp_read_string(&reader, &rule) && slice_is_listed(rule, rules);
     }
     return false;
 }
 
 /* Checks that the access rules let the client call this name. `usual` is READ for a query and WRITE
  * for a command. An admin can replace the app, and so need not wait for its roles: the last ones
- * that are known apply, unless the name is declared internal. */
+ * that are known apply, unless the name is declared internal. Sets *is_privileged if the call is to
+ * be audited. */
 static enum error_code check_name(const struct connection *connection, struct slice name,
-                                  enum role usual, struct error *error)
+                                  enum role usual, bool *is_privileged, struct error *error)
 {
     const struct outline *outline = connection->server->app.outline;
     enum role role = connection->principal.access.role;
@@ -583,9 +584,11 @@ static enum error_code check_name(const struct connection *connection, struct sl
     if (rule == ROLE_READ) rule = usual; /* a wildcard does not let the role read send commands */
     /* Built-in names can read any data, as a backup does. */
     if (is_built_in(name)) rule = slice_is(name, FSM_EXEC_NAME) ? ROLE_ADMIN : ROLE_OPERATE;
+    *is_privileged = rule >= ROLE_OPERATE && !declared.is_module_default;
     if (connections_know_roles(connection->server, error) != ERROR_OK) {
         if (role < ROLE_ADMIN) return error->code;
-        if (is_declared_internal(connection->server->fsm, name)) rule = ROLE_INTERNAL;
+        if (is_declared_as(connection->server->fsm, name, "internal")) rule = ROLE_INTERNAL;
+        if (is_declared_as(connection->server->fsm, name, "operate, admin")) *is_privileged = true;
     }
     if (check_role(connection, connection_needs(connection, rule, usual), name, error) != ERROR_OK)
         return error->code;
@@ -599,15 +602,17 @@ static bool read_name(const struct request *request, struct slice *name)
     return called && call_name(request->body, name);
 }
 
-/* Works like connection_may_call, for a command or query whose name has been read. */
+/* Works like connection_may_call, for a command or query whose name has been read. *is_privileged
+ * is as for check_name. */
 static enum error_code check_call(const struct connection *connection,
                                   const struct request *request, struct slice name,
-                                  struct error *error)
+                                  bool *is_privileged, struct error *error)
 {
     const struct access *access = &connection->principal.access;
     const struct fsm *fsm = connection->server->fsm;
     const bool is_query = request->kind == REQUEST_QUERY;
-    if (check_name(connection, name, is_query ? ROLE_READ : ROLE_WRITE, error) != ERROR_OK)
+    if (check_name(connection, name, is_query ? ROLE_READ : ROLE_WRITE, is_privileged, error) !=
+        ERROR_OK)
         return error->code;
     /* A deploy that this node has not applied yet may have added the name, with any rule. */
     if (access->role < ROLE_ADMIN && !(is_query ? fsm_has_query : fsm_has_command)(fsm, name) &&
@@ -623,7 +628,8 @@ enum error_code connection_may_call(const struct connection *connection,
                                     const struct request *request, struct error *error)
 {
     struct slice name;
-    return read_name(request, &name) ? check_call(connection, request, name, error) : ERROR_OK;
+    return read_name(request, &name) ? check_call(connection, request, name, &(bool){false}, error)
+                                     : ERROR_OK;
 }
 
 /* Only an admin may call as a user, because an admin could also deploy code that does so. The
@@ -649,9 +655,18 @@ static enum error_code check_as_user(const struct connection *connection, struct
         return error_set(error, ERROR_FORBIDDEN, NOT_FOR_USERS);
 
     snprintf(asked, sizeof asked, "%.*s as the user %.*s", SLICE_PRINTF(name), SLICE_PRINTF(id));
-    if (auth_required(server))
-        audit(connection, EVENT_AUDIT, connection->principal.access.name, slice_text(asked));
+    audit_accepted(connection, slice_text(asked), false);
     return ERROR_OK;
+}
+
+/* The event names the call by its method of msgpack-RPC, whichever protocol the client has used. */
+static void audit_call(const struct connection *connection, const struct request *request,
+                       struct slice name)
+{
+    char asked[ERROR_TEXT_MAX];
+    snprintf(asked, sizeof asked, "%s/%.*s", request->kind == REQUEST_QUERY ? "query" : "command",
+             SLICE_PRINTF(name));
+    audit_accepted(connection, slice_text(asked), true);
 }
 
 enum error_code connection_prepare_call(const struct connection *connection,
@@ -660,16 +675,20 @@ enum error_code connection_prepare_call(const struct connection *connection,
 {
     struct access caller = connection->principal.access;
     struct slice name;
+    bool is_privileged;
     assert(connection->was_checked);
     request->body = buffer_slice(body);
     if (!read_name(request, &name)) return ERROR_OK;
-    if (check_call(connection, request, name, error) != ERROR_OK) return error->code;
+    if (check_call(connection, request, name, &is_privileged, error) != ERROR_OK)
+        return error->code;
 
     if (request->as_user.size > 0) {
         if (check_as_user(connection, name, request->as_user, error) != ERROR_OK)
             return error->code;
         caller.user = request->as_user;
         request->as_user = (struct slice){0};
+    } else if (is_privileged && !connection->is_audited) {
+        audit_call(connection, request, name);
     }
 
     if (slice_is(name, FSM_EXEC_NAME) && api_is_command(request))

@@ -37,11 +37,7 @@ struct connection {
     bool ended;       /* the client sends no more */
     bool was_checked; /* connection_admit has seen a request, so the client's role is known */
     bool archives;    /* the client has made a request of an archiver */
-    /* the last request of a series (connections.c) that got an audit event */
-    struct audited {
-        const struct operation *operation;
-        uint64_t client, time_ms;
-    } audited;
+    bool is_audited;  /* connection_admit has recorded the current request, or its series */
     /* the connection is beyond clients_max or its client's share, so only operators' short requests
      * are served */
     bool reserved;
@@ -82,9 +78,11 @@ void connections_recheck(struct server *server, bool secrets_changed);
 /* Checks that the client may request the operation, which is null for a request to the app. Every
  * request of either protocol passes this check. `asked` names the request in events. Fails with
  * UNAUTHORIZED or FORBIDDEN, with OVERLOADED if there are too many clients, and with UNAVAILABLE if
- * the node has not caught up. */
+ * the node has not caught up. Records an AUDIT event if `needed` is operate or admin, unless it is
+ * only a module's default. */
 enum error_code connection_admit(struct connection *connection, const struct operation *operation,
-                                 enum role needed, struct slice asked, struct error *error);
+                                 enum role needed, bool is_module_default, struct slice asked,
+                                 struct error *error);
 /* Checks that the app's roles are known. Fails with UNAVAILABLE while api.lua is loading, and with
  * SCRIPT if it does not load. */
 enum error_code connections_know_roles(const struct server *server, struct error *error);
@@ -102,8 +100,9 @@ enum error_code connection_check_listed(const struct connection *connection,
 enum error_code connection_may_call(const struct connection *connection,
                                     const struct request *request, struct error *error);
 /* Makes `body` the body of the request, applies connection_may_call, and adds the caller to a
- * command or query. Also fails with BAD_REQUEST or FORBIDDEN if request->as_user is not valid or
- * not allowed. */
+ * command or query. Records an AUDIT event if the name is built in or declared for operators,
+ * unless connection_admit has. Also fails with BAD_REQUEST or FORBIDDEN if request->as_user is not
+ * valid or not allowed. */
 enum error_code connection_prepare_call(const struct connection *connection,
                                         struct request *request, struct buffer *body,
                                         struct error *error);

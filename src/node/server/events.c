@@ -1,6 +1,7 @@
 /* Records events in the ring and in a JSON log. See events.h. */
 #include "node/server/events.h"
 
+#include "base/hash.h"
 #include "base/msgpack/mp.h"
 #include "node/server/internal.h"
 #include "replicated/codecs/json.h"
@@ -9,6 +10,7 @@
 
 /* The most DENIED events per second, so that rejections cannot push all other events out of the
  * ring. */
+#define SERIES_MS      60000
 #define DENIED_MAX     10
 #define ASKED_MAX      256   /* bytes of a request's name in an event */
 #define FAILURES_BURST 100   /* log lines that clients without a token may cause at once */
@@ -71,6 +73,26 @@ void events_audit(struct server *server, enum event_type type, const char *ident
     mp_put_text(&map, "identity", identity);
     events_note(server, type, buffer_slice(&data));
     buffer_deinit(&data);
+}
+
+bool events_continues_series(struct server *server, const char *identity, struct slice asked,
+                             const char *address)
+{
+    struct events *events = &server->events;
+    const uint64_t now_ms = net_loop_ms(server->net);
+    const char *port = strrchr(address, ':');
+    uint64_t key = hash_bytes(address, port != NULL ? (size_t)(port - address) : strlen(address));
+    key = hash_seeded(identity, strlen(identity), key);
+    key = hash_seeded(asked.data, asked.size, key);
+
+    struct series *oldest = events->series;
+    for (size_t i = 0; i < sizeof events->series / sizeof *events->series; i++) {
+        struct series *series = &events->series[i];
+        if (series->key == key && now_ms < series->until_ms) return true;
+        if (series->until_ms < oldest->until_ms) oldest = series;
+    }
+    *oldest = (struct series){key, now_ms + SERIES_MS};
+    return false;
 }
 
 void events_exec(struct server *server, const char *identity, struct slice body,

@@ -15,6 +15,10 @@ void events_note(struct server *server, enum event_type type, struct slice data)
  * request. */
 void events_audit(struct server *server, enum event_type type, const char *identity,
                   struct slice asked, const char *address);
+/* Returns true if this identity has asked for the same from the same host within a minute of an
+ * earlier call that returned false. The arguments are those of events_audit. */
+bool events_continues_series(struct server *server, const char *identity, struct slice asked,
+                             const char *address);
 /* Records the EXEC event for the body of a one-off transaction, unless that is a dry run. */
 void events_exec(struct server *server, const char *identity, struct slice body,
                  const char *address);

@@ -48,6 +48,10 @@ struct events {
     uint64_t boot_id;
     uint64_t denied_ms; /* when the current second of DENIED events began */
     unsigned denied;    /* DENIED events in that second */
+    /* the latest series of requests that have got an AUDIT event */
+    struct series {
+        uint64_t key, until_ms;
+    } series[64];
 
     LIST_HEAD(, subscriber) subscribers;
     struct shares shares;     /* counts the subscribers */

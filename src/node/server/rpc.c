@@ -426,7 +426,7 @@ static enum error_code serve(struct rpc_client *client, uint64_t id,
                     (operation_calls_app(operation) && !connection_is_anonymous(&client->base));
     enum role needed = has_rule ? ROLE_READ : operation->role;
     enum error_code code =
-        connection_admit(&client->base, operation, needed, message->method, error);
+        connection_admit(&client->base, operation, needed, false, message->method, error);
     if (code != ERROR_OK) return code;
 
     switch (operation != NULL ? operation->does : OPERATION_SUBMIT) {

@@ -167,8 +167,9 @@ struct outline *outline_new(struct slice bytes);
 void outline_free(struct outline *outline);
 /* An access rule. A client needs the role, and must pass outline_rule_lists. */
 struct outline_rule {
-    enum role role;       /* ANYBODY stands for "public"; UNSET: there is no rule */
-    struct slice callers; /* a msgpack array of patterns, within the outline; empty: any name */
+    enum role role;         /* ANYBODY stands for "public"; UNSET: there is no rule */
+    struct slice callers;   /* a msgpack array of patterns, within the outline; empty: any name */
+    bool is_module_default; /* nobody has declared the role: all modules need it by default */
 };
 /* Returns true if the rule names no callers, if the client is an admin, or if the name of its token
  * matches a pattern: a whole name, or a prefix followed by '*'. */

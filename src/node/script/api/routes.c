@@ -257,7 +257,7 @@ static struct outline_rule rule_of(struct slice value)
     struct slice word, callers = {0};
     bool valid = mp_read_string(&reader, &word) ||
                  (mp_get_string(value, "role", &word) && mp_map_get(value, "callers", &callers));
-    return (struct outline_rule){valid ? role_of(word) : ROLE_INTERNAL, callers};
+    return (struct outline_rule){.role = valid ? role_of(word) : ROLE_INTERNAL, .callers = callers};
 }
 
 static bool name_matches(struct slice pattern, struct slice name)
@@ -319,7 +319,7 @@ static void read_names(struct names *names, struct mp_reader pairs)
     if (names->count > 0) qsort(names->all, names->count, sizeof *names->all, compare_names);
 }
 
-static const struct named_rule *find_name(const struct names *names, struct slice name)
+static struct named_rule *find_name(const struct names *names, struct slice name)
 {
     if (names->count == 0) return NULL;
     return bsearch(&name, names->all, names->count, sizeof *names->all, compare_names);
@@ -339,12 +339,22 @@ static void read_rules(struct outline *outline, struct slice report)
     read_names(&outline->declared, mp_get_pairs(report, "declared"));
     read_names(&outline->keyed, mp_get_pairs(report, "keyed"));
 
+    struct slice by_default = {0};
+    (void)mp_map_get(report, "by_default", &by_default);
+    struct mp_reader pairs = mp_get_pairs(report, "by_default");
+    while (mp_read_string(&pairs, &name) && mp_skip(&pairs, NULL)) {
+        struct named_rule *named = find_name(&outline->declared, name);
+        if (named != NULL) named->rule.is_module_default = true;
+    }
+
     const bool has_rules = mp_map_get(report, "rules", &map) && mp_map_get(map, "routes", &map);
     outline->served = memory_zero(outline->routes.count + 1, sizeof *outline->served);
     for (size_t i = 0; i < outline->routes.count; i++) {
         bool found = has_rules && mp_map_get(map, outline->routes.list[i].pattern, &value);
         outline->served[i].rule =
             found ? rule_of(value) : (struct outline_rule){.role = ROLE_INTERNAL};
+        outline->served[i].rule.is_module_default =
+            mp_is_true(by_default, outline->routes.list[i].pattern);
         read_limits(&outline->served[i], outline->routes.list[i].pattern, report);
         read_operations(&outline->served[i], outline->routes.list[i].pattern, report);
     }

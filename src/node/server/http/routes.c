@@ -483,7 +483,8 @@ static enum error_code admit(struct web_connection *connection, const struct htt
         if (outline_is_public(outline) || app->api_loading) needed = ROLE_ANYBODY;
     }
 
-    if (connection_admit(&connection->base, operation, needed, path, error) != ERROR_OK)
+    if (connection_admit(&connection->base, operation, needed, rule.is_module_default, path,
+                         error) != ERROR_OK)
         return error->code;
     return connection_check_listed(&connection->base, &rule, path, error);
 }

@@ -727,7 +727,7 @@ enum error_code web_may_administer(struct web_connection *connection, struct sli
              action.data);
     const struct operation *operation = operation_of_method(slice_text(method), &(struct slice){0});
     enum role needed = operation != NULL ? operation->role : ROLE_OPERATE;
-    return connection_admit(&connection->base, operation, needed, slice_text(method), error);
+    return connection_admit(&connection->base, operation, needed, false, slice_text(method), error);
 }
 
 /* ---- a response in pieces ---- */
