@@ -50,6 +50,22 @@ override LDFLAGS += $(LIBRARY_FOLDERS)
 WARNINGS := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
             -Wvla -Wformat=2 -Wundef
 CFLAGS   ?= -g
+# The stack protector, fortified calls and full RELRO are defaults, which a packager's flags or the compiler's own
+# defaults override. The plain protector covers functions with character arrays, and the strong one costs a put 2%.
+CHOSEN := $(CC) $(CFLAGS) $(shell $(CC) $(CFLAGS) $(OPTIMIZE) -dM -E - </dev/null 2>/dev/null)
+ifeq ($(findstring stack-protector,$(CHOSEN))$(findstring __SSP_,$(CHOSEN)),)
+override CFLAGS += -fstack-protector
+# With link-time optimisation, gcc 12 overlooks arrays of plain `char`. So code that reads requests gets the strong one.
+ifneq ($(RELEASE)$(findstring -flto,$(CHOSEN)),)
+READERS := node/protocol node/secure node/server replicated/codecs
+$(READERS:%=$(BUILD)/%/%.o): override CFLAGS += -fstack-protector-strong
+endif
+endif
+# Fortified calls need optimisation, and would hide errors from the sanitizers.
+ifeq ($(findstring _FORTIFY_SOURCE,$(CHOSEN))$(findstring -fsanitize=,$(CHOSEN))$(SANITIZE),)
+override CFLAGS += $(if $(filter __OPTIMIZE__,$(CHOSEN)),-D_FORTIFY_SOURCE=2)
+endif
+override LDFLAGS := -Wl,-z,relro,-z,now $(LDFLAGS)
 override CFLAGS += -std=c11 -D_GNU_SOURCE -I$(SOURCE) $(PKG_CFLAGS) $(OPTIMIZE) $(WARNINGS) -fPIC -fvisibility=hidden \
             -fno-plt -ffp-contract=off -fsigned-char
 # gcc on x86 clears a struct with `rep stos`, which is slow to start. With memset, seeds run 9% faster.
