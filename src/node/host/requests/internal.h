@@ -14,9 +14,10 @@ struct reads {
     struct round *first, *last; /* read rounds, in the order in which they began */
     struct round *open[2]; /* by raft_read_mode: the rounds that collect queries until reads_ask */
     uint64_t context;      /* the context of the newest round */
-    uint64_t leader_time_ms; /* the time in the leader's last response to this follower */
-    bool has_backlog;        /* the last call of reads_run has left queries for lack of time */
-    struct shares served;    /* the clients that have had their turn: see run_turns */
+    uint64_t leader_time_ms;     /* the time in the leader's last response to this follower */
+    bool has_backlog;            /* the last call of reads_run has left queries for lack of time */
+    struct shares served;        /* the clients that have had their turn: see run_turns */
+    struct shares served_tokens; /* the same for the turns that only tokens take */
     /* Until this time, a follower forwards queries without trying them: see reads_overdue. */
     uint64_t forward_until_us;
 };

@@ -92,6 +92,7 @@ void reads_deinit(struct host *host)
         memory_free(round);
     }
     shares_deinit(&host->requests->reads.served);
+    shares_deinit(&host->requests->reads.served_tokens);
 }
 
 /* ---- a follower's choice between running and forwarding ---- */
@@ -295,21 +296,34 @@ static bool run_list(struct host *host, struct waiter_list *list, uint64_t min_m
     return list->first != NULL;
 }
 
-/* Like run_list, but runs only the first query of each client that has not had its turn. Returns
- * true if the time is over. */
-static bool run_turns(struct host *host, struct waiter_list *list, uint64_t min_ms,
-                      uint64_t until_us)
+/* Like run_list, but runs only the first query of each client that has not had its turn, and whose
+ * number has the bits of `kind`. Returns true if the time is over. */
+static bool run_turns_of(struct host *host, struct waiter_list *list, uint64_t min_ms,
+                         uint64_t until_us, uint64_t kind)
 {
-    struct shares *served = &host->requests->reads.served;
+    struct reads *reads = &host->requests->reads;
+    struct shares *served = kind == CLIENT_TOKEN ? &reads->served_tokens : &reads->served;
     for (struct waiter *waiter = list->first, *next; waiter != NULL; waiter = next) {
         next = waiter->next;
-        if (shares_of(served, waiter->client) > 0) continue;
+        if ((waiter->client & kind) != kind || shares_of(served, waiter->client) > 0) continue;
         shares_add(served, waiter->client, 1);
         run_query(host, waiter, min_ms);
         if (host->dead) return false;
         if (until_us > 0 && host_now(host) >= until_us) return true;
     }
     return false;
+}
+
+static bool run_turns(struct host *host, struct waiter_list *list, uint64_t min_ms,
+                      uint64_t until_us)
+{
+    return run_turns_of(host, list, min_ms, until_us, 0);
+}
+
+static bool run_token_turns(struct host *host, struct waiter_list *list, uint64_t min_ms,
+                            uint64_t until_us)
+{
+    return run_turns_of(host, list, min_ms, until_us, CLIENT_TOKEN);
 }
 
 /* Calls `run` for each list of queries that may run now, until it returns true. */
@@ -363,15 +377,20 @@ static void rounds_sweep(struct reads *reads)
 }
 
 /* Queries run in the order of their arrival. While they have a backlog, each client first gets one
- * query, so that it does not wait for all queries of another client. */
+ * query, so that it does not wait for all queries of another client. There may be any number of
+ * users and addresses, so tokens also take turns among themselves, ahead of those. */
 bool reads_run(struct host *host, uint64_t until_us)
 {
     if (!reads_wait(host)) return false;
     if (host->far_behind && host->role != RAFT_LEADER) leave_unreachable(host);
     if (!reads_may_run(host)) return false;
     struct reads *reads = &host->requests->reads;
-    bool more = reads->has_backlog && host->waiters.accepted.client_count > 1 &&
-                run_ready(host, until_us, run_turns);
+    const bool takes_turns = reads->has_backlog && host->waiters.accepted.client_count > 1;
+    if (takes_turns && !run_ready(host, until_us, run_token_turns))
+        shares_deinit(&reads->served_tokens);
+
+    /* This runs at least one query even if the time is over, so tokens cannot starve the others. */
+    bool more = takes_turns && !host->dead && run_ready(host, until_us, run_turns);
     if (!more && !host->dead) {
         shares_deinit(&reads->served);
         more = run_ready(host, until_us, run_list);

@@ -55,6 +55,21 @@ describe("a client's query", function()
     assert.equal(4, ran_before)
   end)
 
+  it("does not wait for a query of each of many users, if it has a token", function()
+    local w <close> = world.lone { apply_slice_us = 100 }
+    local own, ran_before = nil, 0
+    w.n1.on_query = function()
+      w.now = w.now + 200
+      if not w.n1:answer(own) then ran_before = ran_before + 1 end
+    end
+    for i = 1, 50 do
+      w.n1:query("q", { client = USER + i })
+    end
+    own = w.n1:query("q", { client = OTHER })
+    w:settle()
+    assert.equal(2, ran_before)
+  end)
+
   it("waits for only one of another client's long queries", function()
     local w <close> = world.lone()
     for _ = 1, 5 do
