@@ -92,6 +92,7 @@ end
 local function new_target(nodes, row)
   local flags = {
     "--client-memory-max=" .. CLIENT_MEMORY_MAX,
+    "--value-bytes-max=131072", -- A node lets clients exceed their limit by twice this size.
     "--api-workers=1",
     table.unpack(kit.split(options.flags)),
   }
@@ -195,8 +196,9 @@ local function sockets_at(port)
 end
 
 -- Calls `body`. Returns the node's largest growth in memory meanwhile, and its bound.
-local function watch_memory(node, port, body)
-  local before, peak, connections = resident_bytes(node), 0, 0
+-- The samples may miss the moment at which all `clients` are connected.
+local function watch_memory(node, port, clients, body)
+  local before, peak, connections = resident_bytes(node), 0, clients
   cluster.with_clients(1, function(_, going)
     while going() do
       local count, queued = sockets_at(port)
@@ -243,9 +245,19 @@ local function measure_admitted(c, attack)
   return measure_work(c, calm, options.flood / 3)
 end
 
+-- Starts nodes whose large buffers go back to the system when they are freed, so that their
+-- resident memory is the memory in use. By default, glibc keeps up to about as much again for some
+-- seconds. This makes the work and the delay slightly larger than they usually are.
+local function start_without_slack(c)
+  uv.os_setenv("MALLOC_MMAP_THRESHOLD_", "30000")
+  c:start()
+  uv.os_unsetenv "MALLOC_MMAP_THRESHOLD_"
+  return c
+end
+
 local function measure_bounds(row, addresses, title)
   local c <close> = new_target(1, row)
-  local node = c:start().nodes[c:leader()]
+  local node = start_without_slack(c).nodes[c:leader()]
   local attack <close> = flood.new(row, node[row.port], addresses)
   local has_work = row.work ~= false
   local admitted = has_work and row.units > 0 and addresses > 1 and measure_admitted(c, attack)
@@ -253,12 +265,17 @@ local function measure_bounds(row, addresses, title)
   local probe <close> = start_probe(c, node, row, "get")
   local began = kit.now()
   local work
-  local memory, memory_max = watch_memory(node, node[row.port], function()
-    fill(attack)
-    -- The warm-up spends the burst of a single address, which would hide the cost of a 429.
-    if has_work then run_for(attack, options.flood / 3) end
-    work = measure_work(c, attack, options.flood)
-  end)
+  local memory, memory_max = watch_memory(
+    node,
+    node[row.port],
+    kit.shrunk(row.clients),
+    function()
+      fill(attack)
+      -- The warm-up spends the burst of a single address, which would hide the cost of a 429.
+      if has_work then run_for(attack, options.flood / 3) end
+      work = measure_work(c, attack, options.flood)
+    end
+  )
   local seconds, figures, counts = kit.now() - began, probe.finish(), work.counts
   if admitted and admitted.us / admitted.bound_us > work.us / work.bound_us then
     work = admitted

@@ -153,6 +153,7 @@ size_t shared_backlog_share(const struct net_stream *stream);
 void usage_count(struct net_stream *stream); /* call it when the stream's buffers have changed */
 void usage_moved(struct net_stream *stream, size_t bytes); /* records bytes sent or received */
 void usage_wrote(struct net_stream *stream, size_t bytes); /* records bytes passed to the kernel */
+void usage_measure_kernel(struct net_stream *stream); /* measures the socket, and counts again */
 /* Measures the socket, and returns true if it has output that counts. */
 bool usage_has_kernel_output(struct net_stream *stream);
 void usage_restart_stall(struct net_stream *stream); /* the stream has made progress */

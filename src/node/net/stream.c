@@ -374,7 +374,10 @@ static void keep_for_turn(struct net_stream *stream, ssize_t count, const uv_buf
     turn->is_held = input_waits(stream) || count < 0 || turn->unread.size == TURN_READ_BYTES;
     if (turn->is_held) uv_read_stop((uv_stream_t *)&stream->tcp);
     net_stream_defer(stream, &turn->input);
-    usage_count(stream);
+    if (turn->unread.size == TURN_READ_BYTES)
+        usage_measure_kernel(stream); /* the rest of its input waits there */
+    else
+        usage_count(stream);
 }
 
 static void stream_received(uv_stream_t *tcp, ssize_t count, const uv_buf_t *memory)

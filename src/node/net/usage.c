@@ -140,7 +140,7 @@ static bool is_reading(const struct net_stream *stream)
     return stream->reading && !stream->turn.is_held;
 }
 
-static void measure_kernel(struct net_stream *stream)
+void usage_measure_kernel(struct net_stream *stream)
 {
     struct stream_usage *usage = &stream->usage;
     uint32_t memory[SK_MEMINFO_VARS] = {0};
@@ -161,12 +161,12 @@ void usage_wrote(struct net_stream *stream, size_t bytes)
 {
     struct stream_usage *usage = &stream->usage;
     if (usage->counts_kernel && (usage->unmeasured += bytes) >= NET_HOLDER_BYTES)
-        measure_kernel(stream);
+        usage_measure_kernel(stream);
 }
 
 bool usage_has_kernel_output(struct net_stream *stream)
 {
-    if (stream->usage.kernel_output > 0) measure_kernel(stream);
+    if (stream->usage.kernel_output > 0) usage_measure_kernel(stream);
     return stream->usage.kernel_output > 0;
 }
 
@@ -185,7 +185,7 @@ bool net_measure_kernel(struct net *net)
         if (usage->kernel_output + usage->kernel_input == 0 &&
             (is_reading(stream) || !usage->counts_kernel))
             continue;
-        measure_kernel(stream);
+        usage_measure_kernel(stream);
         any = true;
     }
     return any;

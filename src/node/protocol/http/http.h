@@ -56,6 +56,8 @@ const struct http_request *http_head(const struct http_connection *connection);
 /* Returns the bytes of the head, and of the body, of the incomplete request. */
 size_t http_head_bytes(const struct http_connection *connection);
 size_t http_body_bytes(const struct http_connection *connection);
+/* Returns the memory that the current request takes. */
+size_t http_held_bytes(const struct http_connection *connection);
 /* Frees the large buffers of the last complete request, which is no longer valid then. */
 void http_release_request(struct http_connection *connection);
 /* Returns true if the last feed has completed a head whose client waits for HTTP_CONTINUE. The

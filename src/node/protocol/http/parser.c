@@ -43,6 +43,8 @@ typedef llhttp_settings_t http_parser_settings;
 #define HEADER_COST      4            /* ": " and the line end */
 #define BODY_RESERVE_MAX (256 * 1024) /* the most memory that a Content-Length can reserve */
 #define KEEP_BYTES_MAX   (16 * 1024)  /* larger buffers are not kept for the next request */
+#define UNUSED_BYTES_MAX (64 * 1024)  /* see held_by */
+#define INFLATER_BYTES   (40 * 1024)  /* zlib's window and state */
 /* The most consecutive bytes of a request that are not body, including white space. */
 #define GAP_BYTES_MAX (4 * 1024 * 1024)
 #define GZIP_INPUT    (8 * 1024)       /* the most bytes that one step reads */
@@ -566,6 +568,21 @@ size_t http_head_bytes(const struct http_connection *connection)
 size_t http_body_bytes(const struct http_connection *connection)
 {
     return connection->body.size + connection->compressed.size;
+}
+
+/* A small buffer is kept between requests, as a part of the connection. The end of a very large one
+ * takes no memory until it is written. */
+static size_t held_by(const struct buffer *buffer)
+{
+    if (buffer->capacity <= KEEP_BYTES_MAX) return buffer->size;
+    const size_t used_max = buffer->size + UNUSED_BYTES_MAX;
+    return buffer->capacity < used_max ? buffer->capacity : used_max;
+}
+
+size_t http_held_bytes(const struct http_connection *connection)
+{
+    return held_by(&connection->head) + held_by(&connection->body) +
+           held_by(&connection->compressed) + (connection->inflater != NULL ? INFLATER_BYTES : 0);
 }
 
 bool http_expects_continue(const struct http_connection *connection)

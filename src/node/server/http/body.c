@@ -5,6 +5,7 @@
  * A large body is rejected by its head. Every body is also checked when it is complete, because a
  * deploy may have lowered its route's limit in the meantime.
  */
+#include "node/protocol/http/http.h"
 #include "node/server/http/web.h"
 #include "node/server/operations.h"
 
@@ -65,13 +66,15 @@ void body_explain_limit(const struct web_connection *connection, const struct ht
                               server->settings->http_body_bytes_max, error);
 }
 
-enum error_code body_check_memory(struct connection *connection, size_t arrived,
-                                  struct error *error)
+enum error_code body_check_memory(struct web_connection *connection, struct error *error)
 {
-    if (arrived > connection->server->settings->user_body_bytes_max &&
-        client_memory_check_user(connection, error) != ERROR_OK)
+    struct connection *base = &connection->base;
+    const size_t body_bytes = http_body_bytes(connection->parser);
+    if (body_bytes > base->server->settings->user_body_bytes_max &&
+        client_memory_check_user(base, error) != ERROR_OK)
         return error->code;
-    return client_memory_check_request(connection, arrived, error);
+    return client_memory_check_request(base, http_head_bytes(connection->parser) + body_bytes,
+                                       error);
 }
 
 enum error_code body_check_size(const struct outline_route *route, size_t size, struct error *error)

@@ -180,8 +180,7 @@ static void explain_too_large(struct web_connection *connection, struct error *e
 
 static size_t parser_bytes(const struct web_connection *connection)
 {
-    const struct http_connection *parser = connection->parser;
-    return parser != NULL ? http_head_bytes(parser) + http_body_bytes(parser) : 0;
+    return connection->parser != NULL ? http_held_bytes(connection->parser) : 0;
 }
 
 bool web_awaits_body(struct web_connection *connection)
@@ -234,7 +233,7 @@ static bool inflate_body(struct web_connection *connection)
     if (code == ERROR_TOO_LARGE) body_explain_limit(connection, request, &error);
     if (code == ERROR_OK && !is_complete) {
         client_memory_keep(&connection->base, parser_bytes(connection), false);
-        code = body_check_memory(&connection->base, http_body_bytes(connection->parser), &error);
+        code = body_check_memory(connection, &error);
         if (code == ERROR_OK) return true;
     }
 
@@ -298,8 +297,7 @@ static bool take_request(struct web_connection *connection)
         connection->handler(connection, request);
         release_request(connection);
     } else if (!may_send_body(connection, &error) ||
-               body_check_memory(&connection->base, http_body_bytes(connection->parser), &error) !=
-                   ERROR_OK) {
+               body_check_memory(connection, &error) != ERROR_OK) {
         reject(connection, &error);
         return false;
     } else if (http_expects_continue(connection->parser)) {

@@ -178,9 +178,8 @@ size_t body_bytes_max(void *context, const struct http_request *head, size_t siz
 /* Corrects the parser's TOO_LARGE if the limit was that of a route, or is not known yet. */
 void body_explain_limit(const struct web_connection *connection, const struct http_request *head,
                         struct error *error);
-/* Checks that more of a body may be read, after `arrived` bytes. Fails with OVERLOADED. */
-enum error_code body_check_memory(struct connection *connection, size_t arrived,
-                                  struct error *error);
+/* Checks that more of an incomplete request may be read. Fails with OVERLOADED. */
+enum error_code body_check_memory(struct web_connection *connection, struct error *error);
 /* Checks a complete body against the limit of its route, which may be null. Fails with TOO_LARGE.
  */
 enum error_code body_check_size(const struct outline_route *route, size_t size,
