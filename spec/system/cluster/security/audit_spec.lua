@@ -123,12 +123,17 @@ local WAYS = {
     "query/report, query/ledger",
   },
 
-  { "a declared route", http "POST /wipe", "/wipe" },
-  { "a route below a restricted prefix", http "GET /staff/list", "/staff/list" },
+  { "a declared route", http "POST /wipe", "/wipe", each = true },
+  { "a route below a restricted prefix", http "GET /staff/list", "/staff/list", each = true },
   { "a command that its module restricts", rpc "plain.fix", "command/plain.fix" },
   { "a module's query that api.access names", rpc "plain.list", "query/plain.list" },
   { "a command of a module that api.access names", rpc "closed.set", "command/closed.set" },
-  { "a route of a module that api.access names", http "PUT /hooks/closed", "/hooks/closed" },
+  {
+    "a route of a module that api.access names",
+    http "PUT /hooks/closed",
+    "/hooks/closed",
+    each = true,
+  },
 
   {
     "a call as a user",
