@@ -358,7 +358,8 @@ static void audit(const struct connection *connection, enum event_type type, con
 
 /* Dry runs, exports, imports and the app's clients repeat one request many times. Its audit event
  * has no arguments, so the repetitions would add nothing. The event of a route shows only its path
- * pattern, which may stand for several methods and any number of paths, so routes have no series. */
+ * pattern, which may stand for several methods and any number of paths, so routes have no series.
+ */
 static bool comes_in_series(const struct operation *operation)
 {
     if (operation == NULL) return false;

@@ -238,3 +238,19 @@ describe("a stranger's memory in the kernel", function()
     end
   )
 end)
+
+describe("a connection that is closed at http_idle_ms", function()
+  scenario(
+    "still delivers the response that waits in the kernel",
+    "http",
+    { "--http-idle-ms=1s" },
+    function(self, crowd)
+      local one = crowd:open(self.http, "GET /large HTTP/1.1\r\nhost: localhost\r\n\r\n")
+      self:counts(32 * KIB)
+      cluster.eventually("only the scrape is a client", function()
+        return self:metric 'limit_used{limit="connections"}' <= 1
+      end)
+      assert.equal(300 * KIB, #one:read_until():match "\r\n\r\n(.*)")
+    end
+  )
+end)

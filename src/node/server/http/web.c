@@ -89,6 +89,17 @@ static bool must_ask_again(const struct web_connection *connection)
     return limit_ms != 0 && net_now_us() - connection->began_us > limit_ms * 1000;
 }
 
+/* An idle connection may still have the end of its last response in the kernel, which web_close
+ * would discard. */
+static void close_overdue(struct web_connection *connection)
+{
+    struct connection *base = &connection->base;
+    if (connection->busy || net_stream_queued(base->stream) > 0)
+        web_close(connection);
+    else
+        connection_finish(base);
+}
+
 static void sweep(uv_timer_t *timer)
 {
     struct server *server = timer->data;
@@ -99,7 +110,7 @@ static void sweep(uv_timer_t *timer)
         if (!web_is_http(at)) continue;
         any = true;
         if (is_overdue((struct web_connection *)at, net_loop_ms(server->net))) {
-            web_close(at);
+            close_overdue((struct web_connection *)at);
         } else if (must_ask_again((struct web_connection *)at)) {
             web_expire_stream((struct web_connection *)at);
         }
