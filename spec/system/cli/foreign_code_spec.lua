@@ -73,10 +73,7 @@ describe("the api.lua of the cluster #extra", function()
 
   cluster.it("is not loaded at all in a dry run of a rollback with the role operate", function()
     local text = run("operate", "rollback", "--dry-run")
-    assert.matches(
-      "needs the role admin\n.*access rules, so changes to them are not shown",
-      text
-    )
+    assert.matches("needs the role admin\n.*changes to the access rules are not shown", text)
     assert.equal("", shell.read(folder .. "/loads"))
   end)
 

@@ -14,8 +14,8 @@ local source = require "moonclave.cli.check.source"
 local M = {}
 
 local RESPONSE_S = 2
-local RULES_UNREPORTED = "the leader has not reported the app's access rules, so changes to them "
-  .. "are not shown"
+local RULES_UNREPORTED = "changes to the access rules are not shown, because no trial on the nodes "
+  .. "has reported them"
 local RULES_UNKNOWN = "the node does not know the running app's access rules, so `opens` lists "
   .. "everything that the new version allows"
 
