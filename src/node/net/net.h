@@ -244,6 +244,9 @@ size_t net_account_bytes(const struct net *net, uint64_t account);
 /* Closes the streams of clients, also finishing ones, that have stalled for `stalled_ms` or hold
  * more than `bytes_max`. Calls their `closed` events, and returns their number. */
 size_t net_reclaim(struct net *net, uint64_t stalled_ms, size_t bytes_max);
+/* Works like net_reclaim, but closes the oldest unfinished TLS handshakes, until the others hold
+ * about `bytes_max`. */
+size_t net_reclaim_handshakes(struct net *net, size_t bytes_max);
 
 /* ---- listeners ---- */
 

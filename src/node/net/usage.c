@@ -226,20 +226,47 @@ static bool has_stalled(struct net_stream *stream, uint64_t stalled_ms)
            net_loop_ms(stream->net) - usage->progress_ms >= stalled_ms;
 }
 
-/* The streams are collected first, because a `closed` event may change the list of holders. */
+/* Streams are collected before they are closed, because a `closed` event may change the list of
+ * holders. */
+LIST_HEAD(chosen, net_stream);
+
+static void choose(struct chosen *chosen, struct net_stream *stream)
+{
+    LIST_REMOVE(stream, usage.link);
+    LIST_INSERT_HEAD(chosen, stream, usage.link);
+}
+
+static size_t close_chosen(struct chosen *chosen)
+{
+    size_t closed = 0;
+    for (; !LIST_EMPTY(chosen); closed++)
+        stream_fail(LIST_FIRST(chosen), "it held memory that other clients need");
+    return closed;
+}
+
 size_t net_reclaim(struct net *net, uint64_t stalled_ms, size_t bytes_max)
 {
-    LIST_HEAD(, net_stream) chosen = {NULL};
-    size_t closed = 0;
+    struct chosen chosen = {NULL};
     for (struct net_stream *stream = LIST_FIRST(&net->holders), *next; stream != NULL;
          stream = next) {
         next = LIST_NEXT(stream, usage.link);
         size_t bytes = needed_bytes(stream) - stream->backlog_shared + shared_backlog_share(stream);
-        if (bytes <= bytes_max && !has_stalled(stream, stalled_ms)) continue;
-        LIST_REMOVE(stream, usage.link);
-        LIST_INSERT_HEAD(&chosen, stream, usage.link);
+        if (bytes > bytes_max || has_stalled(stream, stalled_ms)) choose(&chosen, stream);
     }
-    for (; !LIST_EMPTY(&chosen); closed++)
-        stream_fail(LIST_FIRST(&chosen), "it held memory that other clients need");
-    return closed;
+    return close_chosen(&chosen);
+}
+
+/* The list of holders begins with the newest one. */
+size_t net_reclaim_handshakes(struct net *net, size_t bytes_max)
+{
+    struct chosen chosen = {NULL};
+    size_t bytes = 0;
+    for (struct net_stream *stream = LIST_FIRST(&net->holders), *next; stream != NULL;
+         stream = next) {
+        next = LIST_NEXT(stream, usage.link);
+        if (stream->tls == NULL || !tls_awaits_handshake(stream->tls)) continue;
+        if (bytes > bytes_max) choose(&chosen, stream);
+        bytes += needed_bytes(stream);
+    }
+    return close_chosen(&chosen);
 }

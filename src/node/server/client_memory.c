@@ -144,16 +144,20 @@ enum error_code client_memory_check_json(const struct server *server, struct sli
 
 /* ---- closing clients ---- */
 
-/* Closes the clients that have stalled, and those that hold more than `bytes_max`. */
-static void close_clients(struct server *server, size_t bytes_max)
+static void report_closed(struct server *server, size_t closed)
 {
-    size_t closed = net_reclaim(server->net, STALL_MS, bytes_max);
     server->metrics.clients_closed += closed;
     if (closed > 0 && net_may_log(server->net, &server->client_memory.log_gate, NULL))
         log_write(LOG_LEVEL_WARN, "net",
                   "memory for clients is short: closed %zu connections that had stopped reading or "
                   "sending, or held the most. %s",
                   closed, limit_way_out(LIMIT_CLIENT_MEMORY));
+}
+
+/* Closes the clients that have stalled, and those that hold more than `bytes_max`. */
+static void close_clients(struct server *server, size_t bytes_max)
+{
+    report_closed(server, net_reclaim(server->net, STALL_MS, bytes_max));
 }
 
 static void tick(uv_timer_t *timer)
@@ -180,6 +184,9 @@ void client_memory_poll(struct server *server)
         !uv_is_active((uv_handle_t *)&memory->timer))
         uv_timer_start(&memory->timer, tick, TICK_MS, 0);
     if (!memory->is_near) return;
+
+    /* A handshake costs its client only a few bytes, and belongs to nobody's share yet. */
+    report_closed(server, net_reclaim_handshakes(server->net, settings->client_memory_max / 4));
 
     if (now_ms - memory->checked_ms >= TICK_MS) {
         struct connection *at;

@@ -14,8 +14,9 @@
  * memory that is held already, so a single request or result passes whatever its size.
  *
  * Stalled clients must not make the node reject others. So they are closed as soon as the total is
- * near its limit. Results of commands and updates of live queries cannot be
- * rejected. If those push the total far beyond the limit, the largest holders are closed, too.
+ * near its limit, and so are the oldest unfinished handshakes beyond a quarter of it. Results of
+ * commands and updates of live queries cannot be rejected. If those push the total far beyond the
+ * limit, the largest holders are closed, too.
  *
  * For a client without a token, the memory of its socket in the kernel counts too.
  *

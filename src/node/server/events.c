@@ -8,9 +8,9 @@
 
 #include <assert.h>
 
+#define SERIES_MS 60000 /* a series of equal requests gets one audit event in this time */
 /* The most DENIED events per second, so that rejections cannot push all other events out of the
  * ring. */
-#define SERIES_MS      60000
 #define DENIED_MAX     10
 #define ASKED_MAX      256   /* bytes of a request's name in an event */
 #define FAILURES_BURST 100   /* log lines that clients without a token may cause at once */

@@ -145,6 +145,28 @@ describe("unfinished handshakes", function()
   )
 
   scenario(
+    "leave memory for other clients, even before they have stalled",
+    "http",
+    { "--client-memory-max=8MiB" },
+    function(self, crowd)
+      -- Each of these counts as more than 170 KiB, and all of them arrive at once.
+      local first_record = "\x16\3\1\0\4" .. hellos.make(1):sub(6, 9)
+      self.c:signal("n1", "sigstop")
+      for _ = 1, 44 do
+        crowd:open(self.rpc, first_record)
+      end
+      self.c:signal("n1", "sigcont")
+
+      -- They would all stall at the same time, but the newest ones are left open at first.
+      local closed = cluster.eventually(
+        "strangers are closed",
+        function() return self.c:log("n1"):match "closed (%d+) connections" end
+      )
+      assert.is_true(tonumber(closed) < 44)
+    end
+  )
+
+  scenario(
     "that have shown a key outlast silent connections at clients_max",
     "http",
     { "--clients-max=8" },
@@ -247,9 +269,10 @@ describe("a connection that is closed at http_idle_ms", function()
     function(self, crowd)
       local one = crowd:open(self.http, "GET /large HTTP/1.1\r\nhost: localhost\r\n\r\n")
       self:counts(32 * KIB)
-      cluster.eventually("only the scrape is a client", function()
-        return self:metric 'limit_used{limit="connections"}' <= 1
-      end)
+      cluster.eventually(
+        "only the scrape is a client",
+        function() return self:metric 'limit_used{limit="connections"}' <= 1 end
+      )
       assert.equal(300 * KIB, #one:read_until():match "\r\n\r\n(.*)")
     end
   )
