@@ -12,6 +12,9 @@
  * When the run ends, however it ends, the request is routed again. It then finds the answer in the
  * server's cache, or gets a run of its own. So it never gets an answer that the cache would not
  * have given it.
+ *
+ * Routing a request may decode its body, which takes milliseconds. So a request that has waited is
+ * routed in a turn of its connection (node/net/net.h).
  */
 #include "node/worker/internal.h"
 
@@ -44,6 +47,11 @@ struct job {
     uint64_t sharing_key;
     LIST_ENTRY(job) run_link;
     struct jobs sharers;
+    struct deferred turn; /* routes the request again, while the job is in the pool's `waiting` */
+    /* The response of api.authenticate, if it waits for that turn, and the app's `outlines` that it
+     * is current for, or 0. */
+    struct buffer answer;
+    uint64_t answer_outline;
     char log_id[LOG_ID_SIZE];
     size_t size;
     uint8_t request[]; /* the body of its LINK_SERVE */
@@ -109,6 +117,8 @@ static void job_detach(struct job *job)
     if (job->list->worker != NULL && job->list->worker->state == WORKER_RETIRED)
         net_defer(pool->net, &pool->maintain);
     run_end(job, false);
+    net_cancel_deferred(&job->turn);
+    buffer_deinit(&job->answer);
     job_unlist(job);
     job_set_must_finish(job, false);
     shares_remove(&pool->job_count, job->client, 1);
@@ -254,20 +264,35 @@ void dispatch_tick(struct worker *worker, unsigned ticks_max)
     }
 }
 
+/* Frees a waiting job, and lets the server continue with its request. */
+static void job_route(void *context)
+{
+    struct job *job = context;
+    struct link_request request;
+    struct buffer answer = job->answer;
+    job->answer = (struct buffer){0};
+    job_detach(job);
+
+    link_read_request(slice_of(job->request, job->size), &request);
+    if (answer.size > 0)
+        web_authenticated(job->connection, &request.http, buffer_slice(&answer),
+                          job->answer_outline == job->pool->app->outlines);
+    else
+        web_dispatch(job->connection, &request.http);
+    buffer_deinit(&answer);
+    memory_free(job);
+}
+
 void dispatch_waiting(struct workers *pool, enum error_code rejection, const char *message)
 {
-    struct link_request request;
-    for (size_t left = pool->waiting.count; left > 0 && pool->waiting.count > 0; left--) {
-        struct job *job = TAILQ_FIRST(&pool->waiting.all);
-        if (rejection != ERROR_OK) {
-            job_reject(job, rejection, message);
-            continue;
-        }
-        job_detach(job);
-        link_read_request(slice_of(job->request, job->size), &request);
-        web_dispatch(job->connection, &request.http);
-        memory_free(job);
+    if (rejection == ERROR_OK) {
+        struct job *job;
+        TAILQ_FOREACH (job, &pool->waiting.all, link)
+            net_stream_defer(web_stream(job->connection), &job->turn);
+        return;
     }
+    for (size_t left = pool->waiting.count; left > 0 && pool->waiting.count > 0; left--)
+        job_reject(TAILQ_FIRST(&pool->waiting.all), rejection, message);
 }
 
 /* Prefers a worker that makes progress, and then the one with the fewest jobs. Returns null if no
@@ -341,6 +366,7 @@ void dispatch_serve(void *context, struct web_connection *connection,
         (struct job){.pool = pool, .connection = connection, .size = head->size + http->body.size};
     job->owner = access_owner(http->access);
     job->client = client;
+    job->turn = (struct deferred){.run = job_route, .context = job};
     memcpy(job->log_id, web_request_id(connection), LOG_ID_SIZE);
     job->authenticates = authenticates;
     memcpy(job->request, head->data, head->size);
@@ -363,10 +389,31 @@ void dispatch_serve(void *context, struct web_connection *connection,
                 http->body);
 }
 
+/* Takes the job from its worker, and keeps the response of api.authenticate until the connection's
+ * turn. */
+static void job_keep_answer(struct job *job, struct slice answer)
+{
+    struct workers *pool = job->pool;
+    if (job->list->worker->state == WORKER_SERVING)
+        job->answer_outline = pool->app->outlines;
+    else
+        net_defer(pool->net, &pool->maintain); /* this may have been the worker's last job */
+    buffer_append_slice(&job->answer, answer);
+    job_set_must_finish(job, false);
+    job_unlist(job);
+    job_list(job, &pool->waiting);
+    net_stream_defer(web_stream(job->connection), &job->turn);
+}
+
 /* Frees the job, and lets the server continue with its request: with the response of
  * api.authenticate, or else with the live query that its handler has returned. */
 static void job_hand_back(struct job *job, struct slice value)
 {
+    if (job->authenticates && !net_stream_has_time(web_stream(job->connection))) {
+        job_keep_answer(job, value);
+        return;
+    }
+
     struct link_request request;
     bool current = job->list->worker->state == WORKER_SERVING;
     job_detach(job);

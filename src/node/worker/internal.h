@@ -151,8 +151,8 @@ void isolated_drain(struct worker *parent, uint64_t ms);
  * dispatch_waiting. */
 void dispatch_serve(void *pool, struct web_connection *connection, const struct http_request *http,
                     size_t literals, bool authenticates);
-/* Rejects the jobs that wait for a worker. With ERROR_OK it routes each of them again, because
- * routes and roles may have changed meanwhile. */
+/* Rejects the jobs that wait for a worker. With ERROR_OK each of them is routed again in its
+ * connection's turn, because routes and roles may have changed meanwhile. */
 void dispatch_waiting(struct workers *pool, enum error_code rejection, const char *message);
 /* Stops the worker from beginning more jobs, and lets those that it has not begun wait for another
  * worker. Ends its streams, whose clients connect again. */

@@ -90,3 +90,71 @@ describe("when many requests of strangers arrive at once", function()
     end
   end)
 end)
+
+describe("when many requests have waited for api.authenticate", function()
+  local FLOOD = 100
+  local BODY = "[[" .. ("1.5,"):rep(15000) .. "1]]" -- It takes milliseconds to decode.
+  local FSM = [[
+local function one() return 1 end
+local open = { access = "user" }
+return {
+  commands = {},
+  queries = { flood = one, visit = one },
+  declare = { flood = open, visit = open },
+}]]
+  -- The run for the visitor, who has key 0, ends after all that have begun before it.
+  local API = [[
+local api, begun, ended, is_open = { routes = {} }, 0, 0, false
+function api.authenticate(request)
+  local id, earlier = request.headers.authorization, begun
+  begun = begun + 1
+  repeat sleep(5) until is_open and (id ~= "Key 0" or ended == earlier)
+  ended = ended + 1
+  return { id = id }
+end
+api.routes["GET /open"] = function() is_open = true return 200 end
+return api]]
+  local ADMIN = { headers = { authorization = "Bearer mct1.admin.dev" } }
+
+  for title, step in pairs { ["one shared run"] = 0, ["a run for each"] = 1 } do
+    cluster.it("another address is not served last, after " .. title, function()
+      local flags = { "--access-log", "--api-stall-ms=60000", "--user-rate-max=0" }
+      local c <close> = cluster.new { nodes = 1, flags = flags }
+      c.app = c.folder .. "/app"
+      shell.write_files(c.folder, { ["app/fsm.lua"] = FSM, ["app/api.lua"] = API })
+      c:start()
+      c:leader()
+      local crowd <close> = sockets.crowd()
+
+      local function send(name, number, body, from)
+        local headers = ("authorization: Key %d\r\ncontent-length: %d\r\n"):format(
+          number * step,
+          #body
+        )
+        local head = request("POST", "/v1/query/" .. name, headers)
+        crowd:open(c.nodes.n1.http_port, head .. body, from)
+      end
+      local function await_used(bytes)
+        cluster.eventually("the node holds the requests", function()
+          local text = assert(c:http("n1", "GET", "/metrics", nil, ADMIN)).body
+          return tonumber(text:match 'limit_used{limit="client_memory"} (%d+)') >= bytes
+        end)
+      end
+      for i = 1, FLOOD do
+        send("flood", i, BODY, "127.0.0.1")
+        await_used(i * #BODY)
+      end
+      send("visit", 0, "[]", "127.0.0.2")
+      assert.equal(200, c:http("n1", "GET", "/open", nil, ADMIN).status)
+
+      for _, socket in ipairs(crowd) do
+        assert.matches("^HTTP/1.1 200", (socket:read_until "\r\n\r\n"))
+      end
+      local log = cluster.eventually("the log has all requests", function()
+        local text = c:log "n1"
+        return count(text, "/v1/query/") > FLOOD and text
+      end)
+      assert.matches('"name":"visit".*"name":"flood"', log)
+    end)
+  end
+end)

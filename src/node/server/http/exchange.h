@@ -71,6 +71,8 @@ enum error_code web_may_administer(struct web_connection *connection, struct sli
                                    struct error *error);
 /* Returns the client against whose shares the current request counts (base/shares.h), or 0. */
 uint64_t web_client(const struct web_connection *connection);
+/* Returns the connection's stream, so that work for its request can wait for a turn. */
+struct net_stream *web_stream(const struct web_connection *connection);
 /* Returns the id of the current request, borrowed from the connection. */
 const char *web_request_id(const struct web_connection *connection);
 /* Adds the index of a log entry to the access log, if there is one, for the request with this id.

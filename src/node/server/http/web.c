@@ -708,6 +708,11 @@ uint64_t web_client(const struct web_connection *connection)
     return connection->base.client;
 }
 
+struct net_stream *web_stream(const struct web_connection *connection)
+{
+    return connection->base.stream;
+}
+
 uint64_t web_hold(struct web_connection *connection, struct pending pending)
 {
     assert(connection->busy);
