@@ -50,6 +50,7 @@ override LDFLAGS += $(LIBRARY_FOLDERS)
 WARNINGS := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
             -Wvla -Wformat=2 -Wundef
 CFLAGS   ?= -g
+override CFLAGS += $(CPPFLAGS)
 # The stack protector, fortified calls and full RELRO are defaults, which a packager's flags or the compiler's own
 # defaults override. The plain protector covers functions with character arrays, and the strong one costs a put 2%.
 CHOSEN := $(CC) $(CFLAGS) $(shell $(CC) $(CFLAGS) $(OPTIMIZE) -dM -E - </dev/null 2>/dev/null)

@@ -41,6 +41,7 @@ int main(int count, char **words)
     { "OPTIMIZE=-O0", "protector relro", 0 },
     { "SANITIZE=1", "protector relro", 0 },
     { "CFLAGS=-D_FORTIFY_SOURCE=3", "protector fortified relro", 3 },
+    { "CPPFLAGS=-D_FORTIFY_SOURCE=3", "protector fortified relro", 3 },
     { "CFLAGS=-Wp,-D_FORTIFY_SOURCE=1", "protector fortified relro", 1 },
     { "CFLAGS=-U_FORTIFY_SOURCE", "protector relro", 0 },
     { "CC=@/fortifying-cc", "protector fortified relro", 1 },
