@@ -104,7 +104,9 @@ end
 
 -- Starts probe.lua. Its method `finish` returns the figures.
 local function start_probe(c, node, row, method)
-  local process = cluster.process("lua5.4", {
+  local process = cluster.process("env", {
+    "LD_PRELOAD=" .. (os.getenv "LD_PRELOAD" or ""), -- for C modules with sanitizers
+    "lua5.4",
     "scripts/bench/support/probe.lua",
     tostring(node.process.pid),
     tostring(node.port),
