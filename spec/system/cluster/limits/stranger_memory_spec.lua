@@ -16,7 +16,8 @@ node.__index = node
 
 function node:metric(name)
   local text = shell.must(
-    "curl -sSk --noproxy '*' -H 'authorization: Bearer %s' %s://127.0.0.1:%d/metrics",
+    "env -u LD_PRELOAD curl -sSk --noproxy '*' -H 'authorization: Bearer %s' "
+      .. "%s://127.0.0.1:%d/metrics",
     self.token,
     self.scheme,
     self.http
@@ -93,7 +94,7 @@ local function scenario(title, scheme, flags, body)
       "the node is ready",
       function()
         return shell.run(
-          "curl -sfk --noproxy '*' %s://127.0.0.1:%d/readyz",
+          "env -u LD_PRELOAD curl -sfk --noproxy '*' %s://127.0.0.1:%d/readyz",
           scheme,
           n1.http_port
         ) == 0
