@@ -65,7 +65,11 @@ struct http_connection {
     enum progress progress;
     bool in_value; /* the name of the current header is complete */
     bool keep_alive, accepts_chunks, head_only, expects_continue;
-    bool gzipped;         /* the body is gzip */
+    bool gzipped; /* the body is gzip */
+    /* These are read for each response, so they stay in the cache lines of the flags. */
+    struct buffer compressed; /* a complete gzip body, until all of it is decompressed to `body` */
+    z_stream *inflater;       /* reads `compressed`; null before the first step */
+    struct buffer body;
     int status;           /* the HTTP status of the failure; 0: the usual status of its code */
     struct error failure; /* the first error, which is final; its code is OK until then */
 
@@ -74,9 +78,6 @@ struct http_connection {
     struct span spans[HEADERS_MAX];
     size_t span_count;
     struct http_header headers[HEADERS_MAX];
-    struct buffer body;
-    struct buffer compressed; /* a complete gzip body, until all of it is decompressed to `body` */
-    z_stream *inflater;       /* reads `compressed`; null before the first step */
     /* the bytes since the request began, or since its last byte of body, up to `mark` */
     size_t gap;
     const char *mark; /* in the bytes that are being fed */
