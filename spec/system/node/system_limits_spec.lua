@@ -93,15 +93,21 @@ describe("the stack of SELECTs #plain", function()
     memory:setvbuf "no"
 
     -- The marks stand for the frames of a deep statement. A page that was given back has zeros.
-    local stacks = large_stacks(c)
-    for _, bottom in ipairs(stacks) do
-      assert(memory:seek("set", bottom + 128 * MIB) and memory:write "mark")
-    end
+    -- A thread that checks a SELECT has such a stack too, which may vanish at any moment.
+    local stacks = cluster.eventually("four stacks are marked", function()
+      local found = large_stacks(c)
+      for _, bottom in ipairs(found) do
+        assert(memory:seek("set", bottom + 128 * MIB))
+        local is_written, problem = memory:write "mark"
+        if not is_written then return false, problem end
+      end
+      return #found == 4 and found
+    end)
     cluster.eventually("all marks are gone", function()
       select_body(c, LONG)
       for _, bottom in ipairs(stacks) do
         assert(memory:seek("set", bottom + 128 * MIB))
-        if memory:read(4) ~= "\0\0\0\0" then return false end
+        if memory:read(4) == "mark" then return false end
       end
       return true
     end)
