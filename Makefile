@@ -266,7 +266,7 @@ WHAT ?= peers
 RUN_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/lua/?.so;$(BUILD)/spec/?.so;;' \
           MOONCLAVE_BUILD=$(BUILD)$(and $(filter bench,$@),$(filter-out install,$(WHAT)),/optimized) lua5.4
 # With --program that build is skipped, and so it is for `install`, which times builds of its own.
-# `bulk`, `growth`, `realistic`, `services` and `strangers` build an earlier release with RELEASE=1.
+# A benchmark that builds an earlier release takes RELEASE from the environment.
 NEEDS_OPTIMIZED = $(if $(filter --program=%,$(ARGS))$(filter install,$(WHAT)),,yes)
 bench: all natives
 	@[ -f scripts/bench/$(WHAT).lua ] || { echo "there is no benchmark $(WHAT): see scripts/bench/README.md"; exit 2; }
@@ -274,7 +274,7 @@ bench: all natives
 	    $(if $(filter workflows,$(WHAT)),--restate) $(addprefix --,$(filter services strangers,$(WHAT)))
 	@$(if $(NEEDS_OPTIMIZED),$(MAKE) -s -j"$$(nproc)" BUILD=$(BUILD)/optimized RELEASE=1 $(BUILD)/optimized/moonclave)
 	@ulimit -n $(if $(filter live strangers,$(WHAT)),10000,4096); \
-	    BENCH_PEERS=build/peers $(if $(filter bulk growth realistic services strangers,$(WHAT)),RELEASE=1) $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
+	    BENCH_PEERS=build/peers $(if $(NEEDS_OPTIMIZED),RELEASE=1) $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)
 
 # Searches all states of small clusters of real Raft cores (spec/search/explore/README.md).
 explore: $(BUILD)/spec/native/explore.so

@@ -1,22 +1,20 @@
--- `make bench WHAT=instructions ARGS=--against=PROGRAM`: compares the instructions that two builds
--- of Moonclave need for a request (README.md).
+-- `make bench WHAT=instructions`: compares the instructions that two builds of Moonclave need for a
+-- request (README.md).
+local baseline = require "scripts.bench.support.baseline"
 local callgrind = require "support.measure.callgrind"
 local cluster = require "support.cluster"
 local cost = require "support.measure.cost"
 local json = require "moonclave.json"
 local kit = require "scripts.bench.support.kit"
+local requests = require "scripts.bench.support.requests"
 local shell = require "support.shell"
 
 local options = kit.options {
-  { "against", "", "the program to compare with" },
+  baseline.option "1.0.0",
   { "rounds", 8, "how many clusters of each program are measured" },
   { "flags", "", "flags of `start` for this program only, in the section http" },
 }
-if options.against == "" then
-  kit.say "name the other program: --against=PATH"
-  os.exit(2)
-end
-local rows = { { "", "other", "this", "change", "standard error" } }
+local rows = { { "", baseline.choose(options), "this", "change", "standard error" } }
 
 -- Returns the mean of a role's instructions, and the standard error of that mean as a fraction.
 local function mean(results, role)
@@ -152,11 +150,40 @@ local function workflow_cost(program)
   )
 end
 
+local COMMANDS = { "book", "board", "tick", "rules", "csv", "route", "transfer" }
+local CALLS = 20
+
+-- Returns a node's cost of each command in apps/ordinary.lua, by name.
+local function commands_cost(program)
+  local c <close> = callgrind.attach(cluster.new {
+    nodes = 1,
+    app = "scripts/bench/apps/ordinary.lua",
+    wrap = function(_, _, _, arguments) return program, arguments end,
+  })
+  local client, costs = c:client(callgrind.start(c)), {}
+  requests.command(client, "open", {})
+
+  for _, name in ipairs(COMMANDS) do
+    local serial = 0
+    local function run()
+      for _ = 1, CALLS do
+        serial = serial + 1
+        requests.command(client, name, { n = serial })
+      end
+    end
+    run() -- This fills pools and buffers.
+    costs[name] = { instructions = callgrind.count(c, run) / CALLS }
+  end
+  client:close()
+  return costs
+end
+
 local function section(name, method, roles)
   local function measure(build)
     if method == "route" then return route_cost(build.program) end
     if method == "job" then return job_cost(build.program) end
     if method == "workflow" then return workflow_cost(build.program) end
+    if method == "command" then return commands_cost(build.program) end
     if method == "HTTP put" then return http_cost(build) end
     -- The gets read the keys that the puts have written.
     local methods = method == "get" and { "put", "get" } or { method }
@@ -191,6 +218,7 @@ kit.main({
   section("routes", "route", { "node and worker" }),
   section("queues", "job", { "node" }),
   section("workflows", "workflow", { "node" }),
+  section("commands", "command", COMMANDS),
 }, function()
   print(("Instructions for one request. Means of %d clusters."):format(options.rounds))
   kit.markdown(rows)
