@@ -18,7 +18,7 @@
 
 /* Records may soon be used again, so state_pack leaves up to this many bytes of them as they are. A
  * proxy is much cheaper to make again than an expanded record. */
-#define PROXIES_KEPT_BYTES  (64 * sizeof(struct state_table))
+#define PROXIES_KEPT_BYTES  (1024 * sizeof(struct state_table))
 #define EXPANDED_KEPT_BYTES (2u << 20)
 #define WAITING_PACKED      16 /* waiting tables that are tried in one call */
 

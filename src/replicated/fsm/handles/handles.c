@@ -23,7 +23,7 @@
 #include "replicated/vm/tree.h"
 
 /* After a command with more handles than this, the anchors are not kept for reuse. */
-#define ANCHORS_KEPT 64
+#define ANCHORS_KEPT 1024
 #define SWEEP_MIN    128 /* Fewer handles are not worth a sweep. */
 
 static void push_new_anchors(lua_State *L, uint32_t size)
@@ -66,16 +66,6 @@ void handles_free(struct fsm_handles *handles)
 }
 
 /* ---- finding handles ---- */
-
-struct fsm_handle *fsm_check_handle(lua_State *L, int at)
-{
-    const struct fsm *fsm = fsm_of(L);
-    uint32_t number = sandbox_handle_number(L, at);
-    if (number == 0) luaL_typeerror(L, at, "a table of the state");
-    if (number > fsm->handles->count)
-        sandbox_raise(L, "a table of the state was kept after its command had ended");
-    return &fsm->handles->all[number - 1];
-}
 
 struct fsm_handle *fsm_handle_of(const struct fsm *fsm, const struct state_table *table)
 {
@@ -329,15 +319,12 @@ void fsm_end_handles(struct fsm *fsm)
     if (handles->count > ANCHORS_KEPT) {
         lua_pushcfunction(fsm->L, drop_anchors);
         if (lua_pcall(fsm->L, 0, 0, 0) != LUA_OK) lua_pop(fsm->L, 1);
-    }
-    if (handles->count > SWEEP_MIN) {
         memory_free(handles->all);
         handles->all = NULL;
-        handles->capacity = 0;
+        handles->capacity = handles->sweep_at = 0;
     }
 
-    handles->count = handles->first_free = handles->first_link = handles->last_link =
-        handles->sweep_at = 0;
+    handles->count = handles->first_free = handles->first_link = handles->last_link = 0;
     if (fsm->expiries->detached) state_discard(fsm->expiries->detached);
     fsm->expiries->detached = NULL;
 }

@@ -23,16 +23,26 @@ struct fsm_handles {
     uint32_t count;
     size_t capacity;
     uint32_t first_free, first_link, last_link; /* The numbers of handles; 0: none. */
-    /* From this count on, unused handles are ended before a new number is taken. */
+    /* From this count on, unused handles are ended before a new number is taken. The anchors have
+     * this many slots, so it lasts as long as they do. */
     uint32_t sweep_at;
     /* If warnings are wanted: where each link was made, as texts that end with a zero byte. */
     struct buffer link_positions;
     int anchors, metatable; /* references in the registry */
 };
 
-/* ---- handles.c ---- */
 /* Raises if the value is not a handle. */
-struct fsm_handle *fsm_check_handle(lua_State *L, int at);
+static inline struct fsm_handle *fsm_check_handle(lua_State *L, int at)
+{
+    const struct fsm *fsm = fsm_of(L);
+    uint32_t number = sandbox_handle_number(L, at);
+    if (number == 0) luaL_typeerror(L, at, "a table of the state");
+    if (number > fsm->handles->count)
+        sandbox_raise(L, "a table of the state was kept after its command had ended");
+    return &fsm->handles->all[number - 1];
+}
+
+/* ---- handles.c ---- */
 /* Returns null if the table has no handle in this command. */
 struct fsm_handle *fsm_handle_of(const struct fsm *fsm, const struct state_table *table);
 /* Returns the target if the table is the placeholder of a link, and otherwise the table itself. */
