@@ -46,6 +46,17 @@ MP_INLINE bool mp_try_integer(struct mp_reader *reader, int64_t *integer)
     return reader->at != at;
 }
 
+MP_INLINE bool mp_try_float(struct mp_reader *reader, double *number)
+{
+    uint64_t bits;
+    if (reader->end - reader->at <= (ptrdiff_t)sizeof bits || *reader->at != 0xcb) return false;
+    memcpy(&bits, reader->at + 1, sizeof bits);
+    bits = __builtin_bswap64(bits); /* The program runs only on little-endian processors. */
+    memcpy(number, &bits, sizeof bits);
+    reader->at += 1 + sizeof bits;
+    return true;
+}
+
 /* Reads the head of an array or a map of at most 15 elements. */
 MP_INLINE bool mp_try_container(struct mp_reader *reader, bool *map, uint32_t *count)
 {

@@ -123,7 +123,7 @@ INLINE_CALLS void mp_write_u64(struct buffer *out, uint64_t value)
     msgpack_pack_uint64(PACKER(out), value);
 }
 
-void mp_write_float(struct buffer *out, double value)
+INLINE_CALLS void mp_write_float(struct buffer *out, double value)
 {
     static const uint64_t one_nan = 0x7ff8000000000000;
     if (value != value) memcpy(&value, &one_nan, sizeof value);

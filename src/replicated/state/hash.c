@@ -44,16 +44,11 @@ static uint64_t add(uint64_t a, uint64_t b)
     return a + b >= PRIME ? a + b - PRIME : a + b;
 }
 
-/* The operands are split at bit 31, because 32-bit platforms have no wider integer. 2^61 is 1
- * modulo PRIME. */
+/* The high bits of the product are added to the low ones, because 2^61 is 1 modulo PRIME. */
 static uint64_t multiply(uint64_t a, uint64_t b)
 {
-    const uint64_t a_high = a >> 31, a_low = a & 0x7fffffff, b_high = b >> 31,
-                   b_low = b & 0x7fffffff;
-    const uint64_t middle = a_high * b_low + a_low * b_high;
-    const uint64_t sum =
-        2 * a_high * b_high + (middle >> 30) + ((middle & 0x3fffffff) << 31) + a_low * b_low;
-    return add(sum >> 61, sum & PRIME);
+    __extension__ const unsigned __int128 product = (unsigned __int128)a * b;
+    return add((uint64_t)(product >> 61), (uint64_t)product & PRIME);
 }
 
 /* The inverse is base^(PRIME - 2), by Fermat's little theorem. */
@@ -107,9 +102,7 @@ static uint64_t plain_digest(const struct state_value *value)
     switch (value->type) {
     case STATE_BOOLEAN: bits = value->boolean; break;
     case STATE_INTEGER: bits = (uint64_t)value->integer; break;
-    case STATE_FLOAT:
-        bits = (uint64_t)slot_of(*value).integer; /* as stored: with the one NaN */
-        break;
+    case STATE_FLOAT: bits = float_bits(value->number); break;
     case STATE_STRING: /* With a seed, XXH3 would first derive a secret for each long string. */
         return (hash_bytes(value->string.data, value->string.size) ^ salt) & PRIME;
     case STATE_NIL:
@@ -176,13 +169,21 @@ INLINE_CALLS void term_subtract(struct state_table *table, struct state_key key,
     *sum = sum_add(*sum, factor, PRIME - slot_digest(slot, table->depth));
 }
 
+INLINE_CALLS void term_replace(struct state_table *table, struct state_key key,
+                               const struct state_value *old, const struct state_value *value)
+{
+    const uint64_t change = add(plain_digest(value), PRIME - plain_digest(old));
+    uint64_t *sum = &table->sums[key.is_string];
+    *sum = sum_add(*sum, key_factor(key, table->depth), change);
+}
+
 void terms_move_origin(struct state_table *table, int by)
 {
     const unsigned at = table->depth - 1u;
     table->sums[0] = multiply(table->sums[0], by > 0 ? bases[at].inverse : bases[at].powers[0][1]);
 }
 
-void table_rehash(struct state *state, struct state_table *table)
+INLINE_CALLS void table_rehash(struct state *state, struct state_table *table)
 {
     if (table->status != TABLE_ATTACHED) return;
     uint64_t change = add(digest_of_sums(table), PRIME - table->digest);

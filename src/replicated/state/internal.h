@@ -93,6 +93,14 @@ uint64_t slot_size(const struct state_slot *slot);
 struct state_slot slot_copy(const struct state_slot *slot);
 void text_free(struct state_text *text);
 
+/* Returns the bits of a float as it is stored and hashed. All NaNs are stored as the same one. */
+static inline uint64_t float_bits(double number)
+{
+    uint64_t bits = 0x7ff8000000000000;
+    if (number == number) memcpy(&bits, &number, sizeof bits);
+    return bits;
+}
+
 /* Returns the value, and borrows a string. Except for strings, both unions have the same bits. */
 static inline struct state_value slot_value(const struct state_slot *slot)
 {
@@ -492,6 +500,9 @@ uint64_t sum_add(uint64_t sum, uint64_t factor, uint64_t digest);
 /* These two update the sums of a table, when a key gains or loses a value. rehash must follow. */
 void term_add(struct state_table *table, struct state_key key, const struct state_slot *slot);
 void term_subtract(struct state_table *table, struct state_key key, const struct state_slot *slot);
+/* Does both for a key whose plain value is replaced by another. */
+void term_replace(struct state_table *table, struct state_key key, const struct state_value *old,
+                  const struct state_value *value);
 /* updates the sums after array_move_origin */
 void terms_move_origin(struct state_table *table, int by);
 uint64_t digest_of_sums(const struct state_table *table);

@@ -250,6 +250,16 @@ void packed_read_value(struct mp_reader *bytes, struct state_value *value)
     value->string = slice_of(start, (size_t)(bytes->at - start));
 }
 
+/* Works like slice_equal. The names of fields are too short to be worth a call of memcmp. */
+MP_INLINE bool is_same_name(struct slice a, struct slice b)
+{
+    if (a.size != b.size) return false;
+    size_t same = 0;
+    while (same < a.size && a.data[same] == b.data[same])
+        same++;
+    return same == a.size;
+}
+
 /* Returns the start of a key's value, or null. The values before it are skipped undecoded. */
 MP_INLINE const uint8_t *find(const struct packed *packed, const struct state_key *key,
                               struct state_key *found)
@@ -267,7 +277,7 @@ MP_INLINE const uint8_t *find(const struct packed *packed, const struct state_ke
     for (struct mp_reader bytes = reader.bytes; bytes.at < bytes.end; mp_skip_valid(&bytes)) {
         struct slice name;
         if (mp_try_string(&bytes, &name)) {
-            if (!key->is_string || !slice_equal(name, key->string)) continue;
+            if (!key->is_string || !is_same_name(name, key->string)) continue;
             *found = state_key_string(name);
             return bytes.at;
         }
@@ -296,8 +306,8 @@ struct state_value packed_get(const struct packed *packed, struct state_key key)
     return field.value.type == STATE_TABLE ? state_of_table(NULL) : field.value;
 }
 
-bool packed_overwrite(struct packed *packed, const struct state_field *field,
-                      struct state_field *old)
+INLINE_CALLS bool packed_overwrite(struct packed *packed, const struct state_field *field,
+                                   struct state_field *old)
 {
     const enum state_type type = field->value.type;
     if (type == STATE_NIL || type == STATE_STRING || type == STATE_TABLE) return false;

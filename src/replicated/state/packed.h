@@ -80,13 +80,16 @@ static inline enum table_kind packed_kind(const struct packed_reader *reader)
     return reader->undecided ? KIND_UNDECIDED : reader->object ? KIND_OBJECT : KIND_ARRAY;
 }
 
-/* Reads a short string, a common integer or a boolean. Returns false for any other value. */
+/* Reads a short string, a common integer, a float or a boolean. Returns false for any other
+ * value. */
 MP_INLINE bool try_plain_value(struct mp_reader *bytes, struct state_value *value)
 {
     value->type = STATE_STRING;
     if (mp_try_string(bytes, &value->string)) return true;
     value->type = STATE_INTEGER;
     if (mp_try_integer(bytes, &value->integer)) return true;
+    value->type = STATE_FLOAT;
+    if (mp_try_float(bytes, &value->number)) return true;
     value->type = STATE_BOOLEAN;
     return mp_try_boolean(bytes, &value->boolean);
 }

@@ -10,9 +10,8 @@
 struct state_slot slot_of(struct state_value value)
 {
     struct state_slot slot = {.type = (uint8_t)value.type, .integer = value.integer};
-    if (value.type == STATE_FLOAT && value.number != value.number) {
-        static const uint64_t one_nan = 0x7ff8000000000000;
-        memcpy(&slot.number, &one_nan, sizeof slot.number);
+    if (value.type == STATE_FLOAT) {
+        slot.integer = (int64_t)float_bits(value.number);
     } else if (value.type == STATE_STRING) {
         assert(value.string.size <= UINT32_MAX);
         slot.text = pool_alloc(sizeof *slot.text + value.string.size);

@@ -327,10 +327,8 @@ static bool overwrite(struct state *state, struct state_table *proxy, struct sta
                       struct state_field *old)
 {
     if (!packed_overwrite(proxy->packed, &field, old)) return false;
-    const struct state_slot gone = slot_of(old->value), come = slot_of(field.value);
     proxy->digest = digest_of_sums(proxy); /* rehash needs only the difference */
-    term_subtract(proxy, field.key, &gone);
-    term_add(proxy, field.key, &come);
+    term_replace(proxy, field.key, &old->value, &field.value);
     table_rehash(state, proxy);
     return true;
 }
