@@ -1,7 +1,9 @@
 -- A node shares its SQLite files with long SELECTs, and with programs that operators run on them.
 local cluster = require "support.cluster"
+local connect = require "moonclave".connect
 local json = require "moonclave.json"
 local pages = require "support.faults.pages"
+local readers = require "moonclave.cli.backups.reader"
 local uv = require "luv"
 local moonclave = cluster.moonclave
 
@@ -258,6 +260,26 @@ describe("a transaction that another program keeps open on the SQL file", functi
     end
     assert.equal("b", first_letter(c))
     assert.not_matches("has locked", health(c))
+  end)
+
+  cluster.it("delays the commit of a restore, but not its other steps or commands", function()
+    local c <close>, file = started()
+    local path, reader <close> = c.folder .. "/backup", readers.new()
+    assert.equal(0, (moonclave("backup", path, "--addr", c:address "n1")))
+    local data, origin = reader:feed(cluster.read_file(path)), reader:origin(true)
+    local client <close> = assert(connect { addresses = { c:address "n1" }, timeout = 20 })
+    local id
+    do
+      local _ <close> = transaction(c, file, "BEGIN IMMEDIATE")
+      post(c, "/v1/command/downtime", {}) -- Its read record cannot be written.
+      id = assert(client:admin("restore", { "begin", 1, origin.cluster, origin.meta })).id
+      assert(client:admin("restore", { "chunk", id, 0, data }))
+      post(c, "/v1/command/fill", { letter = "b", rows = 1, bytes = 1 })
+      assert.is_nil((client:admin("restore", { "commit", id }, { timeout = 0.3 })))
+      assert.equal(#data, status(c).snapshot.staged)
+    end
+    assert(client:admin("restore", { "commit", id }))
+    assert.same({}, post(c, "/v1/sql", { sql = "SELECT n FROM entries" }))
   end)
 
   cluster.it("counts as downtime while its write lock stops commands #extra", function()

@@ -338,6 +338,13 @@ static bool index_keys(struct host *host)
     return steps > 0;
 }
 
+static bool commits_restore(const struct raft_entry *entry)
+{
+    struct restore_payload payload;
+    return entry->type == RAFT_RESTORE && restore_payload_decode(entry->payload.bytes, &payload) &&
+           payload.step == RESTORE_COMMIT;
+}
+
 /* Applies entries until `until_us`. Returns true if more entries can be applied. */
 static bool apply_slice(struct host *host, uint64_t until_us)
 {
@@ -354,7 +361,7 @@ static bool apply_slice(struct host *host, uint64_t until_us)
            host->replica.applied < host->apply_limit && sql_let_apply(host)) {
         const struct raft_entry *entry = read_ahead_next(host);
         if (entry == NULL || !skip_lets_apply(host, entry)) break;
-        if (entry->type == RAFT_RESTORE && !sql_flush_records(host)) break;
+        if (commits_restore(entry) && !sql_flush_records(host)) break;
 
         uint64_t began_us = host->now_us;
         assert(entry->index == host->replica.applied + 1);

@@ -60,7 +60,7 @@ bool sql_flush_records(struct host *host)
 {
     struct rows_file *file = &host->sql->file;
     if (file->writes.recorded <= file->position.index) return true;
-    if (replay_is_unchecked(host)) rows_file_want(file, file->writes.recorded);
+    rows_file_want(file, file->writes.recorded);
     return false;
 }
 

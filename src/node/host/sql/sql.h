@@ -25,9 +25,9 @@ void sql_write_status(const struct host *host, struct mp_map *status);
 /* Tells the machine how far the state and the file have come. Call it when host->replica.applied
  * has changed. */
 void sql_follow(struct host *host);
-/* Returns true if the file has the read records of all applied entries. A restore waits for that,
- * because it drops unwritten changes, and the entries before it may yet be replayed. If a replay
- * has postponed their write, this requests it. */
+/* Returns true if the file has the read records of all applied entries, and otherwise has them
+ * written without delay. The commit of a restore waits for that, because it drops unwritten
+ * changes, and the entries before it may yet be replayed. */
 bool sql_flush_records(struct host *host);
 
 /* ---- tables.c ---- */
