@@ -10,11 +10,12 @@ local folders = require "moonclave.folders"
 local lookups = require "moonclave.cli.rows.lookups"
 local record_sets = require "moonclave.cli.rows.records"
 local replayers = require "moonclave.cli.rows.replayer"
+local windows = require "moonclave.cli.window"
 
 -- index, last, state_hash, the base's meta, the size of its data, the read records
 local HEAD = "<i8i8c16s4i8s8"
 local ENTRY_HEAD, SKIP = 72, 7
-local PIECE_S = 60.0
+local OPEN_S = 60.0
 
 local M = {}
 M.__index = M
@@ -65,11 +66,12 @@ end
 -- Fetches a node's history without the read records. `node` is a cluster whose calls all go to that
 -- node (backups.one_node). It also has `chain`, the node's hash of all results up to `last`.
 function M.fetch(node)
-  local opened = node:rpc("backup/history", nil, PIECE_S)
+  local opened = node:rpc("backup/history", nil, OPEN_S)
+  local read = windows.reader(node)
   local pieces =
     { HEAD:pack(opened.index, opened.last, opened.state_hash, opened.meta, opened.size, "") }
   repeat
-    pieces[#pieces + 1] = node:rpc("backup/read", nil, PIECE_S)
+    pieces[#pieces + 1] = read()
   until pieces[#pieces] == ""
   local self = M.decode(table.concat(pieces))
   self.chain = opened.chain

@@ -406,6 +406,17 @@ function client:admin(action, arguments, options, extra)
   }, deadline_of(self, options))
 end
 
+-- Performs an admin action once for each element of `list`, which has its arguments, in one round
+-- trip. retry.pipeline describes the timeout and the results.
+---@private
+function client:pipeline_admin(action, list, timeout)
+  local packed = {}
+  for i, arguments in ipairs(list) do
+    packed[i] = channel.pack(arguments)
+  end
+  return retry.pipeline(self, "admin/" .. action, packed, timeout)
+end
+
 ---Iterates over the events that occur from now on:
 ---
 ---    for event in client:events() do ... end

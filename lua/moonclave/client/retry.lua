@@ -241,6 +241,38 @@ function M.ask(client, call, deadline)
   return give_up(call)
 end
 
+-- Sends several calls of a method to one node at once, without retries. `list` has their packed
+-- arguments. Each call has `seconds` from the previous response, as if it had been sent only then.
+-- Returns how many calls succeeded before the first that did not, and the node's error for that
+-- call, if it has sent one. That call and the later ones may have been executed.
+function M.pipeline(client, method, list, seconds)
+  local address = client.address_book:choose {}
+  local connection = address and client:connection(address, channel.clock() + seconds)
+  if not connection then return 0 end
+  client:refresh(connection)
+
+  local requests = {}
+  for i, arguments in ipairs(list) do
+    local params = params_of({ arguments = arguments, options = {} }, seconds)
+    requests[i] = { method = method, params = params, connection = connection }
+    connection:submit(requests[i])
+  end
+
+  for _, request in ipairs(requests) do
+    if not wait(client, request, channel.clock() + seconds) then
+      connection:close "it does not respond in time" -- A retry must not queue behind the rest.
+      client.address_book:failed(address)
+    end
+  end
+
+  for i, request in ipairs(requests) do
+    if request.outcome ~= "answered" or request.err then
+      return i - 1, request.err and errors.of(request.err)
+    end
+  end
+  return #requests
+end
+
 -- Sends a read-only request to all these addresses at once, without retries. Returns one answer per
 -- address, in the same order, as { result, err, seconds, other_cluster }. The last is the cluster
 -- id of a node that is not in the client's cluster, all zeros if it is in none yet. `params` are

@@ -15,6 +15,9 @@ for _, release in ipairs(releases.list()) do
   if release.version == "1.0.0" then old_commit = release.commit end
 end
 
+---Returns the path of the program of 1.0.0.
+function M.old_program() return programs.of_commit(old_commit) end
+
 ---Like cluster.it, for a spec that runs nodes of 1.0.0. It is pending if git lacks that release.
 function M.it_with_old_nodes(title, body)
   local busted = require "busted"

@@ -232,8 +232,8 @@ struct backup *backup_log(void *node, raft_index first, backup_answer *answer, v
 void backup_archived(void *node, struct slice report);
 /* true while a response is pending; accepts null */
 bool backup_is_busy(const struct backup *backup);
-void backup_next(struct backup *backup); /* requires that the backup is not busy */
-void backup_end(struct backup *backup);  /* null is allowed */
+void backup_next(struct backup *backup, uint64_t wanted_bytes); /* The backup must not be busy. */
+void backup_end(struct backup *backup);                         /* null is allowed */
 /* If the cluster has an archiver, keeps the whole log until that archiver reports. Call it before
  * the host starts. */
 void backups_await_archiver(struct node *node);

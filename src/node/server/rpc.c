@@ -13,7 +13,8 @@
  *                    "index"}. The argument {"tables": false} leaves out the rows of SQL tables
  *   backup/history   opens the node's history instead: {"chain", "index", "last", "meta", "size",
  *                    "state_hash"}
- *   backup/read      the next bytes of either; the empty string at the end
+ *   backup/read      the next bytes of either; the empty string at the end. The argument
+ *                    {"bytes": n} asks for a larger piece, which the node may not grant
  *   backup/log       params [{"from": index}]: a string of committed entries (raft/types/entry.h);
  *                    it may be empty
  *   backup/archived  params [a report of an archiver (server.h)]; {"committed": index, "leads"}.
@@ -307,7 +308,10 @@ static enum error_code call_backup(struct rpc_client *client, uint64_t id,
 
     client->backup_id = id;
     if (!opens) {
-        ports->backup_next(client->backup);
+        const uint64_t max = client_memory_pause_bytes(client->base.server);
+        uint64_t wanted = 0;
+        mp_get_u64(arguments, "bytes", &wanted);
+        ports->backup_next(client->backup, wanted < max ? wanted : max);
         return ERROR_OK;
     }
 

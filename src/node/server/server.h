@@ -85,8 +85,9 @@ struct server_ports {
     void (*backup_archived)(void *context, struct slice report);
     /* Returns true while a response is pending. Accepts null. */
     bool (*backup_is_busy)(const struct backup *backup);
-    void (*backup_next)(struct backup *backup); /* must not be called while the backup is busy */
-    void (*backup_end)(struct backup *backup);  /* frees the backup; accepts null */
+    /* Reads about `wanted_bytes`, but from 256 KiB to 2 MiB. The backup must not be busy. */
+    void (*backup_next)(struct backup *backup, uint64_t wanted_bytes);
+    void (*backup_end)(struct backup *backup); /* frees the backup; accepts null */
 
     /* After the secret file has changed, the server calls `renew_peers` once a second for a grace
      * period. Then it calls `drop_peers`, which closes the connections between nodes that still use

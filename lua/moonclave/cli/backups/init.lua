@@ -13,13 +13,14 @@ local storages = require "moonclave.cli.storage"
 local system_root = require "moonclave.cli.stored.system_root"
 local temporary_rows = require "moonclave.cli.backups.rows"
 local tty = require "moonclave.tty"
+local windows = require "moonclave.cli.window"
 
 local M = {}
 
 -- Where the input begins, if stdin is a file. Another program may have read what precedes it.
 local stdin_start
 
-local PIECE_S, PIECE_BYTES = 60.0, 262144
+local PIECE_BYTES = 262144
 local DISK_FULL = { [27] = "EFBIG", [28] = "ENOSPC", [122] = "EDQUOT" }
 local DRAWN_S, BAR = 0.1, 24
 
@@ -145,7 +146,7 @@ local function open_backup(node, options, scratch)
     { tables = options.tables or false },
     { consistency = consistency, timeout = timeout },
   }, timeout + 2)
-  return opened, function() return node:rpc("backup/read", nil, PIECE_S) end
+  return opened, windows.reader(node)
 end
 
 -- Fetches a node's current state. Returns the reader that holds the state, a description of it, and

@@ -28,8 +28,11 @@ local storages = require "moonclave.cli.storage"
 local substitute = require "moonclave.cli.deploy.substitute"
 local terminal = require "moonclave.cli.shell.terminal"
 local process = require "moonclave.process"
+local windows = require "moonclave.cli.window"
 
 local ATTEMPT_S, PAUSE_S, CHECK_S = 10.0, 0.2, 3600
+local WINDOW_SHARE = 4 -- A piece of a window waits for at most a quarter of --timeout.
+local TIMEOUT_S_MAX = 86400 -- the longest timeout that a node accepts
 local TRIAL_S = 20.0 -- well above the default of api_stall_ms
 local PIECE_BYTES, PIECE_BYTES_MIN = 131072, 512 -- a piece takes some milliseconds to apply
 
@@ -44,13 +47,23 @@ local RETRYABLE = {
   disk_full = false,
 }
 
+-- With these errors the cluster has given the restore up. A retry would not learn the reason.
+local ENDS_RESTORE = { bad_request = true, script_error = true, state_full = true }
+local EXCEEDS_LIMIT = { overloaded = true, too_large = true }
+
+local INTERRUPTED = "interrupted: the cluster is as it was"
+
+local function check_interrupt()
+  if process.take_signal() then fail("unavailable", INTERRUPTED) end
+end
+
 -- Sends one step until there is a final answer. Returns the response; or nil, err. An interrupt is
 -- checked only between attempts, so a response that has arrived counts.
 local function ask(job, ...)
   while true do
     if process.take_signal() then
       job.is_interrupted = true
-      return nil, { code = "unavailable", message = "interrupted: the cluster is as it was" }
+      return nil, { code = "unavailable", message = INTERRUPTED }
     end
     local left = job.answered_at + job.timeout - channel.clock()
     local response, err = job.client:admin(
@@ -68,19 +81,46 @@ end
 
 local function must(response, err) return response or error(err, 0) end
 
--- Sends data in pieces, until less than `bytes_min` bytes are left. If a node rejects a piece as
--- too large, all further pieces are smaller. Returns the unsent data, and its offset.
-local function send(job, data, offset, bytes_min)
-  while #data >= bytes_min do
-    local piece = data:sub(1, job.piece)
-    local response, err = ask(job, "chunk", job.id, offset, piece)
-    if response then
-      data, offset = data:sub(#piece + 1), offset + #piece
-    elseif err.code == "too_large" and job.piece > PIECE_BYTES_MIN then
-      job.piece = job.piece // 2
-    else
-      error(err, 0)
-    end
+-- Sends the first piece of the data until a node accepts it, and returns its size. If a node
+-- rejects the piece as too large, it and all further pieces are smaller.
+local function send_piece(job, data, offset)
+  local piece = data:sub(1, job.piece)
+  local response, err = ask(job, "chunk", job.id, offset, piece)
+  if response then return #piece end
+  if err.code ~= "too_large" or job.piece <= PIECE_BYTES_MIN then error(err, 0) end
+  job.piece = job.piece // 2
+  return send_piece(job, data, offset)
+end
+
+-- Sends the first pieces of the data in one round trip, and returns the number of bytes accepted.
+-- The cluster accepts pieces only in order, so the transfer continues at the first that has failed.
+local function send_window(job, data, offset)
+  check_interrupt()
+  local size, steps = math.min(#data, job.window.pieces * job.piece), {}
+  for at = 0, size - 1, job.piece do
+    steps[#steps + 1] = { "chunk", job.id, offset + at, data:sub(at + 1, at + job.piece) }
+  end
+
+  local began, timeout = channel.clock(), math.min(job.timeout / WINDOW_SHARE, ATTEMPT_S)
+  local count, err = job.client:pipeline_admin("restore", steps, timeout)
+  if count > 0 then job.answered_at = channel.clock() end
+  if count == #steps then
+    job.window:adapt(channel.clock() - began)
+    return size
+  end
+
+  if err and ENDS_RESTORE[err.code] then error(err, 0) end
+  job.window:back_off()
+  local accepted = count * job.piece
+  return accepted + send_piece(job, data:sub(accepted + 1), offset + accepted)
+end
+
+-- Sends all data if it `is_last`, and otherwise only full windows. Returns the unsent data, and its
+-- offset.
+local function send(job, data, offset, is_last)
+  while #data >= (is_last and 1 or job.window.pieces * job.piece) do
+    local size = send_window(job, data, offset)
+    data, offset = data:sub(size + 1), offset + size
   end
   return data, offset
 end
@@ -91,55 +131,67 @@ local function send_file(job, cluster, path)
   local reader <close>, data, offset = readers.new(), "", 0
   backups.each_piece(cluster, "restore", path, function(bytes)
     if not bytes then
-      send(job, data, offset, 1)
+      send(job, data, offset, true)
       return true
     end
     local more, code, text = reader:feed(bytes)
     if not more then return nil, code, text end
-    data, offset = send(job, data .. more, offset, PIECE_BYTES)
+    data, offset = send(job, data .. more, offset, false)
     return true
   end)
 end
 
--- Sends a piece of the SQL tables to each member that has accepted all pieces so far. An empty
--- piece ends the file, which the node then checks.
-local function send_rows(job, members, offset, bytes)
-  local timeout = bytes == "" and CHECK_S or job.timeout
-  for _, member in ipairs(members) do
-    if process.take_signal() then
-      fail("unavailable", "interrupted: the cluster is as it was")
-    end
-    member.err = member.err
-      or select(
-        2,
-        job.client:rpc(
-          "admin/tables",
-          { { id = job.upload, offset = offset, bytes = bytes }, { timeout = timeout } },
-          { address = member.address, timeout = timeout + 2 }
-        )
-      )
-  end
+-- Sends bytes of the SQL tables to a member, in one request unless that exceeds one of its limits.
+-- An empty string ends the file, which the node then checks. Returns an error, or nil.
+local function send_rows(job, upload, member, offset, bytes)
+  check_interrupt()
+  local pieces = math.ceil(#bytes / upload.piece)
+  local timeout = bytes == "" and CHECK_S or math.min(pieces * job.timeout, TIMEOUT_S_MAX)
+  local _, err = job.client:rpc(
+    "admin/tables",
+    { { id = upload.id, offset = offset, bytes = bytes }, { timeout = timeout } },
+    { address = member.address, timeout = timeout + 2 }
+  )
+  if pieces <= 1 or not (err and EXCEEDS_LIMIT[err.code]) then return err end
+
+  upload.window:back_off()
+  local half = pieces // 2 * upload.piece
+  return send_rows(job, upload, member, offset, bytes:sub(1, half))
+    or send_rows(job, upload, member, offset + half, bytes:sub(half + 1))
 end
 
 -- The rows go to each node's disk, and not through the log. A majority of the voters must have
--- them.
+-- them. A node may reorder the requests that wait for its disk, so a window is a single request.
 local function send_tables(job, cluster, path)
-  local reader <close>, members, offset = readers.new(true), cluster:rpc "members", 0
-  local piece =
-    math.min(PIECE_BYTES * 2, cluster:rpc "config".settings.entry_bytes_max.value // 2)
-  job.upload = math.floor(channel.random() * 2 ^ 53) + 1
+  local reader <close>, members = readers.new(true), cluster:rpc "members"
+  local bytes_max = cluster:rpc "config".settings.entry_bytes_max.value // 2
+  local upload = {
+    id = math.floor(channel.random() * 2 ^ 53) + 1,
+    piece = math.min(PIECE_BYTES * 2, bytes_max),
+  }
+  upload.window = windows.new(bytes_max // upload.piece)
 
-  local function take_rows(rows)
-    for at = 1, #rows, piece do
-      send_rows(job, members, offset + at - 1, rows:sub(at, at + piece - 1))
+  local unsent, offset = "", 0
+  local function send_next()
+    local began, bytes = channel.clock(), unsent:sub(1, upload.window.pieces * upload.piece)
+    for _, member in ipairs(members) do
+      member.err = member.err or send_rows(job, upload, member, offset, bytes)
     end
-    offset = offset + #rows
+    upload.window:adapt(channel.clock() - began)
+    unsent, offset = unsent:sub(#bytes + 1), offset + #bytes
+  end
+  local function take_rows(rows)
+    unsent = unsent .. rows
+    while #unsent >= upload.window.pieces * upload.piece do
+      send_next()
+    end
   end
   backups.each_piece(cluster, "tables", path, function(bytes)
     if not bytes then return true end
     return reader:feed(bytes, take_rows)
   end)
-  send_rows(job, members, offset, "")
+  if unsent ~= "" then send_next() end
+  send_next() -- An empty piece ends the file.
 
   local lead, failed = 0, nil
   for _, member in ipairs(members) do
@@ -591,7 +643,7 @@ The exit code is 70 if a file is damaged.
       "give up after this long without an answer (60)",
       value = "SECONDS",
       min = 1,
-      max = 86400,
+      max = TIMEOUT_S_MAX,
       default = 60,
     },
     { "verify", "only check FILE or DIR and print what is in it; asks no node" },
@@ -629,6 +681,7 @@ The exit code is 70 if a file is damaged.
       client = cluster.client,
       timeout = options.timeout,
       piece = PIECE_BYTES,
+      window = windows.new(),
       without_rows = options.without_rows,
       answered_at = channel.clock(),
     }

@@ -25,14 +25,17 @@
 #include <assert.h>
 #include <string.h>
 
-#define BACKUPS_MAX 2 /* the most backups that are open at once; each pins a snapshot */
-#define PIECE_BYTES (4 * BACKUP_BLOCK) /* of one read */
-#define LOG_BYTES   (1u << 20)         /* of one read for an archive */
-#define HOLD_MS     86400000           /* how long entries are kept for a stopped archiver */
+#define BACKUPS_MAX 2          /* the most backups that are open at once; each pins a snapshot */
+#define LOG_BYTES   (1u << 20) /* of one read for an archive */
+#define HOLD_MS     86400000   /* how long entries are kept for a stopped archiver */
 #define IDLE_MS     60000 /* a backup that is not read for this long may be closed for another */
 /* This bit marks the tokens of reads for backups. The host uses bit 63, and the core uses
  * neither. */
 #define OWN_TOKEN (UINT64_C(1) << 62)
+
+/* The limits for the size of one read. The event loop checksums and copies it in one go. */
+#define PIECE_BYTES_MIN (4 * BACKUP_BLOCK)
+#define PIECE_BYTES_MAX (32 * BACKUP_BLOCK)
 
 #define ARCHIVER_MARKER "archiver"
 
@@ -237,10 +240,12 @@ static void answer_bytes(struct backup *backup, enum stage next, enum error_code
 }
 
 /* A snapshot always has bytes: the system tree is never empty. */
-void backup_next(struct backup *backup)
+void backup_next(struct backup *backup, uint64_t wanted_bytes)
 {
     struct node *node = backup->node;
     assert(!backup_is_busy(backup));
+    size_t size = wanted_bytes < PIECE_BYTES_MAX ? (size_t)wanted_bytes : PIECE_BYTES_MAX;
+    size = size > PIECE_BYTES_MIN ? size - size % BACKUP_BLOCK : PIECE_BYTES_MIN;
 
     if (backup->stage == DONE)
         answer_bytes(backup, DONE, ERROR_OK, NULL);
@@ -248,16 +253,16 @@ void backup_next(struct backup *backup)
         answer_bytes(backup, FAILED, ERROR_UNAVAILABLE, "this backup has failed: open another one");
     else if (backup->history && backup->writer.offset == backup->writer.size)
         snapshot_thread_read_log(node->snapshot_thread, begin_read(backup), backup->entry,
-                                 backup->last, PIECE_BYTES);
+                                 backup->last, size);
     else if (backup->writer.offset == backup->writer.size)
-        read_tables(backup, PIECE_BYTES);
+        read_tables(backup, size);
     else
         snapshot_thread_submit(node->snapshot_thread,
                                &(struct host_snapshot_job){.kind = HOST_SNAPSHOT_READ,
                                                            .token = begin_read(backup),
                                                            .meta = {.index = backup->index},
                                                            .offset = backup->writer.offset,
-                                                           .max_bytes = PIECE_BYTES});
+                                                           .max_bytes = size});
 }
 
 static void open_history(struct backup *backup, struct slice meta)

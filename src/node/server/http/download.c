@@ -25,7 +25,7 @@ static void wanted(void *context)
 {
     struct download *download = context;
     if (!download->ports->backup_is_busy(download->backup))
-        download->ports->backup_next(download->backup);
+        download->ports->backup_next(download->backup, 0);
 }
 
 static void begin_body(struct download *download, struct slice head)
