@@ -6,7 +6,11 @@
 --   dev     a reload of that app: the process of `moonclave dev` that deploys and checks it
 --   status  `moonclave status`
 --   join    from the start of a new member until it serves the rows of a large table
+--   restore a restore into three nodes, while a client inserts a row every 20 ms
+--   distant the tools that transfer the data, over a link with a long round trip
+local baseline = require "scripts.bench.support.baseline"
 local cluster = require "support.cluster"
+local delays = require "support.faults.delays"
 local kit = require "scripts.bench.support.kit"
 local shell = require "support.shell"
 local systems = require "scripts.bench.support.systems"
@@ -14,33 +18,28 @@ local systems = require "scripts.bench.support.systems"
 local options = kit.options {
   { "rounds", 3, "how often each figure is measured" },
   { "items", 500000, "the number of records in the state, and of rows" },
-  { "against", "", "another program to measure in the same rounds" },
+  { "restored", 270000, "the number of records in `restore` and `distant`; 17 MB by default" },
+  { "distance", 70, "the round trip in `distant`, in milliseconds" },
+  baseline.option "1.0.0",
 }
 local APP, ITEMS_PER_COMMAND = "scripts/bench/apps/operations.lua", 2000
 local TRIED_COMMANDS = 200 -- A deploy repeats at most so many commands from the end of the log.
 local EXAMPLE = "examples/warehouse"
 local count = kit.shrunk(options.items)
-local subjects = { { name = "this", program = cluster.program } }
-local lines = { { "", "this program" } }
-if options.against ~= "" then
-  subjects[2] = { name = "other", program = options.against }
-  lines[1] = { "", "this program", "the other", "ratio", "min to max" }
-end
+local lines = { { "", "this program", baseline.choose(options), "ratio", "min to max" } }
+local subjects = {
+  { name = "this", program = cluster.program },
+  { name = "other", program = options.against },
+}
 
 local function add_line(title, results, field)
-  local line = { title, (kit.median(results.this, field)) }
-  if results.other then
-    local ratio, min, max = kit.median(results.this, field, results.other)
-    line[3], line[4] = kit.median(results.other, field), ratio
-    line[5] = kit.number(min) .. " to " .. kit.number(max)
-  end
-  lines[#lines + 1] = line
+  lines[#lines + 1] = { title, kit.paired(results.this, results.other, field) }
 end
 
-local function new_node(subject, app)
+local function new_cluster(subject, app, nodes)
   local flags = kit.split(options.flags)
   return systems.moonclave {
-    nodes = 1,
+    nodes = nodes or 1,
     app = app or APP,
     flags = flags,
     program = subject.program,
@@ -52,16 +51,17 @@ local function call(c, name, body)
   assert(answer.status == 200, answer.body)
 end
 
-local function fill(c, command)
-  for from = 1, count, ITEMS_PER_COMMAND do
-    local to = math.min(from + ITEMS_PER_COMMAND - 1, count)
+local function fill(c, command, items)
+  items = items or count
+  for from = 1, items, ITEMS_PER_COMMAND do
+    local to = math.min(from + ITEMS_PER_COMMAND - 1, items)
     call(c, command, ('{"from":%d,"to":%d}'):format(from, to))
   end
 end
 
 local function deploy()
   local results = kit.alternate(subjects, function(subject)
-    local c <close> = new_node(subject)
+    local c <close> = new_cluster(subject)
     c:start()
     fill(c, "add_records")
     for _ = 1, TRIED_COMMANDS do
@@ -79,7 +79,7 @@ end
 local function bulk()
   local app, commands, rows = "scripts/bench/apps/large_commands.lua", 20, kit.shrunk(5000)
   local results = kit.alternate(subjects, function(subject)
-    local c <close> = new_node(subject, app)
+    local c <close> = new_cluster(subject, app)
     c:start()
     for i = 1, commands do
       call(c, "add", ('{"from":%d,"to":%d}'):format((i - 1) * rows + 1, i * rows))
@@ -161,7 +161,7 @@ end
 
 local function status()
   local results = kit.alternate(subjects, function(subject)
-    local c <close> = new_node(subject)
+    local c <close> = new_cluster(subject)
     c:start()
     local runs, seconds = kit.shrunk(20), 0
     for _ = 1, runs do
@@ -182,7 +182,7 @@ end
 
 local function join()
   local results = kit.alternate(subjects, function(subject)
-    local c <close> = new_node(subject)
+    local c <close> = new_cluster(subject)
     c:start()
     fill(c, "add_rows")
     seconds_until_served(c, "n1", kit.now())
@@ -205,6 +205,77 @@ local function join()
   add_line("join: processor seconds of both nodes", results, "busy")
 end
 
+-- Runs a command of the subject's program. Meanwhile a client near n1 sends `command`, if that is
+-- given, every 20 ms. Returns { seconds, wait_ms }: the duration, and the client's longest wait.
+local function time_tool(subject, c, words, command)
+  local result, id = { wait_ms = 0 }, 0
+  table.insert(words, "--addr=" .. (c.advertised or c:address "n1"))
+  kit.settle(c)
+  cluster.with_clients(command and 1 or 0, function(_, going)
+    while going() do
+      local began = kit.now()
+      id = id + 1
+      call(c, command, ('{"id":%d}'):format(id))
+      result.wait_ms = math.max(result.wait_ms, (kit.now() - began) * 1000)
+      cluster.sleep(20)
+    end
+  end, function()
+    local began = kit.now()
+    kit.output(cluster.process(subject.program, words))
+    result.seconds = kit.now() - began
+  end)
+  return result
+end
+
+local function restore()
+  local results = kit.alternate(subjects, function(subject)
+    local c <close> = new_cluster(subject, APP, 3)
+    local backup = c.folder .. "/backup"
+    fill(c:start(), "add_records", kit.shrunk(options.restored))
+    time_tool(subject, c, { "backup", backup })
+    return time_tool(subject, c, { "restore", backup, "--yes" }, "insert_row")
+  end)
+  add_line("restore: seconds", results, "seconds")
+  add_line("restore: a client's longest wait in ms", results, "wait_ms")
+end
+
+-- The client here reads no rows, so it waits only for the pieces of the transfer.
+local function distant()
+  local results = kit.alternate(subjects, function(subject)
+    local links <close> = delays.links(options.distance)
+    local c <close> = new_cluster(subject)
+    c.advertised = "127.0.0.1:" .. links.to(c.nodes.n1.port, c.claims)
+    table.insert(c.flags, "--advertise=" .. c.advertised)
+    function c.peers() return "n1=" .. c.advertised end
+    local backup, app, result = c.folder .. "/backup", c.folder .. "/next.lua", {}
+    cluster.write_file(app, cluster.read_file(APP) .. "-- a comment\n")
+    local function add(title, figure) -- The list keeps the order of the titles.
+      result[#result + 1], result[title] = title, figure
+    end
+    local function measure(name, words, command)
+      local used = time_tool(subject, c, words, command)
+      add(name .. ": seconds", used.seconds)
+      if command then add(name .. ": a client's longest wait in ms", used.wait_ms) end
+    end
+
+    fill(c:start(), "add_records", kit.shrunk(options.restored))
+    measure("backup", { "backup", backup }, "visit")
+    measure("dry run", { "deploy", app, "--dry-run" })
+    measure("export", { "export", c.folder .. "/export" })
+    measure("restore", { "restore", backup, "--yes" }, "visit")
+
+    -- These rows take about as many bytes as the records.
+    call(c, "clear_records", "{}")
+    fill(c, "add_rows", kit.shrunk(options.restored * 2 // 5))
+    measure("backup of rows", { "backup", backup })
+    measure("restore of rows", { "restore", backup, "--yes" })
+    return result
+  end)
+  for _, title in ipairs(results.this[1]) do
+    add_line("distant " .. title, results, title)
+  end
+end
+
 kit.main({
   { "deploy", deploy },
   { "bulk", bulk },
@@ -213,6 +284,8 @@ kit.main({
   { "dev", dev },
   { "status", status },
   { "join", join },
+  { "restore", restore },
+  { "distant", distant },
 }, function()
   print(kit.machine())
   print(("%d records or rows. Medians of %d rounds."):format(count, options.rounds))

@@ -1,9 +1,9 @@
 -- Measures linearizable reads at a follower that is far from the leader, beside etcd. Every node is
 -- a region of its own: all connections between nodes pass through relays that delay them.
 local cluster = require "support.cluster"
+local delays = require "support.faults.delays"
 local kit = require "scripts.bench.support.kit"
 local systems = require "scripts.bench.support.systems"
-local uv = require "luv"
 
 local options = kit.options {
   { "rounds", 25, "how many reads make one figure" },
@@ -12,57 +12,6 @@ local options = kit.options {
 }
 local OTHER_READERS = 8 -- half of them at the follower, and half at the leader
 local LARGE = ("x"):rep(200000)
-
--- ---- the network ----
-
--- Returns the links between regions. `links.to(port, claims)` returns the port of a new relay, and
--- `links.bytes` counts the bytes that all relays have received.
-local function delayed_links()
-  local links, handles = { bytes = 0 }, {}
-  local function keep(handle)
-    handles[handle] = true
-    return handle
-  end
-  -- Timers with equal delays fire in the order in which they were started.
-  local function carry(from, to)
-    from:nodelay(true)
-    from:read_start(function(_, bytes)
-      local timer = keep(uv.new_timer())
-      links.bytes = links.bytes + #(bytes or "")
-      uv.update_time()
-      timer:start(options.distance // 2, 0, function()
-        handles[timer] = nil
-        timer:close()
-        if bytes then
-          to:write(bytes)
-        else
-          to:shutdown()
-        end
-      end)
-    end)
-  end
-  function links.to(port, claims)
-    local server, own_port = keep(uv.new_tcp()), cluster.free_port(claims)
-    assert(server:bind("127.0.0.1", own_port))
-    server:listen(64, function()
-      local near, far = keep(uv.new_tcp()), keep(uv.new_tcp())
-      server:accept(near)
-      far:connect("127.0.0.1", port, function(problem)
-        if problem then return near:shutdown() end
-        carry(near, far)
-        carry(far, near)
-      end)
-    end)
-    return own_port
-  end
-  return setmetatable(links, {
-    __close = function()
-      for handle in pairs(handles) do
-        handle:close()
-      end
-    end,
-  })
-end
 
 -- ---- the systems: `put` and `get` return the method, path and body of a request ----
 
@@ -131,7 +80,7 @@ local function added_bytes(system, client, links)
 end
 
 local function measure(system, voters)
-  local links <close> = delayed_links()
+  local links <close> = delays.links(options.distance)
   local c <close> = system.new(voters, links)
   local leader = c:start():leader()
   local follower = c:others(leader)[1]

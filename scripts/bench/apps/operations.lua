@@ -21,6 +21,12 @@ function fsm.commands.add_rows(_, args, ctx)
   end
 end
 
+function fsm.commands.clear_records(state) state.users = nil end
+
+function fsm.commands.insert_row(_, args, ctx)
+  ctx.sql.insert("notes", { id = args.id, text = "" })
+end
+
 function fsm.commands.visit(state) state.users.user1.visits = state.users.user1.visits + 1 end
 
 return fsm

@@ -108,6 +108,15 @@ describe("the benchmarks #deep", function()
     end)
   end)
 
+  it("measure a restore beside a writer, and distant tools", function()
+    cluster.in_folder(function(folder)
+      local flags = "--only=restore,distant --distance=2 --against=" .. cluster.program
+      local text = expect.exit(0, run("operations", folder, flags))
+      assert.equal(7, select(2, text:gsub(": seconds +| %d", "")), text)
+      assert.equal(3, select(2, text:gsub("longest wait in ms +| %d", "")), text)
+    end)
+  end)
+
   it("measure a deploy and a new member", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("operations", folder, "--only=deploy,join"))
