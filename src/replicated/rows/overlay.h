@@ -31,11 +31,10 @@ struct overlay {
     struct state_table *map;  /* from keys to slots; null: it must be built */
     uint64_t generation;      /* counts how often it was built or rolled back */
     uint64_t tables, indexes; /* the sets of the names that it covers (sql_bit) */
-    struct buffer slots, versions, deletions;
+    struct buffer slots, versions, deletions, expiries, emptied;
     struct buffer bytes; /* of the rows from the file, and of the bounds of deletions */
     size_t loaded_bytes;
     struct row_gaps gaps;
-    struct row_gaps deleted; /* the union of the deleted ranges, where no row of the file counts */
     /* These are temporary. */
     struct buffer key, converted, low, high;
     struct buffer index_key, candidate, primary_low, primary_high, collected;

@@ -85,6 +85,20 @@ describe("a read that passes rows which the file still has", function()
       assert.is_false(is_long)
     end)
 
+    it("takes little work after each of many deletes, also between undone ones", function()
+      machine:set_run_limits(3000 * 1000)
+      run [[for id = 1, 3000 do
+        delete(id, id)
+        sql.put('t', { id = 1, n = 0, user = 1 })
+        moonclave._savepoint(function()
+          sql.delete('t', 'all')
+          error(sql.get('t', { id = 1 }))
+        end, tostring)
+        assert(sql.get('t', { id = 1 }))
+      end]]
+      assert.equal(0, machine:set_run_limits(0)) -- No call was moved to the background.
+    end)
+
     it("takes little work in the search for the children of a deleted row", function()
       run "delete(1, 10000) sql.delete('users', { id = 1 })"
       assert.is_false(is_long)

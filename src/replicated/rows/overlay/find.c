@@ -2,7 +2,7 @@
 #include "replicated/rows/overlay/internal.h"
 
 #define PAGE_ROWS_MAX     256
-#define FILTERED_ROWS_MIN 16         /* A smaller page is not worth merge_deletions. */
+#define FILTERED_ROWS_MIN 16         /* A smaller page is loaded with its removed rows. */
 #define SKIPPED_KEYS_MAX  1024       /* of one lookup for skip_page */
 #define LOADED_BYTES      (2u << 20) /* of rows from the file, before the map is built again */
 #define KEPT_BYTES        (1u << 20) /* A larger buffer is freed when it becomes empty. */
@@ -16,20 +16,24 @@
 /* ---- the row of a primary key ---- */
 
 /* Returns true if a deletion of many rows between the two offsets has removed the row. */
-static bool is_removed(const struct overlay *overlay, const struct row_read *read, struct slice key,
+static bool is_removed(struct overlay *overlay, const struct row_read *read, struct slice key,
                        struct slice row, size_t from, size_t to)
 {
     struct mp_reader reader = mp_reader_of(row);
     uint64_t index;
     if (!mp_read_u64(&reader, &index)) return true;
-    read->expect(read->context, COUNT(overlay->deletions, deletion));
-    FOR_EACH (deletion, overlay->deletions, deletion) {
-        if (deletion->at >= from && deletion->at < to && index <= deletion->index_max &&
-            key_is_between(key, bytes_of(overlay, deletion->low),
-                           bytes_of(overlay, deletion->high)))
+
+    read->expect(read->context, COUNT(overlay->expiries, sweep));
+    FOR_EACH (expiry, overlay->expiries, sweep) {
+        if (expiry->at >= from && expiry->at < to && index <= expiry->index_max &&
+            slice_equal(bytes_of(overlay, expiry->table), read->table->name))
             return true;
     }
-    return false;
+
+    if (overlay->deletions.size == 0) return false;
+    size_t first = deletions_before(overlay, from);
+    return deletions_find(overlay, read, key, &first, deletions_before(overlay, to),
+                          &(struct bounds){0});
 }
 
 /* Returns the current row of a slot. The newest version decides, except that a ROWS_ADD counts only
@@ -127,12 +131,10 @@ static bool look_up(struct overlay *overlay, const struct row_read *read, struct
 
     /* The page begins after a range whose rows in the file are all deleted. */
     struct slice *start = reverse ? &lookup.high : &lookup.low;
-    FOR_EACH (deletion, overlay->deletions, deletion) {
-        const struct slice low = bytes_of(overlay, deletion->low),
-                           high = bytes_of(overlay, deletion->high);
-        if (deletion->index_max == UINT64_MAX && key_is_between(*start, low, high))
-            *start = reverse ? low : high;
-    }
+    const size_t count = read->index ? 0 : COUNT(overlay->deletions, deletion);
+    struct bounds deleted;
+    for (size_t next = 0; deletions_find(overlay, read, *start, &next, count, &deleted);)
+        *start = bytes_of(overlay, reverse ? deleted.low : deleted.high);
 
     lookup.low = with_names(&overlay->low, lookup.low, stored);
     lookup.high = with_names(&overlay->high, lookup.high, stored);
@@ -145,23 +147,26 @@ static bool look_up(struct overlay *overlay, const struct row_read *read, struct
     return overlay->answer.error.code == ERROR_OK && overlay->answer.index >= overlay->file.base;
 }
 
-/* Brings overlay.deleted up to date. Returns the `_index` below which the rows of the read's table
- * have expired. */
-static uint64_t merge_deletions(struct overlay *overlay, const struct row_read *read)
+/* Returns the `_index` below which the rows of the read's table have expired. */
+static uint64_t find_expired_below(const struct overlay *overlay, const struct row_read *read)
 {
     uint64_t expired_below = 0;
-    read->expect(read->context, COUNT(overlay->deletions, deletion));
-    FOR_EACH (deletion, overlay->deletions, deletion) {
-        struct slice low = bytes_of(overlay, deletion->low);
-        if (deletion->index_max != UINT64_MAX) {
-            if (slice_equal(slice_split(&low, 0), read->table->name))
-                expired_below = deletion->index_max + 1;
-        } else if (deletion->at >= overlay->deleted.seen) {
-            read->expect(read->context, CHANGE_STEPS);
-            gaps_add(&overlay->deleted, low, bytes_of(overlay, deletion->high), deletion->at + 1);
-        }
+    read->expect(read->context, COUNT(overlay->expiries, sweep));
+    FOR_EACH (expiry, overlay->expiries, sweep) {
+        if (slice_equal(bytes_of(overlay, expiry->table), read->table->name))
+            expired_below = expiry->index_max + 1;
     }
     return expired_below;
+}
+
+/* Returns true if a deletion has removed the row of the file with this key. *last is the range in
+ * which an earlier row of the page was found, or is empty. It often has the next row too. */
+static bool is_deleted(struct overlay *overlay, const struct row_read *read, struct slice key,
+                       struct bounds *last)
+{
+    return key_is_between(key, bytes_of(overlay, last->low), bytes_of(overlay, last->high)) ||
+           deletions_find(overlay, read, key, &(size_t){0}, COUNT(overlay->deletions, deletion),
+                          last);
 }
 
 /* Writes the primary key of a row of the file to overlay.key, and returns it. */
@@ -173,14 +178,13 @@ static struct slice key_of_stored(struct overlay *overlay, const struct row_read
     return buffer_slice(&overlay->key);
 }
 
-/* Returns true if no read needs this row of the file. An expired row whose key is in the map is
- * needed, because it may have kept a ROWS_ADD from counting. */
+/* Returns true if a row of the file has expired, and no read needs it. It is needed if its key is
+ * in the map, because it may have kept a ROWS_ADD from counting. */
 static bool is_obsolete(const struct overlay *overlay, struct slice key, struct slice row,
                         uint64_t expired_below)
 {
     struct mp_reader reader = mp_reader_of(row);
     uint64_t index;
-    if (gaps_contain(&overlay->deleted, key)) return true;
     return mp_read_u64(&reader, &index) && index < expired_below &&
            state_get(overlay->map, state_key_string(key)).type == STATE_NIL;
 }
@@ -226,20 +230,25 @@ static void load_page(struct overlay *overlay, const struct row_read *read, stru
 {
     assert(overlay->answer.index == overlay->file.base);
     struct row_page *page = read->page;
-    const bool filters = page->size >= FILTERED_ROWS_MIN && overlay->deletions.size > 0;
-    const uint64_t expired_below = filters ? merge_deletions(overlay, read) : 0;
+    const bool filters = page->size >= FILTERED_ROWS_MIN &&
+                         (overlay->deletions.size > 0 || overlay->expiries.size > 0);
+    const uint64_t expired_below = filters ? find_expired_below(overlay, read) : 0;
     struct mp_reader rows = mp_reader_of(buffer_slice(&overlay->answer.bytes));
     struct slice obsolete = {0};
+    struct bounds deleted = {0};
 
     /* An index lacks `_index`, so its keys do not show which rows have expired. */
     page->was_deleted =
         filters && read->index != NULL && expired_below == 0 && page->size >= PAGE_ROWS_MAX;
 
     for (struct slice row; next_stored(&rows, &row);) {
-        if (filters &&
-            is_obsolete(overlay, key_of_stored(overlay, read, stored, row), row, expired_below)) {
-            obsolete = row;
-            continue;
+        if (filters) {
+            const struct slice key = key_of_stored(overlay, read, stored, row);
+            if (is_deleted(overlay, read, key, &deleted) ||
+                is_obsolete(overlay, key, row, expired_below)) {
+                obsolete = row;
+                continue;
+            }
         }
         if (obsolete.size > 0) load_row(overlay, read, stored, obsolete);
         obsolete.size = 0;
@@ -258,15 +267,15 @@ static void load_page(struct overlay *overlay, const struct row_read *read, stru
  * deleted key, and whole rows are fetched again from the first other key on. */
 static void skip_page(struct overlay *overlay, const struct row_read *read, struct stored stored)
 {
-    merge_deletions(overlay, read);
     struct mp_reader rows = mp_reader_of(buffer_slice(&overlay->answer.bytes));
     struct slice last = {0};
-    bool is_deleted = true;
-    for (struct slice row; is_deleted && next_stored(&rows, &row);) {
-        is_deleted = gaps_contain(&overlay->deleted, key_of_stored(overlay, read, stored, row));
-        if (is_deleted) last = row;
+    struct bounds deleted = {0};
+    bool is_passed = true;
+    for (struct slice row; is_passed && next_stored(&rows, &row);) {
+        is_passed = is_deleted(overlay, read, key_of_stored(overlay, read, stored, row), &deleted);
+        if (is_passed) last = row;
     }
-    read->page->was_deleted = is_deleted && overlay->answer.has_more;
+    read->page->was_deleted = is_passed && overlay->answer.has_more;
     if (last.size == 0) return;
     load_index_key(overlay, read, key_of_stored(overlay, read, stored, last), last);
     read->page->generation = overlay->generation;
@@ -406,24 +415,12 @@ static size_t next_slot(const struct overlay *overlay, const struct row_read *re
     return 0;
 }
 
-/* Returns true if an unwritten change has deleted all rows of the table. */
-static bool is_emptied(const struct overlay *overlay, const struct sql_table *table)
-{
-    FOR_EACH (deletion, overlay->deletions, deletion) {
-        struct slice columns = bytes_of(overlay, deletion->low);
-        if (deletion->index_max == UINT64_MAX && deletion->high.size == deletion->low.size + 1 &&
-            slice_equal(slice_split(&columns, 0), table->name) && columns.size == 0)
-            return true;
-    }
-    return false;
-}
-
 /* Returns true if the map has all keys of the file up to the next row of a scan. */
 static bool is_loaded(const struct overlay *overlay, const struct row_read *read,
                       struct stored stored)
 {
     if (stored.table == NULL) return true;
-    if (read->index != NULL && is_emptied(overlay, read->table)) return true;
+    if (read->index != NULL && overlay_is_emptied(overlay, read->table)) return true;
     if (read->index != NULL && stored.index == NULL) return is_collected(overlay, read);
     return read->page->generation == overlay->generation;
 }

@@ -64,12 +64,6 @@ bool gaps_skip(const struct row_gaps *gaps, struct buffer *start, bool reverse)
     return true;
 }
 
-bool gaps_contain(const struct row_gaps *gaps, struct slice key)
-{
-    struct gap gap;
-    return find_gap(gaps, key, key, &gap) && !slice_equal(gap.high, key);
-}
-
 /* Adds the gap between gaps->low and gaps->high, and merges it with its neighbours. */
 static void merge(struct row_gaps *gaps, size_t seen)
 {
@@ -86,14 +80,6 @@ static void merge(struct row_gaps *gaps, size_t seen)
     if (gaps->map == NULL) gaps->map = state_build(true);
     set_gap(gaps, buffer_slice(low), buffer_slice(high));
     gaps->seen = seen;
-}
-
-void gaps_add(struct row_gaps *gaps, struct slice low, struct slice high, size_t seen)
-{
-    if (slice_compare(low, high) >= 0) return;
-    key_set(&gaps->low, low);
-    key_set(&gaps->high, high);
-    merge(gaps, seen);
 }
 
 void gaps_pass(struct row_gaps *gaps, struct buffer *start, bool reverse, struct slice key,

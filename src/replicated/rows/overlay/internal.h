@@ -65,10 +65,31 @@ struct version {
     size_t next; /* valid only within `resolve` */
 };
 
-/* Removes the earlier rows between the bounds whose `_index` is at most index_max. */
+struct bounds { /* the keys from `low` on, and below `high` */
+    struct span low, high;
+};
+
+struct range { /* from the low bound of one deletion to the high bound of another */
+    uint32_t low, high;
+};
+
+struct block {            /* deletions.c describes it. */
+    struct range *ranges; /* sorted; they neither overlap nor touch. null: it is not merged */
+    uint32_t count, visits;
+};
+
+/* Removes the earlier rows between its bounds, which are not empty. */
 struct deletion {
     size_t at;
-    struct span low, high;
+    struct bounds bounds;
+    struct block block;
+};
+
+/* Removes the earlier rows of a table whose `_index` is at most index_max. overlay.expiries has one
+ * for each ROWS_EXPIRE, and overlay.emptied one for the first deletion of each whole table. */
+struct sweep {
+    size_t at;
+    struct span table; /* its name */
     uint64_t index_max;
 };
 
@@ -137,18 +158,28 @@ size_t overlay_add_index_key(struct overlay *overlay, struct slice key, struct s
  * is valid until the next call. */
 struct slice overlay_convert(struct overlay *overlay, const struct buffer *tables,
                              const struct sql_table *table, struct slice row, size_t at);
+/* Returns true if a change in the map has deleted all rows of the table. */
+bool overlay_is_emptied(const struct overlay *overlay, const struct sql_table *table);
 /* Forgets the changes up to this index. Their bytes stay until the entry has ended, because
  * savepoints hold offsets. */
 void overlay_move_base(struct overlay *overlay, uint64_t base);
+
+/* ---- deletions.c ---- */
+
+/* Returns the number of deletions before this offset. */
+size_t deletions_before(const struct overlay *overlay, size_t at);
+/* Returns true if a deletion from the number *first on and below `end` contains the key. Then moves
+ * *first past it, and sets *found to its bounds, which other passed deletions may have widened. */
+bool deletions_find(struct overlay *overlay, const struct row_read *read, struct slice key,
+                    size_t *first, size_t end, struct bounds *found);
+void deletions_truncate(struct overlay *overlay,
+                        size_t at); /* Removes those from this offset on. */
 
 /* ---- gaps.c ---- */
 
 void gaps_clear(struct row_gaps *gaps); /* Frees their memory. */
 /* Splits the gap around a key to which the change at this offset may have given a row. */
 void gaps_fill(struct row_gaps *gaps, struct slice key, size_t at);
-/* Adds the keys from `low` on and below `high`, as of the changes before the offset `seen`. */
-void gaps_add(struct row_gaps *gaps, struct slice low, struct slice high, size_t seen);
-bool gaps_contain(const struct row_gaps *gaps, struct slice key); /* True if a gap has the key. */
 /* Moves the bound at which a scan starts to the end of its gap. Returns true if it has moved. */
 bool gaps_skip(const struct row_gaps *gaps, struct buffer *start, bool reverse);
 /* Moves that bound past the key, and remembers that it has passed no row. `seen` is the size of the

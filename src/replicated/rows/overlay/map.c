@@ -130,8 +130,10 @@ void overlay_clear_map(struct overlay *overlay)
     overlay->mapped = overlay->first;
     buffer_deinit(&overlay->slots);
     buffer_deinit(&overlay->versions);
+    deletions_truncate(overlay, 0);
     buffer_deinit(&overlay->deletions);
-    gaps_clear(&overlay->deleted);
+    buffer_deinit(&overlay->expiries);
+    buffer_deinit(&overlay->emptied);
     buffer_deinit(&overlay->bytes);
 }
 
@@ -187,6 +189,43 @@ static struct span keep_bound(struct overlay *overlay, struct mp_item value, boo
     return (struct span){offset, overlay->bytes.size - offset};
 }
 
+bool overlay_is_emptied(const struct overlay *overlay, const struct sql_table *table)
+{
+    FOR_EACH (sweep, overlay->emptied, sweep) {
+        if (slice_equal(bytes_of(overlay, sweep->table), table->name)) return true;
+    }
+    return false;
+}
+
+static void add_sweep(struct overlay *overlay, struct buffer *list, size_t at,
+                      const struct sql_table *table, uint64_t index_max)
+{
+    const struct sweep sweep = {at, {overlay->bytes.size, table->name.size}, index_max};
+    buffer_append_slice(&overlay->bytes, table->name);
+    buffer_append(list, &sweep, sizeof sweep);
+}
+
+static void truncate_sweeps(struct buffer *list, size_t at)
+{
+    while (list->size > 0 && LAST(*list, sweep).at >= at)
+        list->size -= sizeof(struct sweep);
+}
+
+/* Adds the deletion of the keys that begin with overlay.key, and go on between the two values. */
+static void map_deletion(struct overlay *overlay, const struct sql_table *table, size_t at,
+                         const struct mp_item values[2])
+{
+    const struct span low = keep_bound(overlay, values[0], false);
+    const struct span high = keep_bound(overlay, values[1], true);
+    if (slice_compare(bytes_of(overlay, low), bytes_of(overlay, high)) >= 0) return;
+    const struct deletion deletion = {at, .bounds = {low, high}};
+    buffer_append(&overlay->deletions, &deletion, sizeof deletion);
+
+    const bool has_no_columns = low.size == table->name.size + 1 && high.size == low.size + 1;
+    if (has_no_columns && !overlay_is_emptied(overlay, table))
+        add_sweep(overlay, &overlay->emptied, at, table, UINT64_MAX);
+}
+
 static void map_change(struct overlay *overlay, const struct buffer *tables, size_t at,
                        struct row_change change)
 {
@@ -208,15 +247,14 @@ static void map_change(struct overlay *overlay, const struct buffer *tables, siz
                                         0};
         buffer_append(&overlay->versions, &version, sizeof version);
         slot_at(overlay, number)->newest = COUNT(overlay->versions, version);
-        return;
+    } else if (change.kind == ROWS_EXPIRE) {
+        struct mp_reader values = mp_reader_of(change.values);
+        uint64_t index_max = UINT64_MAX;
+        mp_read_u64(&values, &index_max);
+        add_sweep(overlay, &overlay->expiries, at, present, index_max);
+    } else {
+        map_deletion(overlay, present, at, bounds);
     }
-
-    struct deletion deletion = {.at = at, .index_max = UINT64_MAX};
-    struct mp_reader values = mp_reader_of(change.values);
-    deletion.low = keep_bound(overlay, bounds[0], false);
-    deletion.high = keep_bound(overlay, bounds[1], true);
-    if (change.kind == ROWS_EXPIRE) mp_read_u64(&values, &deletion.index_max);
-    buffer_append(&overlay->deletions, &deletion, sizeof deletion);
 }
 
 void overlay_update_map(struct overlay *overlay, const struct row_read *read)
@@ -258,7 +296,6 @@ void overlay_truncate(struct overlay *overlay, size_t size)
     assert(size <= overlay->changes.size);
 
     if (size < overlay->gaps.seen) gaps_clear(&overlay->gaps);
-    if (size < overlay->deleted.seen) gaps_clear(&overlay->deleted);
     overlay->changes.size = size;
     if (overlay->mapped > size) { /* Rows that scans have skipped may exist again. */
         overlay->mapped = size;
@@ -272,8 +309,9 @@ void overlay_truncate(struct overlay *overlay, size_t size)
         overlay->versions.size -= sizeof version;
     }
 
-    while (overlay->deletions.size > 0 && LAST(overlay->deletions, deletion).at >= size)
-        overlay->deletions.size -= sizeof(struct deletion);
+    deletions_truncate(overlay, size);
+    truncate_sweeps(&overlay->expiries, size);
+    truncate_sweeps(&overlay->emptied, size);
     while (overlay->schemas.size > 0 && LAST(overlay->schemas, old_schema).at >= size) {
         free_schema(&LAST(overlay->schemas, old_schema));
         overlay->schemas.size -= sizeof(struct old_schema);
