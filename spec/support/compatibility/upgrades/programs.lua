@@ -93,20 +93,39 @@ Tree.__close = Tree.remove
 -- Returns true if git has the commit. A shallow clone or a source archive does not.
 function M.has_commit(commit) return shell.run("git cat-file -e '%s^{commit}'", commit) == 0 end
 
--- Returns the path of a commit's program. It is built without sanitizers, and kept for later runs.
--- It is optimized like the build under test, so that their costs can be compared.
-function M.of_commit(commit)
+-- What is kept of a commit's build: the program, and the modules that run its state machine.
+local PRODUCTS = { "moonclave", "lua/moonclave/fsmcore.so", "spec/native/machine.so" }
+
+-- Returns the folder of a commit's PRODUCTS, and builds them unless it has the one named `needed`.
+local function products_of(commit, needed)
   local folder = shell.build .. "/commits/" .. commit .. "-optimized"
-  local program = folder .. "/moonclave"
-  if uv.fs_stat(program) then return program end
+  if uv.fs_stat(folder .. "/" .. needed) then return folder end
   shell.make_folders(folder)
   local path = assert(uv.fs_mkdtemp(folder .. "/XXXXXX"))
   local tree <close> =
     setmetatable({ path = path, variables = "SANITIZE=", optimized = true }, Tree)
   shell.must("git archive %s | tar -xm -C %s", commit, shell.quote(path))
-  tree:make "build/moonclave"
-  assert(os.rename(path .. "/build/moonclave", program))
-  return program
+
+  -- The modules usually cost little beside the program, but with RELEASE each link takes a minute.
+  local products = needed == "moonclave" and os.getenv "RELEASE" and { needed } or PRODUCTS
+  tree:make("build/" .. table.concat(products, " build/"))
+  for _, product in ipairs(products) do
+    local kept = folder .. "/" .. product
+    shell.make_folders(kept:match "^(.*)/")
+    assert(os.rename(path .. "/build/" .. product, kept))
+  end
+  return folder
+end
+
+-- Returns the path of a commit's program. It is built without sanitizers, and kept for later runs.
+-- It is optimized like the build under test, so that their costs can be compared.
+function M.of_commit(commit) return products_of(commit, "moonclave") .. "/moonclave" end
+
+-- Returns a LUA_CPATH with which another Lua process gets the commit's `native.machine`. Modules
+-- that it does not need come from the build under test.
+function M.machine_of_commit(commit)
+  local folder = products_of(commit, PRODUCTS[#PRODUCTS])
+  return ("%s/spec/?.so;%s/lua/?.so;%s"):format(folder, folder, package.cpath)
 end
 
 return M
