@@ -1,8 +1,9 @@
--- `make bench WHAT=bulk`: imports, exports, new rules and reads of a large table, against an
--- earlier program and beside Postgres (README.md).
+-- `make bench WHAT=bulk`: imports, exports, new rules, reads and range deletes of a large table,
+-- against an earlier program and beside Postgres (README.md).
 local baseline = require "scripts.bench.support.baseline"
 local cluster = require "support.cluster"
 local datasets = require "scripts.bench.support.datasets"
+local json = require "moonclave_client.json"
 local kit = require "scripts.bench.support.kit"
 local pgbench = require "scripts.bench.support.pgbench"
 local systems = require "scripts.bench.support.systems"
@@ -10,11 +11,12 @@ local usage = require "scripts.bench.support.usage"
 
 local options = kit.options {
   { "rows", 500000, "the number of rows or records" },
-  { "rounds", 5, "how often each read is measured; all other work is measured once" },
-  baseline.option "1.0.0-rc1",
+  { "rounds", 5, "how often reads and range deletes are measured; other work only once" },
+  baseline.option "1.0.0",
   { "without", "", "postgres: do not measure it" },
 }
 local VISIT_INTERVAL_MS = 20
+local ACCOUNTS, CLIENTS = kit.shrunk(10000), 50 -- of the section `ranges`
 local COUNT = math.max(kit.shrunk(options.rows), datasets.PAGE)
 local OTHER = baseline.choose(options)
 
@@ -164,7 +166,67 @@ local function state()
   compare(group, "import into the state", "import", { "export", "verify_export" })
 end
 
-kit.main({ { "plain", plain }, { "rules", rules }, { "state", state } }, function()
+local function post(client, path, body)
+  local text, limits = json.encode(body, "body"), { limit_ms = 60000 }
+  local answer = assert(client:request("POST", "/v1/" .. path .. "?timeout=60", text, limits))
+  assert(answer.status == 200, answer.body)
+  return json.decode(answer.body)
+end
+
+-- Runs a case of apps/ranges.lua. Returns { ms, found }: the processor time, and the rows it read.
+local function measure_case(c, number, case)
+  local clients <close>, leader = kit.group(), c:leader()
+  for i = 1, case.commands and CLIENTS or 1 do
+    clients[i] = c:client(leader)
+  end
+  local function wait_until_written()
+    post(clients[1], "sql", { sql = "SELECT line FROM t1 LIMIT 1" })
+    kit.settle(c)
+  end
+  post(clients[1], "command/fill", { n = ACCOUNTS })
+  wait_until_written()
+
+  local meter, found, sent, senders = usage.meter(c), 0, 0, {}
+  for i, client in ipairs(clients) do
+    senders[i] = function()
+      while sent < (case.commands and ACCOUNTS or 1) do
+        sent = sent + 1
+        local rows =
+          post(client, "command/run", { n = ACCOUNTS, case = number, account = sent })
+        found = found + rows
+      end
+    end
+  end
+  cluster.all(senders)
+  wait_until_written()
+  return { ms = meter().node_us / 1000, found = found }
+end
+
+local function ranges()
+  local group <close> = kit.group()
+  local function add(name, program, flags)
+    table.insert(flags, "--command-steps-max=100000000")
+    local app = "scripts/bench/apps/ranges.lua"
+    table.insert(
+      group,
+      systems.moonclave { nodes = 1, app = app, program = program, flags = flags }
+    )
+    group[#group]:start().name = name
+  end
+  add("this", cluster.program, kit.split(options.flags))
+  add("other", options.against, {})
+
+  local cases = assert(group[1]:http(group[1]:leader(), "POST", "/v1/query/cases", "{}")).body
+  for number, case in ipairs(json.decode(cases)) do
+    local results = kit.alternate(group, function(c) return measure_case(c, number, case) end)
+    assert(results.this[1].found == results.other[1].found, "other rows in: " .. case.title)
+    add_row(case.title, "processor ms, one node", results, "ms")
+  end
+end
+
+local sections =
+  { { "plain", plain }, { "rules", rules }, { "state", state }, { "ranges", ranges } }
+kit.main(sections, function()
   print(("%s. %s rows, on three nodes."):format(kit.machine(), kit.number(COUNT)))
   if options.without ~= "postgres" and pgbench.programs then
     print(

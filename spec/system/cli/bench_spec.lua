@@ -162,9 +162,11 @@ describe("the benchmarks #deep", function()
         '#!/bin/sh\n[ "$1" != import ] || sed -i "100{/path/d}" "$3"\nexec %s "$@"\n'
       shell.write(lossy, script:format(shell.quote(cluster.program)))
       shell.must("chmod +x %s", shell.quote(lossy))
-      local flags = "--only=plain,state --without=postgres --against=" .. shell.quote(lossy)
+      local flags = "--only=plain,state,ranges --without=postgres --against="
+        .. shell.quote(lossy)
       local text = expect.exit(1, run("bulk", folder, flags))
       assert.matches("\n| add rules +| processor s[^|]*| [%d.]+ +| %d", text)
+      assert.matches("\n| only reads +| processor ms[^|]*| [%d.]+ +| %d", text)
       assert.matches("section state failed: [^\n]*99 of 100 users were exported", text)
     end)
   end)
