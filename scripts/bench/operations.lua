@@ -259,6 +259,9 @@ local function distant()
     end
 
     fill(c:start(), "add_records", kit.shrunk(options.restored))
+    for _ = 1, TRIED_COMMANDS do
+      call(c, "visit", "{}")
+    end
     measure("backup", { "backup", backup }, "visit")
     measure("dry run", { "deploy", app, "--dry-run" })
     measure("export", { "export", c.folder .. "/export" })
