@@ -6,22 +6,28 @@
 local channel = require "moonclave.channel"
 
 local PIECES_MAX = 8
+local HARMLESS_S = 0.05 -- a delay that other clients hardly notice
 local READ_BYTES, READ_S = 262144, 60.0 -- the size of a piece of `backup/read`, and its timeout
 
 local M = {}
 M.__index = M
 
 -- Returns a window. Its field `pieces` is the number of pieces for the next round trip, from 1 to
--- 8, or to `pieces_max` if that is given and lower.
-function M.new(pieces_max)
-  pieces_max = math.min(pieces_max or PIECES_MAX, PIECES_MAX)
-  return setmetatable({ pieces = 1, pieces_max = pieces_max, fastest_s = math.huge }, M)
+-- 8, or to `pieces_max` if that is given and lower. `empty_s` is the time of a round trip without
+-- data, if it is known. With it, the window detects a slow link without trying a second piece.
+function M.new(pieces_max, empty_s)
+  return setmetatable({
+    pieces = 1,
+    pieces_max = math.min(pieces_max or PIECES_MAX, PIECES_MAX),
+    fastest_s = math.huge,
+    slow_s = 2 * (empty_s or math.huge) + HARMLESS_S,
+  }, M)
 end
 
 -- Adapts the window to a successful round trip that has taken this long.
 function M:adapt(seconds)
   self.fastest_s = math.min(self.fastest_s, seconds)
-  local step = seconds < 2 * self.fastest_s and 1 or -1
+  local step = seconds < math.min(2 * self.fastest_s, self.slow_s) and 1 or -1
   self.pieces = math.max(1, math.min(self.pieces + step, self.pieces_max))
 end
 

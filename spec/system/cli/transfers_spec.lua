@@ -1,5 +1,5 @@
 -- Backups and restores put several pieces into one round trip. The first round trip of a transfer
--- always has one piece and the second has two, so the faults here are aimed at the second.
+-- has one piece, and on a fast link the second has two, so the faults here are aimed at the second.
 local base = require "native.base"
 local cluster = require "support.cluster"
 local connect = require "moonclave".connect
@@ -134,6 +134,8 @@ describe("a restore", function()
     nodes[1].fault = function(request)
       local step = base.unpack(request.params)[1]
       if request.method == "admin/tables" then table.insert(got.rows, #step.bytes) end
+      -- The node seems so distant that no delay of the first piece keeps the window from growing.
+      if request.method == "admin/restore" and step[1] == "begin" then cluster.sleep(1000) end
       if request.method == "admin/restore" and step[1] == "chunk" then
         local offset, is_new = step[3], not offsets[step[3]]
         offsets[offset] = true

@@ -252,7 +252,7 @@ end
 -- Restores the backup. After a failure, tries once to cancel it; if that fails too, the cluster
 -- gives up by itself.
 local function restore(job, cluster, path, reader)
-  local origin = reader:origin(job.without_rows)
+  local origin, began = reader:origin(job.without_rows), channel.clock()
   job.id = must(
     ask(
       job,
@@ -263,6 +263,7 @@ local function restore(job, cluster, path, reader)
       job.settings
     )
   ).id
+  job.window = windows.new(nil, channel.clock() - began)
   reader:close()
 
   local done, result = pcall(function()
@@ -681,7 +682,6 @@ The exit code is 70 if a file is damaged.
       client = cluster.client,
       timeout = options.timeout,
       piece = PIECE_BYTES,
-      window = windows.new(),
       without_rows = options.without_rows,
       answered_at = channel.clock(),
     }

@@ -25,6 +25,12 @@ describe("the window of a transfer", function()
     assert.equal("87654321111111111111", sizes(window, 0.07, 2))
   end)
 
+  it("keeps to one piece if that takes much longer than a round trip without data", function()
+    assert.equal("11111111111111111111", sizes(windows.new(nil, 0.005), 0.005, 0.13))
+    assert.equal("12345678888888888888", sizes(windows.new(nil, 0.07), 0.07, 0.004))
+    assert.equal("12323232323232323232", sizes(windows.new(nil, 0.001), 0.001, 0.005))
+  end)
+
   it("stays below a size that has failed, unless that was a single piece", function()
     local window = windows.new()
     window:back_off()
