@@ -32,7 +32,6 @@ local windows = require "moonclave.cli.window"
 
 local ATTEMPT_S, PAUSE_S, CHECK_S = 10.0, 0.2, 3600
 local WINDOW_SHARE = 4 -- A piece of a window waits for at most a quarter of --timeout.
-local TIMEOUT_S_MAX = 86400 -- the longest timeout that a node accepts
 local TRIAL_S = 20.0 -- well above the default of api_stall_ms
 local PIECE_BYTES, PIECE_BYTES_MIN = 131072, 512 -- a piece takes some milliseconds to apply
 
@@ -146,7 +145,7 @@ end
 local function send_rows(job, upload, member, offset, bytes)
   check_interrupt()
   local pieces = math.ceil(#bytes / upload.piece)
-  local timeout = bytes == "" and CHECK_S or math.min(pieces * job.timeout, TIMEOUT_S_MAX)
+  local timeout = bytes == "" and CHECK_S or job.timeout
   local _, err = job.client:rpc(
     "admin/tables",
     { { id = upload.id, offset = offset, bytes = bytes }, { timeout = timeout } },
@@ -644,7 +643,7 @@ The exit code is 70 if a file is damaged.
       "give up after this long without an answer (60)",
       value = "SECONDS",
       min = 1,
-      max = TIMEOUT_S_MAX,
+      max = 86400,
       default = 60,
     },
     { "verify", "only check FILE or DIR and print what is in it; asks no node" },
