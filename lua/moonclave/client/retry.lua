@@ -243,6 +243,7 @@ end
 
 -- Sends several calls of a method to one node at once, without retries. `list` has their packed
 -- arguments. Each call has `seconds` from the previous response, as if it had been sent only then.
+-- A silent node is left sooner if there is another.
 -- Returns how many calls succeeded before the first that did not, and the node's error for that
 -- call, if it has sent one. That call and the later ones may have been executed.
 function M.pipeline(client, method, list, seconds)
@@ -258,8 +259,11 @@ function M.pipeline(client, method, list, seconds)
     connection:submit(requests[i])
   end
 
+  -- On a slow link a large request delays the probe, so each silence doubles the tolerated time.
+  local silence_s = client.address_book.nodes[2] and (client.pipeline_silence_s or SILENCE_S)
   for _, request in ipairs(requests) do
-    if not wait(client, request, channel.clock() + seconds) then
+    if not wait(client, request, channel.clock() + seconds, silence_s) then
+      if request.is_silent then client.pipeline_silence_s = silence_s * 2 end
       connection:close "it does not respond in time" -- A retry must not queue behind the rest.
       client.address_book:failed(address)
     end

@@ -156,6 +156,33 @@ describe("a silent node", function()
     end)
   end)
 
+  it("is left during a pipeline, before its connection counts as dead", function()
+    with(2, {}, function(client, nodes)
+      local connection = client.connections[nodes[1].address]
+      nodes[1].fault = function() return { lose = true } end
+      nodes[2].fault = function() return { err = "conflict" } end
+      assert.equal(0, client:pipeline_admin("restore", { {}, {} }, 3600))
+      assert.equal("it does not respond in time", connection.why)
+      assert.equal("conflict", select(2, client:pipeline_admin("restore", { {} }, 3600)).code)
+    end)
+  end)
+
+  it("gets more time in later pipelines, because the link may only be slow #extra", function()
+    with(2, {}, function(client, nodes)
+      for _, node in ipairs(nodes) do
+        node.fault = function()
+          cluster.sleep(1800)
+          return { err = "conflict" }
+        end
+      end
+      local err
+      for _ = 1, 5 do
+        err = err or select(2, client:pipeline_admin("restore", { {} }, 3600))
+      end
+      assert.equal("conflict", err and err.code)
+    end)
+  end)
+
   it("is not used if its host name has another address", function()
     with(2, {}, function(client, nodes)
       nodes[1].deaf = true
