@@ -172,8 +172,8 @@ size_t deletions_before(const struct overlay *overlay, size_t at);
  * *first past it, and sets *found to its bounds, which other passed deletions may have widened. */
 bool deletions_find(struct overlay *overlay, const struct row_read *read, struct slice key,
                     size_t *first, size_t end, struct bounds *found);
-void deletions_truncate(struct overlay *overlay,
-                        size_t at); /* Removes those from this offset on. */
+/* Removes the deletions from this offset on. */
+void deletions_truncate(struct overlay *overlay, size_t at);
 
 /* ---- gaps.c ---- */
 
