@@ -6,21 +6,20 @@
 local channel = require "moonclave.channel"
 
 local PIECES_MAX = 8
-local HARMLESS_S = 0.05 -- a delay that other clients hardly notice
 local READ_BYTES, READ_S = 262144, 60.0 -- the size of a piece of `backup/read`, and its timeout
 
 local M = {}
 M.__index = M
 
 -- Returns a window. Its field `pieces` is the number of pieces for the next round trip, from 1 to
--- 8, or to `pieces_max` if that is given and lower. `empty_s` is the time of a round trip without
--- data, if it is known. With it, the window detects a slow link without trying a second piece.
-function M.new(pieces_max, empty_s)
+-- 8, or to `pieces_max` if that is given and lower. It also shrinks after a round trip of
+-- `slow_s` seconds or more, if that is given.
+function M.new(pieces_max, slow_s)
   return setmetatable({
     pieces = 1,
     pieces_max = math.min(pieces_max or PIECES_MAX, PIECES_MAX),
     fastest_s = math.huge,
-    slow_s = 2 * (empty_s or math.huge) + HARMLESS_S,
+    slow_s = slow_s or math.huge,
   }, M)
 end
 

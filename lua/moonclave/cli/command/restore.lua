@@ -31,7 +31,8 @@ local process = require "moonclave.process"
 local windows = require "moonclave.cli.window"
 
 local ATTEMPT_S, PAUSE_S, CHECK_S = 10.0, 0.2, 3600
-local WINDOW_SHARE = 4 -- A piece of a window waits for at most a quarter of --timeout.
+local WINDOW_SHARE = 4 -- A window should take at most a quarter of --timeout.
+local HARMLESS_S = 0.05 -- a delay that other clients hardly notice
 local TRIAL_S = 20.0 -- well above the default of api_stall_ms
 local PIECE_BYTES, PIECE_BYTES_MIN = 131072, 512 -- a piece takes some milliseconds to apply
 
@@ -168,7 +169,7 @@ local function send_tables(job, cluster, path)
     id = math.floor(channel.random() * 2 ^ 53) + 1,
     piece = math.min(PIECE_BYTES * 2, bytes_max),
   }
-  upload.window = windows.new(bytes_max // upload.piece)
+  upload.window = windows.new(bytes_max // upload.piece, job.timeout / WINDOW_SHARE)
 
   local unsent, offset = "", 0
   local function send_next()
@@ -262,7 +263,8 @@ local function restore(job, cluster, path, reader)
       job.settings
     )
   ).id
-  job.window = windows.new(nil, channel.clock() - began)
+  -- That round trip had no data, so it reveals a slow link without a trial of a second piece.
+  job.window = windows.new(nil, 2 * (channel.clock() - began) + HARMLESS_S)
   reader:close()
 
   local done, result = pcall(function()
