@@ -16,6 +16,7 @@
  * not change. */
 enum level {
     LEVEL_1_0 = 5,
+    LEVEL_1_1 = 6,
 };
 
 /* These two return the range of the levels that this program runs. */

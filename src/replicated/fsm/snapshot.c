@@ -209,10 +209,10 @@ static enum error_code stage_take(void *context, const struct settings *settings
     /* The timers of the replaced state may have read rows in this entry, and may be replayed. */
     const struct read_record record = fsm->rows->record;
     fsm->rows->record.bytes = (struct buffer){0};
+    fsm_set_limits(fsm, settings); /* The new VM is made for their level. */
     fsm_reset(fsm);
     fsm->rows->record = record;
 
-    fsm_set_limits(fsm, settings);
     code = load_again(fsm, entry, bundle, error);
     assert(code == ERROR_OK || code == ERROR_INTERNAL); /* The app did load in stage_begin. */
 

@@ -25,7 +25,8 @@ static int open_vm(lua_State *L)
     return 0;
 }
 
-/* The VM's first blocks have no limits: no script runs yet. */
+/* The VM's first blocks have no limits: no script runs yet. Its environment depends on the level.
+ */
 static void open_fsm(struct fsm *fsm)
 {
     fsm->app = app_new();
@@ -36,6 +37,7 @@ static void open_fsm(struct fsm *fsm)
     fsm->heaviest = (struct fsm_heaviest){.name = slice_text("")};
     fsm->state = state_new();
     fsm->L = budget_new_state(&fsm->budget);
+    fsm->budget.level = (uint32_t)fsm->settings.level;
     fsm->budget.handles = &fsm_handle_operations;
     lua_pushcfunction(fsm->L, open_vm);
     int status = lua_pcall(fsm->L, 0, 0, 0);
@@ -53,6 +55,7 @@ struct fsm *fsm_new(const struct settings *settings, void (*log)(void *context, 
     fsm->log = log;
     fsm->log_context = log_context;
     fsm->snapshots = snapshots_new();
+    fsm->settings = *settings;
     open_fsm(fsm);
     fsm_set_limits(fsm, settings);
     return fsm;

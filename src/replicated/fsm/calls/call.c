@@ -25,6 +25,7 @@
 void fsm_set_limits(struct fsm *fsm, const struct settings *settings)
 {
     fsm->settings = *settings;
+    fsm->budget.level = (uint32_t)settings->level;
     fsm->budget.steps_max = settings->command_steps_max;
     fsm->budget.block_max = settings->value_bytes_max;
 }

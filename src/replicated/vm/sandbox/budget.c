@@ -238,8 +238,10 @@ void *budget_allocate(void *context, void *block, size_t old_size, size_t size)
 
 lua_State *budget_new_state(struct budget *budget)
 {
-    *budget = (struct budget){
-        .setting_prefix = "command", .steps_left = INT64_MAX, .block_max = SIZE_MAX};
+    *budget = (struct budget){.level = level_newest(),
+                              .setting_prefix = "command",
+                              .steps_left = INT64_MAX,
+                              .block_max = SIZE_MAX};
     budget->L = lua_newstate(budget_allocate, budget);
     assert(budget->L);
     *(struct budget **)lua_getextraspace(budget->L) = budget;

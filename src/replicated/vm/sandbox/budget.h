@@ -32,6 +32,7 @@
 #ifndef MOONCLAVE_REPLICATED_VM_SANDBOX_BUDGET_H
 #define MOONCLAVE_REPLICATED_VM_SANDBOX_BUDGET_H
 
+#include "base/level.h"
 #include "base/limits.h"
 
 #include <lauxlib.h>
@@ -67,6 +68,7 @@ enum budget_stop {
 
 struct budget {
     lua_State *L;
+    uint32_t level; /* The compatibility level (base/level.h), from before the first Lua value. */
     bool has_frozen_writes;          /* The running call has changed frozen values (frozen.c). */
     const struct frozen_set *frozen; /* null until the app has loaded (frozen.c) */
     const struct sandbox_handles *handles; /* null if scripts have no handles */
@@ -139,8 +141,8 @@ void *heap_allocate(void *heap, void *block, size_t old_size, size_t size); /* a
 uint64_t budget_clock_ns(clockid_t clock);
 
 void *budget_allocate(void *budget, void *block, size_t old_size, size_t size); /* a lua_Alloc */
-/* Initializes the budget without limits, and returns a new Lua state that uses it. The caller
- * closes the state. */
+/* Initializes the budget without limits and at the newest level, and returns a new Lua state that
+ * uses it. The caller closes the state. */
 lua_State *budget_new_state(struct budget *budget);
 void budget_begin(struct budget *budget); /* Begins a command, with the full budget. */
 /* Restarts the count for work_max. One call of the machine may run many commands. */

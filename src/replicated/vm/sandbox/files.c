@@ -40,6 +40,7 @@ static void compile(const struct budget *vm, struct slice text, const char *name
     struct budget budget;
     struct buffer required = {0};
     lua_State *L = budget_new_state(&budget);
+    budget.level = vm->level;
     budget.handles = vm->handles;
     budget.block_max = vm->block_max;
     budget.required = &required;
@@ -60,6 +61,7 @@ static void find_or_compile(const struct budget *vm, struct slice text, const ch
 {
     struct buffer key = {0};
     mp_write_text(&key, "file");
+    mp_write_u64(&key, vm->level);
     mp_write_boolean(&key, vm->handles != NULL);
     mp_write_integer(&key, (int64_t)vm->block_max);
     mp_write_text(&key, name);
