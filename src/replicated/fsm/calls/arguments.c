@@ -129,7 +129,8 @@ void fsm_take_declarations(lua_State *L, int module, struct mp_map *names)
     lua_settop(L, top);
     budget_charge_bytes(L, types->size);
 
-    if (map.count > 0 && !fsm_convert("moonclave/sandbox/signatures.lua", NULL, types, &value))
+    if (map.count > 0 &&
+        !fsm_convert(fsm_of(L), "moonclave/sandbox/signatures.lua", NULL, types, &value))
         luaL_error(L, "%s", value_push_text(L, value));
 
     if (mp_map_get(buffer_slice(types), "declare", &value))

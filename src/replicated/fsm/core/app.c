@@ -136,7 +136,7 @@ static int require_library(lua_State *L)
     return 1;
 }
 
-static void convert(const char *file, const char *name, struct buffer *bytes)
+static void convert(uint32_t level, const char *file, const char *name, struct buffer *bytes)
 {
     struct heap heap = {0};
     struct mp_reader reader = mp_reader_of(buffer_slice(bytes));
@@ -149,21 +149,24 @@ static void convert(const char *file, const char *name, struct buffer *bytes)
     lua_call(L, 1, 1);
     if (name) lua_getfield(L, -1, name);
     value_push_data(L, &reader);
-    (void)lua_pcall(L, 1, 1, 0); /* The result or the error is on top. */
+    lua_pushinteger(L, level);
+    (void)lua_pcall(L, 2, 1, 0); /* The result or the error is on top. */
     buffer_clear(bytes);
     value_encode(L, -1, bytes);
     lua_close(L);
 }
 
-bool fsm_convert(const char *file, const char *name, struct buffer *bytes, struct slice *why)
+bool fsm_convert(const struct fsm *fsm, const char *file, const char *name, struct buffer *bytes,
+                 struct slice *why)
 {
     struct buffer key = {0};
     mp_write_text(&key, "convert");
+    mp_write_u64(&key, fsm->budget.level);
     mp_write_text(&key, file);
     mp_write_text(&key, name ? name : "");
     buffer_append_slice(&key, buffer_slice(bytes));
     if (!cache_get(buffer_slice(&key), bytes)) {
-        convert(file, name, bytes);
+        convert(fsm->budget.level, file, name, bytes);
         cache_put(buffer_slice(&key), buffer_slice(bytes));
     }
     buffer_deinit(&key);

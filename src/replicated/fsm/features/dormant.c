@@ -110,7 +110,7 @@ enum error_code dormant_extend_schema(struct fsm *fsm, struct fsm *next, struct 
     mp_write_raw(mp_put(&map, "old"), rows_schema_map(fsm));
 
     enum error_code code = ERROR_OK;
-    if (!fsm_convert("moonclave/sandbox/dormant.lua", "stored_schema", &change, &why)) {
+    if (!fsm_convert(fsm, "moonclave/sandbox/dormant.lua", "stored_schema", &change, &why)) {
         code = error_set(error, ERROR_SCRIPT, "%.*s", SLICE_PRINTF(why));
     } else {
         struct mp_reader stored = mp_reader_of(buffer_slice(&change));

@@ -122,7 +122,7 @@ void fsm_check_parameters(lua_State *L)
     mp_write_raw(mp_put(&map, "sql"), fsm_sql(fsm));
     mp_write_raw(mp_put(&map, "declare"), fsm_declarations(fsm));
     struct error error = {0};
-    if (!fsm_convert("moonclave/sandbox/parameters.lua", NULL, &app, &why))
+    if (!fsm_convert(fsm, "moonclave/sandbox/parameters.lua", NULL, &app, &why))
         error_set(&error, ERROR_SCRIPT, "%.*s", SLICE_PRINTF(why));
     buffer_deinit(&app);
     if (error.code != ERROR_OK) luaL_error(L, "%s", error.text);
@@ -135,7 +135,7 @@ void fsm_find_watches(struct fsm *fsm)
     if (fsm_sql(fsm).size == 0) return;
     buffer_append_slice(&app->watches, fsm_sql(fsm));
     /* A failure must not reject the app. Its SELECTs then depend on all rows. */
-    if (!fsm_convert("moonclave/node/dependencies.lua", "find", &app->watches, &why))
+    if (!fsm_convert(fsm, "moonclave/node/dependencies.lua", "find", &app->watches, &why))
         buffer_clear(&app->watches);
     struct mp_reader reader = mp_reader_of(buffer_slice(&app->watches));
     (void)mp_read_map(&reader, &(uint32_t){0});

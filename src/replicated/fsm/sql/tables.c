@@ -48,7 +48,7 @@ void fsm_take_sql(lua_State *L, int module)
     fills_strip(L);
     fsm_strip_checks(L);
     fsm_encode_plain(L, lua_gettop(L), &fsm->app->sql);
-    if (!fsm_convert("moonclave/sandbox/schema.lua", "declare", &fsm->app->sql, &name))
+    if (!fsm_convert(fsm, "moonclave/sandbox/schema.lua", "declare", &fsm->app->sql, &name))
         luaL_error(L, "%s", value_push_text(L, name));
     rows_parse_schema(fsm_schema(fsm), &fsm->app->tables);
     rows_note_rules(&fsm->app->tables);
@@ -103,7 +103,7 @@ enum error_code rows_admit_schema(struct fsm *fsm, struct fsm *next, struct erro
     mp_write_raw(mp_put(&map, "old"), rows_schema_map(fsm));
     mp_put_boolean(&map, "shorten_retention", next->entry.shortens_retention);
     enum error_code code = ERROR_OK;
-    if (!fsm_convert("moonclave/sandbox/schema.lua", "admit", &change, &why))
+    if (!fsm_convert(fsm, "moonclave/sandbox/schema.lua", "admit", &change, &why))
         code = error_set(error, ERROR_SCRIPT, "%.*s", SLICE_PRINTF(why));
     buffer_deinit(&change);
     return code;
