@@ -21,6 +21,7 @@
 #include "replicated/vm/lines.h"
 #include "replicated/vm/pure.h"
 #include "replicated/vm/ranges.h"
+#include "replicated/vm/sandbox/pattern.h"
 #include "replicated/vm/values.h"
 
 #include <lauxlib.h>
@@ -234,6 +235,7 @@ static void open_libraries(lua_State *L)
     static const struct pure_host host = {.scratch = scratch_of, .encode = value_encode};
 
     luaL_openlibs(L);
+    matching_replace_stock(L);
     lua_register(L, "pairs", pairs_in_order);
     luaL_getsubtable(L, LUA_REGISTRYINDEX, LUA_LOADED_TABLE);
     pure_modules(L, &host);

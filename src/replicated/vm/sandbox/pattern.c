@@ -3,6 +3,16 @@
  * repetition, or one of the special forms: ( ) %b %f %1 and a final $. `match` walks the items in a
  * loop and recurses only where there is a choice. Classes are those of the "C" locale, which
  * fsm_new asserts.
+ *
+ * Backtracking is slow because it tries the rest of the pattern at the same position many times. So
+ * each repetition remembers one span of the subject: a run of its class, up to the position where
+ * that run ends, in which the rest has failed everywhere. From within the span the repetition fails
+ * at once, and from before it only the new positions are tried. One span is enough, because a
+ * search moves through the subject in order, and returns to a run only a bounded number of times.
+ *
+ * Only attempts that have already failed are left out, so a span changes no result and never adds a
+ * step. That needs the outcome of the rest to depend on its position alone. It does not once a
+ * back-reference is reached, or if the recursion can become too deep.
  */
 #include "replicated/vm/sandbox/pattern.h"
 
@@ -18,14 +28,22 @@
 
 static const uint8_t *match(struct pattern *p, const uint8_t *s, const uint8_t *t);
 
-void pattern_init(struct pattern *pattern, lua_State *L, struct slice subject, struct slice text)
+void pattern_init(struct pattern *pattern, lua_State *L, bool is_sandboxed, struct slice subject,
+                  struct slice text)
 {
     pattern->L = L;
+    pattern->is_sandboxed = is_sandboxed;
     pattern->subject = subject.data;
     pattern->subject_end = subject.data + subject.size;
+    pattern->pattern_start = text.data;
     pattern->pattern_end = text.data + text.size;
     pattern->steps = 0;
     pattern->count = 0;
+
+    pattern->has_spans =
+        text.size <= PATTERN_SHORT_MAX && (!is_sandboxed || budget_of(L)->level >= LEVEL_1_1);
+    if (pattern->has_spans)
+        memset(pattern->failed, 0, (text.size / 2 + 1) * sizeof *pattern->failed);
 }
 
 const uint8_t *pattern_match(struct pattern *pattern, const uint8_t *at, const uint8_t *text)
@@ -39,7 +57,7 @@ void pattern_finish(struct pattern *pattern)
 {
     uint64_t steps = pattern->steps;
     pattern->steps = 0;
-    budget_charge(pattern->L, steps);
+    if (pattern->is_sandboxed) budget_charge(pattern->L, steps);
 }
 
 void pattern_push_capture(struct pattern *pattern, int i, const uint8_t *start, const uint8_t *end)
@@ -64,7 +82,7 @@ int pattern_push_captures(struct pattern *pattern, const uint8_t *start, const u
     luaL_checkstack(pattern->L, count, "too many captures");
     for (int i = 0; i < count; i++) {
         /* This raises if the captures so far have spent the budget. */
-        budget_charge(pattern->L, 1);
+        if (pattern->is_sandboxed) budget_charge(pattern->L, 1);
         pattern_push_capture(pattern, i, start, end);
     }
     return count;
@@ -216,11 +234,12 @@ static const uint8_t *match_frontier(struct pattern *p, const uint8_t *s, const 
 static const uint8_t *match_back(struct pattern *p, const uint8_t *s, int digit)
 {
     int i = digit - '1';
+    p->has_spans = false;
     if (i < 0 || i >= p->count || p->captures[i].size == CAPTURE_OPEN)
         luaL_error(p->L, "invalid capture index %%%d", i + 1);
     ptrdiff_t size = p->captures[i].size;
     if (size == CAPTURE_POSITION) return NULL;
-    budget_charge_bytes(p->L, (uint64_t)size);
+    if (p->is_sandboxed) budget_charge_bytes(p->L, (uint64_t)size);
     if (p->subject_end - s < size || memcmp(p->captures[i].start, s, (size_t)size) != 0)
         return NULL;
     return s + size;
@@ -228,26 +247,55 @@ static const uint8_t *match_back(struct pattern *p, const uint8_t *s, int digit)
 
 /* ---- repetitions of the class from t to `end`, where its quantifier is ---- */
 
+static struct pattern_span failed_span(const struct pattern *p, const uint8_t *end)
+{
+    return p->has_spans ? p->failed[(end - p->pattern_start) / 2] : (struct pattern_span){0};
+}
+
+static bool is_within(struct pattern_span span, const uint8_t *s)
+{
+    return span.first && span.first <= s && s <= span.last;
+}
+
+/* Records that the rest of the pattern fails from `first` to `last`, and returns null. */
+static const uint8_t *fail_span(struct pattern *p, const uint8_t *end, const uint8_t *first,
+                                const uint8_t *last)
+{
+    if (p->has_spans) p->failed[(end - p->pattern_start) / 2] = (struct pattern_span){first, last};
+    return NULL;
+}
+
 static const uint8_t *match_greedy(struct pattern *p, const uint8_t *s, const uint8_t *t,
                                    const uint8_t *end)
 {
-    ptrdiff_t count_min = *end == '+', count = 0;
-    while (single(p, s + count, t, end))
-        count++;
-    for (; count >= count_min; count--) {
-        const uint8_t *result = match(p, s + count, end + 1);
+    if (*end == '+' && !single(p, s++, t, end)) return NULL;
+    const struct pattern_span failed = failed_span(p, end);
+    if (is_within(failed, s)) return NULL;
+
+    const uint8_t *at = s;
+    bool continues;
+    while ((continues = single(p, at, t, end)) && at + 1 != failed.first)
+        at++;
+    const uint8_t *last = continues ? failed.last : at;
+
+    for (;; at--) {
+        const uint8_t *result = match(p, at, end + 1);
         if (result) return result;
+        if (at == s) return fail_span(p, end, s, last);
     }
-    return NULL;
 }
 
 static const uint8_t *match_lazy(struct pattern *p, const uint8_t *s, const uint8_t *t,
                                  const uint8_t *end)
 {
-    for (;; s++) {
-        const uint8_t *result = match(p, s, end + 1);
+    const struct pattern_span failed = failed_span(p, end);
+    if (is_within(failed, s)) return NULL;
+
+    for (const uint8_t *at = s;; at++) {
+        const uint8_t *result = match(p, at, end + 1);
         if (result) return result;
-        if (!single(p, s, t, end)) return NULL;
+        if (!single(p, at, t, end)) return fail_span(p, end, s, at);
+        if (at + 1 == failed.first) return fail_span(p, end, s, failed.last);
     }
 }
 

@@ -1,6 +1,10 @@
 /*
- * Lua patterns (section 6.4.1 of the manual), matched within a budget: every character examined is
- * a step, so that a pattern that backtracks for seconds ends like any other endless loop.
+ * Lua patterns (section 6.4.1 of the manual). For a given pattern, a search takes time in
+ * proportion to the subject's length. The exceptions are %b, back-references, patterns longer than
+ * PATTERN_SHORT_MAX, and the sandbox at level 5.
+ *
+ * In the sandbox every character examined is a step, so that a pattern that backtracks for seconds
+ * ends like any other endless loop.
  */
 #ifndef MOONCLAVE_REPLICATED_VM_SANDBOX_PATTERN_H
 #define MOONCLAVE_REPLICATED_VM_SANDBOX_PATTERN_H
@@ -11,24 +15,37 @@
 #include <stdbool.h>
 
 #define PATTERN_CAPTURES_MAX 32
+/* No pattern of up to this many bytes is "too complex". That takes 200 levels of recursion, of
+ * which 64 can be parentheses, and each other one is a repetition of at least two bytes. */
+#define PATTERN_SHORT_MAX 335
+
+/* The positions from `first` to `last` in the subject, inclusive. Both are null if it is empty. */
+struct pattern_span {
+    const uint8_t *first, *last;
+};
 
 /* The matcher for one subject and one pattern. The captures are those of the last match. */
 struct pattern {
     lua_State *L;
     const uint8_t *subject, *subject_end;
-    const uint8_t *pattern_end;
-    uint64_t steps; /* These steps have not been charged yet. */
-    int depth;      /* the levels of recursion that are left */
-    int count;      /* The number of captures that have begun. */
+    const uint8_t *pattern_start, *pattern_end;
+    bool is_sandboxed; /* Otherwise the Lua state has no budget, and nothing is charged. */
+    bool has_spans;    /* `failed` is in use. */
+    uint64_t steps;    /* These steps have not been charged yet. */
+    int depth;         /* the levels of recursion that are left */
+    int count;         /* The number of captures that have begun. */
     struct {
         const uint8_t *start;
         ptrdiff_t size; /* A length, CAPTURE_OPEN or CAPTURE_POSITION. */
     } captures[PATTERN_CAPTURES_MAX];
+    /* Where each repetition has failed (pattern.c). The index is half its quantifier's offset. */
+    struct pattern_span failed[PATTERN_SHORT_MAX / 2 + 1];
 };
 #define CAPTURE_OPEN     (-1)
 #define CAPTURE_POSITION (-2)
 
-void pattern_init(struct pattern *pattern, lua_State *L, struct slice subject, struct slice text);
+void pattern_init(struct pattern *pattern, lua_State *L, bool is_sandboxed, struct slice subject,
+                  struct slice text);
 /* Matches the pattern from `text` on (a pointer into the pattern given to pattern_init, after its
  * '^') at `at`. Returns the end of the match, or null. Raises for a malformed pattern and for a
  * spent budget. */
@@ -41,5 +58,12 @@ void pattern_push_capture(struct pattern *pattern, int i, const uint8_t *start, 
 /* Pushes all captures; with `whole`, the whole match if there are none. Returns how many. */
 int pattern_push_captures(struct pattern *pattern, const uint8_t *start, const uint8_t *end,
                           bool whole);
+
+/* ---- matching.c ---- */
+/* Adds the sandbox's find, match, gmatch and gsub to the table on top. */
+void matching_add_sandboxed(lua_State *L);
+/* Replaces those functions in the string library of an ordinary Lua state, and so also the methods
+ * of strings. Their results and errors stay the same. */
+void matching_replace_stock(lua_State *L);
 
 #endif

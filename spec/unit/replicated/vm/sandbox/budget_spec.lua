@@ -81,7 +81,8 @@ describe("the step limit", function()
 
   it("counts the work of C functions", function()
     for _, body in ipairs {
-      "local s = ('a'):rep(30) .. 'b' ; return s:find(('a*'):rep(20) .. 'c')",
+      "local s = ('a'):rep(30) .. 'b' ; return s:find('(a)%1' .. ('a*'):rep(20) .. 'c')",
+      "local s = ('a'):rep(30) .. 'b' ; return s:find(('a?'):rep(30) .. 'c')",
       "local s = ('a'):rep(1000) ; for i = 1, 1e9 do local _ = s:find('b', 1, true) end",
       "local s = ('a'):rep(100000) ; for i = 1, 1e9 do local _ = s .. i end",
       "local s = ('a'):rep(100000) ; for i = 1, 1e9 do local _ = s:upper() end",

@@ -174,6 +174,10 @@ describe("a command that allocates has the same outcome at the step limit", func
   for _, case in ipairs {
     { "short strings", [[local t = {} for i = 1, 5000 do t[i] = "name " .. i end]] },
     {
+      "a pattern that backtracks",
+      [[assert(("x" .. (" "):rep(999) .. "x"):match "^(.-)%s*$")]],
+    },
+    {
       "the index of next, and the numbers of tostring",
       [[
       local t = {}

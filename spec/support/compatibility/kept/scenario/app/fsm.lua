@@ -158,6 +158,9 @@ function commands.compute(state, args, ctx)
     words[#words + 1] = word:upper()
   end
   table.sort(words)
+  -- At level 5, this would exceed the step limit.
+  local spaced = args.text .. (" "):rep(20000) .. "."
+  assert(spaced:match "^%s*(.-)%s*$" == spaced)
   state.values[args.text] = {
     words = json.decode(json.encode(words)),
     scalars = {
