@@ -18,35 +18,67 @@ static const char *const kept_math[] = {
 
 /* ---- Lua's own functions ---- */
 
-/* Charges for a stock function that walks a whole string, then calls it. The function is an upvalue
- * and is called in this frame, so that its errors name the script's line. */
-static int charged(lua_State *L)
+/* Calls a stock function that reads `bytes` of its first argument, and charges for them and for its
+ * results. Level 5 charges for the whole string. The function is an upvalue and is called in this
+ * frame, so that its errors name the script's line. */
+static int call_charged(lua_State *L, uint64_t bytes)
 {
     numbers_prepare_text(L, 1);
-    if (lua_type(L, 1) == LUA_TSTRING) budget_charge_bytes(L, lua_rawlen(L, 1));
+    if (lua_type(L, 1) == LUA_TSTRING)
+        budget_charge_bytes(L, budget_of(L)->level >= LEVEL_1_1 ? bytes : lua_rawlen(L, 1));
     int results = lua_tocfunction(L, lua_upvalueindex(1))(L);
     budget_charge(L, (uint64_t)results);
     return results;
 }
 
-/* For functions like string.byte(s, i, j): raises if there are too many bytes from i to j. */
-static void check_slice(lua_State *L)
+/* Returns an optional integer argument. It never raises, because the stock function does that. */
+static lua_Integer integer_or(lua_State *L, int at, lua_Integer absent)
 {
-    if (lua_type(L, 1) != LUA_TSTRING || lua_rawlen(L, 1) <= RESULTS_MAX) return;
-    lua_Integer size = (lua_Integer)lua_rawlen(L, 1);
-    lua_Integer first = luaL_optinteger(L, 2, 1), last = luaL_optinteger(L, 3, first);
+    return lua_isnoneornil(L, at) ? absent : lua_tointeger(L, at);
+}
+
+/* Returns the number of bytes between two positions of the first argument, inclusive. */
+static uint64_t bytes_between(lua_State *L, lua_Integer first, lua_Integer last)
+{
+    const lua_Integer size = lua_type(L, 1) == LUA_TSTRING ? (lua_Integer)lua_rawlen(L, 1) : 0;
     if (first < 0) first += size + 1;
     if (last < 0) last += size + 1;
     if (first < 1) first = 1;
     if (last > size) last = size;
-    if (last >= first && last - first >= RESULTS_MAX)
-        luaL_error(L, "stack overflow (string slice too long)");
+    return last >= first ? (uint64_t)(last - first) + 1 : 0;
 }
 
+/* string.byte(s, i, j) and utf8.codepoint. Raises if there are too many bytes from i to j. */
 static int charged_slice(lua_State *L)
 {
-    check_slice(L);
-    return charged(L);
+    if (lua_type(L, 1) == LUA_TSTRING && lua_rawlen(L, 1) > RESULTS_MAX) {
+        /* On a long string, a bad position is reported before anything is charged. */
+        luaL_optinteger(L, 2, 0);
+        luaL_optinteger(L, 3, 0);
+    }
+    const lua_Integer first = integer_or(L, 2, 1);
+    const uint64_t bytes = bytes_between(L, first, integer_or(L, 3, first));
+    if (bytes > RESULTS_MAX) luaL_error(L, "stack overflow (string slice too long)");
+    return call_charged(L, bytes);
+}
+
+/* utf8.len(s, i, j) */
+static int charged_len(lua_State *L)
+{
+    return call_charged(L, bytes_between(L, integer_or(L, 2, 1), integer_or(L, 3, -1)));
+}
+
+/* utf8.offset(s, n, i) reads from i to its result, or to an end of the string if it has none. */
+static int charged_offset(lua_State *L)
+{
+    const lua_Integer n = lua_tointeger(L, 2), start = integer_or(L, 3, n >= 0 ? 1 : -1);
+    const bool is_string = lua_type(L, 1) == LUA_TSTRING; /* The call converts a number. */
+    const int results = call_charged(L, 0);
+    if (!is_string || budget_of(L)->level < LEVEL_1_1) return results;
+
+    const lua_Integer end = lua_isnil(L, -results) ? (n > 0 ? -1 : 1) : lua_tointeger(L, -results);
+    budget_charge_bytes(L, n > 0 ? bytes_between(L, start, end) : bytes_between(L, end, start));
+    return results;
 }
 
 void sandbox_keep(lua_State *L, const char *library, const char *const *names,
@@ -129,7 +161,8 @@ void sandbox_push_globals(lua_State *L)
     sandbox_keep(L, LUA_UTF8LIBNAME, (const char *const[]){"char", "charpattern", NULL}, NULL);
     sandbox_keep(L, LUA_UTF8LIBNAME, (const char *const[]){"codes", NULL}, codes);
     sandbox_keep(L, LUA_UTF8LIBNAME, (const char *const[]){"codepoint", NULL}, charged_slice);
-    sandbox_keep(L, LUA_UTF8LIBNAME, (const char *const[]){"len", "offset", NULL}, charged);
+    sandbox_keep(L, LUA_UTF8LIBNAME, (const char *const[]){"len", NULL}, charged_len);
+    sandbox_keep(L, LUA_UTF8LIBNAME, (const char *const[]){"offset", NULL}, charged_offset);
 
     luaL_getsubtable(L, globals, LUA_TABLIBNAME);
     sandbox_table_functions(L);

@@ -56,11 +56,29 @@ static int push_nil(lua_State *L)
     return 1;
 }
 
+/* Searches like memmem, and charges for the bytes up to the end of the match. It looks no further
+ * than the available steps pay for, because the charge for a later match would raise anyway. */
+static const uint8_t *search_charged(lua_State *L, struct slice rest, struct slice text)
+{
+    if (budget_of(L)->level < LEVEL_1_1) {
+        budget_charge_bytes(L, rest.size + text.size);
+        return memmem(rest.data, rest.size, text.data, text.size);
+    }
+
+    const uint64_t steps = budget_steps_available(budget_of(L));
+    if (rest.size / BYTES_PER_STEP > steps) rest.size = (size_t)(steps + 1) * BYTES_PER_STEP;
+    const uint8_t *found = memmem(rest.data, rest.size, text.data, text.size);
+    const size_t read = found ? (size_t)(found - rest.data) + text.size : rest.size;
+    budget_charge_bytes(L, read + text.size);
+    return found;
+}
+
 static int find_plain(lua_State *L, bool is_sandboxed, struct slice subject, struct slice text,
                       size_t start)
 {
-    if (is_sandboxed) budget_charge_bytes(L, subject.size - start + text.size);
-    const uint8_t *found = memmem(subject.data + start, subject.size - start, text.data, text.size);
+    const struct slice rest = slice_of(subject.data + start, subject.size - start);
+    const uint8_t *found = is_sandboxed ? search_charged(L, rest, text)
+                                        : memmem(rest.data, rest.size, text.data, text.size);
     if (!found) return push_nil(L);
     lua_pushinteger(L, found - subject.data + 1);
     lua_pushinteger(L, found - subject.data + (lua_Integer)text.size);

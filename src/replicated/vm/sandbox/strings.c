@@ -203,6 +203,26 @@ static int string_pack(lua_State *L)
     return string_packed(L);
 }
 
+/* Calls Lua's unpack, and charges for the bytes from its start to the position that it returns. An
+ * error does not tell how far `z` has searched, so a deposit for the whole data is then kept. */
+static int unpack_searching(lua_State *L)
+{
+    struct budget *budget = budget_of(L);
+    const lua_Integer size = (lua_Integer)lua_rawlen(L, 2);
+    lua_Integer start = lua_tointeger(L, 3);
+    if (start < 0) start += size + 1;
+    if (start < 1) start = 1;
+
+    const int64_t deposit = size / BYTES_PER_STEP;
+    if (deposit > budget->steps_left) budget_end(L, BUDGET_STEPS);
+    budget_expect(L, (uint64_t)deposit);
+    budget->steps_left -= deposit;
+    const int results = string_packed(L);
+    budget->steps_left += deposit;
+    budget_charge_bytes(L, (uint64_t)(lua_tointeger(L, -1) - start));
+    return results;
+}
+
 /* Each character of the format gives at most one result, and the allocator charges for long
  * results. Only the option `z` searches the data, so other formats do not pay for the data's size:
  * a loop that unpacks one record at a time would otherwise take quadratically many steps. */
@@ -210,9 +230,10 @@ static int string_unpack(lua_State *L)
 {
     struct slice format = sandbox_check_text(L, 1);
     luaL_argcheck(L, format.size < RESULTS_MAX, 1, "the format is too long");
-    if (memchr(format.data, 'z', format.size) && lua_type(L, 2) == LUA_TSTRING)
-        budget_charge_bytes(L, lua_rawlen(L, 2));
-    int results = string_packed(L);
+    const bool searches = memchr(format.data, 'z', format.size) && lua_type(L, 2) == LUA_TSTRING;
+    const bool charges_all = budget_of(L)->level < LEVEL_1_1;
+    if (searches && charges_all) budget_charge_bytes(L, lua_rawlen(L, 2));
+    int results = searches && !charges_all ? unpack_searching(L) : string_packed(L);
     budget_charge(L, (uint64_t)results);
     return results;
 }

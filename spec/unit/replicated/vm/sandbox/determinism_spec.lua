@@ -178,6 +178,13 @@ describe("a command that allocates has the same outcome at the step limit", func
       [[assert(("x" .. (" "):rep(999) .. "x"):match "^(.-)%s*$")]],
     },
     {
+      "parts of a long string",
+      [[
+      local s = ("ab\0"):rep(9000)
+      for i = 1, 300 do assert(s:byte(i) and s:find("b", i, true) and utf8.offset(s, 9, i)) end
+      assert(("z"):unpack(s, 900) and not pcall(string.unpack, "z", s .. "c", -1))]],
+    },
+    {
       "the index of next, and the numbers of tostring",
       [[
       local t = {}

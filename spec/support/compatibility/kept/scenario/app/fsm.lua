@@ -158,9 +158,12 @@ function commands.compute(state, args, ctx)
     words[#words + 1] = word:upper()
   end
   table.sort(words)
-  -- At level 5, this would exceed the step limit.
+  -- At level 5, each of these would exceed the step limit.
   local spaced = args.text .. (" "):rep(20000) .. "."
   assert(spaced:match "^%s*(.-)%s*$" == spaced)
+  for i = 1, 5000 do
+    assert(spaced:byte(-i))
+  end
   state.values[args.text] = {
     words = json.decode(json.encode(words)),
     scalars = {
