@@ -178,12 +178,41 @@ local function commands_cost(program)
   return costs
 end
 
+local PATTERNS =
+  { "trim", "words", "pairs", "date", "email", "escape", "decode", "template", "lines", "slug" }
+local SEARCHES = 1000
+
+-- Returns the cost of each function in apps/patterns/api.lua, by name, without that of the request.
+local function patterns_cost(program)
+  local c <close> = callgrind.attach(cluster.new {
+    nodes = 1,
+    app = "scripts/bench/apps/patterns",
+    count_workers = true,
+    flags = { "--api-stall-ms=60000", "--api-workers=1" },
+    wrap = function(_, _, _, arguments) return program, arguments end,
+  })
+  local client, costs = c:client(callgrind.start(c)), {}
+  local function count(name, times)
+    local path = ("/repeat/%s/%d"):format(name, times)
+    return callgrind.count(c, function() requests.send(client, path) end)
+  end
+
+  count("trim", SEARCHES) -- This fills pools and buffers.
+  local request = count("trim", 1)
+  for _, name in ipairs(PATTERNS) do
+    costs[name] = { instructions = (count(name, SEARCHES + 1) - request) / SEARCHES }
+  end
+  client:close()
+  return costs
+end
+
 local function section(name, method, roles)
   local function measure(build)
     if method == "route" then return route_cost(build.program) end
     if method == "job" then return job_cost(build.program) end
     if method == "workflow" then return workflow_cost(build.program) end
     if method == "command" then return commands_cost(build.program) end
+    if method == "pattern" then return patterns_cost(build.program) end
     if method == "HTTP put" then return http_cost(build) end
     -- The gets read the keys that the puts have written.
     local methods = method == "get" and { "put", "get" } or { method }
@@ -219,6 +248,7 @@ kit.main({
   section("queues", "job", { "node" }),
   section("workflows", "workflow", { "node" }),
   section("commands", "command", COMMANDS),
+  section("patterns", "pattern", PATTERNS),
 }, function()
   print(("Instructions for one request. Means of %d clusters."):format(options.rounds))
   kit.markdown(rows)

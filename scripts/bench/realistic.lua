@@ -281,6 +281,22 @@ local function scans()
   compare(group, work .. "a nested field, cold", 40, nested)
 end
 
+-- ---- a pattern that backtracks ----
+
+local function trim()
+  local group <close> = kit.group()
+  start(group, "scripts/bench/apps/patterns")
+  local spaced = "x" .. (" "):rep(65000) .. "x"
+  local body = json.encode { text = spaced }
+  compare(group, "trim 65,000 inner spaces in a query", 4, function(client)
+    local response = assert(client:request("POST", "/v1/query/trim?timeout=60", body))
+    -- At level 5 the query runs out of steps, long before it has a result.
+    local is_other = client.port == group[2].nodes.n1.http_port
+    if is_other and response.body:find "query_steps_max" then return end
+    expect(#spaced, json.decode(response.body))
+  end)
+end
+
 -- ---- a deploy ----
 
 local function deploy()
@@ -315,6 +331,7 @@ kit.main({
   { "memory", memory },
   { "access", access },
   { "scans", scans },
+  { "trim", trim },
   { "deploy", deploy },
 }, function()
   print(("%s. One node with one worker."):format(kit.machine()))

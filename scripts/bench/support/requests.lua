@@ -21,7 +21,7 @@ end
 
 function M.expect(wanted, found)
   if same(wanted, found) then return end
-  error(("expected %.200s, but got %.200s"):format(json.encode(wanted), json.encode(found)), 2)
+  error(("expected %.99s, but got %.99s"):format(json.encode(wanted), json.encode(found)), 2)
 end
 
 -- Calls request(client, i) for each i up to `count`, on one connection.
