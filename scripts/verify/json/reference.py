@@ -10,7 +10,7 @@ import re
 import struct
 import sys
 
-DEPTH_MAX = 24
+DEPTH_MAX = 128
 STRING = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)
 # A key is no tag if its $ is escaped, but the parser does not show escapes. This noncharacter,
 # which no generated text has, therefore stands for such a $ until the string is written.

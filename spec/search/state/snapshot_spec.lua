@@ -343,7 +343,7 @@ describe("a restore", function()
         "\x81\xcf\xff\xff\xff\xff\xff\xff\xff\xff\1",
       },
       ["an integer above"] = { "\x91\xcf\xff\xff\xff\xff\xff\xff\xff\xff" },
-      ["too deep"] = { ("\x91"):rep(25), ("\x91"):rep(100000) },
+      ["too deep"] = { ("\x91"):rep(129), ("\x91"):rep(100000) },
       ["ends in the middle"] = {
         "",
         "\x91",

@@ -487,7 +487,7 @@ static int snapshot_finish(lua_State *L)
 static int new_restore(lua_State *L)
 {
     struct state_restore **restore = lua_newuserdatauv(L, sizeof(struct state_restore *), 0);
-    *restore = state_restore_begin();
+    *restore = state_restore_begin(VALUE_DEPTH_MAX);
     luaL_setmetatable(L, RESTORE);
     return 1;
 }

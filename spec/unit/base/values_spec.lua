@@ -276,9 +276,9 @@ describe("the msgpack reader", function()
 
   it("limits the depth, and does not recurse into deep nesting", function()
     local function nested(depth) return ("\x91"):rep(depth) .. "\x01" end
-    assert.is_true(base.check(nested(24)))
-    local text = expect.failure("too_large", base.check(nested(25)))
-    assert.matches("deeper than 24", text, 1, true)
+    assert.is_true(base.check(nested(128)))
+    local text = expect.failure("too_large", base.check(nested(129)))
+    assert.matches("deeper than 128", text, 1, true)
     assert.is_true(base.check(nested(0), { depth = 0 }))
     assert.is_nil((base.check("\x90", { depth = 0 })))
     assert.is_nil((base.check(("\x81"):rep(3000000))))

@@ -14,12 +14,20 @@
 
 #include "base/buffer.h"
 #include "base/error.h"
+#include "base/level.h"
 
 #include <stdbool.h>
 #include <stdint.h>
 
-/* The maximum nesting depth of a value. msgpack-c cannot decode deeper than 32. */
-#define VALUE_DEPTH_MAX 24
+/* The maximum nesting depth of a value at each compatibility level. Code that is not replicated,
+ * and arrays with an element for each depth, use the highest. */
+#define VALUE_DEPTH_1_0 24
+#define VALUE_DEPTH_1_1 128
+#define VALUE_DEPTH_MAX VALUE_DEPTH_1_1
+static inline unsigned value_depth_at(uint64_t level)
+{
+    return level >= LEVEL_1_1 ? VALUE_DEPTH_1_1 : VALUE_DEPTH_1_0;
+}
 
 enum mp_type {
     MP_NIL,
@@ -98,7 +106,7 @@ enum error_code mp_check(struct slice bytes, const struct mp_limits *limits, str
  * OK and sets *size, which is 0 if more bytes are needed. Its errors are those of mp_check. Zero
  * `scan` again once the value is complete or has failed. limits.depth must not exceed
  * MP_SCAN_DEPTH_MAX, the size of the scan's stack. */
-#define MP_SCAN_DEPTH_MAX 32
+#define MP_SCAN_DEPTH_MAX (VALUE_DEPTH_MAX + 8)
 struct mp_scan {
     size_t offset;                    /* scanned so far */
     uint64_t elements;                /* announced so far */

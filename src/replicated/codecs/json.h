@@ -32,6 +32,10 @@ enum error_code json_to_arguments(struct slice json, struct buffer *out, struct 
 enum error_code json_to_data(struct slice json, struct buffer *out, struct error *error);
 /* Like json_to_data, but "$bytes", "$bytes:..." and "$float" are ordinary keys. */
 enum error_code json_to_plain_data(struct slice json, struct buffer *out, struct error *error);
+/* Like json_to_data, or json_to_plain_data if `is_plain`, for a text with at most `depth_max`
+ * levels of arrays and objects. The other functions allow VALUE_DEPTH_MAX, which is the most. */
+enum error_code json_to_data_within(struct slice json, bool is_plain, unsigned depth_max,
+                                    struct buffer *out, struct error *error);
 /* For imports. Like json_to_data, but an integer may lose digits. Sets *rounded to true if an
  * integer has become a float. */
 enum error_code json_to_data_noting(struct slice json, bool *rounded, struct buffer *out,

@@ -13,6 +13,7 @@
 #include "replicated/codecs/base64.h"
 #include "replicated/codecs/json_tokens.h"
 
+#include <assert.h>
 #include <float.h>
 #include <math.h>
 #include <stdio.h>
@@ -24,6 +25,7 @@ struct reading {
     bool plain;    /* No object is a tag. */
     bool nan;      /* The tag for NaN is accepted. */
     bool *rounded; /* If this is not null, integers may lose digits. */
+    unsigned depth_max; /* 0 stands for VALUE_DEPTH_MAX. */
 };
 
 /* A key and its value, in an object that has not ended yet. */
@@ -46,7 +48,7 @@ struct reader {
     struct reading how;
     struct buffer *out;
     struct error *error;
-    struct container open[VALUE_DEPTH_MAX];
+    struct container *open; /* the outermost first */
     size_t depth, containers;
     struct member *members; /* of all open objects, with those of the innermost last */
     size_t member_count, member_capacity;
@@ -256,8 +258,8 @@ static bool write_binary_key(struct reader *reader, const struct json_token *tok
 
 static bool begin_container(struct reader *reader, const struct json_token *token)
 {
-    if (reader->depth == VALUE_DEPTH_MAX)
-        return reject_limit(reader, token->offset, "nested too deep", VALUE_DEPTH_MAX);
+    if (reader->depth == reader->how.depth_max)
+        return reject_limit(reader, token->offset, "nested too deep", (int)reader->how.depth_max);
     if (++reader->containers > JSON_CONTAINERS_MAX)
         return reject_limit(reader, token->offset, "too many arrays and objects",
                             JSON_CONTAINERS_MAX);
@@ -381,7 +383,10 @@ static enum error_code read_json(struct slice json, struct reading how, struct b
     /* A byte order mark may be ignored (RFC 8259). */
     static const char byte_order_mark[] = "\xef\xbb\xbf";
     slice_take_prefix(&json, byte_order_mark);
-    struct reader reader = {.text = json, .how = how, .out = out, .error = error};
+    if (how.depth_max == 0) how.depth_max = VALUE_DEPTH_MAX;
+    assert(how.depth_max <= VALUE_DEPTH_MAX);
+    struct container open[VALUE_DEPTH_MAX];
+    struct reader reader = {.text = json, .how = how, .out = out, .error = error, .open = open};
     const size_t size_before = out->size;
     size_t offset;
     const enum json_outcome outcome = json_parse(json.data, json.size, visit, &reader, &offset);
@@ -412,6 +417,14 @@ enum error_code json_to_data(struct slice json, struct buffer *out, struct error
 enum error_code json_to_plain_data(struct slice json, struct buffer *out, struct error *error)
 {
     return read_json(json, (struct reading){.nulls = true, .plain = true}, out, error);
+}
+
+enum error_code json_to_data_within(struct slice json, bool is_plain, unsigned depth_max,
+                                    struct buffer *out, struct error *error)
+{
+    const struct reading how = {
+        .nulls = true, .plain = is_plain, .nan = !is_plain, .depth_max = depth_max};
+    return read_json(json, how, out, error);
 }
 
 enum error_code json_to_data_noting(struct slice json, bool *rounded, struct buffer *out,

@@ -91,7 +91,7 @@ static enum error_code restore_begin(void *context, const struct machine_entry *
     struct fsm *fsm = context;
     fsm_reset(fsm);
     enum error_code code = load_again(fsm, entry, bundle, error);
-    if (code == ERROR_OK) fsm->snapshots->restored = state_restore_begin();
+    if (code == ERROR_OK) fsm->snapshots->restored = state_restore_begin(VALUE_DEPTH_MAX);
     return code;
 }
 
@@ -147,7 +147,8 @@ static enum error_code stage_begin(void *context, const struct settings *setting
     enum error_code code = fsm_load(trial, entry, bundle, NULL, error);
     if (trial->budget.exhausted) fsm->budget.exhausted = true;
     fsm_free(trial);
-    if (code == ERROR_OK) fsm->snapshots->staged = state_restore_begin();
+    if (code == ERROR_OK)
+        fsm->snapshots->staged = state_restore_begin(value_depth_at(settings->level));
     fsm->snapshots->staged_bytes_max = settings->state_bytes_max;
     return code;
 }

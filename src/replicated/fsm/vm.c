@@ -11,6 +11,7 @@
 #include "replicated/fsm/handles/expiry.h"
 #include "replicated/fsm/handles/handles.h"
 #include "replicated/fsm/sql/sql.h"
+#include "replicated/vm/values.h"
 
 #include <assert.h>
 #include <locale.h>
@@ -19,6 +20,7 @@
 static int open_vm(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
+    value_follow_level(L);
     fsm_open_environment(L);
     fsm->handles = handles_new(L);
     fsm_open_context(L);

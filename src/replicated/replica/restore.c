@@ -352,7 +352,7 @@ static enum error_code apply_begin(struct replica *replica, const struct restore
         .change = payload->change,
         .intake = {.hash = meta.system_hash,
                    .level_max = (uint32_t)level,
-                   .tree = state_restore_begin()},
+                   .tree = state_restore_begin(SYSTEM_DEPTH_MAX)},
     };
     system_init(&staged->system);
 

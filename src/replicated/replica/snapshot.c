@@ -75,7 +75,7 @@ void replica_load_begin(struct replica *replica, const struct raft_snapshot_meta
         .intake = {.hash = meta->system_hash,
                    .level_max = replica->level_max,
                    .reads_settings = true,
-                   .tree = state_restore_begin()},
+                   .tree = state_restore_begin(SYSTEM_DEPTH_MAX)},
     };
 }
 

@@ -99,7 +99,7 @@ enum error_code init_payload_decode(struct slice bytes, uint32_t level_min, uint
                                     struct init_payload *init, struct error *error)
 {
     static const struct mp_limits limits = {
-        .depth = VALUE_DEPTH_MAX + 2, .elements = UINT32_MAX, .bytes = SIZE_MAX};
+        .depth = SYSTEM_DEPTH_MAX + 2, .elements = UINT32_MAX, .bytes = SIZE_MAX};
     struct slice settings = {0};
     struct settings_change given;
     uint64_t level = 0;
@@ -658,7 +658,7 @@ enum error_code system_feed(struct system *system, struct system_intake *intake,
                                               &intake->restored, error);
     if (code != ERROR_OK) return code;
     state_restore_free(intake->tree);
-    intake->tree = intake->sessions ? NULL : state_restore_begin();
+    intake->tree = intake->sessions ? NULL : state_restore_begin(SYSTEM_DEPTH_MAX);
     intake->sessions = true;
     intake->hash = intake->restored.sessions;
     return ERROR_OK;

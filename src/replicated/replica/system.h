@@ -21,6 +21,9 @@
 #include "replicated/replica/sessions/sessions.h"
 #include "replicated/state/state.h"
 
+/* The host's own trees hold no tables of the app, so their limit is the same at every level. */
+#define SYSTEM_DEPTH_MAX VALUE_DEPTH_1_0
+
 /* The contents of an INIT. Slices are borrowed from its bytes. */
 struct init_payload {
     struct slice bundle;

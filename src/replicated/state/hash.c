@@ -17,7 +17,8 @@
 
 #include "base/hash.h"
 
-#define PRIME ((UINT64_C(1) << 61) - 1)
+#define PRIME   ((UINT64_C(1) << 61) - 1)
+#define INVERSE (PRIME - 2)
 
 /* Arbitrary odd numbers that separate the types. */
 #define INTEGER_KEY 0x9e3779b97f4a7c15u
@@ -32,10 +33,11 @@ static const uint64_t type_salts[] = {
     [STATE_NULL] = 0xff51afd7ed558ccdu,
 };
 
-/* For each depth from 1 on: powers[i][j] is base^(j * 256^i), and inverse is 1 / base. */
+/* For each depth from 1 on: powers[i][j] is base^(j * 256^i), and inverse is 1 / base. This takes
+ * 8 kB and some time at every start, so the powers for deeper tables are computed when needed. */
 static struct {
     uint64_t powers[4][256], inverse;
-} bases[VALUE_DEPTH_MAX];
+} bases[VALUE_DEPTH_1_0];
 
 /* ---- numbers modulo PRIME; an operand may also be PRIME itself ---- */
 
@@ -51,20 +53,27 @@ static uint64_t multiply(uint64_t a, uint64_t b)
     return add((uint64_t)(product >> 61), (uint64_t)product & PRIME);
 }
 
-/* The inverse is base^(PRIME - 2), by Fermat's little theorem. */
+/* Returns base^exponent for a depth. The exponent INVERSE gives 1 / base, by Fermat's little
+ * theorem. */
+__attribute__((noinline)) static uint64_t base_power(unsigned depth, uint64_t exponent)
+{
+    uint64_t base = hash_pair(PRIME, depth - 1) & PRIME, power = 1;
+    for (; exponent > 0; exponent >>= 1, base = multiply(base, base))
+        power = multiply(power, exponent & 1 ? base : 1);
+    return power;
+}
+
 __attribute__((constructor)) static void fill_bases(void)
 {
-    for (unsigned depth = 0; depth < VALUE_DEPTH_MAX; depth++) {
-        uint64_t base = hash_pair(PRIME, depth) & PRIME, step = base, inverse = 1;
+    for (unsigned depth = 0; depth < VALUE_DEPTH_1_0; depth++) {
+        uint64_t step = base_power(depth + 1, 1);
         for (unsigned i = 0; i < 4; i++) {
             uint64_t *powers = bases[depth].powers[i], power = 1;
             for (unsigned j = 0; j < 256; j++, power = multiply(power, step))
                 powers[j] = power;
             step = power;
         }
-        for (uint64_t bits = PRIME - 2; bits > 0; bits >>= 1, base = multiply(base, base))
-            inverse = multiply(inverse, bits & 1 ? base : 1);
-        bases[depth].inverse = inverse;
+        bases[depth].inverse = base_power(depth + 1, INVERSE);
     }
 }
 
@@ -79,6 +88,7 @@ static uint64_t index_factor(int64_t index, unsigned depth)
 {
     if (index < 1 || index > UINT32_MAX)
         return hash_pair(INTEGER_KEY + depth, (uint64_t)index) & PRIME;
+    if (depth > VALUE_DEPTH_1_0) return base_power(depth, (uint64_t)index);
     uint64_t factor = bases[depth - 1].powers[0][index & 255];
     for (unsigned i = 1; (index >>= 8) > 0; i++)
         factor = multiply(factor, bases[depth - 1].powers[i][index & 255]);
@@ -180,7 +190,12 @@ INLINE_CALLS void term_replace(struct state_table *table, struct state_key key,
 void terms_move_origin(struct state_table *table, int by)
 {
     const unsigned at = table->depth - 1u;
-    table->sums[0] = multiply(table->sums[0], by > 0 ? bases[at].inverse : bases[at].powers[0][1]);
+    uint64_t factor;
+    if (table->depth > VALUE_DEPTH_1_0)
+        factor = base_power(table->depth, by > 0 ? INVERSE : 1);
+    else
+        factor = by > 0 ? bases[at].inverse : bases[at].powers[0][1];
+    table->sums[0] = multiply(table->sums[0], factor);
 }
 
 INLINE_CALLS void table_rehash(struct state *state, struct state_table *table)
@@ -204,7 +219,7 @@ INLINE_CALLS void table_rehash(struct state *state, struct state_table *table)
 /* ---- paths, which name tables and keys for observers ---- */
 
 /* A path is a hash with the depth in its highest bits. A string key enters by its factor, which a
- * table stores. */
+ * table stores. In deep tables those bits wrap around, and the stored factor no longer applies. */
 static uint64_t path_join(uint64_t path, uint64_t key)
 {
     return ((path >> PATH_BITS) + 1) << PATH_BITS | hash_pair(path, key) >> (64 - PATH_BITS);
@@ -220,8 +235,9 @@ uint64_t state_table_path(const struct state_table *table)
 {
     if (!table->parent) return table->factor;
     const struct state_key key = table_key(table);
-    return path_join(state_table_path(table->parent),
-                     key.is_string ? table->factor : (uint64_t)key.integer);
+    const uint64_t outer = state_table_path(table->parent);
+    if (outer >> PATH_BITS != table->parent->depth) return path_below(outer, key);
+    return path_join(outer, key.is_string ? table->factor : (uint64_t)key.integer);
 }
 
 /* ---- attaching and detaching ---- */

@@ -11,7 +11,10 @@
 
 _Static_assert(TABLE_SIZE + (STATE_RECORD_KEYS_MAX + 1) * RUN_SIZE > RECORD_SIZE_MAX,
                "a table with too many keys must be too large for a record");
-_Static_assert(RECORD_SIZE_MAX < 1 << 11 && VALUE_DEPTH_MAX < 1 << 5, "see struct packed");
+_Static_assert(RECORD_SIZE_MAX < 1 << 11 &&
+                   RECORD_SIZE_MAX / (RECORD_SIZE + RECORD_FIELD_SIZE) + 1 < 1 << 7 &&
+                   RECORD_SIZE_MAX * ITEM_BYTES / RECORD_FIELD_SIZE < 1 << 13,
+               "see struct packed");
 
 /* The counts of a record, at all depths. */
 struct totals {
@@ -46,8 +49,8 @@ MP_INLINE struct packed *allocate(struct slice bytes, const struct totals *total
     struct packed *packed = pool_alloc(sizeof *packed + bytes.size);
     *packed = (struct packed){.size = (uint16_t)bytes.size,
                               .counted = counted_size(totals) & 0x7ff,
-                              .height = totals->height & 0x1f,
-                              .written = (totals->strings + totals->fields * ITEM_BYTES) & 0x7fff,
+                              .height = totals->height & 0x7f,
+                              .written = (totals->strings + totals->fields * ITEM_BYTES) & 0x1fff,
                               .has_undecided = totals->has_undecided};
     memcpy(packed->bytes, bytes.data, bytes.size);
     return packed;

@@ -9,11 +9,11 @@ enum table_kind { KIND_ARRAY, KIND_OBJECT, KIND_UNDECIDED };
 #define UNDECIDED_HEAD      "\xde\0\0" /* in a snapshot and in a packed record */
 #define UNDECIDED_HEAD_SIZE 3
 
-struct packed {
+struct __attribute__((packed, aligned(2))) packed {
     uint16_t size;
-    uint16_t counted : 11, height : 5; /* state_size_deep and state_height of the record */
-    uint16_t written : 15;             /* its table_bytes */
-    uint16_t has_undecided : 1;        /* it is, or contains, an undecided table */
+    uint32_t counted : 11, height : 7; /* state_size_deep and state_height of the record */
+    uint32_t written : 13;             /* its table_bytes */
+    uint32_t has_undecided : 1;        /* it is, or contains, an undecided table */
     uint8_t bytes[];
 };
 

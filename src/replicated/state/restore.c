@@ -24,7 +24,7 @@ struct reading {
 struct state_restore {
     struct state *state; /* what has been read */
     struct reading stack[VALUE_DEPTH_MAX];
-    unsigned depth;
+    unsigned depth, depth_max;
     bool whole;
     bool announces_system_root, has_root; /* has_root: the root has begun */
     struct buffer rest;                   /* of an incomplete element */
@@ -88,7 +88,7 @@ static void close_tables(struct state_restore *restore)
 static enum error_code open_table(struct state_restore *restore, const struct mp_item *item,
                                   struct slice head)
 {
-    if (restore->depth == VALUE_DEPTH_MAX) return fail(restore, "tables within tables too deep");
+    if (restore->depth == restore->depth_max) return fail(restore, "tables within tables too deep");
 
     struct state_table *table;
     if (restore->depth == 0 && restore->has_root) {
@@ -144,10 +144,10 @@ static enum error_code take_scalar(struct state_restore *restore, struct state_v
  * not a record, is incomplete in this piece, or is malformed. */
 static bool take_record(struct state_restore *restore, struct mp_reader *bytes)
 {
-    if (restore->depth == 0 || restore->depth == VALUE_DEPTH_MAX) return false;
+    if (restore->depth == 0 || restore->depth == restore->depth_max) return false;
     struct reading *outer = &restore->stack[restore->depth - 1];
     if (outer->map && !outer->has_key) return false;
-    struct packed *packed = packed_decode(bytes, VALUE_DEPTH_MAX - restore->depth);
+    struct packed *packed = packed_decode(bytes, restore->depth_max - restore->depth);
     if (!packed) return false;
     struct state_key key = key_of(outer);
     const struct state_slot slot = {.type = SLOT_PACKED, .packed = packed};
@@ -182,9 +182,11 @@ static enum error_code take(struct state_restore *restore, const struct mp_item 
 
 /* ---- beginning and end ---- */
 
-struct state_restore *state_restore_begin(void)
+struct state_restore *state_restore_begin(unsigned depth_max)
 {
+    assert(depth_max <= VALUE_DEPTH_MAX);
     struct state_restore *restore = memory_zero(1, sizeof *restore);
+    restore->depth_max = depth_max;
     restore->state = state_new();
     restore->state->root->size = 0; /* a table is counted only when it is complete */
     return restore;

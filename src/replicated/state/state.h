@@ -387,7 +387,8 @@ void state_snapshot_end(struct state_snapshot *snapshot);
 
 /* Restoring: builds a separate tree from bytes in pieces of any size, reading each byte once. */
 struct state_restore;
-struct state_restore *state_restore_begin(void);
+/* The tree may have `depth_max` levels of tables, which must not exceed VALUE_DEPTH_MAX. */
+struct state_restore *state_restore_begin(unsigned depth_max);
 /* Reads the next piece, and sets *used to the number of its bytes that belong to the tree. That is
  * less than bytes.size if the tree ends within the piece. Returns CORRUPT if the bytes are not a
  * canonical encoding of a tree, and so does every later call. */

@@ -77,7 +77,7 @@ static int decode_json(lua_State *L)
     struct buffer *out = begin(L, (uint64_t)cost.values * VALUE_STEPS, cost.bytes);
     struct error error = {0};
     const bool is_plain = lua_toboolean(L, lua_upvalueindex(2));
-    bool valid = (is_plain ? json_to_plain_data : json_to_data)(text, out, &error) == ERROR_OK;
+    bool valid = json_to_data_within(text, is_plain, value_depth_max(L), out, &error) == ERROR_OK;
     struct mp_reader reader = mp_reader_of(buffer_slice(out));
     if (!valid || !value_push_data(L, &reader))
         return fail(L,

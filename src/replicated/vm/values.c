@@ -7,6 +7,7 @@
 #include "replicated/vm/values.h"
 
 #include "base/limits.h"
+#include "replicated/vm/sandbox/budget.h"
 #include "replicated/vm/tree.h"
 
 #include <lauxlib.h>
@@ -24,6 +25,7 @@
 struct step {
     const struct step *up;
     struct state_key key;
+    int table_at; /* The stack index of the table that has this key. */
 };
 
 struct member {
@@ -50,6 +52,23 @@ lua_Integer value_count_keys(lua_State *L, int index)
     for (lua_pushnil(L); lua_next(L, index); lua_pop(L, 1))
         count++;
     return count;
+}
+
+/* ---- depth ---- */
+
+static const char follows_level; /* Its address is a key in the registry. */
+
+void value_follow_level(lua_State *L)
+{
+    lua_pushboolean(L, true);
+    lua_rawsetp(L, LUA_REGISTRYINDEX, &follows_level);
+}
+
+unsigned value_depth_max(lua_State *L)
+{
+    const bool follows = lua_rawgetp(L, LUA_REGISTRYINDEX, &follows_level) != LUA_TNIL;
+    lua_pop(L, 1);
+    return follows ? value_depth_at(budget_of(L)->level) : VALUE_DEPTH_MAX;
 }
 
 /* ---- null ---- */
@@ -351,7 +370,7 @@ static bool push_map(lua_State *L, struct mp_reader *reader, uint32_t count, int
 /* Checks the depth, and reserves stack slots for a table, a key, a value and a new tag. */
 static bool may_nest(lua_State *L, int depth)
 {
-    return depth < VALUE_DEPTH_MAX && lua_checkstack(L, 6);
+    return lua_checkstack(L, 6) && (depth < VALUE_DEPTH_1_0 || depth < (int)value_depth_max(L));
 }
 
 static bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_item *item, int depth,
@@ -422,7 +441,8 @@ static void encode_array(struct encoder *encoder, int index, lua_Integer count, 
     mp_write_array(encoder->out, (uint32_t)count);
     for (lua_Integer i = 1; i <= count; i++) {
         lua_rawgeti(L, index, i);
-        encode(encoder, lua_gettop(L), depth + 1, &(struct step){where, state_key_integer(i)});
+        encode(encoder, lua_gettop(L), depth + 1,
+               &(struct step){where, state_key_integer(i), index});
         lua_pop(L, 1);
     }
 }
@@ -441,13 +461,18 @@ void value_push_step(lua_State *L, struct state_key key)
     }
 }
 
-/* Adds the path from the outside in, such as ".items[3]". */
-static void add_path(luaL_Buffer *text, const struct step *where)
+/* Adds the path from the outside in, such as ".items[3]", and returns its number of steps. A long
+ * path is cut, so that the reason after it stays in the message. */
+static unsigned add_path(luaL_Buffer *text, const struct step *where)
 {
-    if (!where) return;
-    add_path(text, where->up);
-    value_push_step(text->L, where->key);
-    luaL_addvalue(text);
+    if (!where) return 0;
+    const unsigned before = add_path(text, where->up);
+    if (before < VALUE_DEPTH_1_0) {
+        value_push_step(text->L, where->key);
+        luaL_addvalue(text);
+    }
+    if (before == VALUE_DEPTH_1_0) luaL_addstring(text, "...");
+    return before + 1;
 }
 
 static _Noreturn void reject(struct encoder *encoder, const struct step *where, const char *format,
@@ -508,7 +533,7 @@ static void encode_map(struct encoder *encoder, int index, const struct member *
             lua_rawget(L, index);
         }
         encode(encoder, member->value_at ? member->value_at : lua_gettop(L), depth + 1,
-               &(struct step){where, member->key});
+               &(struct step){where, member->key, index});
         if (!member->value_at) lua_pop(L, 1);
     }
 }
@@ -521,12 +546,24 @@ static void insert_member(struct member *members, size_t count, struct member me
     members[count] = member;
 }
 
+/* Only deep tables are compared with those around them. So shallow values cost nothing, and a walk
+ * goes round a cycle no more often than it does at level 5. */
+static bool is_too_deep(lua_State *L, int index, int depth, const struct step *where)
+{
+    if (depth < VALUE_DEPTH_1_0) return false;
+    if (!lua_checkstack(L, 1) || depth >= (int)value_depth_max(L)) return true;
+    while (where && !lua_rawequal(L, index, where->table_at))
+        where = where->up;
+    return where != NULL;
+}
+
 /* One pass counts the keys, finds the largest, and collects the first few. The keys are 1..n if the
  * count and the largest are equal and all keys are positive integers. */
 static void encode_table(struct encoder *encoder, int index, int depth, const struct step *where)
 {
     lua_State *L = encoder->L;
-    if (depth >= VALUE_DEPTH_MAX) reject(encoder, where, "nested too deep, or within itself", NULL);
+    if (is_too_deep(L, index, depth, where))
+        reject(encoder, where, "nested too deep, or within itself", NULL);
     luaL_checkstack(L, 2 * FEW_KEYS + 12, "in a nested value");
     const struct value_rules *rules = encoder->rules;
     const int top = lua_gettop(L);

@@ -33,8 +33,14 @@ static inline const char *value_push_text(lua_State *L, struct slice text)
 /* Returns the number of keys of the table at `index`, which must be absolute. */
 lua_Integer value_count_keys(lua_State *L, int index);
 
+/* Returns the most levels of tables that a value may have in this Lua state. That is
+ * VALUE_DEPTH_MAX, unless value_follow_level was called. Needs one free stack slot. */
+unsigned value_depth_max(lua_State *L);
+/* Makes that limit depend on the level of the state's budget (sandbox/budget.h). */
+void value_follow_level(lua_State *L);
+
 /* Pushes the reader's next value. Returns false, and pushes nothing, if the value is malformed, is
- * nested deeper than VALUE_DEPTH_MAX, or has a key that is neither a string nor an integer. Empty
+ * nested deeper than value_depth_max, or has a key that is neither a string nor an integer. Empty
  * arrays and maps without a string key are tagged. Integers above 2^63-1 become floats. The three
  * functions differ in how they treat null in a map: */
 bool value_push(lua_State *L, struct mp_reader *reader); /* omits nulls: for reports of nodes */

@@ -303,8 +303,8 @@ describe("the JSON codec", function()
 
   it("limits the depth and the number of containers", function()
     local function nested(depth) return ("["):rep(depth) .. ("]"):rep(depth) end
-    assert.equal(nested(24), again(nested(24)))
-    assert.truthy(rejected(nested(25)):find("line 1 column 25: nested too deep", 1, true))
+    assert.equal(nested(128), again(nested(128)))
+    assert.truthy(rejected(nested(129)):find("line 1 column 129: nested too deep", 1, true))
     assert.truthy(
       rejected("\n" .. ('{"a":'):rep(100000)):find(
         "line 2 column 121: nested too deep",

@@ -455,7 +455,7 @@ describe("the state tree", function()
       ["\x90\x90"] = "bad_request: bytes after the value",
       ["\x81\x90\x01"] = "bad_request: a key is neither a string nor an integer",
       ["\x91\xcf\xff\xff\xff\xff\xff\xff\xff\xff"] = "bad_request: an integer above 2^63 - 1",
-      [("\x91"):rep(25) .. "\x01"] = "too_large: tables within tables deeper than 24",
+      [("\x91"):rep(129) .. "\x01"] = "too_large: tables within tables deeper than 128",
       ["\xdd\xff\xff\xff\xff"] = "bad_request: malformed msgpack",
     } do
       local done, why = tree:decode(bytes)

@@ -24,27 +24,30 @@ static bool has_item(struct slice value, bool (*is_wanted)(struct mp_item))
     return false;
 }
 
-static bool has_binary_string(struct slice value)
+static bool has_binary_string(const struct fsm *fsm, struct slice value)
 {
+    (void)fsm;
     return has_item(value, rows_is_binary_string);
 }
 
-static bool has_unfit_number(struct slice value)
+static bool has_unfit_number(const struct fsm *fsm, struct slice value)
 {
+    (void)fsm;
     return has_item(value, rows_is_unfit_number);
 }
 
 /* A value is to blame if it has more of the levels than the tables that the app puts around it. */
-static bool is_deep(struct slice value)
+static bool is_deep(const struct fsm *fsm, struct slice value)
 {
-    const struct mp_limits half = {
-        .depth = VALUE_DEPTH_MAX / 2, .elements = UINT64_MAX, .bytes = SIZE_MAX};
+    const struct mp_limits half = {.depth = value_depth_at(fsm->settings.level) / 2,
+                                   .elements = UINT64_MAX,
+                                   .bytes = SIZE_MAX};
     return value.size > 0 && mp_check(value, &half, &(struct error){0}) != ERROR_OK;
 }
 
 static const struct mistake {
     const char *error; /* a part of the error's text */
-    bool (*is_in)(struct slice value);
+    bool (*is_in)(const struct fsm *fsm, struct slice value);
     const char *explanation;
 } mistakes[] = {
     {"zero byte, but it is a binary string", has_binary_string,
@@ -63,7 +66,7 @@ static void write_rejection(struct fsm_call *call, const struct mistake *mistake
     unsigned count = 0;
     const bool has_names = mp_read_map(&reader, &(uint32_t){0});
     while (has_names && mp_read_string(&reader, &name) && mp_skip(&reader, &value)) {
-        if (!mistake->is_in(value)) continue;
+        if (!mistake->is_in(call->fsm, value)) continue;
         found = utf8_for_message(name, NAME_SHOWN);
         count++;
     }
@@ -85,7 +88,7 @@ bool fsm_reject_mistake(struct fsm_call *call)
     for (size_t i = 0; i < sizeof mistakes / sizeof *mistakes; i++) {
         const struct mistake *mistake = &mistakes[i];
         if (!memmem(text.data, text.size, mistake->error, strlen(mistake->error)) ||
-            !mistake->is_in(call->arguments))
+            !mistake->is_in(fsm, call->arguments))
             continue;
         write_rejection(call, mistake);
         return true;

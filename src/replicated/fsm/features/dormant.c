@@ -149,10 +149,9 @@ static void put_copy(lua_State *L, struct state_table *table, struct state_key k
                      const struct state_table *data)
 {
     budget_charge(L, state_size_deep(data) / MEMORY_PER_STEP);
-    struct state_table *copy = state_copy(data);
-    if (state_put(fsm_of(L)->state, table, key, state_of_table(copy))) return;
-    state_discard(copy);
-    luaL_error(L, "the data of a module is nested too deep to become dormant");
+    if (state_depth(table) + state_height(data) > value_depth_at(budget_of(L)->level))
+        luaL_error(L, "the data of a module is nested too deep to become dormant");
+    state_put(fsm_of(L)->state, table, key, state_of_table(state_copy(data)));
 }
 
 static void put_integer(struct fsm *fsm, struct state_table *table, struct state_key key,

@@ -49,7 +49,7 @@ static void price_stored(struct price *price, const struct state_table *table, i
 {
     fsm_expect_table(price->L, table);
     if (state_reading) state_read_deep(table);
-    if ((unsigned)depth + state_height(table) > VALUE_DEPTH_MAX) price->is_too_deep = true;
+    if ((unsigned)depth + state_height(table) > fsm_depth_max(price->L)) price->is_too_deep = true;
     price->steps += state_weight_deep(table) / BYTES_PER_STEP;
 }
 
@@ -122,7 +122,7 @@ static void price_value(struct price *price, int at, int depth)
     lua_State *L = price->L;
     if (lua_type(L, at) == LUA_TSTRING) price->steps += lua_rawlen(L, at) / BYTES_PER_STEP;
     if (!lua_istable(L, at) && !sandbox_is_handle(L, at)) return;
-    if (depth == VALUE_DEPTH_MAX) {
+    if ((unsigned)depth == fsm_depth_max(L)) {
         price->is_too_deep = true;
         return;
     }
@@ -137,15 +137,15 @@ static void price_value(struct price *price, int at, int depth)
 }
 
 /* A walk that fails stops at a key that differs between nodes. So the price is that of the whole
- * value, which is a sum and does not depend on the order. A walk may go round a cycle once for each
- * level. */
+ * value, which is a sum and does not depend on the order. A walk looks for cycles only below
+ * VALUE_DEPTH_1_0 levels, so it may go round one that often. */
 void fsm_charge_rejected(lua_State *L, int at)
 {
     struct budget *budget = budget_of(L);
     struct price price = {.L = L, .steps_max = budget_steps_available(budget)};
     price_value(&price, at, 0);
     budget_expect(L, price.steps);
-    if (budget_take(budget, price.steps * (price.has_cycle ? VALUE_DEPTH_MAX : 1))) return;
+    if (budget_take(budget, price.steps * (price.has_cycle ? VALUE_DEPTH_1_0 : 1))) return;
     if (budget->steps_left > 0) budget_take(budget, (uint64_t)budget->steps_left);
     budget_interrupt(budget);
 }

@@ -31,6 +31,12 @@ struct fsm_handles {
     int anchors, metatable; /* references in the registry */
 };
 
+/* Returns value_depth_max, but faster. */
+static inline unsigned fsm_depth_max(lua_State *L)
+{
+    return value_depth_at(budget_of(L)->level);
+}
+
 /* Raises if the value is not a handle. */
 static inline struct fsm_handle *fsm_check_handle(lua_State *L, int at)
 {

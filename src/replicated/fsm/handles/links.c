@@ -15,7 +15,14 @@
 #include "replicated/vm/sandbox/warnings.h"
 #include "replicated/vm/values.h"
 
-static bool resolve_within(lua_State *L, struct fsm_handle *handle, unsigned depth);
+/* The tables whose links are being resolved, from the innermost outwards. */
+struct resolving {
+    const struct resolving *up;
+    const struct state_table *table;
+    unsigned count;
+};
+
+static bool resolve_within(lua_State *L, struct fsm_handle *handle, const struct resolving *outer);
 
 void fsm_add_link(struct fsm *fsm, struct state_table *placeholder, struct state_table *target)
 {
@@ -43,15 +50,15 @@ static struct state_table *copy_within_limits(lua_State *L, const struct state_t
 
 /* Replaces a link by its target or a copy. Returns false if the tables would be nested too deep, as
  * in every cycle. */
-static bool resolve(lua_State *L, const struct fsm_handle *link, unsigned depth)
+static bool resolve(lua_State *L, const struct fsm_handle *link, const struct resolving *outer)
 {
     struct fsm *fsm = fsm_of(L);
     struct state_table *table = link->target;
     fsm_expect_table(L, table);
-    if (!resolve_within(L, fsm_handle_of(fsm, table), depth)) return false;
+    if (!resolve_within(L, fsm_handle_of(fsm, table), outer)) return false;
     struct state_key key;
     struct state_table *parent = fsm_handle_of(fsm, state_parent(link->table, &key))->table;
-    if (state_depth(parent) + state_height(table) > VALUE_DEPTH_MAX) return false;
+    if (state_depth(parent) + state_height(table) > fsm_depth_max(L)) return false;
     uint64_t before = state_written(fsm->state);
     expiry_copy_from(fsm, table);
     if (!state_table_alive(parent) || !state_table_may_return(table))
@@ -62,11 +69,22 @@ static bool resolve(lua_State *L, const struct fsm_handle *link, unsigned depth)
     return true;
 }
 
+/* A cycle is followed no further than at level 5, because each round is charged. */
+static bool is_too_deep(lua_State *L, const struct resolving *inner)
+{
+    if (inner->count <= VALUE_DEPTH_1_0) return false;
+    const struct resolving *outer = inner->up;
+    while (outer && outer->table != inner->table)
+        outer = outer->up;
+    return outer != NULL || inner->count > fsm_depth_max(L);
+}
+
 /* Resolves the links at any depth within a table, so that it can be copied or moved. */
-static bool resolve_within(lua_State *L, struct fsm_handle *handle, unsigned depth)
+static bool resolve_within(lua_State *L, struct fsm_handle *handle, const struct resolving *outer)
 {
     if (!handle->has_links) return true;
-    if (depth > VALUE_DEPTH_MAX) return false;
+    const struct resolving this = {outer, handle->table, outer ? outer->count + 1 : 1};
+    if (is_too_deep(L, &this)) return false;
     budget_charge(L, state_count(handle->table));
     struct state_cursor cursor;
     struct state_key key;
@@ -75,14 +93,14 @@ static bool resolve_within(lua_State *L, struct fsm_handle *handle, unsigned dep
         struct fsm_handle *inner =
             value.type == STATE_TABLE ? fsm_handle_of(fsm_of(L), value.table) : NULL;
         if (!inner) continue;
-        if (!(inner->target ? resolve(L, inner, depth + 1) : resolve_within(L, inner, depth + 1)))
+        if (!(inner->target ? resolve(L, inner, &this) : resolve_within(L, inner, &this)))
             return false;
     }
     handle->has_links = false;
     return true;
 }
 
-/* Pushes the path of a table in the tree, such as "state.lists[3]". */
+/* Pushes the path of a table in the tree, such as "state.lists[3]". A long path is cut. */
 static void push_path(lua_State *L, const struct state_table *table)
 {
     struct state_key key;
@@ -92,7 +110,10 @@ static void push_path(lua_State *L, const struct state_table *table)
         return;
     }
     push_path(L, parent);
-    value_push_step(L, key);
+    if (state_depth(parent) <= VALUE_DEPTH_1_0)
+        value_push_step(L, key);
+    else
+        lua_pushlstring(L, "...", state_depth(parent) == VALUE_DEPTH_1_0 + 1 ? 3 : 0);
     lua_concat(L, 2);
 }
 
@@ -105,7 +126,7 @@ void fsm_resolve_links(lua_State *L)
     for (uint32_t number = handles->first_link; number > 0;
          number = handles->all[number - 1].next) {
         const struct fsm_handle *link = &handles->all[number - 1];
-        if (!state_table_alive(link->table) || resolve(L, link, 1)) continue;
+        if (!state_table_alive(link->table) || resolve(L, link, NULL)) continue;
         push_path(L, link->table);
         luaL_error(L, "%s: the assigned table is nested too deep, or within itself",
                    lua_tostring(L, -1));
@@ -121,7 +142,7 @@ void fsm_replace_root(lua_State *L, int at)
     struct fsm *fsm = fsm_of(L);
     struct state_table *source = sandbox_is_handle(L, at) ? fsm_check_handle(L, at)->table : NULL;
     if (source == state_root(fsm->state)) return;
-    if (source && !resolve_within(L, fsm_handle_of(fsm, source), 1))
+    if (source && !resolve_within(L, fsm_handle_of(fsm, source), NULL))
         luaL_error(L, "the new state is nested too deep, or within itself");
 
     uint64_t before = state_written(fsm->state);

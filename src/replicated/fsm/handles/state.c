@@ -53,7 +53,7 @@ static void push_value(struct fsm *fsm, struct state_value value)
 
 static void check_depth(lua_State *L, int depth)
 {
-    if (depth >= VALUE_DEPTH_MAX)
+    if (depth >= (int)fsm_depth_max(L))
         luaL_error(L, "copy: the table is nested too deep, or within itself");
     luaL_checkstack(L, HANDLE_SLOTS, "in a nested table");
 }
@@ -157,7 +157,7 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
     }
 
     if (state_reading) state_read_deep(table);
-    if ((unsigned)depth + state_height(table) > VALUE_DEPTH_MAX)
+    if ((unsigned)depth + state_height(table) > fsm_depth_max(L))
         luaL_error(L, "nested too deep, or within itself");
     if (!state_encode_within(table, out, fsm->budget.block_max))
         luaL_error(L, "the value is too large: value_bytes_max is %I",

@@ -6,7 +6,8 @@
 
 void trees_init(struct trees *trees, const struct raft_snapshot_meta *meta)
 {
-    *trees = (struct trees){.meta = meta, .tree = state_restore_begin(), .state = state_new()};
+    *trees = (struct trees){
+        .meta = meta, .tree = state_restore_begin(VALUE_DEPTH_MAX), .state = state_new()};
     system_init(&trees->system);
 }
 
@@ -45,7 +46,7 @@ static enum error_code finish_tree(struct trees *trees, struct error *error)
     if (code != ERROR_OK) return code;
 
     state_restore_free(trees->tree);
-    trees->tree = state_restore_begin();
+    trees->tree = state_restore_begin(VALUE_DEPTH_MAX);
     trees->stage++;
     if (trees->stage == TREES_STATE && trees->restored.app_error.size > 0) trees->stage = TREES_END;
     return ERROR_OK;

@@ -142,8 +142,8 @@ describe("the msgpack-RPC parser", function()
 
   it("accepts values up to the maximum depth, and rejects deeper ones", function()
     local function deep(depth) return "\x94\x00\x01\xa1m\x91" .. ("\x91"):rep(depth) .. "\x01" end
-    assert.equal(1, #wire.rpc_parse(deep(24), 1))
-    expect.failure("too_large", wire.rpc_parse(deep(25), 1))
+    assert.equal(1, #wire.rpc_parse(deep(128), 1))
+    expect.failure("too_large", wire.rpc_parse(deep(129), 1))
   end)
 
   it("survives random bytes after a valid beginning", function()
