@@ -10,6 +10,7 @@
 
 #define UNAVAILABLE  " is not available in a state machine"
 #define ENDLESS_LOOP ": is there an endless loop, or too much data for one call? "
+#define LEVELS       "128 levels of tables (24 before `moonclave upgrade finalize`)"
 #define FROZEN_TABLE "this table is outside the state and cannot be changed after loading"
 #define FROZEN_ADVICE \
     "a restart would lose the change. Keep the value in `state`, or in a local of the command"
@@ -105,10 +106,13 @@ static const struct row {
     {"", "cannot be a metatable", ": use copy(t)"},
     {"", "a table of the state has no metatable", ": give one to copy(t)"},
     {"", "this table is in the state already", ": mark a copy(t), and store that"},
-    {"", "the assigned table is nested too deep, or within itself", ": assign copy(t) instead"},
+    {"", "the assigned table is nested too deep, or within itself",
+     ": assign copy(t) instead, and keep it to " LEVELS},
     {"", "nested too deep, or within itself",
-     ": a value has at most 24 levels of tables, so use a flat list whose items refer to each "
-     "other by id"},
+     ": a value has at most " LEVELS ", so use a flat list whose items refer to each other by id"},
+    {"", "is nested too deeply: send a value with fewer levels",
+     ". With the tables that the app puts around it, a value has at most " LEVELS},
+    {"", "is nested too deep to become dormant", ": the state has at most " LEVELS},
     {"", "has a key that is not a string or an integer", ": use pairs"},
     {"", "at: there are no options", ": a negative position counts from the end"},
     {"", "rank: there are no options", ": use count(t, { from = ..., to = ... })"},

@@ -223,7 +223,8 @@ describe("a table in two places of the state", function()
     )
     assert.equal(
       "state.a[3].up: the assigned table is nested too deep, or within itself: "
-        .. "assign copy(t) instead",
+        .. "assign copy(t) instead, and keep it to 128 levels of tables "
+        .. "(24 before `moonclave upgrade finalize`)",
       (failure "state.a = { [3] = {} } state.a[3].up = state.a")
     )
   end)
@@ -248,7 +249,7 @@ end)
 
 describe("random commands", function()
   local COMMANDS = depth(2000, 20000)
-  local TABLES_MAX, DEPTH_MAX = 30, 24
+  local TABLES_MAX, DEPTH_MAX = 30, 128
 
   local function copy(t)
     if type(t) ~= "table" then return t end

@@ -170,16 +170,17 @@ static int machine_set_run_limits(lua_State *L)
     return 1;
 }
 
-/* machine:stage_begin(bundle, entry, settings), stage_feed(bytes), stage_take(bundle, entry, last,
- * hash, settings): as those of restoring. stage_end() */
+/* machine:stage_begin(bundle, entry, settings, level), stage_feed(bytes), stage_take(bundle, entry,
+ * last, hash, settings): as those of restoring. stage_end() */
 static int machine_stage_begin(lua_State *L)
 {
     struct machine_object *self = check_machine(L, 1);
     struct machine_entry entry = check_entry(L, 3);
     struct settings settings;
     struct error error;
-    lua_settop(L, 4);
+    lua_settop(L, 5);
     read_settings(L, 4, &settings);
+    settings.level = (uint64_t)luaL_optinteger(L, 5, (lua_Integer)settings.level);
     return push_error(
         L, self->machine.stage_begin(self->fsm, &settings, &entry, check_slice(L, 2), &error),
         &error);

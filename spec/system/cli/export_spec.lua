@@ -26,7 +26,7 @@ function fsm.commands.odd(state)
 end
 function fsm.commands.large(state)
   local deep, plain, long = {}, { 1 }, {}
-  for _ = 1, 21 do deep, plain = { [2] = deep }, { plain } end
+  for _ = 1, 125 do deep, plain = { [2] = deep }, { plain } end
   for i = 1, 20000 do long[i] = i * 1000 end
   state.large = { deep = deep, plain = plain, long = long, text = ("\255x"):rep(150000) }
 end

@@ -6,7 +6,7 @@ local expect = require "support.expect"
 local json = require "moonclave.json"
 local sockets = require "support.clients.sockets"
 
-local DEPTH_MAX, WORKFLOW_BYTES_MAX = 24, 256 << 10
+local DEPTH_MAX, WORKFLOW_BYTES_MAX = 128, 256 << 10
 local BYTES_MAX = 64 << 10 -- entry_bytes_max and value_bytes_max, lowered to keep the spec fast
 
 local APP = [[
@@ -31,7 +31,7 @@ return fsm
 
 local FAILS_IF_DEEPEST = [[
 local function depth(value) return type(value) == "table" and 1 + depth(value.a) or 0 end
-function fsm.commands.echo(_, value) assert(depth(value) < 24, "the deepest") end]]
+function fsm.commands.echo(_, value) assert(depth(value) < 128, "the deepest") end]]
 local MOVES = [[
 function fsm.migrate(state)
   state.moved, state.deep = state.deep, state.large

@@ -99,7 +99,7 @@ enum error_code init_payload_decode(struct slice bytes, uint32_t level_min, uint
                                     struct init_payload *init, struct error *error)
 {
     static const struct mp_limits limits = {
-        .depth = SYSTEM_DEPTH_MAX + 2, .elements = UINT32_MAX, .bytes = SIZE_MAX};
+        .depth = VALUE_DEPTH_MAX + 2, .elements = UINT32_MAX, .bytes = SIZE_MAX};
     struct slice settings = {0};
     struct settings_change given;
     uint64_t level = 0;

@@ -133,9 +133,14 @@ void reply_write_uncertain(struct buffer *out, struct slice body)
 struct slice reply_with_advice(const struct reply *reply, struct buffer *scratch)
 {
     struct slice message;
+    const bool is_rejection = reply->code == ERROR_REJECTED || reply->code == ERROR_BAD_REQUEST;
     if ((reply->code != ERROR_COMMAND_FAILED && reply->code != ERROR_STATE_FULL &&
-         reply->code != ERROR_NO_SUCH_COMMAND) ||
+         reply->code != ERROR_NO_SUCH_COMMAND && !is_rejection) ||
         !mp_get_string(reply->body, "message", &message))
+        return reply->body;
+    /* Rejections are in the app's own words, except for those of values that are too deep. */
+    static const char too_deep[] = "nested too deep";
+    if (is_rejection && !memmem(message.data, message.size, too_deep, strlen(too_deep)))
         return reply->body;
     struct buffer advised = {0};
     advice_write(&advised, message);

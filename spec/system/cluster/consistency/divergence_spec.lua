@@ -87,7 +87,7 @@ describe("a corrupted byte in memory", function()
     local leader = c:leader()
     post(c, leader, "name")
     -- Arguments at the limit on depth must not hide the other commands in the evidence.
-    local deepest = ('{"a":'):rep(24) .. "1" .. ("}"):rep(24)
+    local deepest = ('{"a":'):rep(128) .. "1" .. ("}"):rep(128)
     assert.are.equal("1", post(c, leader, "count", deepest).body)
     answers(c, leader, "owner", '"NEEDLE-0"')
     if not overwrite(c, leader) then

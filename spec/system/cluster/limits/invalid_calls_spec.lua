@@ -139,7 +139,7 @@ describe("a msgpack-RPC connection", function()
         { "\x91\xcf" .. ("\xff"):rep(8), "bad_request" },
         { "\x91\x81\xc3\1", "bad_request" },
         { "\x80", "bad_request" },
-        { ("\x91"):rep(40) .. "\1", "too_large" },
+        { ("\x91"):rep(140) .. "\1", "too_large" },
         { "\x91\xc1", "bad_request" },
       } do
         for _, call in ipairs { { "\x90", "ok" }, row } do

@@ -307,7 +307,7 @@ describe("the JSON codec", function()
     assert.truthy(rejected(nested(129)):find("line 1 column 129: nested too deep", 1, true))
     assert.truthy(
       rejected("\n" .. ('{"a":'):rep(100000)):find(
-        "line 2 column 121: nested too deep",
+        "line 2 column 641: nested too deep",
         1,
         true
       )
@@ -317,7 +317,7 @@ describe("the JSON codec", function()
   end)
 
   it("handles backslashes in strings correctly when it measures the depth", function()
-    local brackets = ("["):rep(30)
+    local brackets = ("["):rep(130)
     for count = 0, 5 do
       local text = '["' .. ("\\"):rep(count) .. '",' .. brackets .. '"]'
       if count % 2 == 1 then
@@ -338,7 +338,7 @@ describe("the JSON codec", function()
       "\xa5abc",
       "\x01\x01",
       "\x81\xc0\x01",
-      ("\x91"):rep(30) .. "\x01",
+      ("\x91"):rep(129) .. "\x01",
     } do
       expect.failure("bad_request", http.json_from_value(bytes))
     end

@@ -55,7 +55,7 @@ describe("the list of failed work", function()
   end)
 
   it("leaves out arguments that no reply can hold", function()
-    start { { bytes = 40000, error = "a" }, { depth = 22 }, {} }
+    start { { bytes = 40000, error = "a" }, { depth = 126 }, {} }
     local items = list()
     assert.same({ id = 1, count = 1, error = "a", arguments_omitted = true }, items[1])
     assert.same({ true, 3 }, { items[2].arguments_omitted, #items[3].arguments })

@@ -183,7 +183,7 @@ describe("a state machine", function()
     assert.equal("bad_request", (machine:apply_bytes({ index = 7 }, "\x92\xa3put\x81\x90\x01")))
     assert.equal(
       "bad_request",
-      (machine:apply_bytes({ index = 7 }, "\x92\xa3put" .. ("\x91"):rep(25) .. "\x01"))
+      (machine:apply_bytes({ index = 7 }, "\x92\xa3put" .. ("\x91"):rep(129) .. "\x01"))
     )
     assert.equal("ok", (machine:apply_bytes({ index = 7 }, "\x91\xa7nothing")))
     assert.equal("ok", (machine:apply_bytes({ index = 7 }, "\x92\xa7nothing\xc0")))

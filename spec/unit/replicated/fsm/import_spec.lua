@@ -72,7 +72,7 @@ describe("an import", function()
 
   it("changes nothing if a record breaks a rule of the state or a limit", function()
     local deep, path = {}, {}
-    for i = 1, 24 do
+    for i = 1, 128 do
       path[i] = "a"
       deep[i] = pack { path = path, value = { n = i } }
     end

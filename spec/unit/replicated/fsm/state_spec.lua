@@ -199,16 +199,16 @@ describe("an assignment to the state", function()
       assert.equal("fsm.lua:3: " .. message, (failure(code)))
     end
     assert.matches(
-      "^fsm.lua:3: .*nested too deep, or within itself: a value has at most 24 levels .* by id$",
+      "^fsm.lua:3: .*nested too deep, or within itself: a value has at most 128 levels .* by id$",
       (failure "local t = {} t.t = t state.x = t")
     )
     assert.matches(
       "nested too deep",
-      (failure "local t = {} for i = 1, 24 do t = { t } end state.x = t")
+      (failure "local t = {} for i = 1, 128 do t = { t } end state.x = t")
     )
     assert.matches(
       "nested too deep",
-      (failure "state.x = {} local t = state.x for i = 1, 23 do t[1] = {} t = t[1] end")
+      (failure "state.x = {} local t = state.x for i = 1, 127 do t[1] = {} t = t[1] end")
     )
   end)
 
@@ -522,11 +522,11 @@ describe("a table that was removed from the state", function()
     )
     assert.matches("nested too deep", (failure [[
       state.x = {} local t = state.x state.x = nil
-      for i = 1, 30 do t[1] = {} t = t[1] end]]))
+      for i = 1, 130 do t[1] = {} t = t[1] end]]))
     assert.matches("nested too deep", (failure [[
-      state.x = {} local t = state.x for i = 1, 12 do t[1] = {} t = t[1] end
+      state.x = {} local t = state.x for i = 1, 64 do t[1] = {} t = t[1] end
       local x = state.x state.x = nil
-      state.y = {} t = state.y for i = 1, 12 do t[1] = {} t = t[1] end
+      state.y = {} t = state.y for i = 1, 64 do t[1] = {} t = t[1] end
       t[1] = x]]))
   end)
 

@@ -462,7 +462,7 @@ describe("the state tree", function()
       assert.is_nil(done)
       assert.equal(reason, why)
     end
-    assert.is_true(tree:decode(("\x91"):rep(24) .. "\x01"))
+    assert.is_true(tree:decode(("\x91"):rep(128) .. "\x01"))
     tree:rollback()
     assert.equal("\x80", tree:encode())
   end)

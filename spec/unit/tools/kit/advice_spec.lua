@@ -13,7 +13,7 @@ function fsm.commands.handle() return select(2, xpcall(fail, tostring)) end
 function fsm.commands.again() error("again: " .. catch()) end
 function fsm.commands.nested() return fsm.command("fail", {}) end
 function fsm.commands.reject() error { code = "mine", message = catch() } end
-function fsm.queries.deep() local t = {} for _ = 1, 24 do t = { t } end return t end
+function fsm.queries.deep() local t = {} for _ = 1, 128 do t = { t } end return t end
 return fsm]]
 
 local function assert_ending(ending, text) assert.equal(ending, text:sub(-#ending)) end
@@ -45,7 +45,7 @@ describe("the advice for an error", function()
   it(
     "names the limit and the cure for a result that is nested too deeply",
     function()
-      assert.matches("at most 24 levels .* flat list", select(2, c:query "deep").message)
+      assert.matches("at most 128 levels .* flat list", select(2, c:query "deep").message)
     end
   )
 

@@ -37,7 +37,7 @@ fsm.declare.post = { arguments = { title = "bytes?", score = "number?" } }
 return fsm]]
 
 local ZERO, BINARY = '{"title":"a\\u0000b"}', '{"title":{"$bytes":"/w=="}}'
-local DEEP = '{"value":' .. ("["):rep(22) .. ("]"):rep(22) .. "}"
+local DEEP = '{"value":' .. ("["):rep(126) .. ("]"):rep(126) .. "}"
 
 local function title(text) return ('{"title":"%s"}'):format(text) end
 

@@ -712,7 +712,7 @@ describe("the frame decoder", function()
       "\x92\x01",
       "\x01\x02",
       "\xc1",
-      ("\x91"):rep(33) .. "\1",
+      ("\x91"):rep(137) .. "\1",
       "\xdd\xff\xff\xff\xff",
     } do
       local decoded, code = wire.decode(framed(66, head .. body))
@@ -720,7 +720,7 @@ describe("the frame decoder", function()
       assert.equal("bad_request", code)
       if #body > 0 then assert.is_nil((wire.decode(framed(67, "\x92\1\0" .. body)))) end
     end
-    assert.is_not_nil((wire.decode(framed(66, head .. ("\x91"):rep(26) .. "\1"))))
+    assert.is_not_nil((wire.decode(framed(66, head .. ("\x91"):rep(130) .. "\1"))))
     assert.equal("", wire.decode(framed(67, "\x92\1\0")).body)
   end)
 
@@ -731,7 +731,7 @@ describe("the frame decoder", function()
         local function holding(value)
           return framed(number, "\x91\xc4" .. string.pack("s1", value))
         end
-        for _, value in ipairs { "", "\x92\x01", "\x01\x02", "\xc1", ("\x91"):rep(33) .. "\1" } do
+        for _, value in ipairs { "", "\x92\x01", "\x01\x02", "\xc1", ("\x91"):rep(137) .. "\1" } do
           expect.failure("bad_request", wire.decode(holding(value)))
         end
         assert.is_not_nil((wire.decode(holding "\x80")))

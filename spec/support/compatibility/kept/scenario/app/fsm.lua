@@ -202,6 +202,17 @@ function commands.nest(state, args)
   return { #order.lines, fields }
 end
 
+-- Stores a list of 100 levels, or changes its innermost list.
+function commands.deepen(state)
+  state.deep = state.deep or json.decode(("["):rep(100) .. ("]"):rep(100))
+  local inner = state.deep
+  for _ = 2, 100 do
+    inner = inner[1]
+  end
+  table.insert(inner, 1, #inner)
+  return #inner
+end
+
 function commands.timers(_, args, ctx)
   ctx.cancel(ctx.after(1, "reject"))
   ctx.every(DAY_MS, "finish", { name = "Repeated" })
