@@ -11,7 +11,7 @@ M.null = rawget(host, "null")
   or rawget(host, "NIL")
   or setmetatable({}, { __tostring = function() return "null" end })
 
-local DEPTH_MAX = 24 -- the maximum nesting of tables, as in the node
+local DEPTH_MAX = 128 -- the maximum nesting of tables, as in the node
 local EXACT = 2 ^ 53 -- from this value on, a float cannot distinguish adjacent integers
 local number_type = math.type -- nil before Lua 5.3, where every number is a float
 local ffi = package.loaded.jit and require "ffi"
@@ -125,7 +125,8 @@ local function encode(value, path, depth)
 
   if kind ~= "table" then reject(path, "is a " .. kind .. ", which cannot be sent") end
   if depth == DEPTH_MAX then
-    reject(path, ("is within %d tables, or contains itself"):format(DEPTH_MAX))
+    local start = path:sub(1, 100):gsub("[\192-\255][\128-\191]*$", "") -- The reason must fit, too.
+    reject(start .. "...", ("is within %d tables, or contains itself"):format(DEPTH_MAX))
   end
 
   local parts, count = {}, 0

@@ -14,7 +14,7 @@ local request, root, path_of, ctx = ...
 local OUTPUT_BYTES_MAX = 64 << 10
 local RESULT_BYTES_MAX = 4 << 20
 local STATE_KEYS_MAX, STATE_DEPTH_MAX = 10000, 8 -- how much of the state a result may have
-local DEPTH_MAX = 32 -- of the input's own tables
+local DEPTH_MAX = 120 -- of the input's own tables
 local SAVED_BYTES_MAX = 256 << 10 -- of all globals together
 
 if type(request) ~= "table" or type(request.text) ~= "string" then

@@ -845,7 +845,7 @@ describe("every client library #extra", function()
     local failures = {
       [call(t, { fail = 1 }, once)] = "broken",
       [call(t, { cycle = true })] = "cannot be sent",
-      [call(t, { depth = 23 })] = "cannot be sent",
+      [call(t, { depth = 127 })] = "cannot be sent",
       [call(t, { unprintable = true }, once)] = "cannot be converted to text",
       [call(t, { garbled = true }, once)] = "garbled",
       [call(t, { size = 300000 })] = "262144 are allowed",
@@ -863,6 +863,12 @@ describe("every client library #extra", function()
     for id, reason in pairs(failures) do
       assert.matches(reason, outcome(id).message)
     end
+  end)
+
+  scenario("reports a result of 100 levels", function(t)
+    local id = call(t, { depth = 100 })
+    t.start("worker", t.name)
+    assert.equal(("["):rep(100) .. ("]"):rep(100), json.encode(outcome(id)))
   end)
 
   scenario("counts an attempt whose request meets a temporary error", function(t)

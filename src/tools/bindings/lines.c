@@ -307,11 +307,12 @@ static int scan_rows(lua_State *L)
 /* ---- records of the state ---- */
 
 /* Reads the rest of the value with this head, notes its keys, and pushes its shape. Returns false,
- * and leaves any values on the stack, if the value may have a tag. */
+ * and leaves any values on the stack, if the value may have a tag, or is too deep for some level.
+ */
 static bool push_shape(lua_State *L, struct mp_reader *reader, struct mp_item head, int depth)
 {
     const bool is_table = head.type == MP_MAP || head.type == MP_ARRAY;
-    if (depth > VALUE_DEPTH_MAX || !lua_checkstack(L, 3)) return false;
+    if (depth > VALUE_DEPTH_1_0 || !lua_checkstack(L, 3)) return false;
 
     lua_pushboolean(L, is_table);
     for (uint32_t i = 0; is_table && i < head.count; i++) {
@@ -351,9 +352,11 @@ static bool scan_record(lua_State *L, struct slice wanted_parent, lua_Integer po
     struct mp_reader line = line_at(L, position);
     struct slice path, parent;
     struct mp_item key, head;
+    uint32_t keys;
     if (!open_line(&line, "path") || !mp_skip(&line, &path) || !split_path(path, &parent, &key) ||
         !slice_equal(parent, wanted_parent) || !read_name(&line, slice_text("value")) ||
-        !mp_read(&line, &head) || !push_shape(L, &line, head, 1))
+        !mp_read_array((struct mp_reader[]){mp_reader_of(path)}, &keys) || !mp_read(&line, &head) ||
+        !push_shape(L, &line, head, (int)keys + 1))
         return false;
     lua_rawseti(L, SHAPES, position);
     push_key(L, key);

@@ -13,7 +13,7 @@ local M = {}
 
 local LINE_BYTES = 65536 -- a table with more bytes of msgpack gets a line for each key
 -- So does a table that needs tags and has more levels than this, because one level can take three
--- of the 24 levels that JSON allows.
+-- of the 24 levels of JSON that the tools of release 1.0 read.
 local LINE_LEVELS = 6
 local HEAD_BYTES = 9 -- the longest head of a msgpack value
 local LINES_HELD = 1024

@@ -579,6 +579,7 @@ function M:add(number, value, bytes, may_have_tags)
 
   self.matched = self.matched + 1
   check_size(self, writes, group)
+  if line.path then reader.check_depth(line, self.status.level) end
   self.groups[number] = not line.path and group or nil
   local module = module_of(self, line)
   local skips_module = module and self.skips_modules

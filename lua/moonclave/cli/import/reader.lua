@@ -5,7 +5,8 @@ local printer = require "moonclave.base.printer"
 
 local M = {}
 
-local PATH_MAX = 24 -- the most levels of tables in the state
+local PATH_MAX = 128 -- the most levels of tables in the state
+local PATH_MAX_AT_LEVEL_5 = 24
 local TIME_MAX = (1 << 53) - 1
 local FIELDS = { path = true, value = true, expires = true }
 
@@ -144,6 +145,28 @@ function M.check_columns(line, bytes, checkers)
       or may_be_rounded and "a float of 2^53 or more in size, which may have been rounded"
       or type(value) == "number" and printer.number(value)
       or "a " .. type(value)
+  )
+end
+
+local function height_of(value)
+  if type(value) ~= "table" then return 0 end
+  local below = 0
+  for _, inner in pairs(value) do
+    if type(inner) == "table" then below = math.max(below, height_of(inner)) end
+  end
+  return below + 1
+end
+
+-- Raises an error message if a line with a `path` is too deep for a cluster at this level.
+function M.check_depth(line, level)
+  local depth = #line.path + height_of(line.value)
+  local max = level > 5 and PATH_MAX or PATH_MAX_AT_LEVEL_5
+  if depth <= max then return end
+  reject(
+    "the state would have %d levels of tables, and may have at most %d%s",
+    depth,
+    max,
+    depth <= PATH_MAX and " until you run `moonclave upgrade finalize`" or ""
   )
 end
 

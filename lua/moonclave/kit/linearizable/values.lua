@@ -45,7 +45,7 @@ local function write(value, out, depth)
     return
   end
 
-  if depth > 100 then error("a model's state must not be nested deeper than 100 tables", 0) end
+  if depth > 128 then error("a model's state must not be nested deeper than 128 tables", 0) end
   out[#out + 1] = "{"
   for _, key in ipairs(M.keys(value)) do
     write(key, out, depth + 1)
