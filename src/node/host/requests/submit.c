@@ -119,6 +119,31 @@ static const char *malformed(const struct request *request, bool is_forwarded)
     return valid ? NULL : "a sequence in a session is from 1 to 2^63 - 1";
 }
 
+/* A node of an older release closes the connection over which it gets a value that is too deep for
+ * the cluster's level. So the node that receives a call from a client checks it. */
+static bool is_too_deep(const struct host *host, const struct request *request)
+{
+    /* The arguments are in an array, and each level takes at least a byte. */
+    const unsigned depth = value_depth_at(host->replica.system.level) + 1;
+    if (request->body.size <= depth) return false;
+    const struct mp_limits limits = {.depth = depth, .elements = UINT64_MAX, .bytes = SIZE_MAX};
+    return mp_check(request->body, &limits, NULL) == ERROR_TOO_LARGE;
+}
+
+static void answer_too_deep(struct host *host, struct waiter *waiter)
+{
+    if (!host->replica.system.initialised || host->replica.is_loading)
+        answer_later(host, waiter, ERROR_UNAVAILABLE,
+                     "this node does not know yet how deep the cluster's values may be nested");
+    else if (host->replica.system.level < LEVEL_1_1)
+        answer_later(host, waiter, ERROR_BAD_REQUEST,
+                     "the arguments are nested too deep: a value has at most 24 levels of tables, "
+                     "and 128 after `moonclave upgrade finalize`");
+    else
+        answer_later(host, waiter, ERROR_BAD_REQUEST,
+                     "the arguments are nested too deep: a value has at most 128 levels of tables");
+}
+
 static void accept_request(struct host *host, struct waiter *waiter, const struct request *request)
 {
     waiter->body = payload_copy(request->body);
@@ -177,6 +202,8 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
         answer_later(host, waiter, ERROR_OVERLOADED, share);
     else if (wrong != NULL)
         answer_later(host, waiter, ERROR_BAD_REQUEST, wrong);
+    else if (!waiter->remote && is_too_deep(host, request))
+        answer_too_deep(host, waiter);
     else
         accept_request(host, waiter, request);
 }

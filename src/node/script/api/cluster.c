@@ -187,6 +187,9 @@ static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
     if (slice_is(value_text(L, 1), FSM_EXEC_NAME))
         luaL_error(L, "cluster.%s cannot run a one-off transaction: only an operator can", verb);
 
+    /* A handler may put a few tables around a client's value that is just at the limit. The host
+     * then rejects the call as a bad request, whereas an error here would blame the handler. */
+    static const struct value_rules rules = {.depth = VALUE_DEPTH_MAX + 1 - MP_SCAN_DEPTH_MAX};
     const struct exchange *running = vm_of(L)->api->running;
     struct buffer *body = &vm_of(L)->api->scratch;
     buffer_clear(body);
@@ -195,7 +198,7 @@ static struct buffer *write_call(lua_State *L, const char *verb, bool for_app)
     if (lua_isnil(L, 2))
         mp_write_array(body, 0); /* Commands index their arguments, so they get an empty table. */
     else
-        value_encode(L, 2, body);
+        value_encode_with(L, 2, body, &rules);
     if (for_app && running != NULL) call_add_caller(body, 0, &running->caller);
     return body;
 }

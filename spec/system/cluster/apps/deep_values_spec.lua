@@ -1,0 +1,277 @@
+-- Documents of 100 levels on each path through real nodes, and the limits of both levels.
+local cluster = require "support.cluster"
+local depth = require "support.depth"
+local documents = require "support.documents"
+local expect = require "support.expect"
+local generator = require "support.generator"
+local json = require "moonclave.json"
+local programs = require "support.compatibility.upgrades.programs"
+local releases = require "support.compatibility.releases"
+local shell = require "support.shell"
+local sim = require "moonclave.sim"
+
+local FILES = {
+  ["fsm.lua"] = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+local flows = fsm.use("flows", require "moonclave.workflows")
+local function innermost(t) return type(t.k or t[1]) == "table" and innermost(t.k or t[1]) or t end
+function fsm.init() return { docs = {} } end
+function fsm.commands.put(state, args) state.docs[args.key] = args.value return args.value end
+function fsm.commands.later(_, args, ctx) ctx.after(1, "put", args) end
+function fsm.commands.push(state, args) table.insert(innermost(state.docs[args.key]), 2) end
+function fsm.commands.brief(state, args, ctx)
+  expire(innermost(state.docs[args.key]), 2, ctx.time + 1)
+end
+function fsm.queries.get(state, args) return state.docs[args.key] end
+function fsm.queries.count(state, args) return #innermost(state.docs[args.key]) end
+function fsm.queries.echo(_, args) return args.value end
+function flows.define.pass(flow, value)
+  return flow:query("echo", { value = flow:call("echo", value) })
+end
+function flows.define.make(flow, levels) return flow:call("make", levels) end
+return fsm]],
+  ["api.lua"] = [[
+local cluster, json = require "moonclave.cluster", require "moonclave.json"
+local api = { routes = {}, actions = {} }
+function api.actions.echo(value) return value end
+function api.actions.make(n) return json.decode(("["):rep(n) .. ("]"):rep(n)) end
+api.routes["PUT /docs/:key"] = function(request)
+  local value = assert(request:json())
+  return 200, cluster.command("put", { key = request.params.key, value = value })
+end
+return api]],
+}
+
+local function lists(levels) return ("["):rep(levels) .. ("]"):rep(levels) end
+local function arguments(key, text) return ('{"key":"%s","value":%s}'):format(key, text) end
+
+local function post(c, node, path, body)
+  local response = assert(c:http(node, "POST", "/v1/" .. path, body))
+  assert(response.status == 200, response.body)
+  return response.body
+end
+
+local function get(c, node, key) return post(c, node, "query/get", arguments(key, "1")) end
+
+local function assert_rejected(pattern, response)
+  assert.equal(400, response.status, response.body)
+  assert.matches(pattern, response.body)
+end
+
+local function tool(c, ...)
+  local words = { ... }
+  table.insert(words, "--addr=" .. c:address "n1")
+  return cluster.moonclave(table.unpack(words))
+end
+
+-- Returns the record of a workflow that has ended or is suspended.
+local function run_workflow(c, id, name, input)
+  local start = '{"id":"%s","name":"%s","input":%s}'
+  post(c, "n1", "command/flows.start", start:format(id, name, input))
+  return cluster.eventually("the workflow has ended", function()
+    local run = json.decode(post(c, "n1", "query/flows.get", json.encode { id = id }))
+    return (run.status ~= "running" or run.problem) and run
+  end)
+end
+
+local app
+lazy_setup(function()
+  app = shell.folder()
+  shell.write_files(app.path, FILES)
+end)
+lazy_teardown(function() shell.remove(app.path) end)
+
+describe("at level 6", function()
+  local c, texts
+
+  local function assert_all_in(other, node)
+    for key, text in pairs(texts) do
+      assert.equal(text, get(other, node, key))
+    end
+  end
+
+  lazy_setup(function()
+    texts = {}
+    for seed = 1, depth(4, 60) do
+      texts["d" .. seed] = documents(generator(seed), 100)
+    end
+    cluster.run(function()
+      c = cluster.started { nodes = 2, app = app.path }
+      for key, text in pairs(texts) do
+        assert.equal(
+          text,
+          post(c, c:others(c:leader())[1], "command/put", arguments(key, text))
+        )
+      end
+    end)
+  end)
+  lazy_teardown(function()
+    cluster.run(function() c:close() end)
+  end)
+
+  cluster.it("documents come back equal through routes, timers and workflows", function()
+    for key, text in pairs(texts) do
+      assert.equal(text, c:http("n2", "PUT", "/docs/routed", text).body)
+      post(c, "n1", "command/later", arguments("timed", text))
+      cluster.eventually(
+        "the timer has run",
+        function() return get(c, "n2", "timed") == text end
+      )
+      assert.equal(text, json.encode(run_workflow(c, key, "pass", text).result))
+    end
+  end)
+
+  cluster.it("a live query sees a change and an expiry in the innermost table", function()
+    for _, text in pairs(texts) do
+      post(c, "n1", "command/put", arguments("live", text))
+      local tag = ""
+      local function next_result(name)
+        local path = ("/v1/query/%s?key=live&wait=20s%s"):format(name, tag)
+        local answer = json.decode(c:http("n2", "GET", path).body)
+        tag = "&after=" .. answer.tag
+        return json.encode(answer.result)
+      end
+      assert.equal(text, next_result "get")
+      tag = ""
+      assert.equal("1", next_result "count")
+      for command, count in ("push 2 brief 1"):gmatch "(%a+) (%d)" do
+        cluster.all {
+          function() assert.equal(count, next_result "count") end,
+          function() post(c, "n2", "command/" .. command, arguments("live", "1")) end,
+        }
+      end
+    end
+  end)
+
+  cluster.it("the REPL and the Lua client send and show documents", function()
+    local script = [[local json = require "moonclave.json"
+      local client = require("moonclave_client").connect { addresses = { %q } }
+      io.write(json.encode(assert(client:query("echo", { value = json.decode(%q) }))))]]
+    local url = "http://127.0.0.1:" .. c.nodes.n1.http_port
+    local text = lists(100)
+    assert.equal(text, shell.must("lua5.4 -e %s", shell.quote(script:format(url, text))))
+
+    local function repl(target, ...)
+      local printed = expect.exit(0, cluster.moonclave("repl", target, "--json", ...))
+      return json.encode(json.decode(printed))
+    end
+    assert.equal(texts.d1, repl(c:address "n1", "-e", "get { key = 'd1' }"))
+    post(c, "n1", "command/put", arguments("lists", text))
+    assert.equal(text, repl(c.nodes.n1.data, "-e", "t = copy(state.docs.lists)", "-e", "t"))
+  end)
+
+  cluster.it("documents come back equal through a snapshot, a restart and a join", function()
+    for _, node in ipairs(c.names) do
+      post(c, node, "admin/snapshot", "{}")
+    end
+    c:kill "n2"
+    c:start "n2"
+    c:join("n3", "n1")
+    c:ready "n3"
+    for key, text in pairs(texts) do
+      for _, node in ipairs { "n2", "n3" } do
+        c:catch_up(node)
+        local path = "/v1/query/get?consistency=stale&key=" .. key
+        assert.equal(text, c:http(node, "GET", path).body)
+      end
+    end
+  end)
+
+  cluster.it("documents come back equal through an export and through a backup", function()
+    local other <close> = cluster.started { nodes = 1, app = app.path }
+    local export, backup = c.folder .. "/export.jsonl", c.folder .. "/backup"
+    expect.exit(0, tool(c, "export", export))
+    expect.exit(0, tool(other, "import", export, "--yes", "--mode=replace", "--without-timers"))
+    assert_all_in(other, "n1")
+
+    for key in pairs(texts) do
+      post(other, "n1", "command/put", arguments(key, "0"))
+    end
+    expect.exit(0, tool(c, "backup", backup))
+    expect.exit(0, tool(other, "restore", backup, "--yes", "--force"))
+    assert_all_in(other, "n1")
+  end)
+
+  cluster.it("a value that is too deep gets 400 and the limit, also through a route", function()
+    assert.equal(200, c:http("n1", "PUT", "/docs/deepest", lists(126)).status)
+    for levels = 127, 129 do
+      local body = arguments("a", lists(levels))
+      assert_rejected("128", c:http("n1", "PUT", "/docs/a", lists(levels)))
+      assert_rejected("128", c:http("n1", "POST", "/v1/command/put", body))
+    end
+    local start = ('{"id":"a","name":"pass","input":%s}'):format(lists(125))
+    assert_rejected("128", c:http("n1", "POST", "/v1/command/flows.start", start))
+  end)
+
+  it("the test kit passes documents", function()
+    local simulated = sim.cluster { app = app.path, nodes = 3, seed = 1 }
+    local value = json.decode(texts.d1)
+    assert.equal(texts.d1, json.encode(simulated:command("put", { key = "a", value = value })))
+    assert.equal(texts.d1, json.encode(simulated:query("get", { key = "a" })))
+  end)
+end)
+
+describe("at level 5, beside a node of 1.0.0,", function()
+  local old = releases.list()[2]
+  local it_with_release = programs.has_commit(old.commit) and cluster.it or pending
+  local ADVICE = "24 .*upgrade finalize"
+
+  it_with_release(
+    "deep values are rejected until finalize, and connections stay open",
+    function()
+      assert.equal("1.0.0", old.version)
+      local program_of = { n1 = cluster.program, n2 = programs.of_commit(old.commit) }
+      local c <close> = cluster.started {
+        nodes = 2,
+        app = app.path,
+        wrap = function(_, name, _, words) return program_of[name], words end,
+      }
+      local function lead(node)
+        post(c, node, "admin/transfer", json.encode { id = node })
+        cluster.eventually(node .. " leads", function() return c:leader() == node end)
+      end
+
+      for _, leader in ipairs { "n2", "n1" } do
+        lead(leader)
+        local log_size = #c:log "n2"
+        assert.equal(lists(22), post(c, "n1", "command/put", arguments("a", lists(22))))
+        assert.equal(lists(23), post(c, "n1", "query/echo", arguments("a", lists(23))))
+        for _, levels in ipairs { 24, 32, 100 } do
+          local body = arguments("a", lists(levels))
+          assert_rejected(ADVICE, c:http("n1", "POST", "/v1/command/put", body))
+          assert_rejected(ADVICE, c:http("n1", "PUT", "/docs/a", lists(levels)))
+        end
+        for _, path in ipairs { "query/echo", "query/echo?wait=1s" } do
+          assert_rejected(
+            ADVICE,
+            c:http("n1", "POST", "/v1/" .. path, arguments("a", lists(40)))
+          )
+        end
+        assert.equal(lists(22), get(c, "n2", "a"))
+        assert.not_matches("protocol", c:log("n2"):sub(log_size))
+      end
+      assert_rejected(ADVICE, c:http("n1", "PUT", "/docs/a", lists(23))) -- too deep in the state
+      assert.matches(ADVICE, json.encode(run_workflow(c, "early", "make", 40)))
+
+      -- The last line is one of a run of similar lines, which the import checks together.
+      local file, line = c.folder .. "/lines.jsonl", '{"path":["docs","%s"],"value":%s}\n'
+      cluster.write_file(
+        file,
+        line:format("b", "[]") .. line:format("c", lists(22)) .. line:format("d", lists(23))
+      )
+      assert.matches("line 3.*" .. ADVICE, expect.exit(1, tool(c, "import", file, "--yes")))
+      assert.equal("null", get(c, "n1", "b"))
+
+      c:stop "n2"
+      program_of.n2 = cluster.program
+      c:start "n2"
+      cluster.eventually(
+        "the level is raised",
+        function() return tool(c, "upgrade", "finalize", "--yes") == 0 end
+      )
+      expect.exit(0, tool(c, "import", file, "--yes"))
+      assert.equal(lists(23), get(c, "n2", "d"))
+      assert.equal(lists(100), c:http("n2", "PUT", "/docs/a", lists(100)).body)
+    end
+  )
+end)
