@@ -23,7 +23,6 @@ function fsm.commands.brief(state, args, ctx)
   expire(innermost(state.docs[args.key]), 2, ctx.time + 1)
 end
 function fsm.queries.get(state, args) return state.docs[args.key] end
-function fsm.queries.count(state, args) return #innermost(state.docs[args.key]) end
 function fsm.queries.echo(_, args) return args.value end
 function flows.define.pass(flow, value)
   return flow:query("echo", { value = flow:call("echo", value) })
@@ -124,21 +123,18 @@ describe("at level 6", function()
   cluster.it("a live query sees a change and an expiry in the innermost table", function()
     for _, text in pairs(texts) do
       post(c, "n1", "command/put", arguments("live", text))
-      local tag = ""
-      local function next_result(name)
-        local path = ("/v1/query/%s?key=live&wait=20s%s"):format(name, tag)
-        local answer = json.decode(c:http("n2", "GET", path).body)
-        tag = "&after=" .. answer.tag
-        return json.encode(answer.result)
+      local function poll(after)
+        local path = "/v1/query/get?key=live&wait=5s"
+          .. (after and "&after=" .. after.tag or "")
+        return (json.decode(c:http("n2", "GET", path).body))
       end
-      assert.equal(text, next_result "get")
-      tag = ""
-      assert.equal("1", next_result "count")
-      for command, count in ("push 2 brief 1"):gmatch "(%a+) (%d)" do
+      local answer, pushed = poll(), text:gsub("%[1%]", "[1,2]")
+      for _, step in ipairs { { "push", pushed }, { "brief", text } } do
         cluster.all {
-          function() assert.equal(count, next_result "count") end,
-          function() post(c, "n2", "command/" .. command, arguments("live", "1")) end,
+          function() answer = poll(answer) end,
+          function() post(c, "n2", "command/" .. step[1], arguments("live", "1")) end,
         }
+        assert.equal(step[2], json.encode(answer.result))
       end
     end
   end)
@@ -158,6 +154,14 @@ describe("at level 6", function()
     assert.equal(texts.d1, repl(c:address "n1", "-e", "get { key = 'd1' }"))
     post(c, "n1", "command/put", arguments("lists", text))
     assert.equal(text, repl(c.nodes.n1.data, "-e", "t = copy(state.docs.lists)", "-e", "t"))
+  end)
+
+  cluster.it("a replay finds the command that has changed a deep key", function()
+    local text = ('{"k":'):rep(99) .. "[1]" .. ("}"):rep(99)
+    post(c, "n1", "command/put", arguments("keys", text))
+    post(c, "n1", "command/push", arguments("keys", "1"))
+    local key = "docs.keys" .. (".k"):rep(99)
+    assert.matches("push", expect.exit(0, tool(c, "inspect", "replay", "--key", key)))
   end)
 
   cluster.it("documents come back equal through a snapshot, a restart and a join", function()
@@ -203,11 +207,18 @@ describe("at level 6", function()
     assert_rejected("128", c:http("n1", "POST", "/v1/command/flows.start", start))
   end)
 
-  it("the test kit passes documents", function()
+  it("the test kit passes documents, and follows changes at their greatest depth", function()
     local simulated = sim.cluster { app = app.path, nodes = 3, seed = 1 }
     local value = json.decode(texts.d1)
     assert.equal(texts.d1, json.encode(simulated:command("put", { key = "a", value = value })))
     assert.equal(texts.d1, json.encode(simulated:query("get", { key = "a" })))
+
+    local text = ('{"k":'):rep(99) .. "[1]" .. ("}"):rep(99)
+    simulated:command("put", { key = "b", value = json.decode(text) })
+    local next_result = simulated:live("get", { key = "b" })
+    assert.equal(text, json.encode(next_result()))
+    simulated:command("push", { key = "b" })
+    assert.equal(text:gsub("%[1%]", "[1,2]"), json.encode(next_result() or "no change"))
   end)
 end)
 

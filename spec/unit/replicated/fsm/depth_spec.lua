@@ -9,7 +9,8 @@ local json = require "moonclave.json"
 
 local APP = fsm.bundle {
   ["fsm.lua"] = [[
-local function run(state, args, ctx) return load(args.code)(state, args.value) end
+local json = require "moonclave.json"
+local function run(state, args) return load(args.code)(state, args.value, json) end
 return { commands = { run = run }, queries = { run = run } }]],
 }
 local NEST = "local state, n = ... local t = {} for _ = 2, n do t = { t } end "
@@ -128,6 +129,30 @@ describe("deep values", function()
     assert.equal(text, json.encode(run(machine, link)))
     assert.equal(text, json.encode(run(machine, "return (...).b")))
   end)
+
+  it(
+    "with links fail at level 5 after the same steps and with the same text as in 1.0.0",
+    function()
+      local machine = fsm.new({ command_steps_max = 100000 }, 5)
+      assert.equal("ok", (machine:load(APP)))
+      for n = 1, 60 do
+        run(
+          machine,
+          "local s, n = ... local t = {} for i = 1, 2000 do t[i] = i end s[n] = t",
+          n
+        )
+      end
+      local _, reply = apply(machine, "local s = ... for n = 1, 59 do s[n].up = s[n + 1] end")
+      assert.matches("the assigned table is nested too deep", reply.message)
+
+      _, reply = apply(
+        machine,
+        NEST .. "state.a = t state.b = { state.a } select(3, ...).encode { state.b }",
+        23
+      )
+      assert.matches("copy: the table is nested too deep", reply.message)
+    end
+  )
 
   it("are rejected in a restore at level 5", function()
     local function stage(level, levels)
