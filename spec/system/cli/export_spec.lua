@@ -153,7 +153,7 @@ describe("a cluster's state", function()
     assert.matches('\n{"path":["large","long",20000],"value":20000000}\n', lines, 1, true)
     eval "wipe{}"
     assert.not_equal(hash, eval "status().state_hash")
-    assert.matches("^imported 200%d%d lines from ", must(import(lines)))
+    assert.matches("^imported 201%d%d lines from ", must(import(lines)))
     assert.equal(hash, eval "status().state_hash")
     assert.equal('[[1],[[1],[],{"1":1}]]', eval "json(append{})")
   end)
