@@ -121,7 +121,7 @@ describe("a restore", function()
       ["policy/view"] = { default = "" },
       status = {
         id = "n1",
-        level = 5,
+        level = require("moonclave.channel").level_max,
         time_ms = 0,
         wall_ms = 0,
         applied_index = 9,
@@ -256,7 +256,7 @@ end)
 
 describe("backup, the dry run of a deploy and restore work", function()
   local function check(program, old)
-    local c <close> = started { old = old }
+    local c <close> = started { old = old, flags = { "--initial-level=5" } }
     local path, next_app = c.folder .. "/backup", c.folder .. "/next.lua"
     run(program, c, "backup", path)
     fill(c, "c")

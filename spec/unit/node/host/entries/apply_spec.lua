@@ -5,6 +5,7 @@ local formats = require "native.formats"
 local world = require "unit.node.host.world"
 
 local cluster, lone, restarted = world.cluster, world.lone, world.restarted
+local LEVEL = require("moonclave.channel").level_max -- the only one that these nodes run
 
 local function commands(w, count)
   for i = 1, count do
@@ -424,21 +425,24 @@ describe("a node stops with an error", function()
   end)
 
   local settings = "\xA8settings\x80"
-  local tail = "\xA6bundle\xA1B\xA6config\xC0\xA5level"
+  local tail, level = "\xA6bundle\xA1B\xA6config\xC0\xA5level", base.pack(LEVEL)
 
   it("at an INIT entry of a higher level", function()
-    assert.is_nil(start_with(2, 2, "\x84" .. tail .. "\x05" .. settings).code)
-    assert.are.equal("version", start_with(2, 2, "\x84" .. tail .. "\x06" .. settings).code)
+    assert.is_nil(start_with(2, 2, "\x84" .. tail .. level .. settings).code)
+    assert.are.equal(
+      "version",
+      start_with(2, 2, "\x84" .. tail .. base.pack(LEVEL + 1) .. settings).code
+    )
   end)
 
   it("at an INIT entry with a setting that is unknown or not replicated", function()
     assert.are.equal(
       "version",
-      start_with(2, 2, "\x84" .. tail .. "\x05\xA8settings\x81\xA3odd\x01").code
+      start_with(2, 2, "\x84" .. tail .. level .. "\xA8settings\x81\xA3odd\x01").code
     )
     assert.are.equal(
       "version",
-      start_with(2, 2, "\x84" .. tail .. "\x05\xA8settings\x81\xACheartbeat_ms\x05").code
+      start_with(2, 2, "\x84" .. tail .. level .. "\xA8settings\x81\xACheartbeat_ms\x05").code
     )
   end)
 
@@ -447,7 +451,7 @@ describe("a node stops with an error", function()
       "",
       "\xC0",
       "\x80",
-      "\x84" .. tail .. "\x05",
+      "\x84" .. tail .. level,
       "\x81" .. settings,
       "\xDD\xFF\xFF\xFF\xFF",
     } do
@@ -460,7 +464,7 @@ describe("an INIT entry", function()
   it("has a frozen format", function()
     local w <close> = world.new { nodes = 1 }
     w.n1.options.bundle, w.n1.options.config = "BUNDLE", "\x81\xA1a\x01"
-    w.n1:start { settings = { session_window = 7 } }
+    w.n1:start { settings = { session_window = 7 }, level_min = 5, level_max = 5 }
     w:settle()
     local init = formats.entry_decode(w.n1.disk.entries[2])
     assert.are.equal(2, init.type)
@@ -477,7 +481,8 @@ describe("an INIT entry", function()
   end)
 
   it("stops the node if a field is missing or invalid", function()
-    local parts = { bundle = "\xA1B", config = "\xC0", level = "\5", settings = "\x80" }
+    local parts =
+      { bundle = "\xA1B", config = "\xC0", level = base.pack(LEVEL), settings = "\x80" }
     local function fatal(change, tail)
       local w <close> = lone()
       w.n1:crash()
@@ -523,7 +528,9 @@ describe("an INIT entry", function()
       w.n1:crash()
       local init = formats.entry_decode(w.n1.disk.entries[2])
       local name = size < 256 and "\xD9" .. string.char(size) .. ("n"):rep(size)
-      init.payload = "\x84\xA6bundle\xA1B\xA6config\xC0\xA5level\x05\xA8settings\x81"
+      init.payload = "\x84\xA6bundle\xA1B\xA6config\xC0\xA5level"
+        .. base.pack(LEVEL)
+        .. "\xA8settings\x81"
         .. name
         .. "\x01"
       init.chain = formats.entry_chain(init, formats.entry_decode(w.n1.disk.entries[1]).chain)

@@ -9,7 +9,9 @@ describe("a replicated setting that the INIT entry lacks", function()
     local initial = w.n1.machine.settings
     w.n1:crash()
     local init = formats.entry_decode(w.n1.disk.entries[2])
-    init.payload = "\x84\xA6bundle\xA1B\xA6config\xC0\xA5level\x05\xA8settings\x81"
+    init.payload = "\x84\xA6bundle\xA1B\xA6config\xC0\xA5level"
+      .. base.pack(require("moonclave.channel").level_max)
+      .. "\xA8settings\x81"
       .. base.pack "session_timeout_ms"
       .. base.pack(7000)
     init.chain = formats.entry_chain(init, formats.entry_decode(w.n1.disk.entries[1]).chain)
