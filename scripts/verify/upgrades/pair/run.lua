@@ -1,5 +1,5 @@
 -- Upgrades five nodes from the previous release to this program, and takes them back, in random
--- order. Both programs must run the same level; ../chain.lua tests a change of the level. Each node
+-- order. The cluster keeps its level; ../chain.lua tests a change of the level. Each node
 -- changes its program during a fault, while clients use SQL tables, timers, workflows and live
 -- queries, and an archiver follows the log.
 --
@@ -31,7 +31,11 @@ local FLAGS = {
 
 local function release_of(program)
   local version = shell.must("%s version", shell.quote(program)):match "^moonclave (%S+)"
-  return { program = program, version = version }
+  local level = require("moonclave.channel").level_max
+  for _, release in ipairs(releases.list()) do
+    if release.version == version then level = release.level end
+  end
+  return { program = program, version = version, level_max = level }
 end
 
 local function build_previous(version)

@@ -24,7 +24,6 @@ local function commands(folder, nodes)
     { "exec", "-e", "state.encoded = state.encoded + 1", "--yes", prints = "42" },
     { "export", prints = '"encoded"%],"value":42' },
     { "upgrade", "check", prints = "passed" },
-    { "upgrade", "finalize", "--yes", prints = "already" },
     { "snapshot", prints = "index" },
   }
 end
@@ -58,6 +57,15 @@ local function deploy(service, tools, nodes)
   return verdict
 end
 
+-- Nodes of a release with a higher level would really be finalized, and could not go back.
+local function finalize(service, tools, nodes)
+  if tools.level_max == nodes.level_max then
+    assert.matches("already", service:must(tools.program, "upgrade", "finalize", "--yes"))
+  elseif tools.level_max > nodes.level_max then
+    service:must_fail("supports no level above", tools.program, "upgrade", "finalize", "--yes")
+  end
+end
+
 local function inspect(service, tools)
   local c = service.cluster
   c:stop "n5"
@@ -74,6 +82,7 @@ return function(service, tools, nodes)
     local text = service:must(tools.program, table.unpack(command))
     assert.matches(command.prints, text)
   end
+  finalize(service, tools, nodes)
   inspect(service, tools)
   return deploy(service, tools, nodes)
 end
