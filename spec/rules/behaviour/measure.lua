@@ -366,6 +366,12 @@ function M.probes()
   return probes
 end
 
+---Returns the outcome of a probe at a level.
+function M.run(probe, level)
+  local kind, code = probe:match "^(%l+) (.*)"
+  return kinds[kind](level, code)
+end
+
 ---Returns the set of a level's measured records.
 function M.records(level)
   local records = {}
@@ -373,8 +379,7 @@ function M.records(level)
     records[("name %s %s"):format(name, kind)] = true
   end
   for _, probe in ipairs(M.probes()) do
-    local kind, code = probe:match "^(%l+) (.*)"
-    records[("probe %s => %s"):format(probe, kinds[kind](level, code))] = true
+    records[("probe %s => %s"):format(probe, M.run(probe, level))] = true
   end
   return records
 end
