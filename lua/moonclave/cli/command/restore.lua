@@ -9,6 +9,7 @@ local flags = require "moonclave.cli.shell.flags"
 local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
 local iso8601 = require "moonclave.base.iso8601"
+local level_trial = require "moonclave.cli.upgrade.trial"
 local levels = require "moonclave.cli.deploy.level"
 local missing = require "moonclave.cli.upgrade.missing"
 local moments = require "moonclave.cli.archive.moments"
@@ -228,16 +229,19 @@ local function commit(job)
   )
 end
 
--- The user has agreed to replace a cluster without an app, which has no level either. No deploy is
--- accepted after the step "begin", so a node that has applied that step knows of every deploy.
-local function check_still_empty(job, cluster)
+-- The user has agreed to replace a cluster at job.level, which is 0 if it has no app. Neither a
+-- deploy nor a new level is accepted after the step "begin", so a node that has applied that step
+-- knows of them all.
+local function check_same_level(job, cluster)
   repeat
     local answered, status = pcall(cluster.ask_leader, cluster, "status", true)
-    if answered and status.level > 0 then
+    if answered and status.level > job.level then
       fail(
         "conflict",
-        "nothing was restored: the cluster has got an app since this command began, and may "
-          .. "have data now. To replace that too, repeat the command"
+        job.level > 0
+            and "nothing was restored: the cluster's level has risen: repeat the command"
+          or "nothing was restored: the cluster has got an app since this command began, and may "
+            .. "have data now. To replace that too, repeat the command"
       )
     end
     if answered and status.applied_index >= job.id then return end
@@ -245,7 +249,8 @@ local function check_still_empty(job, cluster)
   until channel.clock() > job.answered_at + job.timeout
   fail(
     "unavailable",
-    "nothing was restored: no node confirms that the cluster still has no app"
+    "nothing was restored: no node confirms that the cluster still has %s",
+    job.level > 0 and "level " .. job.level or "no app"
   )
 end
 
@@ -269,7 +274,7 @@ local function restore(job, cluster, path, reader)
 
   local done, result = pcall(function()
     send_file(job, cluster, path)
-    if job.was_empty then check_still_empty(job, cluster) end
+    if job.level then check_same_level(job, cluster) end
     return commit(job)
   end)
   if done then return result end
@@ -471,6 +476,38 @@ local function check_level(status, about)
   )
 end
 
+-- Returns the level that the cluster has after a restore. A cluster without an app chooses it as
+-- level_initial does (src/node/host/entries/level.c).
+local function level_afterwards(cluster, status)
+  if status.level > 0 then return status.level end
+  local leader = cluster:ask_leader("status", true)
+  local wanted = cluster:ask_leader("config", true).settings.initial_level.value
+  local min, max =
+    leader.level_min, wanted > 0 and math.min(wanted, leader.level_max) or leader.level_max
+  for _, member in ipairs(leader.configuration) do
+    if type(member.level_max) == "number" then
+      min, max = math.max(min, member.level_min), math.min(max, member.level_max)
+    end
+  end
+  return math.max(min, max)
+end
+
+-- Says that a backup of the level `from` will run at a higher level, and tries its app there.
+-- Returns { from, to }, or nil if the level is not higher.
+local function try_level(cluster, options, status, path, from)
+  local level = level_afterwards(cluster, status)
+  if level <= from then return nil end
+  local text = "level:    the cluster %s level %d: it does not go back to the backup's level %d"
+  cluster:print(text:format(status.level > 0 and "keeps" or "gets", level, from))
+
+  -- The backup that --app has made was checked at its own level, which may be the cluster's.
+  if not options.force and not (options.app and level == status.level) then
+    local result = level_trial.of_backup(cluster, path, level, options.without_rows)
+    level_trial.must_pass(cluster, result, "nothing was sent", "--force restores it anyway")
+  end
+  return { from = from, to = level }
+end
+
 -- Makes the backup of the moment that --to names. Returns its path, which is in the temporary
 -- folder, and the number of entries that no hash confirms.
 local function make_moment(options, cluster, temporary)
@@ -594,6 +631,9 @@ Workflows, jobs and schedules call outside services again, even in a test cluste
 command lists these effects before you confirm. If you only want to look at a backup or recover a
 part of it, see `moonclave help recover-data`.
 
+The cluster keeps its compatibility level. A backup of a lower level needs --force if its open
+workflows or pending timers work only at that level, or if they cannot be tried at both levels.
+
 With --app, APP takes the place of the backup's own app, none of whose commands runs. APP must have
 the same version, SQL tables and modules, because fsm.migrate does not run. Newer modules
 convert their data, and on_deploy runs. Pending timers and open workflows are checked first, and
@@ -618,7 +658,10 @@ The exit code is 70 if a file is damaged.
     { "abort", "cancel the restore in progress, no matter who began it; takes no FILE" },
     { "app", "restore the data with this app instead of the backup's", value = "APP" },
     { "dry-run", "only print what the restore would replace, and what is overdue" },
-    { "force", "even if a node lacks disk space or cannot load api.lua, or APP may not fit" },
+    {
+      "force",
+      "even if a node lacks disk space or cannot load api.lua, or the app may not fit",
+    },
     { "json", "print the result as JSON; needs --yes" },
     offline.TO,
     offline.IGNORE_HASHES,
@@ -712,6 +755,7 @@ The exit code is 70 if a file is damaged.
       check_unconfirmed(status) -- The first step checks the level.
     end
 
+    local backup_level = backup.about.level
     if options.app then
       local level = math.max(status.level, channel.level_min) -- It is 0 if there is no app yet.
       local path
@@ -736,7 +780,8 @@ The exit code is 70 if a file is damaged.
       options.settings or status.cluster == about.cluster and "cluster" or "backup"
     )
     job.settings = next(settings.taken) and settings.taken
-    job.was_empty = status.level == 0
+    local may_rise = status.level == 0 or status.level < (status.level_max or 0)
+    job.level = may_rise and status.level
 
     if not options.force then
       check_secrets(cluster, reader:system())
@@ -752,6 +797,7 @@ The exit code is 70 if a file is damaged.
       settings = settings,
       preview = preview,
       voters = print_voters(cluster, reader:system()),
+      level = try_level(cluster, options, status, path, backup_level),
       forced = forced,
       unchecked_entries = unchecked,
     }

@@ -27,7 +27,7 @@ local CLIENT_IDS_MAX = 1000000 -- more than the ids and entries that clients use
 local REPAIRS = collections.set { "$exec", "$failures.dismiss", "$failures.retry" }
 
 -- Raises an error if a call has no outcome, because it lacks memory or cannot read a row.
-local function check_outcome(code)
+function M.check_outcome(code)
   if code == "internal" then fail(code, "not enough memory for the state here") end
   if code == "timeout" then fail(code, "a row cannot be read") end
 end
@@ -48,7 +48,7 @@ end
 local function begin_restore(app, about)
   local machine = fsm.new(about.settings, about.level)
   local code, text = machine:restore_begin(app.bundle, app.init)
-  check_outcome(code)
+  M.check_outcome(code)
   if code ~= "ok" then
     fail(code, "the cluster's app does not load in this program: %s", text)
   end
@@ -74,7 +74,7 @@ end
 
 -- Converts the response of the RPC method log/commands to a list of { name, entry, arguments, user,
 -- caller }. It omits imports, and arguments that no Lua table can hold, which every app rejects.
-local function calls_of(log, last)
+function M.calls_of(log, last)
   local calls = {}
   for i, logged in ipairs(log) do
     local _, time, seed, _, command = table.unpack(logged)
@@ -99,6 +99,13 @@ local function calls_of(log, last)
     end
   end
   return calls
+end
+
+-- Moves the ids of the calls after `entry` ahead. Clients may have inserted rows under the next ids
+-- and indexes since the state was copied.
+function M.reserve_ids(entry, machine)
+  entry.fence_offset = math.max(entry.fence_offset, system_root.last_id(machine))
+    + CLIENT_IDS_MAX
 end
 
 -- ---- going back ----
@@ -166,7 +173,7 @@ local function run(reader, about, bundle, log, options, cache)
   end
   trial.took_ms, trial.logged =
     math.floor((channel.clock() - began - cache.seconds) * 1e6) / 1000, lines_of(new:logged())
-  check_outcome(code)
+  M.check_outcome(code)
 
   if code ~= "ok" then
     -- A traceback helps only if it has a line of the app, and moonclave.fsm only calls the app.
@@ -217,13 +224,14 @@ local function run(reader, about, bundle, log, options, cache)
   trial.pass_risks = pass_risks.list(sampled, trial.fills, options.rollback or trial.round_trip)
   trial.retryable = timers.retryable(new)
 
-  -- Clients may have inserted rows under the next ids and indexes since the state was copied.
-  entry.fence_offset = math.max(entry.fence_offset, system_root.last_id(new)) + CLIENT_IDS_MAX
+  M.reserve_ids(entry, new)
 
   -- The commands come first, because a timer that is due tomorrow may close what they work on.
-  local calls, chosen = trial.had_app and calls_of(log, entry) or {}, timers.choose(old, new)
-  trial.commands =
-    commands.try(calls, { old = old, new = new, cache = cache, check_outcome = check_outcome })
+  local calls, chosen = trial.had_app and M.calls_of(log, entry) or {}, timers.choose(old, new)
+  trial.commands = commands.try(
+    calls,
+    { old = old, new = new, cache = cache, check_outcome = M.check_outcome }
+  )
   local succeeded
   trial.timers, succeeded = timers.try(old, new, entry, cache, chosen)
   commands.note_tested(trial.commands, succeeded)

@@ -112,7 +112,7 @@ return function(report, node, app, succeeded)
     add(
       report.not_covered,
       "level",
-      "how commands behave at level %d: run the app's tests with this program",
+      "other calls at level %d, and their results: run the app's tests with this program",
       report.level_max
     )
   end

@@ -6,6 +6,7 @@ local check_app = require "moonclave.cli.upgrade.app"
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local replay = require "moonclave.cli.upgrade.replay"
+local trial = require "moonclave.cli.upgrade.trial"
 
 local LIBRARIES = {
   {
@@ -75,8 +76,17 @@ local function check_members(report, leader, health)
   if health.state ~= "healthy" then add(report.warnings, "health", "%s", health.text) end
 end
 
+-- Adds the findings of the dry run that `upgrade finalize` would make.
+local function check_next_level(report, node, timeout)
+  for list, texts in pairs(trial.of_cluster(node, report.level, timeout)) do
+    for _, text in ipairs(texts) do
+      add(report[list], "finalize", "%s", text)
+    end
+  end
+end
+
 ---Returns the report (report.lua). Raises an error if the node cannot provide its history.
-return function(cluster)
+return function(cluster, timeout)
   local node = backups.one_node(cluster)
   local status = node:rpc "status"
   if status.app.index == 0 then
@@ -109,6 +119,7 @@ return function(cluster)
     local app, succeeded = replay(report, node, status)
     if app then
       check_app(report, node, app, succeeded)
+      if report.app.levels[2] then check_next_level(report, node, timeout) end
     else
       add(report.not_covered, "app", "the deployed app, which the replay has not reached")
     end

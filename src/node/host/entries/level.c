@@ -172,9 +172,22 @@ static enum error_code check_raise(struct host *host, const struct waiter *waite
                      survey.oldest, level_range(its->level_min, its->level_max).text);
 }
 
+/* Fails with CONFLICT if the caller has tried another app than the one that runs. The entry need
+ * not carry the index, because it can only be committed after the entries that this leader has. */
+static enum error_code check_app_index(const struct host *host, struct slice arguments,
+                                       struct error *error)
+{
+    const raft_index running = host->replica.system.app_index;
+    uint64_t tried;
+    if (!mp_get_u64(arguments, "app_index", &tried) || tried == running) return ERROR_OK;
+    return error_set(error, ERROR_CONFLICT,
+                     "the app that was deployed or restored at index %" PRIu64
+                     " has not been tried, so the level is unchanged: repeat the command",
+                     running);
+}
+
 void level_propose(struct host *host, struct waiter *waiter, struct slice arguments)
 {
-    (void)arguments;
     const uint64_t level = host->replica.system.level;
     const bool is_known = app_is_settled(host) && level != 0;
     if (is_known && survey_members(host).highest == level) {
@@ -185,6 +198,7 @@ void level_propose(struct host *host, struct waiter *waiter, struct slice argume
 
     struct error error;
     enum error_code code = is_known ? check_raise(host, waiter, &error) : ERROR_UNAVAILABLE;
+    if (code == ERROR_OK) code = check_app_index(host, arguments, &error);
     if (code == ERROR_UNAVAILABLE) {
         answer_suspend(host, waiter, retry_at(host));
     } else if (code != ERROR_OK) {

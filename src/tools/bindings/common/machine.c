@@ -17,6 +17,7 @@ const struct field machine_entry_fields[] = {
     {"no_growth", FIELD_PLAIN(struct machine_entry, no_growth)},
     {"shortens_retention", FIELD_PLAIN(struct machine_entry, shortens_retention)},
     {"is_rollback", FIELD_PLAIN(struct machine_entry, is_rollback)},
+    {"is_substitute", FIELD_PLAIN(struct machine_entry, is_substitute)},
     {"keeps_data", FIELD_PLAIN(struct machine_entry, keeps_data)},
     {"drops_dormant", FIELD_PLAIN(struct machine_entry, drops_dormant)},
     {"skips_on_deploy", FIELD_PLAIN(struct machine_entry, skips_on_deploy)},

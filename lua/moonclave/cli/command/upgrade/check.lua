@@ -6,7 +6,7 @@ Run this command with the new program, before you upgrade any node. It fetches t
 and the log that the node at --addr has kept, replays them in this process, and compares the results
 with the node's. It then loads the deployed app, prepares its SELECTs, and looks for calls of
 functions that this program lacks. It also compares the compatibility levels, and the releases of
-Lua and SQLite.
+Lua and SQLite. If this program has a higher level, it makes the dry run of `upgrade finalize` too.
 
 The report lists problems, warnings, and the parts of the app that the check could not cover. The
 exit code is 1 if there is a problem. The cluster keeps serving, and its data is not changed.
@@ -17,8 +17,8 @@ secrets. So run the check as an unprivileged user, with a token of the role oper
   moonclave upgrade check --addr 127.0.0.1:5002
 ]],
   connects = true,
-  run = function(_, cluster)
-    local report = require "moonclave.cli.upgrade.check"(cluster)
+  run = function(options, cluster)
+    local report = require "moonclave.cli.upgrade.check"(cluster, options.timeout)
     return report, require "moonclave.cli.upgrade.report".text(report), report.passed and 0 or 1
   end,
 }

@@ -1,42 +1,65 @@
 local channel = require "moonclave.channel"
 local fail = require "moonclave.base.errors".fail
+local trial = require "moonclave.cli.upgrade.trial"
 
 local NOT_UPGRADED = "%s runs a release that supports no level above %d, so the level is "
   .. "unchanged: restart each node with the new release first"
 local TOO_OLD = "the cluster stays at level %d, which this program does not run: %s"
 local NO_WAY_BACK = "the cluster's compatibility level will rise from %d to %d, and releases that "
   .. "lack the new level cannot run this cluster afterwards"
+local CURE = "Remove the cause, which may need a deploy, or skip this dry run with --force"
+
+-- Raises an error unless the app works at the next level. The time is not taken from --timeout.
+local function dry_run(options, cluster, status)
+  local began = channel.clock()
+  local result = trial.of_cluster(cluster, status.level, options.timeout)
+  trial.must_pass(cluster, result, "the level is unchanged", CURE)
+  cluster:print(
+    ("dry run:  nothing that was tried breaks at level %d"):format(status.level + 1)
+  )
+  cluster.deadline = cluster.deadline + channel.clock() - began
+end
 
 return {
   summary = "raise the compatibility level once all nodes are upgraded",
-  usage = "[--yes] [flags]",
+  usage = "[--force] [--yes] [flags]",
   help = [[
 Raises the cluster's compatibility level, which switches on the new release's features. The previous
 release cannot run the cluster afterwards, so the command asks for confirmation. The leader rejects
 the change while a member does not respond or still runs the previous release, and if the app does
 not load at the new level. If the level is already the newest, nothing changes.
 
+The command begins with a dry run, which tries the open workflows, pending timers and recent
+commands at both levels. It stops if something works only at the present level, if the dry run is
+not possible, or if somebody deploys meanwhile. The dry run needs twice the state's memory, and does
+not run api.lua.
+
   moonclave upgrade finalize --addr 127.0.0.1:5002
 ]],
   connects = true,
-  flags = { { "yes", "do not ask for confirmation; --json needs it" } },
-  run = function(_, cluster)
+  flags = {
+    { "force", "skip the dry run" },
+    { "yes", "do not ask for confirmation; --json needs it" },
+  },
+  run = function(options, cluster)
     local status = cluster:ask_leader "status"
     cluster.require_app(status)
-    if status.level_max > status.level then
-      cluster:confirm(NO_WAY_BACK:format(status.level, status.level + 1))
+    local level, tried_index = status.level, 0
+    if level == 0 then cluster.fail_unconfirmed() end
+
+    if status.level_max > level then
+      if not options.force then dry_run(options, cluster, status) end
+      tried_index = status.app.index
+      cluster:confirm(NO_WAY_BACK:format(level, level + 1))
+    elseif level < channel.level_min then
+      fail("version", TOO_OLD, level, channel.upgrade_steps(level))
+    elseif level < channel.level_max then
+      fail("conflict", NOT_UPGRADED, status.id, level)
     end
-    local response = cluster:admin "finalize"
-    if response.level == response.previous_level then
-      if response.level < channel.level_min then
-        fail("version", TOO_OLD, response.level, channel.upgrade_steps(response.level))
-      end
-      -- If no member is upgraded, the leader cannot know that there is a higher level.
-      if response.level < channel.level_max then
-        fail("conflict", NOT_UPGRADED, status.id, response.level)
-      end
-      return response, ("the cluster is already at level %d"):format(response.level)
-    end
-    return response, ("the cluster is now at level %d"):format(response.level)
+
+    local response =
+      cluster:admin("finalize", not options.force and { app_index = tried_index } or nil)
+    local text = response.level == response.previous_level and "already" or "now"
+    return response, ("the cluster is %s at level %d"):format(text, response.level)
   end,
 }

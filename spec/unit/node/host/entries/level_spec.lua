@@ -124,6 +124,15 @@ describe("finalize", function()
     assert.equal(3, w.n1.host:status().last_index)
   end)
 
+  it("is rejected if app_index is not that of the running app", function()
+    local w <close> = cluster({ NEW, NEW, NEW }, FIRST)
+    local index = w.n1.host:status().app.index
+    rejected(w, "conflict", "has not been tried", "finalize", { app_index = index - 1 })
+    rejected(w, "bad_request", "`app_index` is", "finalize", { app_index = tostring(index) })
+    assert.equal("ok", (run(w, "finalize", { app_index = index })))
+    assert.same({ 6, 6, 6 }, levels(w))
+  end)
+
   it("names a member that is too old, also if it leads or has just gone back", function()
     local w <close> = cluster({ NEW, NEW, NEW }, FIRST)
     restart(w, "n3", OLD)

@@ -1,0 +1,220 @@
+-- The dry run before a change of the level, in `upgrade finalize`, `upgrade check` and `restore`.
+local channel = require "moonclave.channel"
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local json = require "moonclave.json"
+local screens = require "support.clients.screen"
+local shell = require "support.shell"
+
+local OLD, NEW = channel.level_min, channel.level_max
+
+-- The app learns its level from the host's call of __assemble. `breaks(what)` is true at the new
+-- level if BROKEN has that word. The parts named `always` fail at both levels.
+local APP = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+local flows = fsm.use("flows", require "moonclave.workflows")
+local metatable, level = getmetatable(fsm), nil
+local assemble = metatable.__assemble
+local function breaks(what) return level == NEW and ("BROKEN"):find(what) end
+function metatable.__assemble(...)
+  level = select(5, ...)
+  if breaks "names" then fsm.commands.ring = nil end
+  if breaks "tables" then fsm.sql.tables.t.columns.s = "string?" end
+  return assemble(...)
+end
+
+fsm.sql = { tables = { t = { columns = { n = "integer" }, key = { "n" } } } }
+fsm.use("unwell", { version = 1, review = function(_, occasion)
+  if ("BROKEN"):find "review" and occasion == "deploy" then error "no review" end
+  return { { code = "always", severity = "critical", message = "always unwell" } }
+end })
+function fsm.on_deploy(state) assert(not (state.noted and breaks "deploy"), "no deploy") end
+
+function flows.define.order(flow)
+  flow:sleep(0)
+  flow:command("note", breaks "workflow" and "new" or "old")
+  flow:wait "finish"
+end
+function flows.define.brief() assert(not breaks "start", "no start") end
+function flows.define.always() error "always" end
+function fsm.commands.note(state) state.noted = true end
+
+function fsm.commands.pay() assert(not breaks "command", "no payment") end
+function fsm.commands.always() error "always" end
+function fsm.commands.ring(_, _, ctx)
+  assert(not (breaks "timer" and ctx.sql.get("t", { n = 1 })), "no ringing")
+end
+function fsm.commands.plan(_, _, ctx)
+  ctx.sql.put("t", { n = 1 })
+  ctx.after(86400000, "ring")
+  ctx.after(86400000, "always")
+end
+function fsm.queries.noted(state) return state.noted end
+return fsm]]
+
+local function app(broken) return (APP:gsub("%u%u+", { BROKEN = broken, NEW = NEW })) end
+
+local function run(c, ...)
+  local words = { ... }
+  table.insert(words, "--addr=" .. c:address "n1")
+  return cluster.execute(cluster.program, words)
+end
+
+local function must(code, c, ...) return (expect.exit(code, run(c, ...))) end
+local function level_of(c) return json.decode(c:status "n1").level end
+
+-- Returns a cluster at the old level, with open work of each kind. Its api.lua creates the file
+-- `ran` in the cluster's folder.
+local function started(broken)
+  local c = cluster.new { nodes = 1, app = false, flags = { "--initial-level=" .. OLD } }
+  c.app = c.folder .. "/app"
+  local api = ("io.open(%q, 'w'):close() return {}"):format(c.folder .. "/ran")
+  shell.write_files(c.app, { ["fsm.lua"] = app(broken), ["api.lua"] = api })
+  c:start()
+
+  local function post(name, body)
+    return c:http("n1", "POST", "/v1/command/" .. name, body or "{}")
+  end
+  for _, name in ipairs { "order", "brief", "always" } do
+    assert.equal(
+      200,
+      post("flows.start", json.encode { id = name .. "-1", name = name }).status
+    )
+  end
+  assert.same(
+    { 200, 200, 500 },
+    { post("pay").status, post("plan").status, post("always").status }
+  )
+  cluster.eventually(
+    "the workflow waits",
+    function() return c:http("n1", "GET", "/v1/query/noted").body == "true" end
+  )
+  return c
+end
+
+local function waiting(flags)
+  local c = cluster.new { nodes = 1, app = false, flags = flags }
+  c:launch()
+  cluster.eventually(
+    "n1 waits",
+    function() return (c:status "n1" or ""):find '"waiting":true' end
+  )
+  return c
+end
+
+-- Runs `command` until it asks for confirmation, and confirms it after the command with the other
+-- arguments has succeeded. Returns the output of the first.
+local function confirmed_after(c, command, ...)
+  local script = '"$0" $1 --addr "$2"; echo "exit code $?"; read -r _'
+  local screen <close> = screens.open(
+    { "sh", "-c", script, cluster.program, command, c:address "n1" },
+    { columns = 250, rows = 50 }
+  )
+  screen:expect "continue%?"
+  must(0, c, ...)
+  screen:type "y\n"
+  return screen:expect "exit code %d"
+end
+
+local function backup_of(c)
+  must(0, c, "backup", c.folder .. "/backup")
+  return c.folder .. "/backup"
+end
+
+local WORKFLOW = "flows: 1 open workflow would be suspended[^\n]*\n +! order%-1: "
+local TIMER = "pending timers of ring fail, 1 of the 1 [^\n]*no ringing"
+local COMMAND = "pay fails in 1 of 1 calls [^\n]*no payment"
+
+describe("the dry run at a new level", function()
+  cluster.it(
+    "stops finalize, check and restore for what works only at the old level",
+    function()
+      local c <close> = started "workflow timer command"
+      local backup = backup_of(c)
+      assert(os.remove(c.folder .. "/ran"))
+      local text = must(1, c, "upgrade", "finalize", "--yes")
+      assert.is_nil(io.open(c.folder .. "/ran"))
+      assert.equal(OLD, level_of(c))
+      local checked = must(1, c, "upgrade", "check")
+      for _, finding in ipairs { WORKFLOW, TIMER, COMMAND } do
+        assert.matches(finding, text)
+        assert.matches("\nproblem: +at level " .. NEW .. ", " .. finding, checked)
+      end
+      assert.not_matches("always", text)
+      assert.not_matches("level:", must(0, c, "restore", backup, "--dry-run"))
+
+      assert.not_matches("dry run", must(0, c, "upgrade", "finalize", "--yes", "--force"))
+      text = must(1, c, "restore", backup, "--yes")
+      assert.matches("nothing was sent:.*" .. WORKFLOW .. ".*" .. TIMER .. ".*%-%-force", text)
+      assert.not_matches("always", text:match "nothing was sent.*")
+      assert.not_matches(
+        "ring",
+        must(1, c, "restore", backup, "--yes", "--without-rows"):match "sent.*"
+      )
+      assert.matches("keeps level " .. NEW, must(0, c, "restore", backup, "--yes", "--force"))
+      assert.equal(NEW, level_of(c))
+
+      -- The dry run has told the truth.
+      c:http("n1", "POST", "/v1/command/flows.signal", '{"id":"order-1","name":"finish"}')
+      cluster.eventually(
+        "the workflow is suspended",
+        function()
+          return c:http("n1", "POST", "/v1/query/flows.get", '{"id":"order-1"}').body
+            :find "suspended"
+        end
+      )
+    end
+  )
+
+  cluster.it("passes if what fails has already failed at the old level", function()
+    local c <close> = started ""
+    local backup = backup_of(c)
+    assert.matches("\npassed", must(0, c, "upgrade", "check"))
+    assert.matches("dry run: .*now at level", must(0, c, "upgrade", "finalize", "--yes"))
+    local line = "the cluster keeps level %d: it does not go back to the backup's level %d"
+    assert.matches(line:format(NEW, OLD), must(0, c, "restore", backup, "--dry-run"))
+    local response = json.decode(must(0, c, "restore", backup, "--yes", "--json"))
+    assert.same({ from = OLD, to = NEW }, response.level)
+  end)
+
+  for broken, finding in pairs {
+    start = "after the calls that were tried, flows: .*named brief are suspended",
+    deploy = "a deploy of the same app fails: .*no deploy",
+    names = "the app's commands lack ring.*1 timer of ring cannot run",
+    tables = "the app would have another version or other SQL tables",
+    review = "unwell: its review function fails",
+  } do
+    cluster.it("stops finalize because " .. finding:match "^[^.]+", function()
+      local c <close> = started(broken)
+      assert.matches(finding, must(1, c, "upgrade", "finalize", "--yes"))
+    end)
+  end
+
+  cluster.it("uses the level that a restore gives to a cluster without an app", function()
+    local c <close> = started "workflow"
+    local backup = backup_of(c)
+    local newest <close> = waiting {}
+    assert.matches(
+      "gets level " .. NEW .. ".*" .. WORKFLOW,
+      must(1, newest, "restore", backup, "--yes")
+    )
+    local oldest <close> = waiting { "--initial-level=" .. OLD }
+    assert.not_matches("level:", must(0, oldest, "restore", backup, "--yes"))
+    assert.equal(OLD, level_of(oldest))
+  end)
+
+  cluster.it(
+    "must be repeated if the app or the level changes before the confirmation",
+    function()
+      local c <close> = started ""
+      local backup = backup_of(c)
+      shell.write(c.app .. "/fsm.lua", app "workflow")
+      local text = confirmed_after(c, "upgrade finalize", "deploy", c.app, "--yes", "--force")
+      assert.matches("has not been tried, so the level is unchanged.*exit code 1", text)
+      assert.equal(OLD, level_of(c))
+
+      text = confirmed_after(c, "restore " .. backup, "upgrade", "finalize", "--yes", "--force")
+      assert.matches("nothing was restored: the cluster's level has risen.*exit code 1", text)
+    end
+  )
+end)
