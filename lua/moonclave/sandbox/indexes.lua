@@ -378,6 +378,28 @@ end
 
 -- ---- a table ----
 
+local function check_no_document(place, names, columns)
+  for _, name in ipairs(names or {}) do
+    if columns[name] and columns[name].json then
+      local text = ": the column `%s` is a list or a map, so it can be in no key, index or search: "
+        .. "copy the field into a computed column, or the items into a second table"
+      fail(place, text, name)
+    end
+  end
+end
+
+local function check_no_documents(place, result, columns)
+  check_no_document(place .. ".key", result.key, columns)
+  check_no_document(place .. ".search", result.search, columns)
+  for _, index in ipairs(result.indexes) do
+    check_no_document(place .. ".indexes", index, columns)
+  end
+  for _, index in ipairs(result.named_indexes or {}) do
+    check_no_document(place .. ".indexes." .. index.name, index.columns, columns)
+    check_no_document(place .. ".indexes." .. index.name, names_of(index.where), columns)
+  end
+end
+
 -- Sets `indexes`, `named_indexes` and `search` in `result`, a table of the schema that has its
 -- columns and its key. `declared` is the table's declaration.
 function M.declare(place, declared, result)
@@ -397,6 +419,7 @@ function M.declare(place, declared, result)
   end
   result.named_indexes = named[1] and named
   declare_search(place .. ".search", declared.search, result)
+  check_no_documents(place, result, columns)
 end
 
 return M

@@ -19,6 +19,8 @@ local KEEP_MS_MAX = 1 << 52
 
 local RESERVED = { json_each = true, json_tree = true } -- a table would hide these functions
 local DORMANT_PREFIX = "_dormant_" -- as in src/replicated/rows/schema.h
+local COLUMN_OPTIONS =
+  "type, default, fill, fill_from, computed, references, on_delete and renamed_from"
 local OBJECT = { __jsontype = "object" }
 
 M.COLUMNS_MAX, M.DORMANT_PREFIX = COLUMNS_MAX, DORMANT_PREFIX
@@ -85,7 +87,7 @@ local function default_of(place, kind, value)
   )
 end
 
-local function columns_of(place, declared)
+local function columns_of(place, declared, level)
   local names, columns = names_of(declared) or {}, {}
   if not names[1] then
     fail(place, ' must be a table of names and types: { id = "integer", memo = "string?" }')
@@ -96,14 +98,10 @@ local function columns_of(place, declared)
     check_name(place .. "." .. name, name, name == "rowid" or name == "oid")
     local options = type(declared[name]) == "table" and declared[name]
       or { type = declared[name] }
-    local form = types.read_column(("fsm.lua: %s.%s"):format(place, name), options.type)
-    check_options(
-      place .. "." .. name,
-      options,
-      "type, default, fill, fill_from, computed, references, on_delete and renamed_from"
-    )
+    columns[i] = types.read_column(("fsm.lua: %s.%s"):format(place, name), options, level)
+    if not columns[i].json then check_options(place .. "." .. name, options, COLUMN_OPTIONS) end
 
-    columns[i] = { name = name, type = form.type, optional = form.optional == true }
+    columns[i].name = name
     columns[i].renamed_from = former_names_of(place .. "." .. name, options.renamed_from)
     indexes.declare_reference(place .. "." .. name, options, columns[i])
     if options.default ~= nil then
@@ -123,9 +121,9 @@ function M.has_write_order(declared)
   return false
 end
 
-local function table_of(place, declared)
+local function table_of(place, declared, level)
   check_options(place, declared, "columns, key, indexes, search, keep_ms and renamed_from")
-  local columns = columns_of(place .. ".columns", declared.columns)
+  local columns = columns_of(place .. ".columns", declared.columns, level)
   local named, keep_ms = by_name(columns), declared.keep_ms
 
   local key = list_of(place .. ".key", declared.key, named)
@@ -172,7 +170,7 @@ end
 -- `declared` is fsm.sql. Returns { tables = the schema, queries = { NAME = its SELECT } }, or
 -- raises an error that names the place of a mistake. The SELECTs are not parsed here, because
 -- releases of SQLite could disagree about them. If any have a check, `checked` lists their names.
-function M.declare(declared)
+function M.declare(declared, level)
   check_options("sql", declared, "tables and queries")
   local names, tables = names_of(declared.tables) or {}, {}
   if not names[1] then
@@ -188,7 +186,7 @@ function M.declare(declared)
       name,
       name:find "^sqlite_" or name:find "^pragma_" or RESERVED[name]
     )
-    tables[name] = table_of("sql.tables." .. name, declared.tables[name])
+    tables[name] = table_of("sql.tables." .. name, declared.tables[name], level)
   end
 
   check_former_names("sql.tables", tables)
@@ -293,6 +291,7 @@ local function renamed_table(old, old_name, names, table_names)
       old_name = column.name,
       old_default = column.default,
       type = column.type,
+      json = column.json,
       optional = column.optional,
       fill = column.fill,
       computed = column.computed,
@@ -325,7 +324,15 @@ function M.with_names_of(old, new) return with_names_of(old, new, ignore) end
 
 -- ---- schema changes ----
 
-local function type_text(column) return column.type .. (column.optional and "?" or "") end
+local function kind_of(column) return column.json or column.type end
+
+-- Returns a column's type as a declaration has it, such as `"string?"` or `types.list("any")`.
+local function type_text(column, is_optional)
+  if not column.json then return ('"%s%s"'):format(column.type, is_optional and "?" or "") end
+  local opened, count = column.json:gsub("(%l+) of ", "types.%1(")
+  local text = opened:gsub("%l+$", '"%0"') .. (")"):rep(count)
+  return is_optional and "types.optional(" .. text .. ")" or text
+end
 
 local function compare_columns(name, old, new, note)
   local before, after = by_name(old.columns), by_name(new.columns)
@@ -341,35 +348,35 @@ local function compare_columns(name, old, new, note)
     elseif not was then
       note(
         "rejected",
-        'the existing rows have no value for the new column %s: declare it as "%s?", '
+        "the existing rows have no value for the new column %s: declare it as %s, "
           .. "or give it %srenamed_from if it replaces another column",
         path,
-        column.type,
-        (column.computed or column.fill) and "" or "a default, or "
+        type_text(column, true),
+        (column.computed or column.fill or column.json) and "" or "a default, or "
       )
-    elseif returns and was.type ~= column.type then
+    elseif returns and kind_of(was) ~= kind_of(column) then
       local text =
-        'the dormant column %s has the type "%s": choose another name, or drop it first'
-      note("rejected", text, path, was.type)
+        "the dormant column %s has the type %s: choose another name, or drop it first"
+      note("rejected", text, path, type_text(was))
     elseif returns and was.optional and not column.optional then
       if was.old_default == nil or column.default == nil then
-        local text =
-          'rows written while the column %s was dormant lack it: declare it as "%s?"%s'
+        local text = "rows written while the column %s was dormant lack it: declare it as %s%s"
         local advice = was.old_default == nil and "" or ", or give it a default"
-        note("rejected", text, path, column.type, advice)
+        note("rejected", text, path, type_text(column, true), advice)
       elseif column.default ~= was.old_default then
         note("changes", "changes the default of the column %s", path)
       end
     elseif
-      was.type ~= column.type
+      kind_of(was) ~= kind_of(column)
       or was.optional and not column.optional and not (was.fill or was.computed)
     then
       note(
         "rejected",
-        'the column %s cannot change from "%s" to "%s": add a column with another name',
+        "the column %s cannot change from %s to %s: add a column with another name%s",
         path,
-        type_text(was),
-        type_text(column)
+        type_text(was, was.optional),
+        type_text(column, column.optional),
+        column.json and ", and copy the values with `moonclave exec --each`" or ""
       )
     elseif column.optional and not was.optional and not M.is_dormant_column(column.name) then
       note("changes", "makes the column %s optional", path)

@@ -65,7 +65,14 @@ end
 
 -- ---- the options of a type ----
 
-local function check_names(place, kind, names, declared)
+local function is_collection(kind) return kind == "list" or kind == "map" end
+
+local function is_column_option(kind, name, level)
+  if TYPES[kind].is_scalar then return COLUMN_OPTIONS[name] end
+  return name == "renamed_from" and is_collection(kind) and declaration.has_documents(level)
+end
+
+local function check_names(place, kind, names, declared, level)
   local options, known = { "type", "default", table.unpack(TYPES[kind]) }, {}
   for _, option in ipairs(options) do
     known[option] = true
@@ -74,7 +81,7 @@ local function check_names(place, kind, names, declared)
   for _, name in ipairs(names) do
     if FOREIGN_OPTIONS[name] then
       fail(place, ": remove `%s`: %s", name, FOREIGN_OPTIONS[name])
-    elseif not known[name] and not (COLUMN_OPTIONS[name] and TYPES[kind].is_scalar) then
+    elseif not known[name] and not is_column_option(kind, name, level) then
       local hint = '. If this is a record with a field named type, write type = { type = "%s" }'
       local may_be_field = type(declared[name]) == "string" or names_of(declared[name])
       fail(
@@ -172,7 +179,7 @@ local function has_stray_options(declared)
   return not is_type or type(declared.min) == "number" or type(declared.max) == "number"
 end
 
-local function fields_of(place, declared, is_patch, depth)
+local function fields_of(place, declared, is_patch, depth, level)
   local fields = setmetatable({}, OBJECT)
   local names = names_of(declared)
     or fail(place, " must be a table of names and types. For a list, write types.list(TYPE)")
@@ -185,22 +192,26 @@ local function fields_of(place, declared, is_patch, depth)
     )
   end
   for _, name in ipairs(names) do
-    fields[name] = normal(place .. "." .. name, declared[name], depth + 1)
+    fields[name] = normal(place .. "." .. name, declared[name], depth + 1, level)
     if is_patch then fields[name].default = nil end
   end
   return fields
 end
 
-local function items_of(place, declared, depth)
-  local items = normal(place, declared == nil and "any" or declared, depth + 1)
+local function items_of(place, declared, depth, level)
+  local items = normal(place, declared == nil and "any" or declared, depth + 1, level)
   if items.optional or items.default ~= nil then
     fail(place, ": an item cannot be missing, so its type has no ? and no default")
   end
   return items
 end
 
-local function record_of(place, fields, depth)
-  return { type = "record", fields = fields_of(place, fields, false, depth), text = "a record" }
+local function record_of(place, fields, depth, level)
+  return {
+    type = "record",
+    fields = fields_of(place, fields, false, depth, level),
+    text = "a record",
+  }
 end
 
 local function fail_unknown(place, kind)
@@ -215,30 +226,30 @@ local function fail_unknown(place, kind)
   )
 end
 
-function normal(place, declared, depth)
+function normal(place, declared, depth, level)
   check_depth(place, depth)
   if type(declared) ~= "table" then
     declared = { type = type(declared) == "string" and declared or "" }
   elseif type(declared.type) ~= "string" then
-    return record_of(place, declared, depth)
+    return record_of(place, declared, depth, level)
   end
 
   local kind, mark = declared.type:match "^(%l*)(%??)$"
   local names = TYPES[kind] and names_of(declared) or fail_unknown(place, kind)
-  check_names(place, kind, names, declared)
+  check_names(place, kind, names, declared, level)
 
   local form = { type = kind, optional = mark == "?" or nil }
   read_bounds(place, form, declared)
   if declared.one_of ~= nil then form.one_of = choices_of(place, form, declared.one_of) end
 
   if kind == "list" or kind == "map" then
-    form.items = items_of(place .. ".items", declared.items, depth)
+    form.items = items_of(place .. ".items", declared.items, depth, level)
   elseif kind == "record" then
     if declared.patch ~= nil and type(declared.patch) ~= "boolean" then
       fail(place, ".patch must be true or false")
     end
     form.patch = declared.patch or nil
-    form.fields = fields_of(place .. ".fields", declared.fields, form.patch, depth)
+    form.fields = fields_of(place .. ".fields", declared.fields, form.patch, depth, level)
   end
 
   form.default = default_of(place, declared.default, form, depth)
@@ -247,33 +258,81 @@ function normal(place, declared, depth)
 end
 
 ---Returns the normal form of a type, and leaves `declared` unchanged. Raises an error that begins
----with `place`, such as "fsm.lua: declare.get.result".
-function M.read(place, declared) return normal(place, declared, 0) end
+---with `place`, such as "fsm.lua: declare.get.result". `level` is the cluster's, or nil.
+function M.read(place, declared, level) return normal(place, declared, 0, level) end
 
 ---Works like M.read where only a record can stand, such as a command's arguments. There, a field
 ---named `type` needs no long form.
-function M.read_record(place, declared)
+function M.read_record(place, declared, level)
   local kind = type(declared) == "table" and declared.type
-  local is_collection = type(kind) == "string" and (kind:find "^list" or kind:find "^map")
+  local is_other = type(kind) == "string" and (kind:find "^list" or kind:find "^map")
   if kind == "record" then
     if declared.default ~= nil then fail(place, " has no default: give its fields defaults") end
-    return normal(place, declared, 0)
-  elseif type(declared) ~= "table" or kind == "record?" or is_collection then
+    return normal(place, declared, 0, level)
+  elseif type(declared) ~= "table" or kind == "record?" or is_other then
     fail(place, ' must be a record without ?, as in { id = "integer", tags = "list?" }')
   end
-  return record_of(place, declared, 0)
+  return record_of(place, declared, 0, level)
 end
 
----Returns the normal form for the name of a column's type, such as "string?".
-function M.read_column(place, name)
-  local kind = type(name) == "string" and TYPES[name:match "^(%l*)%??$"]
-  if kind and kind.is_scalar then return normal(place, name, 0) end
+-- ---- columns ----
+
+-- A rollback could leave rows that the older record does not accept.
+local NO_RECORDS = ': a column cannot hold a record: declare types.map "any", whose fields it does '
+  .. "not check. A record fits there, and a declared result can shape it again"
+
+-- Returns the type of a document, or of a part of it, as in "list of map of string".
+local function document_type_of(place, declared, form, is_column)
+  if form.type == "record" then fail(place, NO_RECORDS) end
+  if form.type == "bytes" then
+    fail(place, ': JSON cannot hold "bytes": declare "string", and store base64')
+  end
+
+  for _, name in ipairs(names_of(declared) or {}) do
+    if name ~= "type" and name ~= "items" and not (is_column and name == "renamed_from") then
+      local text = ": remove `%s`: a column that is a list or a map has no option but "
+        .. "renamed_from, and its items have none"
+      fail(place, text, name)
+    end
+  end
+
+  if not form.items then return form.type end
+  local items = type(declared) == "table" and declared.items
+  return form.type .. " of " .. document_type_of(place .. ".items", items, form.items)
+end
+
+---Returns the fields `type`, `optional` and `json` of a column in a schema
+---(src/replicated/rows/schema.h). `declared` is the column's declaration in the long form.
+function M.read_column(place, declared, level)
+  local name = declared.type
+  local kind = type(name) == "string" and name:match "^(%l*)%??$"
+  if TYPES[kind] and TYPES[kind].is_scalar then
+    return { type = kind, optional = kind ~= name }
+  end
+
+  if is_collection(kind) then
+    local json = document_type_of(place, declared, normal(place, declared, 0), true)
+    if not declaration.has_documents(level) then
+      fail(place, ": a column can be a list or a map only after `moonclave upgrade finalize`")
+    end
+    return { type = "string", optional = kind ~= name, json = json }
+  end
+
+  if kind == "record" or name == nil and next(declared) then fail(place, NO_RECORDS) end
   fail(
     place,
     ': a type is "boolean", "bytes", "integer", "number" or "string", as in "string?" or '
-      .. '{ type = "integer", default = 0 }. Store a list, a map or a record as JSON text in a '
-      .. '"string" column, or as rows of a second table'
+      .. '{ type = "integer", default = 0 }; or a list or a map, as in types.map "any" or '
+      .. 'types.list("string", { renamed_from = "labels" })'
   )
+end
+
+---Returns the normal form of the values of a schema's column, without its default.
+function M.of_column(column)
+  local kind, items = (column.json or column.type):match "^(%l+) of (.*)"
+  local form = { type = kind or column.json or column.type, optional = column.optional or nil }
+  form.items, form.text = items and M.of_column { json = items }, TYPES[form.type].text
+  return form
 end
 
 -- ---- for the readers of the normal form ----

@@ -3,7 +3,7 @@
  *
  * The schema is a map of the tables by name:
  *
- *   {TABLE: {"columns": [{"default"?, "fill"?: true, "fill_from"?: [COLUMN ...], "name",
+ *   {TABLE: {"columns": [{"default"?, "fill"?: true, "fill_from"?: [COLUMN ...], "json"?, "name",
  *                         "on_delete"?: "cascade" or "set_null", "optional", "references"?: TABLE,
  *                         "renamed_from"?, "type"} ...],
  *            "indexes": [[COLUMN ...] ...], "keep_ms"?, "key": [COLUMN ...],
@@ -54,6 +54,10 @@
  *   string    UTF-8 without a zero byte      TEXT
  *   bytes     str or bin                     BLOB
  *
+ * A document column has the type "string", and the type of its documents in `json` (document.h).
+ * Release 1.0.0 parses a schema before it checks the level, and would crash at another type name.
+ * Such a column has no default, fill or reference, and is in no key, index or search.
+ *
  * The columns of a key are integers or strings, and are not optional. The value of an optional
  * column may be nil.
  *
@@ -85,6 +89,8 @@ struct sql_type {
  * `number` column cannot hold. They return false for values of other types. */
 bool rows_is_binary_string(struct mp_item value);
 bool rows_is_unfit_number(struct mp_item value);
+/* Returns true for a float that an `integer` column accepts. */
+bool rows_is_whole_float(struct mp_item value);
 
 /* A named index. Its slices are borrowed from the schema. */
 struct sql_index {
@@ -112,7 +118,8 @@ struct sql_table {
     /* The machine sets these: it has a unique index or a reference; a column refers to it. */
     bool has_rules, is_parent;
     bool is_dormant;
-    bool has_fills; /* A column is filled. */
+    bool has_fills;     /* A column is filled. */
+    bool has_documents; /* A column has `json`. It may be dormant. */
     enum sql_tokenizer tokenizer;
     uint32_t column_count, key_count, named_count;
     uint32_t dormant_count; /* This many of the first columns are dormant. */
@@ -127,6 +134,7 @@ struct sql_table {
         bool sets_null;          /* Deleting the row that it refers to sets it to NULL. */
         struct slice references; /* the name of a table; empty: none */
         struct slice initial;    /* the default, as msgpack; empty: none */
+        struct slice json;       /* the type of its documents; empty: it has none */
     } columns[ROWS_COLUMNS_MAX];
     uint16_t key[ROWS_COLUMNS_MAX]; /* positions in `columns` */
     struct sql_index named[ROWS_INDEXES_MAX];

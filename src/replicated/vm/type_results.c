@@ -4,6 +4,8 @@
  */
 #include "replicated/vm/type_rules.h"
 
+#include "replicated/rows/document.h"
+
 #include <inttypes.h>
 #include <math.h>
 
@@ -112,6 +114,29 @@ static bool shape_items(struct type_shaping *shaping, const struct type_rule *ru
     return true;
 }
 
+/* SQL has no tables, so an expression gives them as JSON text. Only the column itself is decoded,
+ * and no string within it. */
+static bool is_json_column(const struct type_shaping *shaping, const struct type_rule *rule,
+                           const struct step *step)
+{
+    return shaping->is_from_sql && step && step->outer && !step->outer->outer &&
+           (rule->kind == TYPE_LIST || rule->kind == TYPE_MAP || rule->kind == TYPE_RECORD);
+}
+
+static bool shape_json(struct type_shaping *shaping, const struct type_rule *rule,
+                       struct slice text, const struct step *step)
+{
+    struct buffer value = {0};
+    const bool is_json = document_from_text(text, &value);
+    struct mp_reader reader = mp_reader_of(buffer_slice(&value));
+    const bool is_string = !is_json || mp_read_string(&reader, &(struct slice){0});
+    shaping->has_decoded |= !is_string;
+    const bool fits = is_string ? reject(shaping, rule, step, given[MP_STRING])
+                                : shape(shaping, rule, buffer_slice(&value), step);
+    buffer_deinit(&value);
+    return fits;
+}
+
 static bool is_whole(double number)
 {
     lua_Integer whole;
@@ -132,6 +157,8 @@ static bool shape(struct type_shaping *shaping, const struct type_rule *rule, st
     }
     if (item.type == MP_NIL && rule->kind != TYPE_ANY && rule->initial.size > 0)
         return shape(shaping, rule, rule->initial, step);
+    if (item.type == MP_STRING && is_json_column(shaping, rule, step))
+        return shape_json(shaping, rule, item.string, step);
 
     const bool is_empty = (item.type == MP_ARRAY || item.type == MP_MAP) && item.count == 0;
     bool fits = item.type == MP_NIL && rule->is_optional;

@@ -54,7 +54,9 @@ struct type_shaping {
     struct buffer *out; /* gets the copy; after a failure it has a part of it */
     size_t bytes_max;   /* the limit of that whole buffer, since defaults can enlarge a result */
     bool is_from_sql;   /* 0 and 1 count as booleans, because SQL has no others */
-    uint64_t visited;   /* is raised by the number of values and fields that were looked at */
+    /* is set if a column from SQL was JSON text in the place of a list, a map or a record */
+    bool has_decoded;
+    uint64_t visited; /* is raised by the number of values and fields that were looked at */
     struct error error;
 };
 

@@ -1,7 +1,7 @@
 -- Documents of 100 levels on each path through real nodes, and the limits of both levels.
 local cluster = require "support.cluster"
 local depth = require "support.depth"
-local documents = require "support.documents"
+local documents = require "support.documents".deep
 local expect = require "support.expect"
 local generator = require "support.generator"
 local json = require "moonclave.json"

@@ -2,7 +2,7 @@
 -- in spec/rules/behaviour record both sides of each limit.
 local channel = require "moonclave.channel"
 local depth = require "support.depth"
-local documents = require "support.documents"
+local documents = require "support.documents".deep
 local fsm = require "native.machine"
 local generator = require "support.generator"
 local json = require "moonclave.json"

@@ -17,6 +17,7 @@
 #include "node/tables/search/search.h"
 #include "replicated/request/request.h"
 #include "replicated/rows/changes.h"
+#include "replicated/rows/document.h"
 
 #include <assert.h>
 #include <ctype.h>
@@ -68,7 +69,7 @@ struct sql_reader {
 struct column {
     struct slice name; /* first, for compare_columns */
     int number;
-    bool is_boolean;
+    bool is_boolean, is_document;
 };
 
 struct columns {
@@ -618,8 +619,9 @@ static enum error_code list_columns(sqlite3_stmt *statement, bool for_map, struc
     for (int i = 0; i < sqlite3_column_count(statement); i++) {
         const char *name = column_name(statement, i), *type = sqlite3_column_decltype(statement, i);
         const bool is_boolean = type != NULL && strcmp(type, "BOOLEAN") == 0;
+        const bool is_document = type != NULL && strcmp(type, DOCUMENT_SQL_TYPE) == 0;
         if (!is_hidden(statement, name))
-            all[columns->count++] = (struct column){slice_text(name), i, is_boolean};
+            all[columns->count++] = (struct column){slice_text(name), i, is_boolean, is_document};
     }
     if (for_map) qsort(all, (size_t)columns->count, sizeof *all, compare_columns);
     for (int i = 1; for_map && i < columns->count; i++) {
@@ -695,7 +697,10 @@ static void write_value(sqlite3_stmt *statement, const struct column *column, st
         const void *bytes = sqlite3_column_blob(statement, at);
         const size_t size = (size_t)sqlite3_column_bytes(statement, at);
         if (bytes == NULL && size > 0) memory_fail(size);
-        mp_write_string(out, slice_of(bytes, size));
+        /* A UNION can put any other text into a column of documents. */
+        const struct slice text = slice_of(bytes, size);
+        const bool is_table = column->is_document && size > 0 && memchr("[{", text.data[0], 2);
+        if (!is_table || !document_from_text(text, out)) mp_write_string(out, text);
     }
 }
 

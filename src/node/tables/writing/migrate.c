@@ -7,6 +7,7 @@
  * their columns. indexes.h describes the named ones.
  */
 #include "node/tables/indexes.h"
+#include "replicated/rows/document.h"
 
 struct migration {
     sqlite3 *db;
@@ -187,6 +188,7 @@ static void list_named(struct migration *migration)
 static const char *type_of(const struct sql_column *column)
 {
     const char *type = column->type->name;
+    if (column->json.size > 0) return DOCUMENT_SQL_TYPE;
     if (strcmp(type, "string") == 0) return "TEXT";
     if (strcmp(type, "bytes") == 0) return "BLOB";
     /* holds 0 or 1, which reader.c turns back */

@@ -11,6 +11,7 @@
 #include "replicated/fsm/calls/calls.h"
 
 #include "replicated/request/request.h"
+#include "replicated/rows/document.h"
 #include "replicated/vm/values.h"
 
 #define NAME_SHOWN 40 /* bytes of an argument's name */
@@ -78,6 +79,32 @@ static void write_rejection(struct fsm_call *call, const struct mistake *mistake
     reply_write_error(call->reply, error.code, error.text);
 }
 
+/* Rejects the call if the error's text says why a document cannot be stored, and an argument could
+ * not be stored for the same reason. The message has the path within the first such argument. */
+static bool reject_document(struct fsm_call *call, struct slice text)
+{
+    if (!memmem(text.data, text.size, DOCUMENT_UNFIT, strlen(DOCUMENT_UNFIT))) return false;
+    struct mp_reader reader = mp_reader_of(call->arguments);
+    struct slice name, value;
+    struct buffer json = {0};
+    struct error fault, error;
+    bool is_found = false;
+
+    const bool has_names = mp_read_map(&reader, &(uint32_t){0});
+    while (!is_found && has_names && mp_read_string(&reader, &name) && mp_skip(&reader, &value)) {
+        if (document_to_text(slice_text("any"), value, &json, &fault) == ERROR_OK) continue;
+        const char *reason = strstr(fault.text, DOCUMENT_UNFIT);
+        is_found = memmem(text.data, text.size, reason, strlen(reason)) != NULL;
+    }
+    buffer_deinit(&json);
+    if (!is_found) return false;
+
+    name = utf8_for_message(name, NAME_SHOWN);
+    error_set(&error, ERROR_BAD_REQUEST, "the argument %.*s%s", SLICE_PRINTF(name), fault.text);
+    reply_write_error(call->reply, error.code, error.text);
+    return true;
+}
+
 bool fsm_reject_mistake(struct fsm_call *call)
 {
     const struct fsm *fsm = call->fsm;
@@ -85,6 +112,7 @@ bool fsm_reject_mistake(struct fsm_call *call)
     if (!has_caller || fsm->budget.stop != BUDGET_RUNS || lua_type(fsm->L, -1) != LUA_TSTRING)
         return false;
     const struct slice text = value_text(fsm->L, -1);
+    if (fsm->settings.level >= LEVEL_1_1 && reject_document(call, text)) return true;
     for (size_t i = 0; i < sizeof mistakes / sizeof *mistakes; i++) {
         const struct mistake *mistake = &mistakes[i];
         if (!memmem(text.data, text.size, mistake->error, strlen(mistake->error)) ||

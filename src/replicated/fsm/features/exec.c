@@ -235,7 +235,7 @@ static void push_stored_row(lua_State *L, const struct sql_table *table, struct 
     mp_skip(&reader, NULL); /* `_number` */
     for (uint32_t i = 0; i < table->dormant_count; i++) {
         value_push_text(L, table->columns[i].name);
-        value_push(L, &reader);
+        rows_push_column(L, &table->columns[i], &reader);
         lua_rawset(L, -3);
     }
 }

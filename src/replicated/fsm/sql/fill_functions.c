@@ -147,7 +147,7 @@ static void push_inputs(lua_State *L, struct fill fill, struct slice row, int mo
             continue;
         }
         value_push_text(L, table->columns[i].name);
-        value_push(L, &reader);
+        rows_push_column(L, &table->columns[i], &reader);
         lua_rawset(L, -3);
     }
 

@@ -345,6 +345,7 @@ static int complete_line(lua_State *L)
 
     struct mp_reader reader = mp_reader_of(given);
     rows_read_columns(L, table, &reader, values, false);
+    rows_convert_documents(L, table, mp_reader_of(given), values);
     const struct slice row = push_row(L, table, values);
 
     mp_write_map(call->reply, 1);
@@ -354,7 +355,11 @@ static int complete_line(lua_State *L)
         if (table->columns[i].is_computed || lacks_value(table, values, i))
             values[i] = predict_imported(L, (struct fill){table, i}, row);
         mp_write_string(call->reply, table->columns[i].name);
-        rows_write_value(L, call->reply, 0, &table->columns[i], values[i]);
+        if (table->columns[i].json.size > 0 && values[i].type == MP_STRING)
+            mp_write_raw(call->reply,
+                         rows_decode_document(L, &table->columns[i], values[i].string));
+        else
+            rows_write_value(L, call->reply, 0, &table->columns[i], values[i]);
     }
     return 0;
 }

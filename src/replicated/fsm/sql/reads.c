@@ -166,7 +166,7 @@ int rows_push_row(lua_State *L, const struct sql_table *table, struct slice row)
 
     for (uint32_t i = table->dormant_count; i < table->column_count; i++) {
         value_push_text(L, table->columns[i].name);
-        value_push(L, &reader);
+        rows_push_column(L, &table->columns[i], &reader);
         lua_rawset(L, -3);
     }
 
@@ -492,7 +492,9 @@ static int insert(lua_State *L)
     struct mp_reader reader;
     struct mp_item values[ROWS_COLUMNS_MAX];
     struct sql_table *table = rows_begin_call(L, true, 1, &reader);
+    const struct mp_reader fields = reader;
     rows_read_columns(L, table, &reader, values, false);
+    rows_convert_documents(L, table, fields, values);
     if (rows_read_row_of(L, table, values).size == 0) {
         rows_write(L, table, ROWS_PUT, values, (struct slice){0}, NULL);
         return 0;
@@ -519,6 +521,7 @@ static int update(lua_State *L)
     const struct mp_reader changes = reader;
     bool is_set[ROWS_COLUMNS_MAX];
     rows_read_columns(L, table, &reader, values, true);
+    rows_convert_documents(L, table, changes, values);
     write_key(L, &sql->high, table, values, table->key_count);
     if (!slice_equal(buffer_slice(&sql->low), buffer_slice(&sql->high)))
         luaL_error(L, "%s: an update cannot change the key", lua_tostring(L, 1));

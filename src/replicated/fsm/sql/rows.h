@@ -20,6 +20,7 @@ struct sql_buffers {
     struct buffer value;          /* a column of a key, while it is checked */
     /* Any function of rules.c and builds.c may overwrite these keys. A read does not. */
     struct buffer temporary[3];
+    struct buffer document;        /* the last result of a conversion in documents.c */
     struct buffer change, old_row; /* the copies of rows_check_put and rows_check_delete */
     struct fsm_child_scan {        /* the variables of search_column in rules.c */
         struct buffer low, high;   /* the bounds of the rows that it has not visited yet */
@@ -50,6 +51,16 @@ void rows_require_index(lua_State *L, const struct sql_table *table, const struc
 /* Ends the call in that way, whatever the stage of the index is. */
 void rows_defer_for_index(lua_State *L, const struct sql_table *table,
                           const struct sql_index *index);
+
+/* ---- documents.c: these raise errors ---- */
+/* Checks the documents among `fields`, which rows_read_columns has accepted, and replaces their
+ * `values` by texts that the Lua stack keeps. It needs the name of the table as argument 1. */
+void rows_convert_documents(lua_State *L, const struct sql_table *table, struct mp_reader fields,
+                            struct mp_item *values);
+/* Returns the msgpack of a stored document, which is valid until the next call of these three. */
+struct slice rows_decode_document(lua_State *L, const struct sql_column *column, struct slice text);
+/* Pushes the next value of a row as scripts see it. The column may have any type. */
+void rows_push_column(lua_State *L, const struct sql_column *column, struct mp_reader *row);
 
 /* ---- fill_writes.c ---- */
 /* Computes the filled columns of a write that are missing or outdated. The arguments are those of

@@ -178,12 +178,21 @@ static void count_select(void *context, struct slice name, const struct select_o
 static bool shape_select(void *context, struct slice name, struct slice rows, size_t bytes_max,
                          struct select_outcome *shaped)
 {
-    const struct fsm_function *query = fsm_find(&((const struct fsm *)context)->app->queries, name);
+    const struct fsm *fsm = context;
+    const struct fsm_function *query = fsm_find(&fsm->app->queries, name);
     if (!query || !query->result) return false;
     struct type_shaping shaping = {
         .out = &shaped->body, .bytes_max = bytes_max, .is_from_sql = true};
     shaped->code = ERROR_OK;
-    if (type_rule_shape(query->result, rows, &shaping)) return true;
+    bool fits = type_rule_shape(query->result, rows, &shaping);
+    if (shaping.has_decoded && fsm->settings.level < LEVEL_1_1) {
+        fits = false;
+        error_set(
+            &shaping.error, ERROR_COMMAND_FAILED,
+            "a column is text, which is read as JSON only after `moonclave upgrade finalize`");
+    }
+    if (fits) return true;
+
     struct error error;
     shaped->code =
         error_set(&error, shaping.error.code, "the result of %.*s " TYPE_WRONG_RESULT ": %.300s",

@@ -110,6 +110,12 @@ static const char *push_description(lua_State *L, struct mp_item value)
     }
 }
 
+static void raise_missing_document(lua_State *L, const struct sql_column *column)
+{
+    luaL_error(L, "%s.%s must be a %s, but it is missing", lua_tostring(L, 1),
+               value_push_text(L, column->name), value_push_text(L, column->json));
+}
+
 void rows_write_value(lua_State *L, struct buffer *out, size_t start,
                       const struct sql_column *column, struct mp_item value)
 {
@@ -120,6 +126,7 @@ void rows_write_value(lua_State *L, struct buffer *out, size_t start,
         mp_write_raw(out, column->initial);
     } else if (!column->type->write(out, value)) {
         out->size = start;
+        if (column->json.size > 0) raise_missing_document(L, column); /* It was converted. */
         const bool is_out_of_range =
             rows_is_unfit_number(value) && strcmp(column->type->name, "number") == 0;
         /* calls/mistakes.c recognizes this text. */
@@ -139,6 +146,7 @@ static void check_required(lua_State *L, const struct sql_table *table,
         for (uint32_t k = 0; k < table->key_count; k++) {
             if (table->key[k] == i) return;
         }
+        if (column->json.size > 0) raise_missing_document(L, column);
         luaL_error(L, "%s.%s must be %s, but it is missing: set it, or declare it as \"%s?\"",
                    lua_tostring(L, 1), value_push_text(L, column->name), column->type->wanted,
                    column->type->name);
@@ -193,6 +201,7 @@ static int write_row(lua_State *L, enum rows_change kind)
     const struct mp_reader fields = reader;
     bool is_set[ROWS_COLUMNS_MAX];
     rows_read_columns(L, table, &reader, values, false);
+    rows_convert_documents(L, table, fields, values);
     struct slice old = {0};
     if (table->dormant_count > 0 && kind == ROWS_PUT) old = rows_read_row_of(L, table, values);
     rows_write(L, table, kind, values, old, rows_find_set_columns(L, table, fields, is_set));
