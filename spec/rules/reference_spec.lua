@@ -128,7 +128,6 @@ describe("the guide's reference", function()
       return set]]
     local written = documented("pure", {})
     assert_same(load(list)(), written, path_of "pure")
-    written["json.encode_plain"], written["json.decode_plain"] = nil, nil -- not in fsm.lua
     assert_same(fsm.value(list), written, path_of "pure")
   end)
 

@@ -59,6 +59,7 @@ static const struct row {
     {"exec:", "(command_steps_max)", ENDLESS_LOOP BATCHES_ADVICE},
     {"the transaction ", "changes too much at once", ". " BATCHES_ADVICE},
     /* Globals and libraries. */
+    {"a nil value (field '", "code_plain')", ": fsm.lua has it after `moonclave upgrade finalize`"},
     {"", "os.time()" UNAVAILABLE, ": use ctx.time"},
     {"", "os.date without a time" UNAVAILABLE, ": use ctx.time"},
     {"", "os.clock" UNAVAILABLE, ": use ctx.time"},

@@ -176,7 +176,8 @@ void pure_modules(lua_State *L, const struct pure_host *host)
     };
 
     add_rows(L, host, rows, sizeof rows / sizeof *rows);
-    if (!host->is_replicated) add_rows(L, host, plain, sizeof plain / sizeof *plain);
+    if (!host->is_replicated || budget_of(L)->level >= LEVEL_1_1)
+        add_rows(L, host, plain, sizeof plain / sizeof *plain);
 
     dates_add_module(L, "os", host->is_replicated);
     /* moonclave.timezones needs these functions in tests too, where `os` is Lua's own. */

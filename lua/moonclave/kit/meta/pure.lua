@@ -44,14 +44,14 @@ function json.encode(value) end
 function json.decode(text) end
 
 ---Unstable. Encodes a value like `json.encode`, for clients that do not know `$bytes` and `$float`.
----This function is not available in `fsm.lua`.
+---In `fsm.lua`, it needs compatibility level 6.
 ---@param value any The value to encode. A string that is not valid UTF-8, an infinity or NaN raises
 ---  an error.
 ---@return string
 function json.encode_plain(value) end
 
 ---Parses JSON like `json.decode`, but treats `$bytes` and `$float` as ordinary keys. Use it for
----text from outside. This function is not available in `fsm.lua`.
+---text from outside. In `fsm.lua`, it needs compatibility level 6.
 ---@param text string The JSON text to parse.
 ---@return any value The decoded value, or nil if the text is invalid.
 ---@return string? problem The reason why the text is invalid.

@@ -23,6 +23,12 @@ for file, value in pairs { ["fsm.lua"] = in_fsm, ["api.lua"] = in_api } do
   end
 
   describe("in " .. file, function()
+    it("plain JSON has no tags", function()
+      assert.same({ ["$float"] = "nan" }, value [[return json.decode_plain '{"$float":"nan"}']])
+      assert.equal('{"a":[1]}', value "return json.encode_plain { a = { 1 } }")
+      assert.matches("plain JSON cannot hold", problem "json.encode_plain { 0 / 0 }")
+    end)
+
     it("JSON keeps integers, floats, null and empty containers", function()
       local text = '{"a":[9223372036854775807,-9007199254740993,1.0,0.1,null],'
         .. '"b":{},"c":[],"d":null,"é":"\\"\\n"}'
@@ -265,3 +271,16 @@ describe("a table that looks like a tag of JSON #extra", function()
     assert.same({ ["$bytes"] = "aGk=" }, fsm.value(body))
   end)
 end)
+
+it(
+  "fsm.lua has no plain JSON at level 5, and its error advises to finalize the upgrade",
+  function()
+    local native = require "native.machine"
+    local machine = native.new({}, 5)
+    machine:load(
+      native.bundle { ["fsm.lua"] = fsm.app("return json.decode_plain '1'", MODULES) }
+    )
+    local _, err = machine:apply({ index = 2 }, "run")
+    assert.matches("'decode_plain'.*upgrade finalize", err.message)
+  end
+)
