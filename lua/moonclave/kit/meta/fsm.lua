@@ -90,9 +90,9 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 
 ---The declaration of one table in `fsm.sql.tables`.
 ---@class moonclave.sql_table
----@field columns table<string, string|moonclave.sql_column> The type of each column: "boolean",
+---@field columns table<string, string|moonclave.sql_column|moonclave.type_options> The type of each column: "boolean",
 ---  "bytes", "integer", "number" or "string". A question mark, as in "string?", makes the column
----  optional.
+---  optional. A list or a map holds a [document](sql.md#documents), which is unstable.
 ---@field renamed_from? string|string[] The former name of the table, or a list of them. A deploy
 ---  [renames the table](sql.md#renaming-a-column-or-a-table) and keeps its rows.
 ---@field key string[] The columns of the primary key, which must be integers or strings.
@@ -231,7 +231,7 @@ function ctx.sql.get(table, key) end
 ---@param table string The name of a table in `fsm.sql.tables`.
 ---@param key table<string, string|integer> A value for each column of the primary key.
 ---@param values table<string, any> The new values, by column name. `null` clears a column, or
----  resets it to its default if it has one.
+---  resets it to its default if it has one. A document is replaced as a whole.
 function ctx.sql.update(table, key, values) end
 
 ---The options of `ctx.sql.range`.

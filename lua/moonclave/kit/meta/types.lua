@@ -30,13 +30,15 @@ local types = {}
 
 ---Returns the type of a list, as in `types.list("string", { max = 50 })`.
 ---@param items moonclave.type The type of each item.
----@param options? { min?: integer, max?: integer, default?: table } The bounds count the items.
+---@param options? { min?: integer, max?: integer, default?: table, renamed_from?: string|string[] }
+---  The bounds count the items. `renamed_from` is for [columns](sql.md#documents).
 ---@return moonclave.type_options
 function types.list(items, options) end
 
 ---Returns the type of a table whose keys are any strings, and whose values have one type.
 ---@param items moonclave.type The type of each value.
----@param options? { min?: integer, max?: integer, default?: table } The bounds count the keys.
+---@param options? { min?: integer, max?: integer, default?: table, renamed_from?: string|string[] }
+---  The bounds count the keys. `renamed_from` is for [columns](sql.md#documents).
 ---@return moonclave.type_options
 function types.map(items, options) end
 
