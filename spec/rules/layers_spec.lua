@@ -30,7 +30,13 @@ local LAYERS = {
   { "node/tables/control/", { "replicated/rows/" } },
   {
     "node/tables/",
-    { "replicated/request/", "replicated/rows/", "node/store/", "node/tables/" },
+    {
+      "replicated/codecs/",
+      "replicated/request/",
+      "replicated/rows/",
+      "node/store/",
+      "node/tables/",
+    },
   },
   { "node/script/", { "replicated/", "node/secure/" } },
   {

@@ -282,9 +282,11 @@ local NO_RECORDS = ': a column cannot hold a record: declare types.map "any", wh
   .. "not check. A record fits there, and a declared result can shape it again"
 
 -- Returns the type of a document, or of a part of it, as in "list of map of string".
-local function document_type_of(place, declared, form, is_column)
-  if form.type == "record" then fail(place, NO_RECORDS) end
-  if form.type == "bytes" then
+local function document_type_of(place, declared, is_column)
+  if type(declared) ~= "table" then declared = { type = tostring(declared) } end
+  local kind = type(declared.type) == "string" and declared.type:match "^%l*" or "record"
+  if kind == "record" then fail(place, NO_RECORDS) end
+  if kind == "bytes" then
     fail(place, ': JSON cannot hold "bytes": declare "string", and store base64')
   end
 
@@ -296,9 +298,8 @@ local function document_type_of(place, declared, form, is_column)
     end
   end
 
-  if not form.items then return form.type end
-  local items = type(declared) == "table" and declared.items
-  return form.type .. " of " .. document_type_of(place .. ".items", items, form.items)
+  if not is_collection(kind) then return kind end
+  return kind .. " of " .. document_type_of(place .. ".items", declared.items or "any")
 end
 
 ---Returns the fields `type`, `optional` and `json` of a column in a schema
@@ -311,14 +312,18 @@ function M.read_column(place, declared, level)
   end
 
   if is_collection(kind) then
-    local json = document_type_of(place, declared, normal(place, declared, 0), true)
+    local json = document_type_of(place, declared, true)
+    normal(place, declared, 0) -- It finds the mistakes that any type can have.
     if not declaration.has_documents(level) then
       fail(place, ": a column can be a list or a map only after `moonclave upgrade finalize`")
     end
     return { type = "string", optional = kind ~= name, json = json }
   end
 
-  if kind == "record" or name == nil and next(declared) then fail(place, NO_RECORDS) end
+  local field = name == nil and (names_of(declared) or {})[1]
+  if kind == "record" or field and field ~= "default" and not COLUMN_OPTIONS[field] then
+    fail(place, NO_RECORDS)
+  end
   fail(
     place,
     ': a type is "boolean", "bytes", "integer", "number" or "string", as in "string?" or '

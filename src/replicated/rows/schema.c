@@ -21,15 +21,10 @@ static bool write_bytes(struct buffer *out, struct mp_item value)
 }
 
 /* As in arguments, 10.0 counts as 10, but a float from 2^53 on may have been rounded. */
-bool rows_is_whole_float(struct mp_item value)
-{
-    return value.type == MP_FLOAT && floor(value.number) == value.number &&
-           fabs(value.number) < 0x1p53;
-}
-
 static bool write_integer(struct buffer *out, struct mp_item value)
 {
-    const bool is_whole = rows_is_whole_float(value);
+    const bool is_whole = value.type == MP_FLOAT && floor(value.number) == value.number &&
+                          fabs(value.number) < 0x1p53;
     if (value.type != MP_INTEGER && !is_whole) return false;
     mp_write_integer(out, is_whole ? (int64_t)value.number : value.integer);
     return true;

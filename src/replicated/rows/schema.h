@@ -54,9 +54,10 @@
  *   string    UTF-8 without a zero byte      TEXT
  *   bytes     str or bin                     BLOB
  *
- * A document column has the type "string", and the type of its documents in `json` (document.h).
- * Release 1.0.0 parses a schema before it checks the level, and would crash at another type name.
- * Such a column has no default, fill or reference, and is in no key, index or search.
+ * A document column has the type "string", and the type of its documents in `json`
+ * (replicated/codecs/document.h). Release 1.0.0 parses a schema before it checks the level, and
+ * would crash at another type name. Such a column has no default, fill or reference, and is in no
+ * key, index or search.
  *
  * The columns of a key are integers or strings, and are not optional. The value of an optional
  * column may be nil.
@@ -89,8 +90,6 @@ struct sql_type {
  * `number` column cannot hold. They return false for values of other types. */
 bool rows_is_binary_string(struct mp_item value);
 bool rows_is_unfit_number(struct mp_item value);
-/* Returns true for a float that an `integer` column accepts. */
-bool rows_is_whole_float(struct mp_item value);
 
 /* A named index. Its slices are borrowed from the schema. */
 struct sql_index {

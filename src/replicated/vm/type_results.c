@@ -4,7 +4,7 @@
  */
 #include "replicated/vm/type_rules.h"
 
-#include "replicated/rows/document.h"
+#include "replicated/codecs/document.h"
 
 #include <inttypes.h>
 #include <math.h>

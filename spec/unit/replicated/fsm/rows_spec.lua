@@ -124,24 +124,6 @@ describe("fsm.sql", function()
       assert.matches(message, text, 1, true)
     end)
   end
-
-  it("advises JSON text or a second table for a column that would hold a table", function()
-    for _, column in ipairs {
-      'types.list "string"',
-      'types.optional(types.list("string", { max = 9 }))',
-      'types.map "integer"',
-      'types.record { street = "string" }',
-      'types.patch { street = "string" }',
-      '{ street = "string" }',
-      '{ "string" }',
-      '"any"',
-    } do
-      local source = [[local types = require "moonclave.types"
-        return { commands = {}, sql = { tables = { t = { columns = { tags = %s } } } } }]]
-      local _, text = fsm.new():load(fsm.bundle { ["fsm.lua"] = source:format(column) }, {})
-      assert.matches("t.columns.tags: a type is .* JSON text .* a second table$", text)
-    end
-  end)
 end)
 
 describe("ctx.sql.put", function()

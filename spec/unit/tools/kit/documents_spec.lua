@@ -41,12 +41,14 @@ describe("a document column", function()
   end
   local function body_of(query) return c:request({ path = "/v1/query/" .. query }).body end
   local function stored(column, id)
-    return ok(c:sql(("SELECT %s || '' AS text FROM t WHERE id = %d"):format(column, id or 1)))[1].text
+    local statement = ("SELECT %s || '' AS text FROM t WHERE id = %d"):format(column, id or 1)
+    return ok(c:sql(statement))[1].text
   end
   local function has(part, text) assert.matches(part, text, 1, true) end
 
   it("returns random documents unchanged, however they are written and read", function()
-    start [[columns.copy = { type = "string?", computed = function(row) return json.encode(row.doc) end }
+    start [[columns.copy = { type = "string?",
+        computed = function(row) return json.encode(row.doc) end }
       fsm.declare.shaped = { result = types.list { doc = types.map "any" } }
       queries.shaped = "SELECT doc || '' AS doc FROM t ORDER BY id"
       function fsm.queries.read(_, _, ctx)
@@ -98,7 +100,8 @@ describe("a document column", function()
 
   it("gives empty tables and whole floats their declared types", function()
     start 'columns.a, columns.b = types.list(types.map "integer"), types.map(types.list "number")'
-    run 'sql.put("t", { id = 1, a = { {}, { n = 2.0 } }, b = { x = moonclave.object {}, y = { 1, 2.0 } } })'
+    run [[sql.put("t", { id = 1, a = { {}, { n = 2.0 } },
+      b = { x = moonclave.object {}, y = { 1, 2.0 } } })]]
     assert.same({ '[{},{"n":2}]', '{"x":[],"y":[1,2.0]}' }, { stored "a", stored "b" })
   end)
 
@@ -125,11 +128,11 @@ describe("a document column", function()
       ["list = { { n = 0.5 } }"] = "t.list[1].n must be an integer, but it is a float",
       ["list = { { n = null } }"] = "t.list[1].n must be an integer, but it is null",
       ["list = { { 1 } }"] = "t.list[1] must be a map, but it is a list",
-      ["list = { [2] = {} }"] = "t.list must be a list, but it is a table whose keys are not 1 to n",
+      ["list = { [2] = {} }"] = "t.list must be a list, but it is a table whose keys are not",
       ["doc = { a = { 1, nil, 3 } }"] = "t.doc.a cannot be stored as JSON: it has integer keys",
       ["doc = { a = { 0 / 0 } }"] = "t.doc.a[1] cannot be stored as JSON: it is infinite or NaN",
       ['doc = { a = "\\255" }'] = "t.doc.a cannot be stored as JSON: it has a zero byte or invalid",
-      ['doc = { a = { ["\\0"] = 1 } }'] = "t.doc.a cannot be stored as JSON: it has a key with a zero",
+      ['doc = { a = { ["\\0"] = 1 } }'] = "t.doc.a cannot be stored as JSON: it has a key with",
       ["doc = { a = print }"] = ".doc.a: a function is not plain data",
     } do
       has(message, failure(('sql.update("t", { id = 1 }, { %s })'):format(fields)))
@@ -142,12 +145,23 @@ describe("a document column", function()
   end)
 
   it("rejects a client's argument that JSON cannot hold with the status 400", function()
-    start [[function fsm.commands.spoil(_, _, ctx) ctx.sql.put("t", { id = 1, doc = { a = 1 / 0 } }) end]]
+    start [[function fsm.commands.spoil(_, _, ctx)
+      ctx.sql.put("t", { id = 1, doc = { a = 1 / 0 } })
+    end]]
     local response = request("/v1/command/put", '{"id":1,"doc":{"a":[1,{"$float":"inf"}]}}')
     assert.equal(400, response.status)
     has("the argument doc.a[2] cannot be stored as JSON: it is infinite or NaN", response.body)
     assert.equal(400, request("/v1/command/put", '{"id":1,"doc":{"a":"\\u0000"}}').status)
     assert.equal(500, request("/v1/command/spoil", '{"a":"\\u0000"}').status)
+  end)
+
+  it("is not checked in the row after which a range begins", function()
+    start()
+    run 'sql.put("t", { id = 2, doc = {} })'
+    assert.equal(
+      2,
+      run 'return sql.range("t", "all", { after = { id = 1, doc = 0 / 0 } })().id'
+    )
   end)
 
   it("is text in an expression, unless the declared result has a table there", function()

@@ -17,7 +17,7 @@
 #include "node/tables/search/search.h"
 #include "replicated/request/request.h"
 #include "replicated/rows/changes.h"
-#include "replicated/rows/document.h"
+#include "replicated/codecs/document.h"
 
 #include <assert.h>
 #include <ctype.h>

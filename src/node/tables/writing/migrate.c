@@ -7,7 +7,7 @@
  * their columns. indexes.h describes the named ones.
  */
 #include "node/tables/indexes.h"
-#include "replicated/rows/document.h"
+#include "replicated/codecs/document.h"
 
 struct migration {
     sqlite3 *db;

@@ -11,7 +11,7 @@
 #include "replicated/fsm/calls/calls.h"
 
 #include "replicated/request/request.h"
-#include "replicated/rows/document.h"
+#include "replicated/codecs/document.h"
 #include "replicated/vm/values.h"
 
 #define NAME_SHOWN 40 /* bytes of an argument's name */

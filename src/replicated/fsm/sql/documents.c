@@ -1,12 +1,12 @@
 /*
  * Converts between the tables that scripts see and the texts that rows have in their document
- * columns (replicated/rows/document.h). Only the documents that a write names are checked. The
+ * columns (replicated/codecs/document.h). Only the documents that a write names are checked. The
  * others keep their texts, and so do dormant ones.
  */
 #include "replicated/fsm/sql/rows.h"
 
 #include "replicated/codecs/json.h"
-#include "replicated/rows/document.h"
+#include "replicated/codecs/document.h"
 #include "replicated/vm/values.h"
 
 /* The prices, in steps, besides those of the bytes. */

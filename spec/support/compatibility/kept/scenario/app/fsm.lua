@@ -73,6 +73,7 @@ fsm.sql = {
         by_n = { "n", unique = true },
       },
     },
+    pages = { columns = { id = "integer", body = types.map "any" }, key = { "id" } },
     stock = { columns = { item = "string" }, key = { "item" } },
   },
   queries = {
@@ -81,6 +82,7 @@ fsm.sql = {
     found = "SELECT id FROM notes_search(prefixes('SÉC'))",
     sizes = "SELECT id, size FROM notes WHERE id <= 10 AND size NOT NULL ORDER BY id",
     outdated = "SELECT id FROM notes WHERE multiple IS NOT 2 * length(text)",
+    pages = "SELECT body, body ->> 'title' AS title FROM pages",
     visits = "SELECT page FROM visits",
   },
 }
@@ -245,6 +247,13 @@ function commands.finish_if_stocked(state, args, ctx)
 end
 
 function commands.imported(state) return state.imported.Bolt end
+
+function commands.revise(_, args, ctx)
+  local page = ctx.sql.get("pages", { id = 1 })
+    or { id = 1, body = json.decode_plain '{"n":[]}' }
+  page.body.title, page.body.n[#page.body.n + 1] = args.title, 0.5
+  ctx.sql.put("pages", page)
+end
 
 function commands.put_note(_, row, ctx) ctx.sql.put("notes", row) end
 

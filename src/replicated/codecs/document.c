@@ -1,8 +1,8 @@
 /* See document.h. Scripts can catch the errors, which show no values. */
-#include "replicated/rows/document.h"
+#include "replicated/codecs/document.h"
 
 #include "replicated/codecs/json.h"
-#include "replicated/rows/schema.h"
+#include "base/msgpack/mp.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -54,7 +54,18 @@ static bool reject(struct printer *printer, const struct step *step, const char 
     return false;
 }
 
-/* ---- types ---- */
+/* ---- types: integers and strings have the same rules as in columns of their own ---- */
+
+static bool is_exact_integer(struct mp_item item)
+{
+    return item.type == MP_FLOAT && floor(item.number) == item.number && fabs(item.number) < 0x1p53;
+}
+
+static bool is_binary(struct mp_item item)
+{
+    return item.type == MP_STRING &&
+           (memchr(item.string.data, 0, item.string.size) || !utf8_valid(item.string));
+}
 
 /* Returns null if the item has the type, and otherwise the beginning of a message. Converts an
  * empty table and a whole float, and leaves the type of the elements in *type. */
@@ -73,7 +84,7 @@ static const char *fit(struct slice *type, struct mp_item *item)
     }
 
     if (slice_is(*type, "integer")) {
-        if (rows_is_whole_float(*item))
+        if (is_exact_integer(*item))
             *item = (struct mp_item){.type = MP_INTEGER, .integer = (int64_t)item->number};
         return item->type == MP_INTEGER ? NULL : " must be an integer, but it is ";
     }
@@ -97,7 +108,7 @@ static const char *const descriptions[] = {
 /* Returns why a document cannot have this scalar, or null. */
 static const char *objection_to(struct mp_item item)
 {
-    if (rows_is_binary_string(item)) return "it has a zero byte or invalid UTF-8";
+    if (is_binary(item)) return "it has a zero byte or invalid UTF-8";
     if (item.type == MP_FLOAT && !isfinite(item.number)) return "it is infinite or NaN";
     return item.type == MP_UNSIGNED ? "it is an integer above 2^63 - 1" : NULL;
 }
@@ -126,7 +137,7 @@ static bool print_key(struct printer *printer, struct step *step)
     if (key.type != MP_STRING)
         return reject(printer, step->outer, DOCUMENT_UNFIT,
                       "it has integer keys, and is not a list without gaps");
-    if (rows_is_binary_string(key))
+    if (is_binary(key))
         return reject(printer, step->outer, DOCUMENT_UNFIT,
                       "it has a key with a zero byte or invalid UTF-8");
     step->key = key.string;

@@ -1,13 +1,13 @@
 /*
- * A document is the value of a column whose type is a list or a map. A row has it as a string of
- * plain JSON, with sorted keys, no spaces and only the necessary escapes. SQLite never writes that
- * text, because its releases print numbers differently.
+ * A document is the value of an SQL column whose type is a list or a map. A row has it as a string
+ * of plain JSON, with sorted keys, no spaces and only the necessary escapes. SQLite never writes
+ * that text, because its releases print numbers differently.
  *
  * The type of a document is a text such as "list of map of integer". Its last word is "any",
  * "boolean", "integer", "number" or "string".
  */
-#ifndef MOONCLAVE_REPLICATED_ROWS_DOCUMENT_H
-#define MOONCLAVE_REPLICATED_ROWS_DOCUMENT_H
+#ifndef MOONCLAVE_REPLICATED_CODECS_DOCUMENT_H
+#define MOONCLAVE_REPLICATED_CODECS_DOCUMENT_H
 
 #include "base/buffer.h"
 #include "base/error.h"
