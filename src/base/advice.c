@@ -188,6 +188,8 @@ static const struct row {
     {"this deploy makes", " dormant before migrate runs",
      ". To rename it, declare the new one with renamed_from. To read it in migrate, keep it in "
      "this version, and remove it in a second deploy"},
+    {"has no option `large_rows`", "keep_ms and renamed_from",
+     ". That option needs level 6: run `moonclave upgrade finalize`"},
     {"this deploy discards", " before migrate runs",
      ". To rename it, declare the new one with renamed_from. To read it in migrate, keep it in "
      "this version, and remove it in a second deploy"},

@@ -193,6 +193,8 @@ local function stored_schema(change)
   for _, name in ipairs(names_of(renamed)) do
     local was = old[renamed[name].old_name]
     if stored[name] then
+      -- Only the option rewrites a table.
+      if not stored[name].chooses_layout then stored[name].large_rows = was.large_rows end
       retired.add(renamed[name], stored[name], change.builds)
       add_dormant_columns(name, stored[name], was, renamed[name], keeps)
     elseif was.dormant or keeps(false) then

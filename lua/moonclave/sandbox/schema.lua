@@ -16,6 +16,7 @@ local M = {}
 
 local TABLES_MAX, COLUMNS_MAX, FORMER_NAMES_MAX = 100, 200, 8
 local KEEP_MS_MAX = 1 << 52
+local LEVEL_1_1 = 6 -- as in src/base/level.h
 
 local RESERVED = { json_each = true, json_tree = true } -- a table would hide these functions
 local DORMANT_PREFIX = "_dormant_" -- as in src/replicated/rows/schema.h
@@ -121,8 +122,29 @@ function M.has_write_order(declared)
   return false
 end
 
+-- Sets the layout that `result`, a table of the schema, gets if it is new.
+local function declare_layout(place, option, result)
+  local has_integer_key = not result.key[2]
+    and by_name(result.columns)[result.key[1]].type == "integer"
+  if option ~= nil and type(option) ~= "boolean" then
+    fail(place, ".large_rows must be true or false")
+  elseif option ~= nil and has_integer_key then
+    local text = ".large_rows has no effect, because a table whose key is one integer always suits "
+      .. "both large and small rows: remove the option"
+    fail(place, text)
+  end
+
+  local has_documents = false
+  for _, column in ipairs(result.columns) do
+    has_documents = has_documents or column.json ~= nil
+  end
+  result.large_rows = option or option == nil and has_documents and not has_integer_key or nil
+  result.chooses_layout = option ~= nil or nil
+end
+
 local function table_of(place, declared, level)
-  check_options(place, declared, "columns, key, indexes, search, keep_ms and renamed_from")
+  local options = "columns, key, indexes, search, keep_ms%s and renamed_from"
+  check_options(place, declared, options:format(level >= LEVEL_1_1 and ", large_rows" or ""))
   local columns = columns_of(place .. ".columns", declared.columns, level)
   local named, keep_ms = by_name(columns), declared.keep_ms
 
@@ -139,6 +161,7 @@ local function table_of(place, declared, level)
   end
 
   local result = { columns = columns, key = key }
+  declare_layout(place, declared.large_rows, result)
   fills.declare(place, declared, result)
   indexes.declare(place, declared, result)
 
@@ -302,7 +325,7 @@ local function renamed_table(old, old_name, names, table_names)
 
   local renamed = index_changes.with_names(old, names)
   renamed.old_name, renamed.columns, renamed.keep_ms = old_name, columns, old.keep_ms
-  renamed.dormant = old.dormant
+  renamed.dormant, renamed.large_rows = old.dormant, old.large_rows
   return renamed
 end
 
@@ -416,6 +439,10 @@ local function compare_tables(name, old, new, note)
   end
   compare_columns(name, old, new, note)
   index_changes.compare(name, old, new, note)
+  if new.large_rows ~= old.large_rows then
+    local size = new.large_rows and "large" or "small"
+    note("changes", "rewrites the table %s in the layout for %s rows", name, size)
+  end
 
   if new.keep_ms and new.keep_ms < (old.keep_ms or math.huge) then
     note("shortens", "the rows of %s after %d ms", name, new.keep_ms)

@@ -11,7 +11,7 @@ local function watched(statement)
   local t = { columns = columns, key = { "id" }, search = { "s" } }
   local u = { columns = columns, key = { "id" }, keep_ms = 1000 }
   local sql, found =
-    schema.declare({ tables = { t = t, u = u }, queries = { q = statement } }), {}
+    schema.declare({ tables = { t = t, u = u }, queries = { q = statement } }, 6), {}
   for name, conditions in pairs(dependencies.find(sql).q or {}) do
     if not next(conditions) then table.insert(found, name) end
     for column, condition in pairs(conditions) do

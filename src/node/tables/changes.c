@@ -138,6 +138,16 @@ static bool has_composite_key(struct slice table)
     return mp_read_string(&key, &first) && mp_read_string(&key, &second);
 }
 
+static bool has_large_rows(struct slice table)
+{
+    return mp_is_true(table, "large_rows");
+}
+
+static void use_key_index(struct buffer *sql, struct slice name)
+{
+    buffer_append_format(sql, " INDEXED BY \"sqlite_autoindex_%.*s_1\"", SLICE_PRINTF(name));
+}
+
 /* Only some builds of SQLite have DELETE with LIMIT, so a limited delete takes one row at a time.
  * The plan must not depend on statistics: with them, SQLite might scan for the keys of an IN, or
  * find a part of the key in another index. */
@@ -157,8 +167,7 @@ static int delete_rows(struct sql_connection *writer, struct slice name, bool ex
     }
 
     buffer_append_format(&sql, " FROM " NAME, SLICE_PRINTF(name));
-    if (!expires && has_composite_key(table))
-        buffer_append_format(&sql, " INDEXED BY \"sqlite_autoindex_%.*s_1\"", SLICE_PRINTF(name));
+    if (!expires && (has_composite_key(table) || has_large_rows(table))) use_key_index(&sql, name);
     buffer_append_text(&sql, expires ? " WHERE _index <= ?" : " WHERE 1");
     if (!expires) append_range(&sql, table, *values, count);
     if (rows_max < INT64_MAX) buffer_append_text(&sql, " LIMIT 1)");
@@ -289,8 +298,9 @@ void store_sql_write_lookup(struct buffer *sql, struct slice schema, const struc
     const struct slice table = find_table(schema, low->table);
     buffer_append_text(sql, "SELECT ");
     append_row(sql, table);
-    buffer_append_format(sql, " FROM " NAME " WHERE (%s)", SLICE_PRINTF(low->table),
-                         filter != NULL ? filter : "1");
+    buffer_append_format(sql, " FROM " NAME, SLICE_PRINTF(low->table));
+    if (has_large_rows(table)) use_key_index(sql, low->table); /* SQLite might sort instead. */
+    buffer_append_format(sql, " WHERE (%s)", filter != NULL ? filter : "1");
     append_bound(sql, table, low->count, low->is_above ? ">" : ">=");
     append_bound(sql, table, high->count, high->is_above ? "<=" : "<");
     buffer_append_text(sql, " ORDER BY ");

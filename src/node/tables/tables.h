@@ -6,8 +6,8 @@
  *
  * These files are in the data folder:
  *
- * - tables.db, with -wal and -shm, has the tables. Each is stored in the order of its key,
- *   and has the indexes of its schema. The table _moonclave has one row with the log index that
+ * - tables.db, with -wal and -shm, has the tables. Each has a layout (writing/migrate.c),
+ *   and the indexes of its schema. The table _moonclave has one row with the log index that
  *   the file has reached, the hash of the state at that index, and the schema. _reads and
  *   _read_pieces have the read records (records.c), and _expired serves feeds (expired.h).
  * - tables.incoming is a copy that is being fetched from another node.

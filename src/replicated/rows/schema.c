@@ -139,6 +139,7 @@ static void add_table(struct buffer *tables, struct slice name, struct slice dec
 {
     struct sql_table table = {.name = name,
                               .is_dormant = mp_is_true(declared, "dormant"),
+                              .has_large_rows = mp_is_true(declared, "large_rows"),
                               .former_names = elements_of(declared, "renamed_from"),
                               .indexes = elements_of(declared, "indexes"),
                               .search = elements_of(declared, "search")};

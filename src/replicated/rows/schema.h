@@ -7,6 +7,7 @@
  *                         "on_delete"?: "cascade" or "set_null", "optional", "references"?: TABLE,
  *                         "renamed_from"?, "type"} ...],
  *            "indexes": [[COLUMN ...] ...], "keep_ms"?, "key": [COLUMN ...],
+ *            "large_rows"?: true, "chooses_layout"?: true,
  *            "named_indexes"?: [{"columns": [COLUMN ...], "ignore_case"?, "name", "unique"?,
  *                                "where"?: {COLUMN: CONDITION}} ...],
  *            "renamed_from"?, "search"?: [COLUMN ...], "tokenizer"?: "symbols" or "unaccented"}}
@@ -36,6 +37,10 @@
  *
  * A dormant reference stays in the stored schema if it has "on_delete", and so does its index. In a
  * dormant column that is always "set_null".
+ *
+ * `large_rows` is the layout in the file (node/tables/writing/migrate.c). A table whose key is one
+ * integer never has it. `chooses_layout` means that the app has given that option. Otherwise the
+ * stored schema has the layout that the table had before.
  *
  * The option ignore_accents declares the `tokenizer` "unaccented". All other search indexes have
  * "symbols".
@@ -117,6 +122,7 @@ struct sql_table {
     /* The machine sets these: it has a unique index or a reference; a column refers to it. */
     bool has_rules, is_parent;
     bool is_dormant;
+    bool has_large_rows;
     bool has_fills;     /* A column is filled. */
     bool has_documents; /* A column has `json`. It may be dormant. */
     enum sql_tokenizer tokenizer;

@@ -253,8 +253,12 @@ local function check_without_state(options, cluster, found)
   })
 
   if fits then
-    for _, what in ipairs(schema.compare(old, tables).revived) do
+    local differences = schema.compare(old, tables)
+    for _, what in ipairs(differences.revived) do
       table.insert(found.report.warnings, what .. " returns with its dormant data")
+    end
+    for _, change in ipairs(differences.changes) do
+      if change:find "^rewrites " then table.insert(found.report.warnings, "it " .. change) end
     end
     collections.append(found.report.warnings, dormant.warnings(old, tables))
     if not options.replaces then

@@ -457,11 +457,12 @@ end
 local function add_builds(lines, builds)
   local texts = {}
   for i, build in ipairs(builds) do
-    texts[i] = ("%s, %s: %s"):format(
+    texts[i] = ("%s, %s: %s, and about %s of disk space"):format(
       build.table,
       format.plural(build.rows, "row"),
       build.takes_ms < 1000 and "under 1 s"
-        or "roughly " .. format.duration(build.takes_ms / 1000)
+        or "roughly " .. format.duration(build.takes_ms / 1000),
+      format.bytes(build.bytes)
     )
   end
   texts[#texts + 1] = "meanwhile, SELECTs wait for tables whose rows or columns have changed"

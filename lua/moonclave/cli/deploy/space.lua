@@ -18,6 +18,12 @@ local POSITION_BYTES = 12 -- of the values of `_index` and `_number`
 local SCANS_PER_PASS = 2
 local SEARCH_PASSES = 5 -- for a search index; measured with 2 to 200 words in a row
 local WRITTEN_BYTES_PER_S = 100e6
+-- The space that a row of `b` bytes takes in the layouts for small and for large rows together. In
+-- the first, a row of more than 1 kB gets a page of its own. In the second, a page has whole rows.
+local BOTH_LAYOUTS = "iif(b > 1000, max(b, 4700), b) + iif(b > 4000, b, 4096 / (4000 / b))"
+-- The new table is in the WAL and the database, and the old one in the WAL and a journal.
+local REWRITE_COPIES = 2
+local REWRITE_PASSES = 3
 local OF_STRING = 'length(CAST("%s" AS BLOB))'
 local VALUE_BYTES = {
   boolean = "0",
@@ -56,6 +62,13 @@ local function builds_search(name, old, new)
   return name ~= old.old_name or searched ~= table.concat(old.search or {}, " ")
 end
 
+-- A table that is rewritten loses all its indexes. Returns `old` without them.
+local function without_indexes(old)
+  local bare = collections.merge({}, old)
+  bare.indexes, bare.named_indexes, bare.search = {}, nil, nil
+  return bare
+end
+
 -- Returns an SQL expression for the space that the change of a table needs for each row, or nil if
 -- it needs none. Also returns how often the change passes over the table.
 local function bytes_per_row(table_name, old, new)
@@ -71,6 +84,11 @@ local function bytes_per_row(table_name, old, new)
     rows, passes = rows + INDEX_COPIES, passes + count
   end
 
+  local changes_layout = old.large_rows ~= new.large_rows
+  if changes_layout then
+    old = without_indexes(old)
+    add_index({}, REWRITE_PASSES) -- Either layout may have the index on the key.
+  end
   for _, columns in ipairs(new_indexes(old, new)) do
     add_index(columns, 1)
   end
@@ -103,6 +121,14 @@ local function bytes_per_row(table_name, old, new)
   if nulls[1] then
     terms[#terms + 1] = ("(%s) * (%s)"):format(
       table.concat(nulls, " OR "),
+      table.concat(whole, " + ")
+    )
+  end
+  if changes_layout then
+    terms[#terms + 1] = ("(SELECT %d * (%s) FROM (SELECT %d + %s AS b))"):format(
+      REWRITE_COPIES,
+      BOTH_LAYOUTS,
+      POSITION_BYTES,
       table.concat(whole, " + ")
     )
   end

@@ -14,7 +14,9 @@
 --   unfinished   true if it has a part of the write after that position
 --   has_pointer_map  true if it records the parent of each page, as auto-vacuum requires
 --   roots        the root pages of its b-trees; `has_all_roots` is false if some are unreadable
---   tables       by name: { root, index_root, columns, types, defaults, key_count, has_rowid }
+--   tables       by name: { root, index_root, columns, types, defaults, key_count, has_rowid,
+--                has_large_rows, key_root }. With `has_large_rows`, the rowid is not the key, and
+--                `key_root` is the root of the index on the key
 local archive = require "moonclave.archive"
 local btrees = require "moonclave.cli.rows.btrees"
 local channel = require "moonclave.channel"
@@ -196,7 +198,7 @@ local function if_fitting(self, layout, row)
   for i, column in ipairs(layout.columns) do
     local value, declared = row[column], layout.types[column]
     if value == nil and (i <= layout.key_count or column:find "^_") then return nil end
-    local is_string = declared == "TEXT" or declared == "BLOB"
+    local is_string = declared == "TEXT" or declared == "BLOB" or declared == "JSON"
     if value ~= nil and is_string ~= (type(value) == "string") then return nil end
   end
   return row
@@ -204,15 +206,40 @@ end
 
 -- Calls take(row) for each row of a table in the order of its key, and take(nil, after, last) where
 -- rows are unreadable, with the bounds of btrees.walk. If `top` is given, this reads the subtree at
--- that page as if it belonged to the table.
+-- that page as if it belonged to the table. A table with large rows is instead read in the order of
+-- its rowids, with take(row, rowid) and take(nil).
 function M:rows(name, take, top)
   local layout = self.tables[name]
   if not layout then return take(nil) end
+  local is_keyed = layout.has_rowid and not layout.has_large_rows
   local function take_record(record, rowid)
-    if layout.has_rowid then record[1] = rowid end -- The record has NULL in its place.
-    take(if_fitting(self, layout, row_of(layout.columns, record, layout.defaults)))
+    if is_keyed then record[1] = rowid end -- The record has NULL in its place.
+    local row = if_fitting(self, layout, row_of(layout.columns, record, layout.defaults))
+    if not layout.has_large_rows then return take(row) end
+    if row and rowid then return take(row, rowid) end
+    take(nil)
   end
-  btrees.walk(self, top or layout.root, take_record, function(...) take(nil, ...) end)
+  local function lose(after, last)
+    take(nil, is_keyed and after or nil, is_keyed and last or nil)
+  end
+  btrees.walk(self, top or layout.root, take_record, lose)
+end
+
+-- Calls take(key, rowid) for each row of a table with large rows in the order of its key, which is
+-- a list of values, and take(nil) where the index on the key is unreadable.
+function M:rowids(name, take)
+  local layout = self.tables[name]
+  if not layout.key_root then return take(nil) end
+  local count = layout.key_count
+  local key_only = { columns = { table.unpack(layout.columns, 1, count) } }
+  setmetatable(key_only, { __index = layout })
+  local function take_record(record)
+    local rowid = record.n == count + 1 and record[record.n]
+    local fits = math.type(rowid) == "integer"
+      and if_fitting(self, key_only, row_of(key_only.columns, record))
+    take(fits and { table.unpack(record, 1, count) } or nil, rowid)
+  end
+  btrees.walk(self, layout.key_root, take_record, function() take(nil) end)
 end
 
 -- Like `rows`, but reads the table's index on `_index` and `_number`, which is on other pages than
@@ -221,8 +248,9 @@ function M:keys(name, take)
   local layout = self.tables[name]
   if not layout or not layout.index_root then return take(nil) end
   local columns = { "_index", "_number", table.unpack(layout.columns, 1, layout.key_count) }
+  local count = #columns + (layout.has_large_rows and 1 or 0) -- with the rowid
   local function take_record(record)
-    take(record.n == #columns and if_fitting(self, layout, row_of(columns, record)) or nil)
+    take(record.n == count and if_fitting(self, layout, row_of(columns, record)) or nil)
   end
   btrees.walk(self, layout.index_root, take_record, function() take(nil) end)
 end
@@ -280,24 +308,27 @@ local function layout_of(root, statement)
   end
   layout.key_count = key and select(2, key:gsub(",", "")) + 1 or 1
   layout.has_rowid = not plain:find "WITHOUT ROWID$"
+  local has_integer_key = layout.key_count == 1 and layout.types[layout.columns[1]] == "INTEGER"
+  layout.has_large_rows = key ~= nil and layout.has_rowid and not has_integer_key
   return layout
 end
 
 -- Reads the list of tables.
 local function read_tables(self)
-  local indexes = {}
+  local indexes, key_indexes = {}, {}
   self.tables, self.roots, self.has_all_roots, self.damaged = {}, { 1 }, true, {}
   btrees.walk(self, 1, function(record)
     local kind, name, of_table, root, statement = table.unpack(record, 1, 5)
     if root == 0 then return end -- Views, triggers and virtual tables have no pages.
     self.roots[#self.roots + 1] = root
     if kind == "table" then self.tables[name] = layout_of(root, statement) end
-    if kind == "index" and (statement or ""):find '%("_index","_number"%)$' then
+    if kind == "index" and (statement or ""):find '%("_index","_number"[,)]' then
       indexes[of_table] = root
     end
+    if name == "sqlite_autoindex_" .. of_table .. "_1" then key_indexes[of_table] = root end
   end, function() self.has_all_roots = false end)
   for name, layout in pairs(self.tables) do
-    layout.index_root = indexes[name]
+    layout.index_root, layout.key_root = indexes[name], key_indexes[name]
   end
 end
 

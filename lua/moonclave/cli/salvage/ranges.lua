@@ -2,8 +2,8 @@
 --
 -- A range has the keys between `after` and `before`, without these two. Either is nil if the range
 -- has no such bound. In encoded form (src/replicated/rows/keys.h, with an empty name for the
--- table), these are the keys from `low` on and below `high`. The ranges of a list are sorted, and
--- do not overlap.
+-- table), these are the keys from `low` on and below `high`, which may exclude further keys that
+-- are known to have no row. The ranges of a list are sorted, and do not overlap.
 local row_formats = require "moonclave.rows"
 
 local M = {}
@@ -60,7 +60,8 @@ function M.intersect(one, other)
     local to = one[i].high < other[j].high and one[i] or other[j]
     if from.low < to.high then
       if common[1] and common[#common].high == from.low then from = table.remove(common) end
-      common[#common + 1] = M.between(from.after, to.before)
+      common[#common + 1] =
+        { after = from.after, before = to.before, low = from.low, high = to.high }
     end
     if to == one[i] then
       i = i + 1

@@ -141,19 +141,17 @@ local function key_of(declared, row)
   return key
 end
 
--- Puts the readable rows of a table, or only those in the ranges `within`. Returns the gaps: the
--- ranges that are unreadable. With rowids, each damaged page has a gap of its own.
-local function copy_rows(job, file, name, declared, within)
-  local gaps, previous, is_in_gap, unverified = {}, nil, false, file.unverified
+-- Puts the readable rows of a table that has them in the order of its key. Returns the gaps. With
+-- rowids, each damaged page has a gap of its own.
+local function copy_in_order(file, name, declared, copy)
+  local gaps, previous, is_in_gap = {}, nil, false
   local function end_gap(before)
     gaps[#gaps + 1] = ranges.between(previous and key_of(declared, previous), before)
   end
 
   file:rows(name, function(row, after, last)
     if row then
-      if not within or ranges.find(within, key_of(declared, row)) then
-        put(job, name, declared, row)
-      end
+      copy(row)
       if is_in_gap then end_gap(key_of(declared, row)) end
       previous, is_in_gap = row, false
     elseif (after or last) and not file.is_stale then
@@ -165,6 +163,62 @@ local function copy_rows(job, file, name, declared, within)
   end)
 
   if is_in_gap then end_gap(nil) end
+  return gaps
+end
+
+-- The same for a table with large rows, including those below its damaged interior pages. The rows
+-- of a page can have any keys, so the index on the key tells which are missing.
+local function copy_large_rows(file, name, copy)
+  local copied, is_whole = {}, true -- a bit for each rowid
+  local function take(row, rowid)
+    is_whole = is_whole and row ~= nil
+    if not row then return end
+    copied[rowid >> 6] = (copied[rowid >> 6] or 0) | 1 << (rowid & 63)
+    copy(row)
+  end
+
+  file:rows(name, take)
+  if is_whole then return {} end
+  local orphans = file.is_suspect and {} or file:orphans()
+  for _, top in ipairs(orphans) do
+    if orphans.roots[top] == file.tables[name].root then file:rows(name, take, top) end
+  end
+
+  -- Where the index is readable, it shows that no row lies between a lost row and its neighbour.
+  local gaps, previous, gap, last_lost = {}, nil, nil, nil
+  local function end_gap(before)
+    gap.before, gap.high =
+      before,
+      last_lost and ranges.encode(last_lost) .. row_formats.ABOVE
+        or ranges.between(nil, before).high
+    gaps[#gaps + 1], gap = gap, nil
+  end
+  file:rowids(name, function(key, rowid)
+    if key and (copied[rowid >> 6] or 0) >> (rowid & 63) & 1 == 1 then
+      if gap then end_gap(key) end
+      previous = key
+    else
+      gap = gap
+        or { after = previous, low = key and ranges.encode(key) or ranges.between(previous).low }
+      last_lost = key
+    end
+  end)
+  if gap then end_gap(nil) end
+  return gaps
+end
+
+-- Puts the readable rows of a table, or only those in the ranges `within`. Returns the gaps: the
+-- ranges that are unreadable.
+local function copy_rows(job, file, name, declared, within)
+  local function copy(row)
+    if not within or ranges.find(within, key_of(declared, row)) then
+      put(job, name, declared, row)
+    end
+  end
+
+  local unverified, layout = file.unverified, file.tables[name]
+  local gaps = layout and layout.has_large_rows and copy_large_rows(file, name, copy)
+    or copy_in_order(file, name, declared, copy)
   if file.is_stale or file.unverified > unverified then job.unverified[name] = file.name end
   return gaps
 end
@@ -173,7 +227,7 @@ end
 -- or to an index. Returns the gaps that remain.
 local function adopt_orphans(job, file, name, declared, gaps)
   local layout, orphans = file.tables[name], file:orphans()
-  if file.is_suspect or not layout then return gaps end
+  if file.is_suspect or not layout or layout.has_large_rows then return gaps end
 
   local runs, has_orphans, remaining = {}, {}, {}
   for _, top in ipairs(orphans) do
@@ -436,6 +490,12 @@ local function finish_table(job, name, declared)
     end)
   end
 
+  -- A table with large rows is not read in the order of its key.
+  local encoded = {}
+  for _, row in ipairs(result.lost) do
+    encoded[row] = ranges.encode(key_of(declared, row))
+  end
+  table.sort(result.lost, function(a, b) return encoded[a] < encoded[b] end)
   for _, key in ipairs(result.lost) do
     add_change(job, row_formats.delete_change(name, declared, key))
   end

@@ -103,6 +103,8 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  [search text](indexes.md#text-search). With `ignore_accents = true`, `Sao` finds `São`.
 ---@field keep_ms? integer If set, each row is deleted this many milliseconds after it was last
 ---  written.
+---@field large_rows? boolean Unstable. Chooses the [layout](sql.md#large-rows) that suits rows of
+---  more than 1 kB. Changing it rewrites the table.
 
 ---The declaration of a column that has more than a type.
 ---@class moonclave.sql_column

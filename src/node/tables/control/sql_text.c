@@ -32,6 +32,19 @@ void sql_append_indexed(struct buffer *sql, const struct sql_table *table,
                          sql_is_folded(table, index, position) ? " COLLATE ignore_case" : "");
 }
 
+uint32_t sql_complete_index(const struct sql_table *table, struct slice columns[2 * ROWS_KEY_MAX],
+                            uint32_t count)
+{
+    for (uint32_t i = 0; table->has_large_rows && i < table->key_count; i++) {
+        const struct slice name = table->columns[table->key[i]].name;
+        uint32_t at = 0;
+        while (at < count && !slice_equal(columns[at], name))
+            at++;
+        if (at == count) columns[count++] = name;
+    }
+    return count;
+}
+
 /* One column of an index's `where`. */
 struct condition {
     const struct sql_column *column;
@@ -93,12 +106,18 @@ void sql_append_index(struct buffer *sql, const struct sql_table *table,
 {
     struct mp_reader pairs = conditions_of(index);
     struct condition condition;
+    struct slice exact[2 * ROWS_KEY_MAX]; /* A column that ignores case cannot stand for the key. */
+    uint32_t exact_count = 0;
 
     buffer_append_format(sql, "CREATE INDEX \"%s\" ON " NAME, name, SLICE_PRINTF(table->name));
     for (uint32_t i = 0; i < index->column_count; i++) {
         buffer_append_text(sql, i == 0 ? " (" : ", ");
         sql_append_indexed(sql, table, index, i);
+        if (!sql_is_folded(table, index, i))
+            exact[exact_count++] = table->columns[index->columns[i]].name;
     }
+    for (uint32_t i = exact_count, end = sql_complete_index(table, exact, i); i < end; i++)
+        buffer_append_format(sql, ", " NAME, SLICE_PRINTF(exact[i]));
 
     for (bool is_first = true; next_condition(&pairs, table, &condition); is_first = false) {
         append_condition(sql, is_first ? ") WHERE (+" : ") AND (+", condition);

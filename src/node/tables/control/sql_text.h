@@ -10,6 +10,11 @@
 /* Appends the CREATE INDEX statement. */
 void sql_append_index(struct buffer *sql, const struct sql_table *table,
                       const struct sql_index *index, const char *name);
+/* In a table with large rows, SQLite ends each index with the rowid instead of the key. This adds
+ * the columns of the key that are not among the first `count` of `columns`, so that an index has
+ * the same order in both layouts. Returns the new count. */
+uint32_t sql_complete_index(const struct sql_table *table, struct slice columns[2 * ROWS_KEY_MAX],
+                            uint32_t count);
 /* Appends the indexed column at this position, with its collation. */
 void sql_append_indexed(struct buffer *sql, const struct sql_table *table,
                         const struct sql_index *index, uint32_t position);

@@ -63,6 +63,7 @@ struct sql_reader {
     bool unites_star;    /* the statement combines `SELECT *` with UNION ALL */
     /* If not null, the authorizer appends the tables for which a `*` stands, each with a zero. */
     struct buffer *starred;
+    struct buffer *numbered; /* the same for the tables whose rowid is read, and is no column */
     struct select_cache cache;
 };
 
@@ -272,6 +273,8 @@ static int authorize(void *context, int action, const char *first, const char *s
     struct sql_reader *reader = context;
     if (reader->starred != NULL && action == SQLITE_READ && strcmp(second, "_number") == 0)
         buffer_append(reader->starred, first, strlen(first) + 1);
+    if (reader->numbered != NULL && action == SQLITE_READ && strcmp(second, "ROWID") == 0)
+        buffer_append(reader->numbered, first, strlen(first) + 1);
     if (action == SQLITE_SELECT || action == SQLITE_RECURSIVE || action == SQLITE_READ)
         return SQLITE_OK;
     struct error why;
@@ -452,6 +455,17 @@ static enum error_code begin_statement(struct sql_reader *reader, size_t bytes_m
     return ERROR_OK;
 }
 
+/* Returns true if one of these names, each with a zero, is that of a table of the app. */
+static bool has_app_table(sqlite3 *db, struct slice names)
+{
+    for (size_t at = 0; at < names.size; at += strlen((const char *)names.data + at) + 1) {
+        if (sqlite3_table_column_metadata(db, NULL, (const char *)names.data + at, "_number", NULL,
+                                          NULL, NULL, NULL, NULL) == SQLITE_OK)
+            return true;
+    }
+    return false;
+}
+
 /* The caller finalizes *statement, also after an error. */
 static enum error_code prepare(struct sql_reader *reader, struct slice sql, size_t bytes_max,
                                sqlite3_stmt **statement, struct error *error)
@@ -468,6 +482,8 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
                          COMMON_TABLES_MAX);
 
     if (begin_statement(reader, bytes_max, error) != ERROR_OK) return error->code;
+    struct buffer numbered = {0};
+    reader->numbered = &numbered;
     int status = compile(reader, text, sql.size, statement, &rest);
     /* EXPLAIN reads nothing, so by itself it would not notice new indexes or statistics. */
     if (status == SQLITE_OK && sqlite3_stmt_isexplain(*statement)) {
@@ -476,7 +492,14 @@ static enum error_code prepare(struct sql_reader *reader, struct slice sql, size
         status = sql_execute(reader->db, "SELECT 1 FROM sqlite_schema LIMIT 1");
         if (status == SQLITE_OK) status = compile(reader, text, sql.size, statement, &rest);
     }
+    reader->numbered = NULL;
 
+    /* Only the layout of `large_rows` has such a rowid, and a rewrite or a salvage changes it. */
+    const bool reads_rowid =
+        status == SQLITE_OK && has_app_table(reader->db, buffer_slice(&numbered));
+    buffer_deinit(&numbered);
+    if (reads_rowid)
+        return error_set(error, ERROR_COMMAND_FAILED, "no such column: rowid: use the table's key");
     if (status != SQLITE_OK) {
         fail(reader, status, error);
         sql_search_advise_join(reader->db, sql, error);

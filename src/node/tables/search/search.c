@@ -140,14 +140,17 @@ static int execute_and_free(sqlite3 *db, struct buffer *sql)
 
 /* ---- changing the schema ---- */
 
-/* Expands a template for each table of `own` whose search index is not the same in `other`. */
+/* Expands a template for each table of `own` whose search index is not the same in `other`. A
+ * table that is rewritten in another layout loses its triggers, so its index counts as changed. */
 static void expand_for_changed(struct buffer *sql, const char *text, const struct buffer *own,
                                const struct buffer *other)
 {
     FOR_EACH_TABLE (table, own) {
         struct buffer here = {0}, there = {0};
+        const struct sql_table *match = rows_match_table(own, table, other);
         expand(&here, create_template, table);
-        expand(&there, create_template, rows_match_table(own, table, other));
+        if (match != NULL && match->has_large_rows == table->has_large_rows)
+            expand(&there, create_template, match);
         if (!slice_equal(buffer_slice(&here), buffer_slice(&there))) expand(sql, text, table);
         buffer_deinit(&here);
         buffer_deinit(&there);

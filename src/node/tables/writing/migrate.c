@@ -5,6 +5,15 @@
  * A rename changes only SQLite's list of tables, so its time does not depend on the number of rows.
  * SQLite cannot rename an index. Indexes are therefore numbered, as in "index:7", and are found by
  * their columns. indexes.h describes the named ones.
+ *
+ * A table has one of three layouts:
+ *
+ * - A key of one integer is SQLite's rowid.
+ * - With any other key, the table is WITHOUT ROWID, and so has its rows in the order of the key.
+ *   SQLite reads all of each row that a search passes, and gives a row of more than 1 kB at least
+ *   one page of its own.
+ * - With `large_rows`, the table instead has a rowid that nothing else uses, and a unique index on
+ *   its key. Its other indexes end with the key's columns.
  */
 #include "node/tables/indexes.h"
 #include "replicated/codecs/document.h"
@@ -12,9 +21,10 @@
 struct migration {
     sqlite3 *db;
     struct buffer sql;
-    struct buffer names; /* the statements that fill `_indexes` for the new schema */
-    int64_t last_index;  /* the highest number of an index */
-    int result;          /* of the first query that has failed */
+    struct buffer names;   /* the statements that fill `_indexes` for the new schema */
+    struct buffer dropped; /* the numbers of the dropped indexes, each after a comma */
+    int64_t last_index;    /* the highest number of an index */
+    int result;            /* of the first query that has failed */
 };
 
 /* Returns the integer that a query selects, and frees the query's text. */
@@ -35,7 +45,7 @@ static int64_t select_integer(struct migration *migration, struct buffer *query)
 
 struct index {
     uint32_t count;
-    struct slice columns[ROWS_KEY_MAX];
+    struct slice columns[2 * ROWS_KEY_MAX];
 };
 
 static bool next_index(struct mp_reader *indexes, struct index *index)
@@ -81,16 +91,19 @@ static int64_t find_last_index(struct migration *migration)
     return select_integer(migration, &query);
 }
 
-/* Returns the number of an index of the old schema. */
+/* Returns the number of an index of the old schema that is not dropped yet. Two declared indexes
+ * can be equal once sql_complete_index has added the key. */
 static int64_t find_index(struct migration *migration, const struct sql_table *table,
                           const struct index *index)
 {
     struct buffer query = {0};
     buffer_append_format(&query,
                          "SELECT " INDEX_NUMBER " FROM pragma_index_list('%.*s') AS list "
-                         "WHERE name GLOB 'index:*' "
-                         "AND (SELECT count(*) = %u AND min(name IS CASE seqno",
-                         SLICE_PRINTF(table->name), (unsigned)index->count);
+                         "WHERE name GLOB 'index:*' AND " INDEX_NUMBER " NOT IN (0",
+                         SLICE_PRINTF(table->name));
+    buffer_append_slice(&query, buffer_slice(&migration->dropped));
+    buffer_append_format(&query, ") AND (SELECT count(*) = %u AND min(name IS CASE seqno",
+                         (unsigned)index->count);
     for (unsigned i = 0; i < index->count; i++)
         buffer_append_format(&query, " WHEN %u THEN '%.*s'", i, SLICE_PRINTF(index->columns[i]));
     buffer_append_text(&query, " END) FROM pragma_index_info(list.name))");
@@ -103,8 +116,10 @@ static void drop_indexes(struct migration *migration, const struct sql_table *ol
     struct index index;
     for (struct mp_reader indexes = old->indexes; next_index(&indexes, &index);) {
         if (has_index(table, old, index)) continue;
-        buffer_append_format(&migration->sql, "DROP INDEX " INDEX_NAME ";",
-                             (long long)find_index(migration, old, &index));
+        index.count = sql_complete_index(old, index.columns, index.count);
+        const long long number = find_index(migration, old, &index);
+        buffer_append_format(&migration->sql, "DROP INDEX " INDEX_NAME ";", number);
+        buffer_append_format(&migration->dropped, ",%lld", number);
     }
 }
 
@@ -115,6 +130,7 @@ static void create_indexes(struct migration *migration, const struct sql_table *
     struct index index;
     for (struct mp_reader indexes = table->indexes; next_index(&indexes, &index);) {
         if (old != NULL && has_index(old, table, index)) continue;
+        index.count = sql_complete_index(table, index.columns, index.count);
         buffer_append_format(&migration->sql, "CREATE INDEX " INDEX_NAME " ON " NAME " ",
                              (long long)++migration->last_index, SLICE_PRINTF(table->name));
         for (uint32_t i = 0; i < index.count; i++)
@@ -251,36 +267,79 @@ static void alter_columns(struct buffer *sql, const struct sql_table *old,
 
 /* ---- tables ---- */
 
-static void append_column(struct buffer *sql, const struct sql_column *column)
+static void append_column(struct buffer *sql, const struct sql_column *column,
+                          const char *constraint)
 {
-    buffer_append_format(sql, NAME " %s, ", SLICE_PRINTF(column->name), type_of(column));
+    buffer_append_format(sql, NAME " %s%s, ", SLICE_PRINTF(column->name), type_of(column),
+                         constraint);
+}
+
+/* Appends the columns of the key, separated by commas. */
+static void append_key(struct buffer *sql, const struct sql_table *table)
+{
+    for (uint32_t i = 0; i < table->key_count; i++)
+        buffer_append_format(sql, "%s" NAME, i == 0 ? "" : ",",
+                             SLICE_PRINTF(table->columns[table->key[i]].name));
 }
 
 /* A key of one integer becomes SQLite's rowid. Such a table has rows only in its leaves, so it is
  * faster to search and to update, and SQLite before 3.49 builds automatic indexes for no other. */
-static bool has_rowid(const struct sql_table *table)
+static bool has_integer_key(const struct sql_table *table)
 {
     return table->key_count == 1 && strcmp(type_of(&table->columns[table->key[0]]), "INTEGER") == 0;
 }
 
-/* The key's columns come first. No column is NOT NULL, because SQLite cannot make it optional
- * later. */
+/* The key's columns come first. Documents come last, because SQLite reaches a value only through
+ * the pages of those before it.
+ *
+ * Only the key is NOT NULL, because SQLite cannot make a column optional later. The planner uses
+ * that constraint, which WITHOUT ROWID implies. */
 static void create_table(struct buffer *sql, const struct sql_table *table)
 {
     bool is_in_key[ROWS_COLUMNS_MAX] = {0};
     buffer_append_format(sql, "CREATE TABLE " NAME " (", SLICE_PRINTF(table->name));
     for (uint32_t i = 0; i < table->key_count; i++) {
-        append_column(sql, &table->columns[table->key[i]]);
+        append_column(sql, &table->columns[table->key[i]],
+                      table->has_large_rows ? " NOT NULL" : "");
         is_in_key[table->key[i]] = true;
     }
     for (uint32_t i = 0; i < table->column_count; i++) {
-        if (!is_in_key[i]) append_column(sql, &table->columns[i]);
+        if (!is_in_key[i] && table->columns[i].json.size == 0)
+            append_column(sql, &table->columns[i], "");
     }
-    buffer_append_text(sql, "_index INTEGER, _number INTEGER, PRIMARY KEY ");
-    for (uint32_t i = 0; i < table->key_count; i++)
-        buffer_append_format(sql, "%s" NAME, i == 0 ? "(" : ",",
-                             SLICE_PRINTF(table->columns[table->key[i]].name));
-    buffer_append_text(sql, has_rowid(table) ? "));" : ")) WITHOUT ROWID;");
+    buffer_append_text(sql, "_index INTEGER, _number INTEGER, ");
+    for (uint32_t i = 0; i < table->column_count; i++) {
+        if (table->columns[i].json.size > 0) append_column(sql, &table->columns[i], "");
+    }
+
+    buffer_append_text(sql, "PRIMARY KEY (");
+    append_key(sql, table);
+    const bool has_rowid = table->has_large_rows || has_integer_key(table);
+    buffer_append_text(sql, has_rowid ? "));" : ")) WITHOUT ROWID;");
+}
+
+static void append_row(struct buffer *sql, const struct sql_table *table)
+{
+    buffer_append_text(sql, "_index, _number");
+    for (uint32_t i = 0; i < table->column_count; i++)
+        buffer_append_format(sql, ", " NAME, SLICE_PRINTF(table->columns[i].name));
+}
+
+/* Gives its new layout to a table that already has its new name and columns. This drops all its
+ * indexes. */
+static void rewrite_table(struct buffer *sql, const struct sql_table *table)
+{
+    buffer_append_format(sql, "ALTER TABLE " NAME " RENAME TO _rewritten;",
+                         SLICE_PRINTF(table->name));
+    create_table(sql, table);
+
+    buffer_append_format(sql, "INSERT INTO " NAME " (", SLICE_PRINTF(table->name));
+    append_row(sql, table);
+    buffer_append_text(sql, ") SELECT ");
+    append_row(sql, table);
+    buffer_append_text(sql, " FROM _rewritten ORDER BY ");
+    append_key(sql, table);
+    buffer_append_text(sql, "; DROP TABLE _rewritten;");
 }
 
 static void alter_table(struct migration *migration, const struct sql_table *old,
@@ -319,6 +378,10 @@ int store_sql_migrate(sqlite3 *db, struct slice from, struct slice to)
             create_table(&migration.sql, table);
         else
             alter_table(&migration, old, table);
+        if (old != NULL && old->has_large_rows != table->has_large_rows) {
+            rewrite_table(&migration.sql, table);
+            old = NULL;
+        }
         create_indexes(&migration, old, table);
         create_named(&migration, old, table);
     }
@@ -331,6 +394,7 @@ int store_sql_migrate(sqlite3 *db, struct slice from, struct slice to)
 
     buffer_deinit(&migration.sql);
     buffer_deinit(&migration.names);
+    buffer_deinit(&migration.dropped);
     buffer_deinit(&before);
     buffer_deinit(&after);
     return migration.result;

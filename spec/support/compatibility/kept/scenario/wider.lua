@@ -15,6 +15,7 @@ tables.labels = {
   },
   key = { "name" },
 }
+tables.stock.large_rows = true -- The table keeps this layout afterwards.
 function tables.notes.columns.multiple.computed(row) return 3 * #row.text end
 tables.codes.indexes = { by_code = { "code", unique = true } }
 tables.codes.columns.upper = {

@@ -64,7 +64,12 @@ fsm.sql = {
         },
       },
     },
-    visits = { columns = { page = "string" }, key = { "page" }, keep_ms = DAY_MS },
+    visits = {
+      columns = { page = "string" },
+      key = { "page" },
+      keep_ms = DAY_MS,
+      large_rows = true,
+    },
     codes = {
       columns = { id = "integer", code = "string", n = "integer?" },
       key = { "id" },
