@@ -349,8 +349,8 @@ describe("a named index in the file", function()
   it("serves a SELECT that has its collation and its conditions", function()
     declare_partial()
     assert(writer:run "scan")
-    assert.equal(
-      "62 1 noskipscan",
+    assert.matches(
+      "^62 1[ 1]* noskipscan$", -- With large_rows, the index also has the key.
       select("SELECT stat FROM sqlite_stat1 WHERE idx = 't.x:1'")[1].stat
     )
     for _, condition in ipairs { "n = 2", "n IN (1, 2)" } do

@@ -167,7 +167,7 @@ describe("renamed_from", function()
     assert.same({ {}, { CONTACT } }, { rows "people", rows "contacts" })
     local indexes = select "SELECT sql FROM sqlite_schema WHERE sql LIKE '%INDEX % ON %mobile%'"
     assert.equal(1, #indexes)
-    assert.matches('("mobile","name")', indexes[1].sql, 1, true)
+    assert.matches('("mobile","name"', indexes[1].sql, 1, true)
     assert.matches(
       "leave out INDEXED BY",
       ({ node.machine:check_select 'SELECT 1 FROM people INDEXED BY "index:3"' })[3]

@@ -58,14 +58,17 @@ describe("the writer of the SQL tables", function()
     return channel.unpack(assert(sql_file.select(folder, channel.pack { sql = sql })))[1]
   end
 
-  it("makes a key of one integer the rowid, over the whole range of integers", function()
-    local min, max = math.mininteger, math.maxinteger
-    write(schema "integer" .. put(max, "", "", 1) .. put(0, "", "", 2) .. put(min, "", "", 3))
-    assert.same(
-      { { n = min, c = 3 }, { n = 0, c = 2 }, { n = max, c = 1 } },
-      query "SELECT rowid AS n, c FROM t ORDER BY id"
-    )
-  end)
+  it(
+    "makes a key of one integer the rowid, over the whole range of integers #layout",
+    function()
+      local min, max = math.mininteger, math.maxinteger
+      write(schema "integer" .. put(max, "", "", 1) .. put(0, "", "", 2) .. put(min, "", "", 3))
+      assert.same(
+        { { n = min, c = 3 }, { n = 0, c = 2 }, { n = max, c = 1 } },
+        query "SELECT rowid AS n, c FROM t ORDER BY id"
+      )
+    end
+  )
 
   for key_type, id in pairs { integer = 7, string = "seven" } do
     it(

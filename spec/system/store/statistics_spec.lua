@@ -46,9 +46,9 @@ describe("the planner's statistics", function()
   end
   local function of_key() return figures "idx = tbl" end
   local function of_index(column)
-    return figures(
-      ("idx = (SELECT name FROM sqlite_schema WHERE sql LIKE '%%(_%s_)')"):format(column)
-    )
+    local named =
+      "idx = (SELECT name FROM sqlite_schema WHERE sql GLOB 'CREATE INDEX*(?%s?[,)]*')"
+    return figures(named:format(column)):match "^%d+ %d+" -- With large_rows, the key follows.
   end
   local function close() local _ <close> = writer end
   local function open()
@@ -179,7 +179,8 @@ describe("the planner's statistics", function()
       for condition, used in pairs(searches) do
         local plan = select("EXPLAIN QUERY PLAN SELECT * FROM t WHERE " .. condition)
         assert.equal(1, #plan, condition)
-        assert.matches("^SEARCH .*" .. used, plan[1].detail)
+        local detail = plan[1].detail:gsub("INDEX sqlite_autoindex_t_1", "PRIMARY KEY")
+        assert.matches("^SEARCH .*" .. used, detail)
       end
     end
   end)

@@ -52,6 +52,13 @@ return {
     { "src/replicated/fsm/calls/savepoints.c", '{"_stoppable",', '{"_abortable",' },
   },
 
+  -- Stores every table as if it had `large_rows`. A key of the type INT does not become the rowid.
+  large_rows = {
+    { "src/replicated/rows/schema.c", 'mp_is_true%(declared, "large_rows"%)', "true" },
+    { "src/node/tables/changes.c", 'mp_is_true%(table, "large_rows"%)', "table.size > 0" },
+    { "src/node/tables/writing/migrate.c", '"REAL" : "INTEGER"', '"REAL" : "INT"' },
+  },
+
   -- Nodes with and without these changes can work together.
   forward_field = {
     { "src/node/protocol/wire/wire.h", "} forward;", "uint64_t priority; %0" },

@@ -59,7 +59,7 @@ describe("with commands that read rows,", function()
   local function call(code) return run("repl", c:address "n1", "-e", code) end
   local function replay(...) return cluster.moonclave("inspect", "replay", ...) end
   local function rows(source, ...)
-    return run("sql", "SELECT * FROM sums", "--json", source, ...)
+    return run("sql", "SELECT * FROM sums ORDER BY owner, id", "--json", source, ...)
   end
 
   local function debug(source, input)
@@ -112,7 +112,7 @@ describe("with commands that read rows,", function()
       cluster.eventually("the archive has all rows", function()
         local _, text = cluster.moonclave(
           "sql",
-          "SELECT * FROM sums",
+          "SELECT * FROM sums ORDER BY owner, id",
           "--json",
           "--backup",
           path "archive",

@@ -80,12 +80,14 @@ describe("repair salvage without an index of the keys", function()
   end
   local function assert_rows(name, condition)
     local all = "SELECT * FROM " .. name
-    assert.equal(query(intact, all .. " WHERE " .. (condition or "1")), query(data, all))
+    local wanted = query(intact, ("%s WHERE %s ORDER BY n"):format(all, condition or "1"))
+    assert.equal(wanted, query(data, all .. " ORDER BY n"))
   end
   -- Checks that a table lacks `count` rows, and that the list of losses covers exactly these.
   local function assert_lost(name, count)
     local terms = { "0" }
-    for line in io.lines(data .. "/tables.salvaged-1.lost") do
+    local list = count > 0 and cluster.read_file(data .. "/tables.salvaged-1.lost") or ""
+    for line in list:gmatch "[^\n]+" do
       local lost = json.decode(line)
       local range = lost.range
       if lost.table == name then
@@ -211,7 +213,8 @@ describe("repair salvage without an index of the keys", function()
   it("finds the rows below the damaged roots of several tables", function()
     damage(root_of "single")
     local compound, twin = damage(root_of "compound"), damage(root_of "twin")
-    assert.matches("single: 299 rows saved, none lost", salvage(1))
+    -- With large_rows, an interior page has no rows.
+    assert.matches("single: 299 rows saved, none lost", salvage(compound + twin > 0 and 1 or 0))
     assert_rows "single"
     assert_lost("compound", compound)
     assert_lost("twin", twin)

@@ -55,7 +55,7 @@ end
 -- Returns the rows that a node serves, by key, each as its JSON text.
 local function rows_of(c, name)
   local rows = {}
-  local statement = "SELECT n, text, share, odd, _index, _number FROM entries"
+  local statement = "SELECT n, text, share, odd, _index, _number FROM entries ORDER BY n"
   local text = retry("sql", statement, "--json", "--addr", c:address(name))
   for row in text:gmatch "%b{}" do
     rows[tonumber(row:match '"n":(%d+)')] = row
@@ -285,7 +285,7 @@ describe("repair salvage", function()
     end)
   end
   local function dump(path)
-    local statement = "SELECT n, text, share, odd, _index, _number FROM entries"
+    local statement = "SELECT n, text, share, odd, _index, _number FROM entries ORDER BY n"
     return expect.exit(
       0,
       cluster.execute("sqlite3", { "file:" .. path .. "?immutable=1", statement })
