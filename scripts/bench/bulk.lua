@@ -224,8 +224,111 @@ local function ranges()
   end
 end
 
-local sections =
-  { { "plain", plain }, { "rules", rules }, { "state", state }, { "ranges", ranges } }
+-- `reads` has the queries of apps/large_rows.lua, each with its title and its number of reads.
+local ROW_SIZES = {
+  {
+    title = "1 MB",
+    bytes = 1000000,
+    rows = 60,
+    reads = { { "miss", "a get that finds nothing", 2000 } },
+  },
+  {
+    title = "1.2 kB",
+    bytes = 1200,
+    rows = kit.shrunk(20000),
+    reads = { { "get", "a get", 20000 } },
+  },
+  {
+    title = "100 bytes",
+    bytes = 100,
+    rows = kit.shrunk(200000),
+    reads = { { "get", "a get", 20000 }, { "page", "a range of 20 rows", 2000 } },
+  },
+}
+
+-- Calls body(client), and returns { us, found }: the node's processor time for each of `count`
+-- operations, and the result of `body`.
+local function measure_rows(c, count, body)
+  local clients <close>, client = kit.group(), c:client(c:leader())
+  clients[1] = client
+  local meter, found = usage.meter(c), body(client)
+  post(client, "sql", { sql = "SELECT id FROM t LIMIT 1" }) -- waits until the rows are written
+  kit.settle(c)
+  return { us = meter().node_us / count, found = found }
+end
+
+local function compare_row_size(size)
+  local group <close> = kit.group()
+  local function add(name, program, flags, option)
+    table.insert(flags, "--query-steps-max=100000000")
+    local c = systems.moonclave { nodes = 1, program = program, flags = flags }
+    local source = cluster.read_file "scripts/bench/apps/large_rows.lua"
+    c.name, c.app = name, c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, (source:gsub("LARGE_ROWS = nil", "LARGE_ROWS = " .. option)))
+    table.insert(group, c)
+    c:start()
+  end
+  add("this", cluster.program, kit.split(options.flags), "true")
+  add("other", options.against, {}, "nil")
+
+  local function compare_work(title, count, rounds, body)
+    local results = kit.alternate(
+      group,
+      function(c) return measure_rows(c, count, body) end,
+      rounds
+    )
+    assert(results.this[1].found == results.other[1].found, "other rows in: " .. title)
+    add_row(
+      ("rows of %s: %s"):format(size.title, title),
+      "processor µs, one node",
+      results,
+      "us"
+    )
+  end
+  local batch = math.min(1000, 1000000 // size.bytes)
+  compare_work("a put", size.rows, 1, function(client)
+    for first = 1, size.rows, batch do
+      local last = math.min(first + batch - 1, size.rows)
+      post(
+        client,
+        "command/put",
+        { first = first, last = last, rows = size.rows, bytes = size.bytes }
+      )
+    end
+  end)
+  for _, read in ipairs(size.reads) do
+    local query, title, count = read[1], read[2], kit.shrunk(read[3])
+    compare_work(
+      title,
+      count,
+      nil,
+      function(client)
+        return post(client, "query/" .. query, { count = count, rows = size.rows })
+      end
+    )
+  end
+
+  local files = kit.alternate(group, function(c)
+    c:stop "n1" -- This moves the WAL into the file.
+    local file <close> = assert(io.open(c.nodes.n1.data .. "/tables.db"))
+    return { mb = file:seek "end" / 1e6 }
+  end, 1)
+  add_row(("rows of %s: the file"):format(size.title), "MB", files, "mb")
+end
+
+local function large_rows()
+  for _, size in ipairs(ROW_SIZES) do
+    compare_row_size(size)
+  end
+end
+
+local sections = {
+  { "plain", plain },
+  { "rules", rules },
+  { "state", state },
+  { "ranges", ranges },
+  { "large_rows", large_rows },
+}
 kit.main(sections, function()
   print(("%s. %s rows, on three nodes."):format(kit.machine(), kit.number(COUNT)))
   if options.without ~= "postgres" and pgbench.programs then
