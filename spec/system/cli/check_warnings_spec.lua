@@ -1,5 +1,5 @@
--- The findings of `moonclave check` about shared tables, and about lengths of tables with holes.
-local fsm = require "moonclave.fsmcore"
+-- The findings of `moonclave check` about shared tables, holes, and arguments that are ignored.
+local fsm = require "native.machine"
 local json = require "moonclave.json"
 local shell = require "support.shell"
 
@@ -97,6 +97,110 @@ describe("moonclave check", function()
     assert.matches("^fsm.lua:4: [^\n]*holes]\nfsm.lua:5: [^\n]*shared]\n$", fsm.warnings(run))
     assert.same(outcomes[1], outcomes[2])
   end)
+end)
+
+describe("a warning about an argument", function()
+  -- `call` hides a function's arguments from the rules for the source.
+  local APP = [[local json, sha256 = require "moonclave.json", require "moonclave.sha256"
+    local function run(s, _, ctx) s.t = { 1, 2 } ctx.sql.put("t", { id = 1 })
+      local function call(f, ...) return f(...) end %s
+    end
+    local columns = { id = "integer", n = "integer?" }
+    return { commands = { run = run }, init = function() return {} end,
+      sql = { tables = { t = { columns = columns, key = { "id" } } } } }]]
+
+  -- Returns the hash of the state and the rows, and the steps.
+  local function outcome(body, level)
+    local machine = fsm.new({}, level)
+    local entry = { index = 1, term = 1, time = 1800000000000 }
+    assert.equal("ok", (machine:load(fsm.bundle { ["fsm.lua"] = APP:format(body) }, {}, entry)))
+    entry.index = 2
+    local code, result = machine:apply(entry, "run", {})
+    assert.equal("ok", code, json.encode(result))
+    return { machine:hash(), machine:steps(), result }
+  end
+
+  local function warnings_of(body)
+    local found = {}
+    for level = 5, 6 do
+      local watched
+      found[level] = fsm.warnings(function() watched = outcome(body, level) end)
+      assert.same(outcome(body, level), watched)
+    end
+    assert.equal(found[5], found[6])
+    return found[6]
+  end
+
+  for _, row in ipairs {
+    { "ctx.at takes milliseconds", "ctx.at(ctx.time * 1000, 'run')" },
+    { "expire takes milliseconds", "expire(s, 't', ctx.time * 1000)" },
+    { "4 of ctx.sql.delete", "call(ctx.sql.delete, 't', 'all', 'all', { limit = 1 })" },
+    { "4 of ctx.sql.range", "call(ctx.sql.range, 't', 'all', nil, 10)" },
+    { "3 of ctx.sql.put", "call(ctx.sql.put, 't', { id = 2 }, { id = 3 })" },
+    { "3 of ctx.sql.insert", "call(ctx.sql.insert, 't', { id = 2 }, s.t)" },
+    { "3 of ctx.sql.get", "call(ctx.sql.get, 't', { id = 1 }, { 'n' })" },
+    { "4 of ctx.sql.update", "call(ctx.sql.update, 't', { id = 1 }, {}, { upsert = true })" },
+    { "1 of ctx.new_id", "call(ctx.new_id, { prefix = 'a' })" },
+    { "2 of ctx.cancel", "call(ctx.cancel, 1, { all = true })" },
+    { "2 of ctx.exceed_limit", "call(ctx.exceed_limit, 1, { rows = true })" },
+    { "4 of expire", "call(expire, s, 't', nil, { deep = true })" },
+    { "3 of expires", "call(expires, s, 't', { deep = true })" },
+    { "2 of copy", "call(copy, s.t, { deep = false })" },
+    { "2 of moonclave.on_rollback", "call(moonclave.on_rollback, print, s.t)" },
+    { "3 of range", "call(range, s.t, nil, true)" },
+    { "3 of count", "call(count, s.t, {}, { limit = 1 })" },
+    { "3 of json.encode", "call(json.encode, 1, nil, { indent = true })" },
+    { "2 of json.decode", "call(json.decode, '1', { null = false })" },
+    { "2 of base64.encode", "call(require 'moonclave.base64'.encode, '', { url = true })" },
+    { "2 of base64.decode", "call(require 'moonclave.base64'.decode, '', { url = true })" },
+    { "2 of sha256.hex", "call(sha256.hex, '', { key = 'k' })" },
+    { "3 of os.date", "call(os.date, '%F', 0, { zone = 'CET' })" },
+    { "2 of os.time", "call(os.time, os.date('*t', 0), { zone = 'CET' })" },
+    { "ignores `isdst`", "os.time { year = 2027, month = 7, day = 1, isdst = true }" },
+    { "`reverse = null`", "range(s.t, { reverse = null })" },
+    { "count ignores __pairs", "count(setmetatable({}, { __pairs = next }))" },
+    { "at ignores __pairs", "at(setmetatable({}, { __pairs = next }), 1)" },
+    { "rank ignores __pairs", "rank(setmetatable({}, { __pairs = next }), 1)" },
+  } do
+    it("names the line, and changes no outcome, for: " .. row[2], function()
+      local text = warnings_of(row[2])
+      assert.matches("^fsm.lua:3: [^\n]*%[%l+%]\n$", text)
+      assert.matches(row[1], text, 1, true)
+    end)
+  end
+
+  for _, body in ipairs {
+    "ctx.at(ctx.time + 1000, 'run') ctx.at(2 ^ 53 - 1, 'run') ctx.at(1e15, 'run')",
+    "call(ctx.sql.delete, 't', { id = 1 }, nil, nil) call(range, s.t, nil, false)",
+    "sha256.hex(('a b'):gsub(' ', '')) json.decode(('1 '):gsub(' ', ''))",
+    "ctx.sql.put('t', assert({ id = 2 }, { code = 'gone' })) copy(assert(s.t, 'gone'))",
+    "call(ctx.sql.put, 't', { id = 2 }, true) call(json.encode, 1, {}) ctx:new_id()",
+    "for k, v in pairs(s.t) do call(json.encode, v, k, s.t) end",
+    "os.time { year = 2027, month = 7, day = 1, yday = 182, isdst = true }",
+    "os.time { year = 2027, month = 7, day = 1, isdst = false }",
+    "range(s.t, { reverse = true }) count(s.t) count(moonclave.object {})",
+  } do
+    it("is not given for: " .. body, function() assert.equal("", warnings_of(body)) end)
+  end
+
+  it("is one finding of check, also if the source shows the argument", function()
+    local hidden = "call(ctx.sql.put, 't', { id = 2 }, { id = 3 })"
+    assert.same({ "fsm.lua:3 argument" }, check(APP:format(hidden)))
+    local visible = "ctx.sql.put('t', { id = 2 },\n{ id = 3 })"
+    assert.same({ "fsm.lua:4 argument" }, check(APP:format(visible)))
+  end)
+
+  it(
+    "finds a column's option in the type of an argument, unless the columns are reused",
+    function()
+      local source = [[local owner = { type = "integer?", references = "users" }
+      return { commands = { run = function() end }, init = function() return {} end,
+        declare = { run = { arguments = { type = "string?", fill = "string?", owner = %s } } } }]]
+      assert.same({}, check(source:format "owner"))
+      local inline = '{ type = "integer?", references = "users" }'
+      assert.same({ "fsm.lua:3 option" }, check(source:format(inline)))
+    end
+  )
 end)
 
 describe("the clock of moonclave check", function()

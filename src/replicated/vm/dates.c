@@ -5,6 +5,7 @@
 #include "replicated/vm/dates.h"
 
 #include "replicated/vm/sandbox/sandbox.h"
+#include "replicated/vm/sandbox/warnings.h"
 #include "replicated/vm/values.h"
 
 #include <time.h>
@@ -185,6 +186,11 @@ static void charge(lua_State *L, uint64_t steps)
     if (is_sandbox(L)) budget_charge(L, steps);
 }
 
+static bool warns(lua_State *L)
+{
+    return warnings_are_wanted() && is_sandbox(L);
+}
+
 /* Returns the present time. In a sandbox it raises an error about `call`. */
 static int64_t now(lua_State *L, const char *call)
 {
@@ -221,6 +227,7 @@ static void set_fields(lua_State *L, const struct date *date)
 
 static int os_date(lua_State *L)
 {
+    if (warns(L)) warnings_check_surplus(L, "os.date", 2, false);
     if (!lua_isnoneornil(L, 1) && lua_type(L, 1) != LUA_TSTRING)
         return luaL_error(L, "the format of os.date must be a string");
     struct slice format = lua_isnoneornil(L, 1) ? slice_text("%c") : value_text(L, 1);
@@ -289,6 +296,8 @@ static void assign_fields(lua_State *L, const struct date *date)
 /* Like Lua's os.time, this normalizes the fields of its argument. */
 static int os_time(lua_State *L)
 {
+    if (warns(L)) warnings_check_surplus(L, "os.time", 1, false);
+    if (warns(L)) warnings_check_date(L);
     lua_settop(L, 1);
     charge(L, DATE_CALL_STEPS);
     if (lua_isnil(L, 1)) {

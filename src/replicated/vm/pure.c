@@ -6,6 +6,7 @@
 #include "replicated/codecs/json.h"
 #include "replicated/vm/dates.h"
 #include "replicated/vm/sandbox/sandbox.h"
+#include "replicated/vm/sandbox/warnings.h"
 
 /* The prices, in steps. A change to one of them changes the outcome of commands. */
 enum {
@@ -32,6 +33,12 @@ static struct buffer *begin(lua_State *L, uint64_t steps, uint64_t bytes)
     return host_of(L)->scratch(L);
 }
 
+static void check_surplus(lua_State *L, const char *name, const char *variant)
+{
+    if (warnings_are_wanted() && host_of(L)->is_replicated)
+        warnings_check_surplus(L, lua_toboolean(L, lua_upvalueindex(2)) ? variant : name, 1, false);
+}
+
 static struct slice check_text(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TSTRING);
@@ -49,6 +56,7 @@ static int fail(lua_State *L, const char *format, const char *detail)
 
 static int encode_json(lua_State *L)
 {
+    check_surplus(L, "json.encode", "json.encode_plain");
     luaL_checkany(L, 1);
     struct buffer *out = begin(L, 0, 0);
     host_of(L)->encode(L, 1, out);
@@ -71,6 +79,7 @@ static int encode_json(lua_State *L)
  * without a new compatibility level. */
 static int decode_json(lua_State *L)
 {
+    check_surplus(L, "json.decode", "json.decode_plain");
     struct slice text = check_text(L);
     begin(L, text.size * PARSED_BYTE_STEPS, 0);
     struct json_cost cost = json_decoding_cost(text);
@@ -102,6 +111,7 @@ static void swap_alphabet(struct buffer *text)
 
 static int encode_base64(lua_State *L)
 {
+    check_surplus(L, "base64.encode", "base64.encode_url");
     struct slice bytes = check_text(L);
     struct buffer *out = begin(L, bytes.size, 0);
     base64_encode(bytes, out);
@@ -115,6 +125,7 @@ static int encode_base64(lua_State *L)
 
 static int decode_base64(lua_State *L)
 {
+    check_surplus(L, "base64.decode", "base64.decode_url");
     struct buffer *out = begin(L, check_text(L).size, 0), text = {0};
     bool for_url = lua_toboolean(L, lua_upvalueindex(2));
     buffer_append_slice(&text, value_text(L, 1));
@@ -132,6 +143,7 @@ static int decode_base64(lua_State *L)
 
 static int hash(lua_State *L)
 {
+    check_surplus(L, "sha256.digest", "sha256.hex");
     struct buffer *out = begin(L, check_text(L).size / 2, 0);
     digest_append(value_text(L, 1), lua_toboolean(L, lua_upvalueindex(2)), out);
     value_push_text(L, buffer_slice(out));

@@ -8,6 +8,7 @@
 
 #include "replicated/state/readers.h"
 #include "replicated/vm/sandbox/budget.h"
+#include "replicated/vm/sandbox/warnings.h"
 #include "replicated/vm/sandbox/write_guards/write_guards.h"
 #include "replicated/vm/tree.h"
 #include "replicated/vm/values.h"
@@ -26,6 +27,13 @@ static const struct ranges_host *host_of(lua_State *L)
 void ranges_charge(lua_State *L, uint64_t steps)
 {
     if (host_of(L)->charge) host_of(L)->charge(L, steps);
+}
+
+static void check_ignored(lua_State *L, const char *name, bool has_options)
+{
+    if (!warnings_are_wanted() || !host_of(L)->charge) return;
+    warnings_check_surplus(L, name, 2, has_options);
+    warnings_check_range(L, name);
 }
 
 /* ---- the keys of the table at 1 ---- */
@@ -176,6 +184,7 @@ static int range_step(lua_State *L)
 
 static int range(lua_State *L)
 {
+    check_ignored(L, "range", true);
     take_options(L, "range");
     if (check_table(L)) return host_of(L)->range(L);
     struct keys keys = keys_of(L, "range");
@@ -195,6 +204,7 @@ static int range(lua_State *L)
 
 static int count(lua_State *L)
 {
+    check_ignored(L, "count", true);
     if (lua_isnoneornil(L, 2)) {
         const struct state_table *table = check_table(L);
         note_read(table, NULL);
@@ -210,6 +220,7 @@ static int count(lua_State *L)
 
 static int at(lua_State *L)
 {
+    check_ignored(L, "at", false);
     check_table(L);
     lua_Integer position = luaL_checkinteger(L, 2);
     if (lua_istable(L, 3)) return luaL_error(L, "at: there are no options");
@@ -227,6 +238,7 @@ static int at(lua_State *L)
 
 static int rank(lua_State *L)
 {
+    check_ignored(L, "rank", false);
     luaL_checkany(L, 2);
     if (lua_istable(L, 3)) return luaL_error(L, "rank: there are no options");
     struct keys keys = keys_of(L, "rank");

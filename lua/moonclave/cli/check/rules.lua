@@ -258,9 +258,43 @@ local function check_expiries(self)
   end
 end
 
+-- ---- options of columns ----
+
+local SCALARS = collections.set { "boolean", "bytes", "integer", "number", "string" }
+local COLUMN_OPTIONS =
+  collections.set { "computed", "fill", "fill_from", "on_delete", "references", "renamed_from" }
+-- The fields that hold the types of a command or a route.
+local TYPED = collections.set { "arguments", "body", "query", "result" }
+
+-- A type ignores the options of a column, so that a table's columns can serve as a record. That is
+-- intended, so this looks only at the types that are written out below `node`.
+local function check_column_options(self, node)
+  for _, item in ipairs(node.items or node.arguments or {}) do
+    local kind, option
+    for _, field in ipairs(item.items or {}) do
+      if field.field == "type" then kind = (field.value or ""):match "^%l+" end
+      if COLUMN_OPTIONS[field.field] then option = field end
+    end
+    if option and SCALARS[kind] then
+      local text = "`%s` has no effect outside the columns of an SQL table: remove it. If it is a "
+        .. "field, declare its record with types.record(FIELDS)"
+      find(self, option.line, "option", text, option.field)
+    end
+    check_column_options(self, item)
+  end
+end
+
+local function note_field(self, key, value)
+  value.field = key
+  if TYPED[key] then check_column_options(self, value) end
+end
+
 -- ---- assignments and calls ----
 
-function listener:field(key, line) self.fields[key] = line end
+function listener:field(key, line, value)
+  self.fields[key] = line
+  if value then note_field(self, key, value) end
+end
 
 function listener:assign(target, value)
   if target.key then self:field(target.key, target.line) end
@@ -488,6 +522,7 @@ local api_listener = {
 api_listener.__index = api_listener
 
 function api_listener:field(key, _, value)
+  note_field(self, key, value)
   value = value.variable and value.variable.value or value
   if HOOKS[key] and value.scope then value.scope.is_hook = true end
   for _, item in ipairs(key == "globals" and value.items or {}) do

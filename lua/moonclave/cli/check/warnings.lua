@@ -25,9 +25,16 @@ end
 ---@param files table<string, string>
 ---@param findings table[]
 function M.report(lines, files, findings)
-  local seen = {}
+  local seen, in_source = {}, {}
+  for _, one in ipairs(findings) do
+    if one.unknown then in_source[one.file .. one.unknown] = true end
+  end
+
   for warning in lines:gmatch "[^\n]+" do
-    if not seen[warning] then findings[#findings + 1] = M.finding(warning, files) end
+    -- misspellings.lua may have found a surplus argument too, in another line of the same call.
+    local file, argument = warning:match "^(.-):%d+: (argument %d+ of %S+)"
+    local is_known = seen[warning] or argument and in_source[file .. argument]
+    if not is_known then findings[#findings + 1] = M.finding(warning, files) end
     seen[warning] = true
   end
 end

@@ -13,6 +13,8 @@ finding with its file, its line and advice. These are the kinds of findings:
   not there     a global that does not exist, such as io in a state machine or json in api.lua
   global        an assignment to a global in the state machine, or in a handler or task of api.lua
   argument      an argument that a function such as ctx.sql.delete or http.request does not take
+  option        something that is ignored, such as `references` in the type of an argument
+  time          a time in microseconds for ctx.at or expire, which take milliseconds
   order         __lt without __le: `<=` differs between builds of Lua
   kept outside  a variable outside the state that a function changes after loading
   shared        a table that is stored in two places in the state, where it becomes two copies

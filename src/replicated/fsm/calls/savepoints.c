@@ -13,6 +13,7 @@
 #include "replicated/fsm/core/transaction.h"
 #include "replicated/fsm/handles/expiry.h"
 #include "replicated/fsm/handles/handles.h"
+#include "replicated/vm/sandbox/warnings.h"
 #include "replicated/vm/sandbox/write_guards/reset.h"
 #include "replicated/vm/values.h"
 
@@ -24,6 +25,7 @@
 
 static int on_rollback(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "moonclave.on_rollback", 1, false);
     struct fsm *fsm = fsm_of(L);
     luaL_checktype(L, 1, LUA_TFUNCTION);
     if (fsm->mode == FSM_QUERY) return sandbox_raise(L, "a query has no rollback");

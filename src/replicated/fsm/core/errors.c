@@ -10,6 +10,7 @@
 #include "base/error.h"
 #include "base/msgpack/mp.h"
 #include "replicated/fsm/core/transaction.h"
+#include "replicated/vm/sandbox/warnings.h"
 #include "replicated/vm/values.h"
 
 #include <inttypes.h>
@@ -305,6 +306,7 @@ bool fsm_is_full(const struct fsm *fsm, uint64_t before)
 
 int fsm_exceed_limit(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "ctx.exceed_limit", 1, false);
     struct fsm *fsm = fsm_of(L);
     const bool is_unlimited = lua_tonumber(L, 1) == HUGE_VAL;
     const uint64_t percent = is_unlimited ? EXCESS_UNLIMITED : (uint64_t)luaL_checkinteger(L, 1);

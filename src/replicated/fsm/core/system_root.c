@@ -24,6 +24,7 @@
  * state has no system root until a part is needed.
  */
 #include "replicated/fsm/core/system_root.h"
+#include "replicated/vm/sandbox/warnings.h"
 
 #include <math.h>
 
@@ -127,6 +128,7 @@ uint64_t fsm_check_time_ms(lua_State *L, int at, const char *name)
     const uint64_t time_ms = check_ms(L, at);
     if (time_ms < YEAR_1973_MS && !expects_early_times(fsm_of(L)))
         luaL_error(L, "%s takes milliseconds since 1970, and this time is before 1973", name);
+    if (warnings_are_wanted()) warnings_check_time(L, name, time_ms);
     return time_ms;
 }
 

@@ -23,6 +23,7 @@
 #include "replicated/fsm/features/health.h"
 #include "replicated/fsm/handles/handles.h"
 #include "replicated/request/request.h"
+#include "replicated/vm/sandbox/warnings.h"
 #include "replicated/vm/values.h"
 
 #define TIMER_KEY 17
@@ -109,6 +110,7 @@ static int64_t take_id(struct fsm *fsm)
 
 int timers_new_id(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "ctx.new_id", 0, false);
     struct fsm *fsm = fsm_of(L);
     if (fsm->mode == FSM_QUERY) sandbox_raise(L, "a query cannot call ctx.new_id");
     uint64_t before = state_written(fsm->state);
@@ -219,6 +221,7 @@ int timers_every(lua_State *L)
 
 int timers_cancel(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "ctx.cancel", 1, false);
     struct fsm *fsm = check_changing(L);
     const lua_Integer id = luaL_optinteger(L, 1, 0);
     failures_cancel(L, id);

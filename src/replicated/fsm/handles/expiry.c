@@ -16,6 +16,7 @@
 #include "replicated/fsm/core/system_root.h"
 #include "replicated/fsm/handles/internal.h"
 #include "replicated/state/readers.h"
+#include "replicated/vm/sandbox/warnings.h"
 #include "replicated/vm/tree.h"
 
 #include <assert.h>
@@ -313,6 +314,7 @@ static struct state_key check_key(lua_State *L)
 
 int fsm_expire(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "expire", 3, false);
     struct fsm *fsm = fsm_of(L);
     bool is_plain = lua_istable(L, 1) && !sandbox_is_handle(L, 1);
     luaL_argcheck(L, !is_plain, 1, "store this table, or a copy(t), in the state first");
@@ -343,6 +345,7 @@ int fsm_expire(lua_State *L)
 
 int fsm_expires(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "expires", 2, false);
     struct fsm *fsm = fsm_of(L);
     const struct state_table *table = fsm_table_of(L, 1);
     struct state_key key = check_key(L);

@@ -9,6 +9,7 @@
 #include "replicated/fsm/handles/internal.h"
 #include "replicated/state/readers.h"
 #include "replicated/vm/ranges.h"
+#include "replicated/vm/sandbox/warnings.h"
 #include "replicated/vm/tree.h"
 #include "replicated/vm/values.h"
 
@@ -122,6 +123,7 @@ static void copy_value(lua_State *L, int at, int depth)
 /* Implements copy(value). A table or handle becomes a plain Lua table with the same contents. */
 int fsm_copy(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "copy", 1, false);
     luaL_checkany(L, 1);
     fsm_charge_copy(L, 1);
     copy_value(L, 1, 0);

@@ -13,6 +13,7 @@
 #include "replicated/fsm/core/system_root.h"
 #include "replicated/fsm/core/transaction.h"
 #include "replicated/state/readers.h"
+#include "replicated/vm/sandbox/warnings.h"
 #include "replicated/vm/values.h"
 
 #include <assert.h>
@@ -479,6 +480,7 @@ static struct slice read_by_index(lua_State *L, const struct iterator *scan,
 
 static int get(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "ctx.sql.get", 2, false);
     struct mp_reader reader;
     const struct iterator scan = begin_read(L, 1, &reader);
     const struct slice row =
@@ -489,6 +491,7 @@ static int get(lua_State *L)
 
 static int insert(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "ctx.sql.insert", 2, false);
     struct mp_reader reader;
     struct mp_item values[ROWS_COLUMNS_MAX];
     struct sql_table *table = rows_begin_call(L, true, 1, &reader);
@@ -511,6 +514,7 @@ static int insert(lua_State *L)
 
 static int update(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "ctx.sql.update", 3, false);
     struct sql_buffers *sql = fsm_of(L)->sql;
     struct mp_reader reader;
     struct mp_item values[ROWS_COLUMNS_MAX];
@@ -627,6 +631,7 @@ static struct slice read_options(lua_State *L, struct mp_reader *reader, struct 
 
 static int range(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "ctx.sql.range", 3, true);
     struct sql_buffers *sql = fsm_of(L)->sql;
     struct mp_reader reader;
     struct mp_item values[ROWS_COLUMNS_MAX];

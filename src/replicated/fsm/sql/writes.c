@@ -9,6 +9,7 @@
 #include "replicated/fsm/core/locks.h"
 #include "replicated/fsm/core/transaction.h"
 #include "replicated/fsm/handles/handles.h"
+#include "replicated/vm/sandbox/warnings.h"
 #include "replicated/vm/values.h"
 
 #include <assert.h>
@@ -210,6 +211,7 @@ static int write_row(lua_State *L, enum rows_change kind)
 
 int rows_put(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "ctx.sql.put", 2, false);
     return write_row(L, ROWS_PUT);
 }
 
@@ -287,6 +289,7 @@ uint32_t rows_check_key(lua_State *L, const struct sql_table *table, const struc
 
 int rows_delete(lua_State *L)
 {
+    if (warnings_are_wanted()) warnings_check_surplus(L, "ctx.sql.delete", 3, true);
     struct fsm *fsm = fsm_of(L);
     const bool is_all = rows_take_all(L, 2), has_range = is_all || !lua_isnoneornil(L, 3);
     const bool has_bounds = !lua_isnoneornil(L, 3) && !rows_take_all(L, 3);

@@ -1,7 +1,8 @@
 /*
- * Warnings about code that runs without an error, but may compute something else in standard Lua.
- * `moonclave check` collects them. A node logs them at the level debug, for `moonclave dev`. Each
- * warning has the form "FILE:LINE: text [rule]".
+ * Warnings about code that runs without an error, but may compute something else in standard Lua,
+ * or passes something that is ignored. No level may reject such code, because deployed apps may
+ * have it. `moonclave check` collects the warnings. A node logs them at the level debug, for
+ * `moonclave dev`. Each warning has the form "FILE:LINE: text [rule]".
  *
  * Only some nodes look for warnings. So the code that does must not charge steps, allocate in the
  * VM or raise errors.
@@ -31,5 +32,18 @@ bool warnings_locate(lua_State *L, struct buffer *position);
 void warnings_report(lua_State *L, struct slice position, const char *text);
 /* Warns if standard Lua may find another `length` for the table or handle at `at`. */
 void warnings_check_length(lua_State *L, int at, lua_Integer length);
+
+/* The other checks are about the arguments of the running C function, which scripts call `name`. */
+
+/* Warns of options or other data after the `count` arguments that the function takes. It must be
+ * called before anything is pushed. `has_options` says that the last of them holds options. */
+void warnings_check_surplus(lua_State *L, const char *name, int count, bool has_options);
+/* Warns if a time seems to be in microseconds. */
+void warnings_check_time(lua_State *L, const char *name, uint64_t time_ms);
+/* Warns of what `range`, `count`, `at` and `rank` ignore in the table at 1, or misread in the
+ * options at 2. */
+void warnings_check_range(lua_State *L, const char *name);
+/* Warns if the date at 1 asks os.time for daylight saving time. */
+void warnings_check_date(lua_State *L);
 
 #endif
