@@ -20,7 +20,7 @@ function M.describe(schema)
   for name, declared in pairs(schema) do
     local columns, indexes = {}, {}
     for i, one in ipairs(declared.columns) do
-      columns[i] = one.name .. " " .. one.type .. (one.optional and "?" or "")
+      columns[i] = one.name .. " " .. (one.json or one.type) .. (one.optional and "?" or "")
       if one.default ~= nil then
         columns[i] = columns[i] .. " = " .. printer.line(one.default)
       end

@@ -24,6 +24,18 @@ describe("the reader of damaged files", function()
     end)
   end
 
+  it("takes a document for a text when it tests the rows of a stale file", function()
+    local path = os.tmpname()
+    finally(function() os.remove(path) end)
+    local script = [[CREATE TABLE t ("n" INTEGER PRIMARY KEY, "doc" JSON TEXT);
+      INSERT INTO t VALUES (1, json_array())]]
+    assert(os.execute(("sqlite3 %s '%s'"):format(path, script)))
+    local file <close>, found = assert(databases.open(path)), {}
+    file.is_stale = true
+    file:rows("t", function(row) table.insert(found, row or false) end)
+    assert.same({ { n = 1, doc = "[]" } }, found)
+  end)
+
   it("does not take a page of the pointer map for a part of a table", function()
     local path = os.tmpname()
     finally(function() os.remove(path) end)

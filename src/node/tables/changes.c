@@ -83,13 +83,15 @@ static int prepare(sqlite3 *db, struct buffer *sql, sqlite3_stmt **statement)
     return result;
 }
 
-/* Appends the names of all columns in the order of a row. */
+/* Appends the names of all columns in the order of a row. Tools run this as an ordinary SELECT,
+ * which would decode a document unless the + makes it an expression. */
 static void append_row(struct buffer *sql, struct slice table)
 {
     struct slice column;
     buffer_append_text(sql, "_index, _number");
     for (struct mp_reader columns = list(table, "columns"); mp_skip(&columns, &column);)
-        buffer_append_format(sql, ", " NAME, SLICE_PRINTF(field(column, "name")));
+        buffer_append_format(sql, ", %s" NAME, field(column, "json").size > 0 ? "+" : "",
+                             SLICE_PRINTF(field(column, "name")));
 }
 
 void sql_mark_columns(const struct sql_connection *connection, struct sql_prepared *prepared,

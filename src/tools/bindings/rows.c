@@ -37,6 +37,7 @@
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"
 #include "replicated/rows/changes.h"
+#include "replicated/rows/document.h"
 #include "replicated/rows/keys.h"
 #include "replicated/vm/values.h"
 #include "node/tables/tables.h"
@@ -135,13 +136,30 @@ static void set_next_value(lua_State *L, struct slice name, struct mp_reader *va
     lua_rawset(L, -3);
 }
 
+static void set_next_column(lua_State *L, const struct sql_column *column, struct mp_reader *values)
+{
+    struct mp_reader rest = *values;
+    struct slice text;
+    struct buffer document = {0};
+    if (column->json.size == 0 || !mp_read_string(&rest, &text) ||
+        !document_from_text(text, &document)) {
+        set_next_value(L, column->name, values);
+        return;
+    }
+    *values = rest;
+    push_slice(L, column->name);
+    push_data(L, buffer_slice(&document));
+    buffer_deinit(&document);
+    lua_rawset(L, -3);
+}
+
 static void set_row(lua_State *L, const struct sql_table *table, struct mp_reader *values)
 {
     mp_skip(values, NULL); /* _index */
     mp_skip(values, NULL); /* _number */
     lua_newtable(L);
     for (uint32_t i = 0; i < table->column_count; i++)
-        set_next_value(L, table->columns[i].name, values);
+        set_next_column(L, &table->columns[i], values);
     lua_setfield(L, -2, "row");
 }
 

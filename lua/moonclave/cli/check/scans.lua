@@ -8,6 +8,8 @@ local M = {}
 
 local NARROW = "unless it needs every row, select by the key or by an indexed column, "
   .. "or read pages with ORDER BY and LIMIT"
+local DOCUMENT = "no index can have the list or map `%s`: copy the field into a computed column, "
+  .. "or the items into a second table"
 local CLAUSES = { where = "filter", on = "filter", using = "filter", by = "order" }
 local OTHER_CLAUSES = { select = true, from = true, join = true, limit = true, having = true }
 -- In these patterns, @ stands for a column.
@@ -191,11 +193,11 @@ function M.advise(statement, alias, tables)
   local columns, filters = deciding_columns(text, alias:lower(), tables[name])
   for _, advise in ipairs { for_search, for_case, for_partial, for_missing, for_unused } do
     for _, column in ipairs(columns) do
-      local advice = advise(text, tables[name], column, name, filters)
+      local advice = not column.json and advise(text, tables[name], column, name, filters)
       if advice then return name, advice end
     end
   end
-  return name, NARROW
+  return name, columns[1] and columns[1].json and DOCUMENT:format(columns[1].name) or NARROW
 end
 
 return M

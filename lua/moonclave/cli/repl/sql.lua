@@ -180,7 +180,7 @@ function M.describe(schema, name)
   for i, column in ipairs(declared.columns) do
     rows[i] = {
       column = column.name,
-      type = column.type,
+      type = column.json or column.type,
       nullable = column.optional and "yes" or "no",
       default = column.default ~= nil and printer.line(column.default) or nil,
     }

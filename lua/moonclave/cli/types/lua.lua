@@ -105,7 +105,7 @@ local function add_rows(out, tables)
   for _, name in ipairs(names.of(tables)) do
     local declared, fields, sources = tables[name], {}, { name }
     for _, column in ipairs(declared.columns) do
-      fields[column.name] = { type = column.type, optional = column.optional }
+      fields[column.name] = types.of_column(column)
     end
     for _, index in ipairs(declared.named_indexes or {}) do
       table.insert(sources, name .. "." .. index.name)

@@ -194,8 +194,9 @@ static void append_select(struct buffer *sql, const struct plan *plan)
     for (uint32_t i = 0; i < table->column_count; i++) {
         if (plan->is_covered && !is_term(plan, &table->columns[i]))
             buffer_append_text(sql, ", NULL");
-        else
-            buffer_append_format(sql, ", " NAME, SLICE_PRINTF(table->columns[i].name));
+        else /* The + keeps a document as its text, as in append_row of changes.c. */
+            buffer_append_format(sql, ", %s" NAME, table->columns[i].json.size > 0 ? "+" : "",
+                                 SLICE_PRINTF(table->columns[i].name));
     }
     buffer_append_format(sql, " FROM " NAME, SLICE_PRINTF(table->name));
 }
