@@ -23,6 +23,7 @@ struct printer {
     struct buffer *out;
     struct error *error;
     uint32_t depth, containers;
+    bool is_strict;
 };
 
 /* ---- errors ---- */
@@ -69,9 +70,10 @@ static bool is_binary(struct mp_item item)
 
 /* Returns null if the item has the type, and otherwise the beginning of a message. Converts an
  * empty table and a whole float, and leaves the type of the elements in *type. */
-static const char *fit(struct slice *type, struct mp_item *item)
+static const char *fit(struct slice *type, struct mp_item *item, bool is_strict)
 {
-    const bool is_empty = (item->type == MP_ARRAY || item->type == MP_MAP) && item->count == 0;
+    const bool is_empty =
+        !is_strict && (item->type == MP_ARRAY || item->type == MP_MAP) && item->count == 0;
     if (slice_is(*type, "any")) return NULL;
 
     if (slice_take_prefix(type, "list of ")) {
@@ -173,7 +175,7 @@ static bool print_value(struct printer *printer, struct slice type, const struct
     struct mp_item item = read_item(printer, &bytes);
     const char *objection = objection_to(item);
     if (objection) return reject(printer, step, DOCUMENT_UNFIT, objection);
-    const char *wanted = fit(&type, &item);
+    const char *wanted = fit(&type, &item, printer->is_strict);
     if (wanted) return reject(printer, step, wanted, descriptions[item.type]);
 
     if (item.type == MP_ARRAY || item.type == MP_MAP)
@@ -188,11 +190,20 @@ static bool print_value(struct printer *printer, struct slice type, const struct
 enum error_code document_to_text(struct slice type, struct slice value, struct buffer *out,
                                  struct error *error)
 {
-    struct printer printer = {mp_reader_of(value), out, error, 0, 0};
+    struct printer printer = {mp_reader_of(value), out, error, 0, 0, false};
     const size_t size_before = out->size;
     if (print_value(&printer, type, NULL)) return ERROR_OK;
     out->size = size_before;
     return ERROR_BAD_REQUEST;
+}
+
+enum error_code document_check(struct slice type, struct slice value, struct error *error)
+{
+    struct buffer text = {0};
+    struct printer printer = {mp_reader_of(value), &text, error, 0, 0, true};
+    const bool fits = print_value(&printer, type, NULL);
+    buffer_deinit(&text);
+    return fits ? ERROR_OK : ERROR_BAD_REQUEST;
 }
 
 /* ---- text to values ---- */

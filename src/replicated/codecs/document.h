@@ -27,6 +27,8 @@
  * error is meant to follow a name: "[2].id must be an integer, but it is a string". */
 enum error_code document_to_text(struct slice type, struct slice value, struct buffer *out,
                                  struct error *error);
+/* Fails like document_to_text, and also if an empty table would change its JSON type. */
+enum error_code document_check(struct slice type, struct slice value, struct error *error);
 
 /* Appends the value of a JSON text as canonical msgpack, with its nulls. Returns false, and appends
  * nothing, if the text is not JSON or is too deep for a document. */

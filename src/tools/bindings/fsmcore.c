@@ -9,6 +9,7 @@
 #include "tools/bindings/common/lookups.h"
 #include "tools/bindings/common/machine.h"
 #include "tools/bindings/modules.h"
+#include "replicated/request/import.h"
 #include "replicated/request/request.h"
 #include "replicated/vm/bundle.h"
 #include "replicated/vm/cache.h"
@@ -125,6 +126,21 @@ static int machine_apply(lua_State *L)
     struct slice body = check_body(L, 3);
     struct buffer reply = {0};
     return push_reply(L, self->machine.apply(self->fsm, &entry, body, &reply), &reply);
+}
+
+/* machine:import(writes): like machine:apply, for an import (replicated/request/import.h) */
+static int machine_import(lua_State *L)
+{
+    struct machine_object *self = check_machine(L, 1);
+    const struct slice writes = check_slice(L, 2);
+    const struct machine_entry entry = {.index = 2, .term = 1};
+    struct buffer body = {0}, reply = {0};
+    buffer_append_text(&body, IMPORT_HEAD);
+    mp_write_string(&body, writes);
+    const enum error_code code =
+        self->machine.apply(self->fsm, &entry, buffer_slice(&body), &reply);
+    buffer_deinit(&body);
+    return push_reply(L, code, &reply);
 }
 
 /* machine:advance(entry): fires what is due at the entry's time, as a node does before it applies
@@ -561,6 +577,7 @@ int luaopen_moonclave_fsmcore(lua_State *L)
     static const luaL_Reg methods[] = {
         {"load", machine_load},
         {"apply", machine_apply},
+        {"import", machine_import},
         {"query", machine_query},
         {"hash", machine_hash},
         {"state_bytes", machine_state_bytes},

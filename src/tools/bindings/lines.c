@@ -9,16 +9,18 @@
  * `ids` has a string for each line, which is equal for equal keys. `numbers` has those keys of all
  * the lines that are integers, or strings that begin with a digit.
  *
- *   from_json(text, at, size) -> bytes, count, tagged, after
+ *   from_json(text, at, size, tables) -> bytes, count, tagged, after
  *       Converts whole lines of JSON from a position on, until it has read `size` bytes. It stops
  *       before a line that is invalid, or has an integer of more than 64 bits. `bytes` has each
  *       line as a msgpack string, which is empty for a blank line. `tagged` is the set of the
- *       positions of the lines that may have tags.
+ *       positions of the lines that may have tags. If `tables` is given, it also stops before
+ *       a line for an SQL table in that set, if the line may have a tag or a rounded number.
  *   checker(schema) -> checker
  *       Takes a schema (replicated/rows/schema.h) with one table.
  *   checker:check(line) -> id
  *       Checks the row of a line as a node does. If it does not fit, returns nil, the name of a
  *       column, and a description of that column's values, or nil if there is no such column.
+ *       For a document, the fourth result has the path of the fault in it, and the reason.
  *   checker:rule_keys(line) -> list
  *       Takes a line with a valid row. Returns its primary key (replicated/rows/keys.h), then the
  *       bound of its values in each unique index, and then the value of each column that has a
@@ -36,7 +38,10 @@
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"
 #include "replicated/codecs/json.h"
+#include "replicated/rows/document.h"
 #include "replicated/rows/keys.h"
+
+#include <float.h>
 
 #define CHECKER "moonclave.lines.checker"
 
@@ -50,8 +55,34 @@ static bool may_have_tags(struct slice json)
            memmem(json.data, json.size, escaped, sizeof escaped - 1);
 }
 
+/* A float keeps DBL_DIG digits, unless its exponent is near the lowest. */
+static bool may_have_rounded(struct slice json)
+{
+    size_t digits = 0;
+    for (size_t i = 0; i < json.size; i++) {
+        const uint8_t byte = json.data[i];
+        if (byte != '.') digits = byte >= '0' && byte <= '9' ? digits + 1 : 0;
+        if (digits > DBL_DIG) return true;
+        if (digits == 3 && i >= 4 && json.data[i - 3] == '-' && (json.data[i - 4] | 0x20) == 'e')
+            return true;
+    }
+    return false;
+}
+
+/* `line` is the msgpack of `json`, and the set of tables is the argument 4. */
+static bool may_change_document(lua_State *L, struct slice json, struct slice line)
+{
+    struct slice name;
+    if (!lua_istable(L, 4) || !mp_get_string(line, "table", &name)) return false;
+    push_slice(L, name);
+    const bool has_documents = lua_rawget(L, 4) != LUA_TNIL;
+    lua_pop(L, 1);
+    return has_documents && (may_have_tags(json) || may_have_rounded(json));
+}
+
 static int from_json(lua_State *L)
 {
+    lua_settop(L, 4);
     const struct slice text = check_slice(L, 1);
     const size_t first = (size_t)luaL_checkinteger(L, 2) - 1,
                  size = (size_t)luaL_checkinteger(L, 3);
@@ -73,6 +104,7 @@ static int from_json(lua_State *L)
         if (!is_blank &&
             (json_to_data_noting(json, &rounded, &line, &error) != ERROR_OK || rounded))
             break;
+        if (!is_blank && may_change_document(L, json, buffer_slice(&line))) break;
 
         mp_write_string(&lines, buffer_slice(&line));
         at += json.size + 1;
@@ -157,6 +189,7 @@ struct checker {
     struct buffer row, key;
     struct mp_item values[ROWS_COLUMNS_MAX]; /* of the last valid row; they borrow from `row` */
     struct slice unfit;                      /* the column at fault in the last invalid row */
+    struct error fault;                      /* has a code if that column's document is invalid */
 };
 
 static int new_checker(lua_State *L)
@@ -201,12 +234,22 @@ static bool convert_values(struct checker *checker)
     return true;
 }
 
+/* No key or rule has a document, so an empty string stands for a valid one in checker.values. */
+static bool read_document(struct checker *checker, uint32_t position, struct slice bytes)
+{
+    const struct sql_column *column = &checker->table->columns[position];
+    checker->values[position] = (struct mp_item){.type = MP_STRING, .string = slice_text("")};
+    checker->fault.code = document_check(column->json, bytes, &checker->fault);
+    return checker->fault.code == ERROR_OK;
+}
+
 /* Reads a row into checker.values. Returns false if it does not fit the table. */
 static bool read_row(struct checker *checker, struct mp_reader *reader)
 {
     const struct sql_table *table = checker->table;
     struct mp_item head;
     checker->unfit = slice_text("");
+    checker->fault.code = ERROR_OK;
     if (!mp_read(reader, &head)) return false;
     if (head.type != MP_MAP && (head.type != MP_ARRAY || head.count > 0)) return false;
     for (uint32_t i = 0; i < table->column_count; i++)
@@ -218,6 +261,9 @@ static bool read_row(struct checker *checker, struct mp_reader *reader)
         if (position == table->column_count) return false;
         struct mp_reader value = mp_reader_of(bytes);
         mp_read(&value, &checker->values[position]);
+        const bool is_document =
+            table->columns[position].json.size > 0 && checker->values[position].type != MP_NIL;
+        if (is_document && !read_document(checker, position, bytes)) return false;
     }
     return convert_values(checker);
 }
@@ -259,8 +305,15 @@ static int check_row(lua_State *L)
     const uint32_t position = rows_find_column(table, checker->unfit);
     lua_pushnil(L);
     push_slice(L, checker->unfit);
-    push_text(L, position < table->column_count ? table->columns[position].type->wanted : NULL);
-    return 3;
+    if (position == table->column_count) return 2;
+
+    const struct sql_column *column = &table->columns[position];
+    struct slice json = column->json;
+    push_text(L, json.size == 0                     ? column->type->wanted
+                 : slice_take_prefix(&json, "list") ? "a list"
+                                                    : "a map");
+    push_text(L, checker->fault.code != ERROR_OK ? checker->fault.text : NULL);
+    return 4;
 }
 
 static int rule_keys(lua_State *L)

@@ -9,6 +9,7 @@
 local archive = require "moonclave.archive"
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
+local documents = require "moonclave.cli.import.documents"
 local fail = require "moonclave.base.errors".fail
 local line_formats = require "moonclave.lines"
 local process = require "moonclave.process"
@@ -52,14 +53,27 @@ local function each_text(display, path, take)
   end)
 end
 
-local function send_file(path, send)
+-- Works like from_json in moonclave.lines, but converts at least one line, or raises its error.
+local function convert(text, at, tables)
+  local lines, count, tagged, after = line_formats.from_json(text, at, MESSAGE_BYTES, tables)
+  if count > 0 then return lines, count, tagged, after end
+
+  local line = text:match("[^\n]*", at)
+  after = at + #line + 1
+  if tables then line = documents.protect(line, tables) end
+  lines, count, tagged = line_formats.from_json(line .. "\n", 1, 1)
+  if count == 0 then reject(line) end
+  return lines, count, tagged, after
+end
+
+-- `tables` is nil, or has the document columns of the app's tables.
+local function send_file(path, tables, send)
   local first = 1
   local display = { wait_text = function(_, text) send(channel.pack { progress = text }) end }
   local fine, why = pcall(each_text, display, path, function(text)
     local at = 1
     while text:find("\n", at, true) do
-      local lines, count, tagged, after = line_formats.from_json(text, at, MESSAGE_BYTES)
-      if count == 0 then reject(text:match("[^\n]*", at)) end
+      local lines, count, tagged, after = convert(text, at, tables)
       send(channel.pack { first = first, lines = lines, tagged = tagged })
       first, at = first + count, after
     end
@@ -105,7 +119,8 @@ end
 -- The path "-" is stdin. Stops at the first invalid line, and returns its number and a message.
 -- Raises an error if the file cannot be read.
 function M.read(cluster, path, plan)
-  local child = process.start(function(send) send_file(path, send) end)
+  local tables = next(plan.documents) and plan.documents
+  local child = process.start(function(send) send_file(path, tables, send) end)
   local _ <close> = setmetatable({}, {
     __close = function()
       child:kill()

@@ -16,6 +16,7 @@
 -- is checked in C, and shares the decisions that were made for the line before it, its *model*. Any
 -- other line, and so each invalid one, is added alone.
 local channel = require "moonclave.channel"
+local documents = require "moonclave.cli.import.documents"
 local dormant = require "moonclave.cli.deploy.dormant"
 local existing = require "moonclave.cli.import.existing"
 local fail = require "moonclave.base.errors".fail
@@ -62,13 +63,16 @@ local function new_batch()
   return { numbers = {}, ends = {}, counts = {}, writes = {}, runs = {} }
 end
 
--- Returns a machine that has the app of `node` and its limits for commands, but no state.
-local function load_app(node, status, settings)
-  local limits = {
+local function limits_of(settings)
+  return {
     command_steps_max = settings.command_steps_max.value,
     value_bytes_max = settings.value_bytes_max.value,
   }
-  local machine = fsm.new(limits, status.level)
+end
+
+-- Returns a machine that has the app of `node` and its limits for commands, but no state.
+local function load_app(node, status, settings)
+  local machine = fsm.new(limits_of(settings), status.level)
   local code, why = machine:restore_begin(node:rpc "app/bundles".running)
   if code == "ok" then return machine end
   fail(code, "the cluster's app does not load in this program: %s. Nothing was imported", why)
@@ -153,6 +157,9 @@ function M.new(cluster, options, file_name)
   for name, declared in pairs(self.sql_tables) do
     self.checkers[name] = line_formats.checker { [name] = declared }
   end
+
+  self.documents = documents.columns_of(self.sql_tables)
+  self.limits = next(self.documents) and limits_of(settings)
 
   self.shape = shapes.new(self.existing)
   self.rules = rules.new {
@@ -546,6 +553,11 @@ local function check_size(self, writes, group)
   )
 end
 
+-- Returns the size up to which a row of an SQL table needs no check of the cluster's limits.
+local function harmless_bytes(self, name)
+  return self.documents[name] and documents.harmless_bytes(self.limits) or math.maxinteger
+end
+
 -- Notes a line before --from.
 local function pass_over(self, line)
   local path = line.path
@@ -595,6 +607,10 @@ function M:add(number, value, bytes, may_have_tags)
       self.written_modules[module] = true
     end
     local id = reader.check_columns(line, writes, self.checkers)
+    if line.row and #writes > harmless_bytes(self, line.table) then
+      local key = self.sql_tables[line.table].key[1]
+      documents.check_limits(line, self.documents[line.table], key, self.limits)
+    end
     if line.row and not self.is_fenced then
       self.key_check:add_row(number, line, id, self.sql_tables[line.table].key)
     end
@@ -655,6 +671,7 @@ function M:add_run(lines, first)
     self.model.table, self.model.path, self.bytes_max - COMMAND_BYTES
   local ids, numbers, keys, value_shapes
   if name then
+    bytes_max = math.min(bytes_max, harmless_bytes(self, name))
     ids, numbers = self.checkers[name]:scan_rows(lines, first, bytes_max)
   else
     ids, numbers, keys, value_shapes = line_formats.scan_records(path, lines, first, bytes_max)

@@ -127,8 +127,12 @@ function M.check_columns(line, bytes, checkers)
   local checker = checkers[line.table]
     or reject("the app has no SQL table %s", printer.line(line.table))
   if line.rows then return nil end
-  local id, column, wanted = checker:check(bytes)
+  local id, column, wanted, fault = checker:check(bytes)
   if id then return id end
+  if fault then
+    fault = fault:gsub("a table whose keys are not 1 to n$", "an object")
+    reject("%s.%s%s", line.table, column, fault)
+  end
   if not wanted then reject("%s has no column %s", line.table, printer.line(column)) end
 
   local value = line.row[column]

@@ -1,0 +1,161 @@
+-- Checks the documents in the lines of an import: the values of columns that are lists or maps.
+--
+-- A document is plain JSON, and often comes from another database. So none of its objects is a tag,
+-- and a number is rejected if it would be stored with another value.
+local channel = require "moonclave.channel"
+local fsm = require "moonclave.fsmcore"
+local json = require "moonclave.json"
+local printer = require "moonclave.base.printer"
+
+local M = {}
+
+local STEPS_PER_BYTE_MAX = 50 -- of msgpack. The dearest documents, lists of floats, take 12.
+local TEXT_PER_BYTE_MAX = 8 -- A control character takes six bytes of JSON.
+
+local function reject(text, ...) error(text:format(...), 0) end
+
+-- Returns the document columns by name, for each table of a schema that has any.
+function M.columns_of(schema)
+  local tables = {}
+  for name, declared in pairs(schema) do
+    for _, column in ipairs(declared.columns) do
+      if column.json then
+        tables[name] = tables[name] or {}
+        tables[name][column.name] = column
+      end
+    end
+  end
+  return tables
+end
+
+-- ---- the text of a line ----
+
+-- Returns the position after the string that begins at `at`.
+local function string_end(text, at)
+  at = text:find('["\\]', at + 1)
+  if not at then return #text + 1 end
+  if text:sub(at, at) == '"' then return at + 1 end
+  return string_end(text, at + 1)
+end
+
+-- Calls visit(path, position, number) for each key and number of a JSON text. `number` is the text
+-- of a number, or nil for a key. The paths are right up to the first mistake in the text.
+local function walk(text, visit)
+  local path, at = {}, 1
+  while true do
+    local first, char = text:match('()([][{},"%d-])', at)
+    if not first then return end
+    at = first + 1
+
+    if char == "[" or char == "{" then
+      path[#path + 1] = char == "[" and 1 or ""
+    elseif char == "]" or char == "}" then
+      path[#path] = nil
+    elseif char == "," then
+      if math.type(path[#path]) then path[#path] = path[#path] + 1 end
+    elseif char ~= '"' then
+      local number = text:match("^[%d.eE+-]+", first)
+      at = first + #number
+      visit(path, first, number)
+    else
+      at = string_end(text, first)
+      if text:find("^%s*:", at) then
+        path[#path] = json.decode(text:sub(first, at - 1))
+        visit(path, first)
+      end
+    end
+  end
+end
+
+local function path_text(path) return printer.path { table.unpack(path, 2) } end
+
+local function digits_of(number)
+  return (number:match "^[^eE]*":gsub("%D", ""):match "^0*(.*)":reverse():match "^0*(.*)")
+end
+
+-- Returns why a document cannot have the number with this text, or nil.
+local function objection_to(number)
+  local value = tonumber(number)
+  if math.type(value) == "integer" then return nil end
+  if not number:find "[.eE]" then
+    return "does not fit 64 bits: write it as a string, or add .0 for a float"
+  end
+  local stored = json.encode(value)
+  if digits_of(stored) == digits_of(number) then return nil end
+  return ("would be stored as %s: write it as a string, or round it"):format(stored)
+end
+
+-- Returns the path of the key or number in a document that the error `why` of json.decode is about,
+-- or nil.
+local function locate(text, why)
+  local column, found = tonumber(why:match "line 1 column (%d+): "), nil
+  local wanted = column and utf8.len(text) and utf8.offset(text, column)
+  if not wanted then return nil end
+  walk(text, function(path, at)
+    if at == wanted and path[1] == "row" and path[3] then found = path_text(path) end
+  end)
+  return found
+end
+
+-- Returns the text of a line with \u0024 for each $ that begins a key in a document, which keeps
+-- the parser from taking it for a tag. `tables` is the result of M.columns_of. Raises an error
+-- message with the path if a document is not valid JSON, or has a number that would change.
+function M.protect(text, tables)
+  local line, why = json.decode_plain(text)
+  if line == nil then
+    local path = locate(text, why)
+    if path then reject("in the column %s: %s", path, why:match "column %d+: (.*)") end
+  end
+  local columns = type(line) == "table" and tables[line.table]
+  if not columns then return text end
+
+  local pieces, copied = {}, 1
+  walk(text, function(path, at, number)
+    if not (path[1] == "row" and columns[path[2]] and path[3]) then return end
+    local objection = number and objection_to(number)
+    if objection then
+      reject("%s.%s: the number %.40s %s", line.table, path_text(path), number, objection)
+    elseif text:find('^"%$', at) then
+      pieces[#pieces + 1], copied = text:sub(copied, at), at + 2
+    end
+  end)
+  pieces[#pieces + 1] = text:sub(copied)
+  return table.concat(pieces, "\\u0024")
+end
+
+-- ---- the limits of a command ----
+
+local APP = [[return { init = function() return {} end, commands = {},
+  sql = { tables = { [%q] = { key = { %q }, columns = { %s } } } } }]]
+
+-- Returns the size of the msgpack of a line up to which no document exceeds the cluster's `limits`,
+-- which are command_steps_max and value_bytes_max.
+function M.harmless_bytes(limits)
+  return math.min(
+    limits.command_steps_max // STEPS_PER_BYTE_MAX,
+    limits.value_bytes_max // TEXT_PER_BYTE_MAX
+  )
+end
+
+-- Imports the documents of a valid line into an empty app that has only their `columns` and the
+-- column `key`. Raises an error message if that exceeds the limits.
+function M.check_limits(line, columns, key, limits)
+  local fields, row = { ('[%q] = "integer"'):format(key) }, { [key] = 1 }
+  for name, column in pairs(columns) do
+    fields[#fields + 1] = ('[%q] = "%s?"'):format(name, column.json:match "^%l+")
+    row[name] = line.row[name]
+  end
+
+  local machine = fsm.new(limits)
+  local source = APP:format(line.table, key, table.concat(fields, ", "))
+  assert(machine:load(fsm.bundle { ["fsm.lua"] = source }, {}) == "ok")
+  local code, err = machine:import(channel.pack { { row = row, table = line.table } })
+  if code == "ok" then return end
+  reject(
+    "the documents of this row of %s are too large for a command: %s",
+    line.table,
+    err.message
+  )
+end
+
+return M
