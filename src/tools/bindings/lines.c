@@ -38,7 +38,7 @@
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"
 #include "replicated/codecs/json.h"
-#include "replicated/rows/document.h"
+#include "replicated/codecs/document.h"
 #include "replicated/rows/keys.h"
 
 #include <float.h>

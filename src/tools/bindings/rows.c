@@ -37,7 +37,7 @@
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"
 #include "replicated/rows/changes.h"
-#include "replicated/rows/document.h"
+#include "replicated/codecs/document.h"
 #include "replicated/rows/keys.h"
 #include "replicated/vm/values.h"
 #include "node/tables/tables.h"
