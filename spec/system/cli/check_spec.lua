@@ -34,6 +34,17 @@ end
 describe("moonclave check", function()
   teardown(function() folder.remove() end)
 
+  it("accepts a repeating timer that reads a row", function()
+    local app = [[return {
+      sql = { tables = { t = { columns = { id = "integer" }, key = { "id" } } } },
+      commands = { tick = function(_, _, ctx)
+        ctx.after(2000, "tick", {})
+        ctx.sql.get("t", { id = 1 })
+      end } }]]
+    local code, _, text = check({ ["fsm.lua"] = app }, "--entries 300")
+    assert.equal(0, code, text)
+  end)
+
   it("finds a misspelled field in each function of policy.lua", function()
     for _, policy in ipairs {
       "return { admit = function(server)\nreturn server.labls.zone end }",

@@ -158,6 +158,10 @@ static int machine_advance(lua_State *L)
         struct buffer reply = {0};
         enum error_code code = self->machine.fire(self->fsm, &entry, false, &timer, &reply);
         if (timer.id == 0) continue;
+        if (code == ERROR_TIMEOUT) { /* It has no reply. */
+            buffer_deinit(&reply);
+            return 0;
+        }
 
         lua_createtable(L, 0, 4);
         set_slice(L, "command", timer.command);
@@ -168,8 +172,6 @@ static int machine_advance(lua_State *L)
                  reply_with_advice(&(struct reply){code, .body = buffer_slice(&reply)}, &advised));
         buffer_deinit(&advised);
         buffer_deinit(&reply);
-
-        if (code == ERROR_TIMEOUT) return 0;
         append_item(L);
     }
     return 1;
