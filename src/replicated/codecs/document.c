@@ -208,25 +208,7 @@ enum error_code document_check(struct slice type, struct slice value, struct err
 
 /* ---- text to values ---- */
 
-/* Skips a value, unless it has more than this many levels. */
-static bool skip_within(struct mp_reader *reader, uint32_t levels)
+bool document_from_text(struct slice text, struct buffer *out, struct error *error)
 {
-    struct mp_item item;
-    (void)mp_read(reader, &item);
-    if (item.type != MP_ARRAY && item.type != MP_MAP) return true;
-    if (levels == 0) return false;
-    for (uint64_t left = (uint64_t)item.count * (item.type == MP_MAP ? 2 : 1); left > 0; left--) {
-        if (!skip_within(reader, levels - 1)) return false;
-    }
-    return true;
-}
-
-bool document_from_text(struct slice text, struct buffer *out)
-{
-    const size_t size_before = out->size;
-    if (json_to_plain_data(text, out, NULL) != ERROR_OK) return false;
-    struct mp_reader value = mp_reader_of(buffer_from(out, size_before));
-    if (skip_within(&value, DOCUMENT_DEPTH_MAX)) return true;
-    out->size = size_before;
-    return false;
+    return json_to_data_within(text, true, DOCUMENT_DEPTH_MAX, out, error) == ERROR_OK;
 }

@@ -31,7 +31,8 @@ enum error_code document_to_text(struct slice type, struct slice value, struct b
 enum error_code document_check(struct slice type, struct slice value, struct error *error);
 
 /* Appends the value of a JSON text as canonical msgpack, with its nulls. Returns false, and appends
- * nothing, if the text is not JSON or is too deep for a document. */
-bool document_from_text(struct slice text, struct buffer *out);
+ * nothing, if the text is not JSON, has a duplicate key, or exceeds the limits of a document.
+ * `error` may be null, and shows no part of the text. */
+bool document_from_text(struct slice text, struct buffer *out, struct error *error);
 
 #endif

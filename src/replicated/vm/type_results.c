@@ -127,7 +127,14 @@ static bool shape_json(struct type_shaping *shaping, const struct type_rule *rul
                        struct slice text, const struct step *step)
 {
     struct buffer value = {0};
-    const bool is_json = document_from_text(text, &value);
+    struct error why, found;
+    const bool is_json = document_from_text(text, &value, &why);
+    if (!is_json && text.size > 0 && memchr("[{", text.data[0], 2)) {
+        error_set(&found, why.code, "a string with unacceptable JSON: %.200s", why.text);
+        buffer_deinit(&value);
+        return reject(shaping, rule, step, found.text);
+    }
+
     struct mp_reader reader = mp_reader_of(buffer_slice(&value));
     const bool is_string = !is_json || mp_read_string(&reader, &(struct slice){0});
     shaping->has_decoded |= !is_string;

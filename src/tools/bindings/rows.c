@@ -142,7 +142,7 @@ static void set_next_column(lua_State *L, const struct sql_column *column, struc
     struct slice text;
     struct buffer document = {0};
     if (column->json.size == 0 || !mp_read_string(&rest, &text) ||
-        !document_from_text(text, &document)) {
+        !document_from_text(text, &document, NULL)) {
         set_next_value(L, column->name, values);
         return;
     }

@@ -180,6 +180,24 @@ describe("a document column", function()
     assert.same({ { doc = "[oops" }, { doc = "7" } }, { table.unpack(c:query "united", 2) })
   end)
 
+  it("says why the JSON of an expression cannot become the declared table", function()
+    start [[queries.pairs = "SELECT json_group_object(name, id) AS v FROM t"
+      queries.deep = "SELECT json_group_array(json(doc)) AS v FROM t"
+      queries.word = "SELECT name AS v FROM t"
+      for _, name in ipairs { "pairs", "deep", "word" } do
+        fsm.declare[name] = { result = types.list { v = types.map "any" } }
+      end]]
+    local row = ('{"id":1,"name":"secret","doc":%s}'):format(documents.nested(100))
+    assert.equal(200, request("/v1/command/put", row).status)
+    run 'sql.put("t", { id = 2, name = "secret" })'
+
+    local function message(query) return select(2, c:query(query)).message end
+    assert.matches("v' must be a map, not a string .*duplicate object key", message "pairs")
+    assert.not_matches("secret", message "pairs")
+    assert.matches("v' must be a map, not a string .*too deep.*100", message "deep")
+    assert.matches("v' must be a map, not a string$", message "word")
+  end)
+
   it("reaches the clients of a live SELECT", function()
     start()
     local stream = c:request { path = "/v1/query/all?live" }

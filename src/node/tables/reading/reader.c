@@ -723,7 +723,7 @@ static void write_value(sqlite3_stmt *statement, const struct column *column, st
         /* A UNION can put any other text into a column of documents. */
         const struct slice text = slice_of(bytes, size);
         const bool is_table = column->is_document && size > 0 && memchr("[{", text.data[0], 2);
-        if (!is_table || !document_from_text(text, out)) mp_write_string(out, text);
+        if (!is_table || !document_from_text(text, out, NULL)) mp_write_string(out, text);
     }
 }
 

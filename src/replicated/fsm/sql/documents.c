@@ -65,7 +65,7 @@ struct slice rows_decode_document(lua_State *L, const struct sql_column *column,
     budget_charge_bytes(L, text.size);
     budget_charge(L, DOCUMENT_STEPS + DOCUMENT_ITEM_STEPS * json_decoding_cost(text).values);
     buffer_clear(value);
-    if (!document_from_text(text, value))
+    if (!document_from_text(text, value, NULL))
         luaL_error(L, "the column %s has a stored text that is not JSON",
                    value_push_text(L, column->name));
     return buffer_slice(value);
