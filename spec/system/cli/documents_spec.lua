@@ -188,6 +188,23 @@ describe("documents", function()
     )
   end)
 
+  with_node("are imported with floats as JavaScript, Postgres and C print them", function()
+    for i, number in ipairs {
+      "5e-324",
+      "5.684341886080802e-14", -- 2^-44, which rounds to 5.684341886080801e-14
+      "9.999999999999999e+22", -- 1e23 in Postgres
+      "0.10000000000000001",
+      "-123456789012345680000",
+      "1" .. ("0"):rep(300),
+    } do
+      local fields = '"id":"n%d","body":{"$a":%s,"$b":%s}'
+      expect.exit(0, import(line_of(fields:format(i, number, number))))
+      local body =
+        post("sql", { sql = ("SELECT body FROM docs WHERE id = 'n%d'"):format(i) })[1].body
+      assert.same({ ["$a"] = tonumber(number), ["$b"] = tonumber(number) }, body)
+    end
+  end)
+
   with_node("that an import would change or cannot write leave the table as it is", function()
     local before = '{"table":"docs","rows":[]}\n' .. line_of '"id":"a"' .. line_of '"id":"b"'
     for fields, message in pairs {
@@ -196,7 +213,10 @@ describe("documents", function()
       ['"grid":[[],[9007199254740993.0]]'] = "docs.grid[2][1]: the number 9007199254740993.0 would",
       ['"grid":[[1e-400]]'] = "docs.grid[1][1]: the number 1e-400 would be stored as 0.0",
       ['"grid":[[1,1e400]]'] = "grid[1][2]: the number is too large",
-      ['"body":{"n":10000000000000000000}'] = "docs.body.n: the number 10000000000000000000 does not",
+      ['"grid":[[3e-324]]'] = "docs.grid[1][1]: the number 3e-324 would be stored as 4.94",
+      ['"grid":[[0.30000000000000005]]'] = "would be stored as 0.30000000000000004",
+      ['"body":{"n":9223372036854775808}'] = "docs.body.n: the number 9223372036854775808 would",
+      ['"counts":[10000000000000000000]'] = "docs.counts[1] must be an integer",
       ['"body":{"n":[123456789012345678901234]}'] = "body.n[1]: too big integer",
       ['"body":{"é":"\\"","a":[{"k":1,"k":2}]}'] = "body.a[1].k: duplicate object key",
       ['"counts":[1,"10"]'] = "docs.counts[2] must be an integer, but it is a string",

@@ -9,6 +9,7 @@ local printer = require "moonclave.base.printer"
 
 local M = {}
 
+local FLOAT_DIGITS_MAX = 17 -- enough to tell any two floats apart
 local STEPS_PER_BYTE_MAX = 50 -- of msgpack. The dearest documents, lists of floats, take 12.
 local TEXT_PER_BYTE_MAX = 8 -- A control character takes six bytes of JSON.
 
@@ -73,16 +74,14 @@ local function digits_of(number)
   return (number:match "^[^eE]*":gsub("%D", ""):match "^0*(.*)":reverse():match "^0*(.*)")
 end
 
--- Returns why a document cannot have the number with this text, or nil.
-local function objection_to(number)
-  local value = tonumber(number)
-  if math.type(value) == "integer" then return nil end
-  if not number:find "[.eE]" then
-    return "does not fit 64 bits: write it as a string, or add .0 for a float"
-  end
-  local stored = json.encode(value)
-  if digits_of(stored) == digits_of(number) then return nil end
-  return ("would be stored as %s: write it as a string, or round it"):format(stored)
+-- Returns true if `number` is a usual text for the float `value`: either that float rounded to as
+-- many digits, or a shorter text than any rounding that gives the float back. JavaScript writes the
+-- latter for some powers of two.
+local function is_text_of(value, number)
+  local digits = digits_of(number)
+  if #digits > FLOAT_DIGITS_MAX then return false end
+  local rounded = ("%%.%de"):format(math.max(#digits - 1, 0)):format(value)
+  return digits_of(rounded) == digits or tonumber(rounded) ~= value
 end
 
 -- Returns the path of the key or number in a document that the error `why` of json.decode is about,
@@ -98,8 +97,9 @@ local function locate(text, why)
 end
 
 -- Returns the text of a line with \u0024 for each $ that begins a key in a document, which keeps
--- the parser from taking it for a tag. `tables` is the result of M.columns_of. Raises an error
--- message with the path if a document is not valid JSON, or has a number that would change.
+-- the parser from taking it for a tag. A whole number of more than 64 bits gets ".0", which
+-- JavaScript and Postgres omit from large floats. `tables` is the result of M.columns_of. Raises an
+-- error message with the path if a document is not valid JSON, or has a number that would change.
 function M.protect(text, tables)
   local line, why = json.decode_plain(text)
   if line == nil then
@@ -110,17 +110,23 @@ function M.protect(text, tables)
   if not columns then return text end
 
   local pieces, copied = {}, 1
+  local function replace(at, size, new)
+    pieces[#pieces + 1], copied = text:sub(copied, at - 1) .. new, at + size
+  end
   walk(text, function(path, at, number)
     if not (path[1] == "row" and columns[path[2]] and path[3]) then return end
-    local objection = number and objection_to(number)
-    if objection then
-      reject("%s.%s: the number %.40s %s", line.table, path_text(path), number, objection)
-    elseif text:find('^"%$', at) then
-      pieces[#pieces + 1], copied = text:sub(copied, at), at + 2
+    if text:find('^"%$', at) then return replace(at + 1, 1, "\\u0024") end
+
+    local value = number and tonumber(number)
+    if math.type(value or 0) == "integer" then return end
+    if not is_text_of(value, number) then
+      local message =
+        "%s.%s: the number %.40s would be stored as %s: write it as a string, or round it"
+      reject(message, line.table, path_text(path), number, json.encode(value))
     end
+    if not number:find "[.eE]" then replace(at + #number, 0, ".0") end
   end)
-  pieces[#pieces + 1] = text:sub(copied)
-  return table.concat(pieces, "\\u0024")
+  return table.concat(pieces) .. text:sub(copied)
 end
 
 -- ---- the limits of a command ----
