@@ -36,6 +36,20 @@ describe("the reader of damaged files", function()
     assert.same({ { n = 1, doc = "[]" } }, found)
   end)
 
+  it("ignores a foreign record in the list of tables, which a stale page can have", function()
+    local path = os.tmpname()
+    local check = stub(require "moonclave.rows", "is_well_formed", true) -- in place of checksums
+    finally(function()
+      check:revert()
+      os.remove(path)
+    end)
+    local script = [[CREATE TABLE t ("n" INTEGER PRIMARY KEY); PRAGMA writable_schema = ON;
+      INSERT INTO sqlite_schema (type, name) VALUES (1, 2)]]
+    assert(os.execute(("sqlite3 %s '%s'"):format(path, script)))
+    local file <close> = assert(databases.open(path))
+    assert.same({ "n" }, file.tables.t.columns)
+  end)
+
   it("does not take a page of the pointer map for a part of a table", function()
     local path = os.tmpname()
     finally(function() os.remove(path) end)

@@ -198,6 +198,7 @@ local function if_fitting(self, layout, row)
   for i, column in ipairs(layout.columns) do
     local value, declared = row[column], layout.types[column]
     if value == nil and (i <= layout.key_count or column:find "^_") then return nil end
+    -- layout_of keeps only the first word of a document's type, JSON TEXT.
     local is_string = declared == "TEXT" or declared == "BLOB" or declared == "JSON"
     if value ~= nil and is_string ~= (type(value) == "string") then return nil end
   end
@@ -322,9 +323,8 @@ local function read_tables(self)
     if root == 0 then return end -- Views, triggers and virtual tables have no pages.
     self.roots[#self.roots + 1] = root
     if kind == "table" then self.tables[name] = layout_of(root, statement) end
-    if kind == "index" and (statement or ""):find '%("_index","_number"[,)]' then
-      indexes[of_table] = root
-    end
+    if kind ~= "index" then return end
+    if (statement or ""):find '%("_index","_number"[,)]' then indexes[of_table] = root end
     if name == "sqlite_autoindex_" .. of_table .. "_1" then key_indexes[of_table] = root end
   end, function() self.has_all_roots = false end)
   for name, layout in pairs(self.tables) do
