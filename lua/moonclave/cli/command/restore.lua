@@ -11,7 +11,7 @@ local fsm = require "moonclave.fsmcore"
 local iso8601 = require "moonclave.base.iso8601"
 local level_trial = require "moonclave.cli.upgrade.trial"
 local levels = require "moonclave.cli.deploy.level"
-local missing = require "moonclave.cli.upgrade.missing"
+local missing = require "moonclave.cli.check.missing"
 local moments = require "moonclave.cli.archive.moments"
 local offline = require "moonclave.cli.archive.offline"
 local policy = require "moonclave.cli.check.policy"
@@ -521,9 +521,11 @@ end
 local function make_substitute(options, cluster, temporary, backup, level)
   local path, objections =
     substitute.make_backup(cluster, backup, options.bundle, level, temporary.path)
+  level = math.max(level, backup.about.level)
   for _, use in ipairs(missing.select(missing.uses((fsm.files(options.bundle))), level)) do
-    local text = "%s:%d uses %s, which this release lacks"
-    table.insert(objections, text:format(use.file, use.line, use.name))
+    local why = missing.level_needed(use, level)
+      or ("uses %s, which this release lacks"):format(use.name)
+    table.insert(objections, ("%s:%d %s"):format(use.file, use.line, why))
   end
   if objections[1] and not options.force then
     local why = table.concat(objections, ";\n")

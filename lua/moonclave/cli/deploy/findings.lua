@@ -1,7 +1,9 @@
 -- Applies the source rules of `moonclave check` to the new version of an app, and keeps the
 -- findings that the running version lacks. report.lua describes `found`.
+local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
+local missing = require "moonclave.cli.check.missing"
 local misspellings = require "moonclave.cli.check.misspellings"
 local names = require "moonclave.base.names"
 local scripts = require "moonclave.cli.deploy.scripts"
@@ -9,10 +11,24 @@ local source = require "moonclave.cli.check.source"
 
 local M = {}
 
+-- The source rules know the names of the newest level. `level` is 0 if the cluster has no app.
+local function check_level(files, level, findings)
+  if level == 0 or level >= channel.level_max then return end
+  for _, use in ipairs(missing.select(missing.uses(files), level)) do
+    local text = missing.level_needed(use, level)
+    if text then
+      local finding = { rule = "not there", file = use.file, line = use.line, text = text }
+      finding.unknown = use.name
+      table.insert(findings, finding)
+    end
+  end
+end
+
 -- `served` has the app's `commands`, `queries`, `declare` and `modules`, as far as they are known.
 -- `actions` is nil, or a list of actions besides those that the source shows.
-local function findings_of(files, served, route_types, actions)
+local function findings_of(files, level, served, route_types, actions)
   local findings = {}
+  check_level(files, level, findings)
   source.check(files, findings)
   source.check_action_names(files, served, actions, findings)
   return collections.append(findings, misspellings(files, served, route_types or {}))
@@ -48,7 +64,8 @@ local function running_findings(found, cluster)
   local served =
     scripts.running_declarations(cluster, app, settings, found.status.level, bundle)
   local files = fsm.files(bundle)
-  local fine, findings = pcall(findings_of, files, served, served.route_types)
+  local fine, findings =
+    pcall(findings_of, files, found.status.level, served, served.route_types)
   if not fine then return {}, {} end
   return findings, names.of(source.action_names(files, served))
 end
@@ -67,7 +84,8 @@ function M.check(found, cluster, machine)
   -- If an external worker runs a compensation, only the running version shows that it is an action.
   local api, known, actions = found.api or {}, running_findings(found, cluster)
   collections.append(actions, api.actions)
-  local fine, findings = pcall(findings_of, found.contents, served, api.route_types, actions)
+  local fine, findings =
+    pcall(findings_of, found.contents, found.status.level, served, api.route_types, actions)
   if not fine then
     return table.insert(report.warnings, "the source cannot be checked: " .. tostring(findings))
   end

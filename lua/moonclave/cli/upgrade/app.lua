@@ -3,7 +3,7 @@
 local add = require "moonclave.cli.upgrade.report".add
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsmcore"
-local missing = require "moonclave.cli.upgrade.missing"
+local missing = require "moonclave.cli.check.missing"
 local misspellings = require "moonclave.cli.check.misspellings"
 local selects = require "moonclave.cli.check.selects"
 local source = require "moonclave.cli.check.source"
@@ -93,10 +93,12 @@ return function(report, node, app, succeeded)
     end
 
     for _, use in ipairs(missing.select(uses, level)) do
-      problem(
-        "missing",
-        ("%s:%d uses %s, which this program lacks"):format(use.file, use.line, use.name)
-      )
+      local place, later = use.file .. ":" .. use.line, missing.level_needed(use, level)
+      if later then -- Every release lacks it at this level.
+        add(report.warnings, "missing", "%s %s", place, later)
+      else
+        problem("missing", ("%s uses %s, which this program lacks"):format(place, use.name))
+      end
     end
 
     local names = load_machine(app, files, level, problem)

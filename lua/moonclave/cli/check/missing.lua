@@ -5,6 +5,7 @@
 -- `require("moonclave.json").encode`. Locals that hold a name are followed. The shipped modules
 -- need every name that they mention. The app's own files may test for a name, so only their calls
 -- count. Rocks often have code for other versions of Lua, so only their calls of Moonclave count.
+local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsmcore"
 local reader = require "moonclave.cli.check.reader"
 local sorted_keys = require "moonclave.base.printer".sorted_keys
@@ -130,6 +131,13 @@ function M.select(uses, level)
     if not exists(use.name, level) then list[#list + 1] = use end
   end
   return list
+end
+
+---Takes a result of M.select for `level`. Returns a message if the newest level has that name.
+function M.level_needed(use, level)
+  if not exists(use.name, channel.level_max) then return nil end
+  local text = "uses %s, which level %d lacks: it works only after `moonclave upgrade finalize`"
+  return text:format(use.name, level)
 end
 
 return M
