@@ -52,6 +52,23 @@ end
 function fsm.queries.noted(state) return state.noted end
 return fsm]]
 
+local TESTING_APP = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+local flows = fsm.use("flows", require "moonclave.workflows")
+local json = require "moonclave.json"
+function flows.define.order(flow)
+  flow:command(json.decode_plain and "note_plain" or "note")
+  flow:wait "finish"
+end
+function fsm.commands.note(state) state.noted = true end
+function fsm.commands.note_plain() end
+function fsm.commands.keep(_, value)
+  local wrapped = ("["):rep(10) .. json.encode(value) .. ("]"):rep(10)
+  assert(not json.decode(wrapped), "it was not too deep")
+end
+function fsm.queries.noted(state) return state.noted end
+return fsm]]
+
 local function app(broken) return (APP:gsub("%u%u+", { BROKEN = broken, NEW = NEW })) end
 
 local function run(c, ...)
@@ -189,6 +206,25 @@ describe("the dry run at a new level", function()
       assert.matches(finding, must(1, c, "upgrade", "finalize", "--yes"))
     end)
   end
+
+  cluster.it("finds the code that tests for a function or a limit of level 5", function()
+    local c <close> = cluster.new { nodes = 1, flags = { "--initial-level=5" } }
+    c.app = c.folder .. "/fsm.lua"
+    shell.write(c.app, TESTING_APP)
+    c:start()
+    local deep = ("["):rep(20) .. ("]"):rep(20)
+    assert.equal(200, c:http("n1", "POST", "/v1/command/keep", deep).status)
+    c:http("n1", "POST", "/v1/command/flows.start", '{"id":"order-1","name":"order"}')
+    cluster.eventually(
+      "the workflow waits",
+      function() return c:http("n1", "GET", "/v1/query/noted").body == "true" end
+    )
+
+    local text = must(1, c, "upgrade", "finalize", "--yes")
+    assert.matches(WORKFLOW, text)
+    assert.matches("keep fails in 1 of 1 calls [^\n]*it was not too deep", text)
+    assert.equal(5, level_of(c))
+  end)
 
   cluster.it("uses the level that a restore gives to a cluster without an app", function()
     local c <close> = started "workflow"
