@@ -30,6 +30,9 @@ odd.command("free", [1, "a"]);
 odd.command("a.b", { from: 'x"\n', "a-b": null });
 odd.command("a_b", { n: 4611686018427387904n });
 for await (const { row } of odd.feed("2news", { least: 1 }, { cursor: null })) row.n.toFixed();
+const [news] = await odd.query("2news");
+news.tags[0].trim() + news.grid.a[0].toFixed();
+news.tags.trim(); // wrong: a document is not text
 odd.command("a.b", { from: "z" }); // wrong: not a choice
 odd.feed("2news", { index: 1 }); // wrong: belongs to the cursor
 

@@ -36,5 +36,8 @@ other.command("a.b", {"from": 'x"\n', "a-b": None})
 other.command("a_b", {"n": 4611686018427387904})
 for row, cursor in other.feed("2news", {"least": 1}, cursor=None):
     row["n"].bit_length()
+    row["tags"][0].upper()
+    row["grid"]["a"][0].is_integer()
+    row["tags"].upper()  # wrong: a document is not text
 other.command("a.b", {"from": "z"})  # wrong: not a choice
 other.feed("2news", {"index": 1})  # wrong: belongs to the cursor

@@ -4,11 +4,14 @@ local json = require "moonclave.json"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
--- An app with a feed, and with names that are not identifiers or differ only in punctuation.
+-- An app with a feed of documents, and with names that are not identifiers or differ only in
+-- punctuation.
 local ODD = {
   ["fsm.lua"] = [[
 local fsm = require "moonclave.fsm" { version = 1 }
-fsm.sql = { tables = { news = { columns = { n = "integer" }, key = { "n" } } } }
+local types = require "moonclave.types"
+local columns = { n = "integer", tags = types.list "string", grid = types.map(types.list "number") }
+fsm.sql = { tables = { news = { columns = columns, key = { "n" } } } }
 fsm.feed("2news", { table = "news", where = "n >= :least" })
 for _, name in ipairs { "free", "a.b", "a_b" } do fsm.commands[name] = function() end end
 local from = { type = "string", one_of = { 'x"\n', "y" } }
@@ -17,7 +20,7 @@ fsm.declare = {
   a_b = { arguments = { n = { type = "integer?", one_of = { 1, 1 << 62 } } } },
   ["2news"] = {
     arguments = { least = { type = "integer", default = 0 } },
-    result = { type = "list", items = { n = "integer" } },
+    result = { type = "list", items = columns },
   },
 }
 return fsm]],

@@ -147,6 +147,39 @@ describe("a node", function()
     end
   )
 
+  cluster.it("describes selected documents as it returns them", function()
+    local c <close> = cluster.new { nodes = 1 }
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(
+      c.app,
+      [[
+      local types = require "moonclave.types"
+      local columns = { id = "integer", doc = types.map(types.list "boolean") }
+      return {
+        init = function(_, ctx) ctx.sql.put("t", { id = 1, doc = { a = { true } } }) return {} end,
+        commands = {},
+        sql = { tables = { t = { key = { "id" }, columns = columns } },
+          queries = { free = "SELECT * FROM t", typed = "SELECT * FROM t" } },
+        declare = { typed = { result = types.list(columns) } },
+      }]]
+    )
+    c:start()
+    for _, name in ipairs { "free", "typed" } do
+      assert.equal(
+        '[{"doc":{"a":[true]},"id":1}]',
+        c:http("n1", "GET", "/v1/query/" .. name).body
+      )
+    end
+
+    local found = description(c)
+    local free = found.paths["/v1/query/free"].post.responses["200"].content["application/json"]
+    assert.same({ type = "object", additionalProperties = true }, free.schema.items)
+    assert.same({
+      type = "object",
+      additionalProperties = { type = "array", items = { type = "boolean" } },
+    }, found.components.schemas.TypedQueryResultItem.properties.doc)
+  end)
+
   cluster.it(
     "rejects a malformed ?wait, unless the query declares an argument of that name",
     function()
