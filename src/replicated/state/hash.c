@@ -17,8 +17,7 @@
 
 #include "base/hash.h"
 
-#define PRIME   ((UINT64_C(1) << 61) - 1)
-#define INVERSE (PRIME - 2)
+#define PRIME ((UINT64_C(1) << 61) - 1)
 
 /* Arbitrary odd numbers that separate the types. */
 #define INTEGER_KEY 0x9e3779b97f4a7c15u
@@ -33,11 +32,11 @@ static const uint64_t type_salts[] = {
     [STATE_NULL] = 0xff51afd7ed558ccdu,
 };
 
-/* For each depth from 1 on: powers[i][j] is base^(j * 256^i), and inverse is 1 / base. This takes
- * 8 kB and some time at every start, so the powers for deeper tables are computed when needed. */
+/* For each depth from 1 on: powers[i][j] is base^(j * 64^i), and inverse is 1 / base. Larger
+ * digits would save a multiplication, but every start fills these tables. */
 static struct {
-    uint64_t powers[4][256], inverse;
-} bases[VALUE_DEPTH_1_0];
+    uint64_t powers[6][64], inverse;
+} bases[VALUE_DEPTH_MAX];
 
 /* ---- numbers modulo PRIME; an operand may also be PRIME itself ---- */
 
@@ -53,27 +52,20 @@ static uint64_t multiply(uint64_t a, uint64_t b)
     return add((uint64_t)(product >> 61), (uint64_t)product & PRIME);
 }
 
-/* Returns base^exponent for a depth. The exponent INVERSE gives 1 / base, by Fermat's little
- * theorem. */
-__attribute__((noinline)) static uint64_t base_power(unsigned depth, uint64_t exponent)
-{
-    uint64_t base = hash_pair(PRIME, depth - 1) & PRIME, power = 1;
-    for (; exponent > 0; exponent >>= 1, base = multiply(base, base))
-        power = multiply(power, exponent & 1 ? base : 1);
-    return power;
-}
-
+/* The inverse is base^(PRIME - 2), by Fermat's little theorem. */
 __attribute__((constructor)) static void fill_bases(void)
 {
-    for (unsigned depth = 0; depth < VALUE_DEPTH_1_0; depth++) {
-        uint64_t step = base_power(depth + 1, 1);
-        for (unsigned i = 0; i < 4; i++) {
+    for (unsigned depth = 0; depth < VALUE_DEPTH_MAX; depth++) {
+        uint64_t base = hash_pair(PRIME, depth) & PRIME, step = base, inverse = 1;
+        for (unsigned i = 0; i < 6; i++) {
             uint64_t *powers = bases[depth].powers[i], power = 1;
-            for (unsigned j = 0; j < 256; j++, power = multiply(power, step))
+            for (unsigned j = 0; j < 64; j++, power = multiply(power, step))
                 powers[j] = power;
             step = power;
         }
-        bases[depth].inverse = base_power(depth + 1, INVERSE);
+        for (uint64_t bits = PRIME - 2; bits > 0; bits >>= 1, base = multiply(base, base))
+            inverse = multiply(inverse, bits & 1 ? base : 1);
+        bases[depth].inverse = inverse;
     }
 }
 
@@ -88,10 +80,9 @@ static uint64_t index_factor(int64_t index, unsigned depth)
 {
     if (index < 1 || index > UINT32_MAX)
         return hash_pair(INTEGER_KEY + depth, (uint64_t)index) & PRIME;
-    if (depth > VALUE_DEPTH_1_0) return base_power(depth, (uint64_t)index);
-    uint64_t factor = bases[depth - 1].powers[0][index & 255];
-    for (unsigned i = 1; (index >>= 8) > 0; i++)
-        factor = multiply(factor, bases[depth - 1].powers[i][index & 255]);
+    uint64_t factor = bases[depth - 1].powers[0][index & 63];
+    for (unsigned i = 1; (index >>= 6) > 0; i++)
+        factor = multiply(factor, bases[depth - 1].powers[i][index & 63]);
     return factor;
 }
 
@@ -190,12 +181,7 @@ INLINE_CALLS void term_replace(struct state_table *table, struct state_key key,
 void terms_move_origin(struct state_table *table, int by)
 {
     const unsigned at = table->depth - 1u;
-    uint64_t factor;
-    if (table->depth > VALUE_DEPTH_1_0)
-        factor = base_power(table->depth, by > 0 ? INVERSE : 1);
-    else
-        factor = by > 0 ? bases[at].inverse : bases[at].powers[0][1];
-    table->sums[0] = multiply(table->sums[0], factor);
+    table->sums[0] = multiply(table->sums[0], by > 0 ? bases[at].inverse : bases[at].powers[0][1]);
 }
 
 INLINE_CALLS void table_rehash(struct state *state, struct state_table *table)
