@@ -10,6 +10,7 @@
 #include "replicated/vm/sandbox/budget.h"
 #include "replicated/vm/tree.h"
 
+#include <assert.h>
 #include <lauxlib.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -25,7 +26,6 @@
 struct step {
     const struct step *up;
     struct state_key key;
-    int table_at; /* The stack index of the table that has this key. */
 };
 
 struct member {
@@ -38,6 +38,7 @@ struct encoder {
     struct buffer *out;
     const struct value_rules *rules;
     size_t size_before;
+    const void **path; /* for value_is_within_itself */
 };
 
 /* The address of each name is the registry's key for the metatable of that tag. */
@@ -441,8 +442,7 @@ static void encode_array(struct encoder *encoder, int index, lua_Integer count, 
     mp_write_array(encoder->out, (uint32_t)count);
     for (lua_Integer i = 1; i <= count; i++) {
         lua_rawgeti(L, index, i);
-        encode(encoder, lua_gettop(L), depth + 1,
-               &(struct step){where, state_key_integer(i), index});
+        encode(encoder, lua_gettop(L), depth + 1, &(struct step){where, state_key_integer(i)});
         lua_pop(L, 1);
     }
 }
@@ -533,7 +533,7 @@ static void encode_map(struct encoder *encoder, int index, const struct member *
             lua_rawget(L, index);
         }
         encode(encoder, member->value_at ? member->value_at : lua_gettop(L), depth + 1,
-               &(struct step){where, member->key, index});
+               &(struct step){where, member->key});
         if (!member->value_at) lua_pop(L, 1);
     }
 }
@@ -548,13 +548,14 @@ static void insert_member(struct member *members, size_t count, struct member me
 
 /* Only deep tables are compared with those around them. So shallow values cost nothing, and a walk
  * goes round a cycle no more often than it does at level 5. */
-static bool is_too_deep(lua_State *L, int index, int depth, const struct step *where)
+static bool is_too_deep(struct encoder *encoder, int index, int depth)
 {
-    if (depth < VALUE_DEPTH_1_0) return false;
-    if (!lua_checkstack(L, 1) || depth >= (int)value_depth_max(L)) return true;
-    while (where && !lua_rawequal(L, index, where->table_at))
-        where = where->up;
-    return where != NULL;
+    lua_State *L = encoder->L;
+    const unsigned own_depth = (unsigned)(depth - encoder->rules->depth);
+    if (depth >= VALUE_DEPTH_1_0 && (!lua_checkstack(L, 1) || depth >= (int)value_depth_max(L)))
+        return true;
+    encoder->path[own_depth] = lua_topointer(L, index);
+    return depth >= VALUE_DEPTH_1_0 && value_is_within_itself(encoder->path, own_depth);
 }
 
 /* One pass counts the keys, finds the largest, and collects the first few. The keys are 1..n if the
@@ -562,7 +563,7 @@ static bool is_too_deep(lua_State *L, int index, int depth, const struct step *w
 static void encode_table(struct encoder *encoder, int index, int depth, const struct step *where)
 {
     lua_State *L = encoder->L;
-    if (is_too_deep(L, index, depth, where))
+    if (is_too_deep(encoder, index, depth))
         reject(encoder, where, "nested too deep, or within itself", NULL);
     luaL_checkstack(L, 2 * FEW_KEYS + 12, "in a nested value");
     const struct value_rules *rules = encoder->rules;
@@ -639,6 +640,8 @@ static void encode(struct encoder *encoder, int index, int depth, const struct s
 
 void value_encode_with(lua_State *L, int index, struct buffer *out, const struct value_rules *rules)
 {
-    struct encoder encoder = {.L = L, .out = out, .rules = rules, .size_before = out->size};
+    const void *path[MP_SCAN_DEPTH_MAX];
+    assert(VALUE_DEPTH_MAX - rules->depth <= MP_SCAN_DEPTH_MAX);
+    struct encoder encoder = {L, out, rules, .size_before = out->size, .path = path};
     encode(&encoder, lua_absindex(L, index), rules->depth, NULL);
 }

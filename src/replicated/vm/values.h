@@ -38,6 +38,16 @@ lua_Integer value_count_keys(lua_State *L, int index);
 unsigned value_depth_max(lua_State *L);
 /* Makes that limit depend on the level of the state's budget (sandbox/budget.h). */
 void value_follow_level(lua_State *L);
+/* `path` has the addresses of nested tables, the outermost first. Returns true if the table at
+ * `depth` is one of those before it. This runs for each table of a deep value, so it must be fast.
+ */
+static inline bool value_is_within_itself(const void *const *path, unsigned depth)
+{
+    unsigned outer = 0;
+    while (path[outer] != path[depth])
+        outer++;
+    return outer < depth;
+}
 
 /* Pushes the reader's next value. Returns false, and pushes nothing, if the value is malformed, is
  * nested deeper than value_depth_max, or has a key that is neither a string nor an integer. Empty

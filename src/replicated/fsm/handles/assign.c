@@ -23,17 +23,11 @@
 /* Each level of tables needs this many stack slots, here and in fsm_adopt. */
 #define STACK_SLOTS 8
 
-/* The tables around a value, from the innermost outwards. */
-struct enclosing {
-    const struct enclosing *up;
-    int at;
-    unsigned count;
-};
-
 struct builder {
     lua_State *L;
     uint64_t steps, steps_max;
-    const struct enclosing *enclosing; /* of the table that is being built */
+    const void **path; /* for value_is_within_itself */
+    unsigned depth;    /* the number of tables around the one that is being built */
 };
 
 /* ---- building, without ever raising ---- */
@@ -90,8 +84,6 @@ static struct state_table *build_keys(struct builder *builder, int at, enum valu
     lua_State *L = builder->L;
     struct state_table *table = state_build(tag == VALUE_OBJECT);
     int top = lua_gettop(L);
-    const struct enclosing *up = builder->enclosing, this = {up, at, up ? up->count + 1 : 1};
-    builder->enclosing = &this;
 
     lua_pushnil(L);
     while (lua_next(L, at)) {
@@ -103,25 +95,13 @@ static struct state_table *build_keys(struct builder *builder, int at, enum valu
         if (!good) {
             lua_settop(L, top);
             state_discard(table);
-            table = NULL;
-            break;
+            return NULL;
         }
 
         state_put(NULL, table, key, value);
         lua_pop(L, 1);
     }
-    builder->enclosing = up;
     return table;
-}
-
-/* Ends a walk round a cycle after as many levels as fsm_charge_rejected charges for. */
-static bool is_deep_in_itself(const struct builder *builder, int at)
-{
-    const struct enclosing *outer = builder->enclosing;
-    if (!outer || outer->count < VALUE_DEPTH_1_0) return false;
-    while (outer && !lua_rawequal(builder->L, at, outer->at))
-        outer = outer->up;
-    return outer != NULL;
 }
 
 /* Returns null if the table is rejected. It may have at most `levels` levels of tables. */
@@ -139,7 +119,16 @@ static struct state_table *build(struct builder *builder, int at, unsigned level
     if (has_metatable) builder->steps += fsm_class_steps(L, at);
     if (has_metatable && builder->steps > builder->steps_max) return NULL;
     struct state_table *table = build_record(builder, at, tag);
-    return table || is_deep_in_itself(builder, at) ? table : build_keys(builder, at, tag, levels);
+    if (table) return table;
+
+    /* A walk round a cycle ends after as many levels as fsm_charge_rejected charges for. */
+    builder->path[builder->depth] = lua_topointer(L, at);
+    if (builder->depth >= VALUE_DEPTH_1_0 && value_is_within_itself(builder->path, builder->depth))
+        return NULL;
+    builder->depth++;
+    table = build_keys(builder, at, tag, levels);
+    builder->depth--;
+    return table;
 }
 
 static bool is_storable(lua_State *L, int at)
@@ -170,7 +159,8 @@ static _Noreturn void raise_build_error(lua_State *L, int at, unsigned depth)
 struct state_table *fsm_build(lua_State *L, int at, unsigned depth)
 {
     struct budget *budget = budget_of(L);
-    struct builder builder = {.L = L, .steps_max = budget_steps_available(budget)};
+    const void *path[VALUE_DEPTH_MAX];
+    struct builder builder = {.L = L, .steps_max = budget_steps_available(budget), .path = path};
     if (depth > fsm_depth_max(L)) raise_build_error(L, at, depth);
     struct state_table *built = build(&builder, at, fsm_depth_max(L) - depth + 1);
     if (!built) budget_expect(L, builder.steps);

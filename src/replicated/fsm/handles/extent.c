@@ -127,8 +127,7 @@ static void price_value(struct price *price, int at, int depth)
         return;
     }
     price->path[depth] = lua_topointer(L, at);
-    for (int i = 0; i < depth; i++) {
-        if (price->path[i] != price->path[depth]) continue;
+    if (value_is_within_itself(price->path, (unsigned)depth)) {
         price->has_cycle = true;
         return;
     }
