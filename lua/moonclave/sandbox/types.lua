@@ -17,7 +17,7 @@ local names_of, is_list = declaration.names_of, declaration.is_list
 
 local M = {}
 
--- A record takes two levels in the normal form, and a whole value has at most 24.
+-- A record takes two levels in the normal form, and a value has at most 24 at level 5.
 local DEPTH_MAX = 8
 local OBJECT = { __jsontype = "object" }
 

@@ -180,6 +180,17 @@ describe("deep values", function()
     assert.same({ true, false }, { remove(6, 123), remove(6, 124) })
   end)
 
+  it("are rejected in `declare` if they leave no level for the table around it", function()
+    local function load(level, levels)
+      local app = [[local t = {} for _ = 5, %d do t = { t } end
+        return { commands = { run = print },
+          declare = { run = { result = { type = "integer", fill = t } } } }]]
+      return (fsm.new({}, level):load(fsm.bundle { ["fsm.lua"] = app:format(levels) }))
+    end
+    assert.same({ "ok", "script_error" }, { load(5, 23), load(5, 24) })
+    assert.same({ "ok", "script_error" }, { load(6, 127), load(6, 128) })
+  end)
+
   it("leave space for the reason in the message, however long their path is", function()
     local long =
       "local state = ... local t = { print } for _ = 1, 120 do t = { [('k'):rep(9)] = t } end "

@@ -120,6 +120,7 @@ void fsm_take_declarations(lua_State *L, int module, struct mp_map *names)
     struct slice value;
     const int top = lua_gettop(L);
     const struct value_rules rules = {.foreign = encode_as_null,
+                                      .depth = 1, /* for the map around it */
                                       .bytes_max = fsm_of(L)->budget.block_max};
 
     buffer_clear(types);

@@ -148,7 +148,8 @@ static void convert(uint32_t level, const char *file, const char *name, struct b
     value_push_object_function(L);
     lua_call(L, 1, 1);
     if (name) lua_getfield(L, -1, name);
-    value_push_data(L, &reader);
+    const bool is_pushed = value_push_data(L, &reader);
+    assert(is_pushed);
     lua_pushinteger(L, level);
     (void)lua_pcall(L, 2, 1, 0); /* The result or the error is on top. */
     buffer_clear(bytes);
