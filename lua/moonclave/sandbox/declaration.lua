@@ -3,7 +3,8 @@ local M = {}
 
 local NAME_BYTES_MAX, KEY_COLUMNS_MAX, CONSTANT_BYTES_MAX = 63, 16, 1024
 
--- Returns true if a compatibility level has document columns. nil stands for the newest level.
+-- Returns true if a compatibility level has document columns, and the option large_rows. nil stands
+-- for the newest level.
 function M.has_documents(level) return level == nil or level >= 6 end
 
 M.NAME_BYTES_MAX = NAME_BYTES_MAX

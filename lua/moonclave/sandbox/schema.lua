@@ -16,7 +16,6 @@ local M = {}
 
 local TABLES_MAX, COLUMNS_MAX, FORMER_NAMES_MAX = 100, 200, 8
 local KEEP_MS_MAX = 1 << 52
-local LEVEL_1_1 = 6 -- as in src/base/level.h
 
 local RESERVED = { json_each = true, json_tree = true } -- a table would hide these functions
 local DORMANT_PREFIX = "_dormant_" -- as in src/replicated/rows/schema.h
@@ -144,7 +143,8 @@ end
 
 local function table_of(place, declared, level)
   local options = "columns, key, indexes, search, keep_ms%s and renamed_from"
-  check_options(place, declared, options:format(level >= LEVEL_1_1 and ", large_rows" or ""))
+  local has_layouts = declaration.has_documents(level)
+  check_options(place, declared, options:format(has_layouts and ", large_rows" or ""))
   local columns = columns_of(place .. ".columns", declared.columns, level)
   local named, keep_ms = by_name(columns), declared.keep_ms
 

@@ -281,6 +281,9 @@ end
 local NO_RECORDS = ': a column cannot hold a record: declare types.map "any", whose fields it does '
   .. "not check. A record fits there, and a declared result can shape it again"
 
+local NO_OPTIONS = 'Declare it directly, as in types.map "any", and fill existing rows with '
+  .. "`moonclave exec --each`"
+
 -- Returns the type of a document, or of a part of it, as in "list of map of string".
 local function document_type_of(place, declared, is_column)
   if type(declared) ~= "table" then declared = { type = tostring(declared) } end
@@ -306,6 +309,13 @@ end
 ---(src/replicated/rows/schema.h). `declared` is the column's declaration in the long form.
 function M.read_column(place, declared, level)
   local name = declared.type
+  if type(name) == "table" and is_collection(tostring(name.type):match "^%l*") then
+    fail(
+      place,
+      ": a list or a map cannot be the `type` of a column with options. " .. NO_OPTIONS
+    )
+  end
+
   local kind = type(name) == "string" and name:match "^(%l*)%??$"
   if TYPES[kind] and TYPES[kind].is_scalar then
     return { type = kind, optional = kind ~= name }

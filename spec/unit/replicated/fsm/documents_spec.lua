@@ -70,6 +70,7 @@ describe("the declaration of a document column", function()
       ['columns.doc = types.list "bytes"'] = 'doc.items: JSON cannot hold "bytes"',
       ['columns.doc = { "string" }'] = 'or a list or a map, as in types.map "any"',
       ["columns.doc = { default = 0 }"] = 'doc: a type is "boolean"',
+      ['columns.doc = { type = types.map "any", default = 0 }'] = "doc: a list or a map cannot be",
       ['columns.doc = types.list "text"'] = 'doc.items: a type is "any"',
       ['columns.doc = "any"'] = 'or a list or a map, as in types.map "any"',
       ['columns.doc = types.list "string?"'] = "doc.items: an item cannot be missing",
