@@ -5,7 +5,7 @@ local cluster = require "support.cluster"
 local uv = require "luv"
 
 local M = {
-  { name = "pattern", says = "stalled", code = [[("a"):rep(1000000):find "a*b"]] },
+  { name = "pattern", says = "stalled", code = [[("a"):rep(1000000):find "(a)%1a*b"]] },
   {
     name = "loop",
     says = "stalled",

@@ -184,7 +184,7 @@ describe("a worker", function()
   for name, code in pairs {
     ["a crash in C"] = "require 'native.crash' ()",
     ["a stall in C"] = "uv.sleep(600000)",
-    ["a stall in a pattern"] = "('a'):rep(1000000):find 'a*b'",
+    ["a stall in a pattern"] = "('a'):rep(1000000):find '(a)%1a*b'",
     ["a stall in Lua"] = "while true do end",
     ["a lack of memory"] = "local _ = ('x'):rep(1 << 30)",
   } do

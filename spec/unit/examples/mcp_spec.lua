@@ -128,7 +128,7 @@ describe("examples/mcp", function()
   it("rejects an answer that it cannot store, and ignores one that comes too late", function()
     local stream = call(1, "book", { seat = 1 })
     local question, nested = receive(stream), {}
-    for _ = 1, 18 do
+    for _ = 1, 122 do
       nested = { nested }
     end
     assert.equal(

@@ -161,7 +161,7 @@ describe("a workflow", function()
 
   it("accepts only inputs that survive JSON and fit into the replies to workers", function()
     local app, deep = main 'return flow:call("x", input)', {}
-    for _ = 2, 20 do
+    for _ = 2, 124 do
       deep = { a = deep }
     end
     for _, input in ipairs {

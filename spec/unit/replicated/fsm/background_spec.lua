@@ -45,7 +45,7 @@ describe("a command that is repeated in the background has the same result", fun
     ["if it catches errors"] = "return { pcall(function() " .. WORK .. " end) }",
     ["if it sorts with a comparator"] = "table.sort(state.list, function(a, b) return a > b end) "
       .. "return state.list[1]",
-    ["if it matches a pattern"] = "return #('a'):rep(200):gsub('a-a-b', '')",
+    ["if it matches a pattern"] = "return #('a'):rep(200):gsub('(a)%1a-a-b', '')",
     ["if it deletes a large table in one step"] = "state.holder = nil",
     ["if it moves a large table in one step"] = "state.other = state.holder",
     ["if it shifts a long list"] = "return table.remove(state.list, 2)",

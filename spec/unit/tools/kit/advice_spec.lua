@@ -65,7 +65,7 @@ describe("the advice for an error", function()
   for body, advice in pairs {
     ["os.clock()"] = "use ctx.time",
     ["while true do end"] = "endless loop",
-    ["return ('a'):rep(5000):find '.-.-b'"] = "too much data",
+    ["return ('a'):rep(5000):find '(a)%1.-.-b'"] = "too much data",
     ["return ('x'):rep(1 << 30)"] = "raise the limit",
     ["state.x = ('x'):rep(1 << 21)"] = "Delete what is not needed",
   } do
