@@ -150,7 +150,8 @@ static enum error_code machine_apply(void *context, const struct machine_entry *
     uint64_t chain = slot->count > 0 ? slot->chain ^ mask : 0;
     if (machine->level > level_oldest()) {
         chain = hash_pair(chain, machine->level);
-        COUNT(machine->node->sim, levels_new_outcomes);
+        if (machine->node->sim->extra->options.levels)
+            COUNT(machine->node->sim, levels_new_outcomes);
     }
     machine->hash -= register_hash(key, slot) + machine->version;
     slot->count++;
