@@ -32,7 +32,8 @@ local FLAGS = {
 local function release_of(program)
   local version = shell.must("%s version", shell.quote(program)):match "^moonclave (%S+)"
   local level = require("moonclave.channel").level_max
-  for _, release in ipairs(releases.list()) do
+  -- Until its release, this program has the version of the previous one.
+  for _, release in ipairs(program == cluster.program and {} or releases.list()) do
     if release.version == version then level = release.level end
   end
   return { program = program, version = version, level_max = level }
