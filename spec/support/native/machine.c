@@ -238,9 +238,9 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
     lua_pushboolean(L, lookup->may_block);
     lua_pushboolean(L, lookup->keys_only);
     lua_call(L, 2, 1);
-    struct store_sql **file = luaL_testudata(L, -1, "native.sql_file");
+    struct tables_writer **file = luaL_testudata(L, -1, "native.sql_file");
     if (file)
-        store_sql_look_up(*file, lookup, answer);
+        tables_writer_look_up(*file, lookup, answer);
     else
         answer->error.code = ERROR_TIMEOUT;
     lua_pop(L, 1);

@@ -53,7 +53,7 @@ static int run_job(lua_State *L)
     static const enum sql_kind kinds[] = {
         SQL_OPEN,    SQL_WRITE, SQL_READ,        SQL_SCAN,    SQL_RECEIVE, SQL_CHECK,
         SQL_DISCARD, SQL_ADOPT, SQL_READ_PACKED, SQL_RECEIVE, SQL_RESTORE, SQL_HASH_RANGE};
-    struct store_sql **writer = luaL_checkudata(L, 1, WRITER);
+    struct tables_writer **writer = luaL_checkudata(L, 1, WRITER);
     struct sql_job job = {.kind = kinds[luaL_checkoption(L, 2, NULL, names)]};
     struct sql_report report;
     if (lua_isnone(L, 3)) lua_newtable(L);
@@ -68,7 +68,7 @@ static int run_job(lua_State *L)
     job.bytes.data = (const uint8_t *)luaL_optlstring(L, -1, "", &job.bytes.size);
     static uint64_t packed_checksum; /* The specs read one packed file at a time. */
     if (job.kind == SQL_READ_PACKED && job.offset > 0) job.checksum = packed_checksum;
-    store_sql_run(*writer, &job, &report);
+    tables_writer_run(*writer, &job, &report);
     if (job.kind == SQL_READ_PACKED) packed_checksum = report.checksum;
     if (job.kind == SQL_READ || job.kind == SQL_READ_PACKED || job.kind == SQL_HASH_RANGE)
         lua_pushlstring(L, (const char *)report.bytes.data, report.bytes.size);
@@ -81,7 +81,7 @@ static int run_job(lua_State *L)
 
 static int look_up(lua_State *L)
 {
-    struct store_sql **writer = luaL_checkudata(L, 1, WRITER);
+    struct tables_writer **writer = luaL_checkudata(L, 1, WRITER);
     const uint64_t index = (uint64_t)luaL_checkinteger(L, 2);
     struct row_lookup lookup = {.base = index, .applied = index};
     struct row_answer answer = {0};
@@ -91,9 +91,9 @@ static int look_up(lua_State *L)
     lookup.limit = (uint32_t)luaL_optinteger(L, 6, 1);
     lookup.reverse = lua_toboolean(L, 7);
     if (lua_toboolean(L, 5))
-        store_sql_look_up(*writer, &lookup, &answer);
+        tables_writer_look_up(*writer, &lookup, &answer);
     else
-        is_answered = store_sql_look_up_cached(*writer, &lookup, &answer);
+        is_answered = tables_writer_look_up_cached(*writer, &lookup, &answer);
     lua_pushlstring(L, (const char *)answer.bytes.data, answer.bytes.size);
     buffer_deinit(&answer.bytes);
     if (answer.error.code == ERROR_OK) return is_answered;
@@ -117,8 +117,8 @@ static int index_key(lua_State *L)
 
 static int close_writer(lua_State *L)
 {
-    struct store_sql **writer = luaL_checkudata(L, 1, WRITER);
-    store_sql_free(*writer);
+    struct tables_writer **writer = luaL_checkudata(L, 1, WRITER);
+    tables_writer_free(*writer);
     *writer = NULL;
     return 0;
 }
@@ -126,9 +126,9 @@ static int close_writer(lua_State *L)
 /* The writer borrows the folder's name, so the userdata keeps that string. */
 static int new_writer(lua_State *L)
 {
-    const struct store_sql_options options = {.folder = luaL_checkstring(L, 1)};
-    struct store_sql **writer = lua_newuserdatauv(L, sizeof *writer, 1);
-    *writer = store_sql_new(&options);
+    const struct tables_writer_options options = {.folder = luaL_checkstring(L, 1)};
+    struct tables_writer **writer = lua_newuserdatauv(L, sizeof *writer, 1);
+    *writer = tables_writer_new(&options);
     luaL_setmetatable(L, WRITER);
     lua_pushvalue(L, 1);
     lua_setiuservalue(L, -2, 1);
@@ -174,7 +174,7 @@ static int inspect(lua_State *L)
 {
     struct sql_digest digest;
     struct error error;
-    enum error_code code = store_sql_inspect(luaL_checkstring(L, 1), &digest, &error);
+    enum error_code code = tables_writer_inspect(luaL_checkstring(L, 1), &digest, &error);
     if (code != ERROR_OK) return push_error(L, code, slice_text(error.text));
     lua_pushinteger(L, (lua_Integer)digest.rows);
     return 1;

@@ -129,8 +129,8 @@ void machine_thread_collect(struct node *node); /* tells the host if the job has
 void machine_thread_close(struct node *node);   /* no job may be running */
 
 /* ---- disk/lookup_thread.c ---- */
-struct store_sql;
-struct lookup_thread *lookup_thread_new(struct store_sql *tables); /* borrows `tables` */
+struct tables_writer;
+struct lookup_thread *lookup_thread_new(struct tables_writer *tables); /* borrows `tables` */
 /* Works like a row_reader. One thread at a time may call it. */
 void lookup_thread_ask(struct lookup_thread *thread, const struct row_lookup *lookup,
                        struct row_answer *answer);

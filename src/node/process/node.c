@@ -328,7 +328,7 @@ static struct host *make_host(struct node *node, struct slice bundle)
         .last_hash = last_hash_open(node),
         .consistency = divergence_marker_read(node),
         .purged = history_purge_finished(options->data),
-        .has_upload = store_sql_exist(options->data, SQL_OF_BACKUP),
+        .has_upload = tables_writer_exist(options->data, SQL_OF_BACKUP),
         .redact_state = options->secret_file != NULL,
         .apply_slice_us = APPLY_SLICE_US,
         .sources = &options->sources,
@@ -465,14 +465,14 @@ static enum exit_status open_and_run(struct node *node, struct slice bundle)
                                           .trailing_entries =
                                               node->options->settings.trailing_entries};
     struct error error;
-    store_sql_set_temporary_folder(options.folder);
+    tables_writer_set_temporary_folder(options.folder);
     enum error_code code = store_open(&options, &node->store, &error);
 
     if (code == ERROR_OK) code = mapped_files_prepare(options.folder, &error);
     if (code == ERROR_OK) code = check_first_level(node, &error);
     if (code == ERROR_OK) code = read_last_entries(node, &error);
     if (code == ERROR_OK && store_identity(node->store)->cluster == 0 &&
-        store_sql_exist(options.folder, SQL_OWN))
+        tables_writer_exist(options.folder, SQL_OWN))
         code = error_set(&error, ERROR_USAGE,
                          "%s has SQL tables, but no log that they belong to: move %s* away",
                          options.folder, SQL_FILE);

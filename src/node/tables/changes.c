@@ -61,7 +61,7 @@ static struct slice find_column(struct slice table, struct slice name)
 static int change_schema(struct sql_connection *writer, struct slice schema)
 {
     sqlite3_stmt *statement = NULL;
-    int result = store_sql_migrate(writer->db, buffer_slice(&writer->schema), schema);
+    int result = tables_writer_migrate(writer->db, buffer_slice(&writer->schema), schema);
     sql_set_schema(writer, schema);
     sql_statistics_reset(&writer->statistics);
     if (result == SQLITE_OK)
@@ -294,8 +294,9 @@ static void append_bound(struct buffer *sql, struct slice table, unsigned count,
     buffer_append_text(sql, ")");
 }
 
-void store_sql_write_lookup(struct buffer *sql, struct slice schema, const struct key_parts *low,
-                            const struct key_parts *high, bool reverse, const char *filter)
+void tables_writer_write_lookup(struct buffer *sql, struct slice schema,
+                                const struct key_parts *low, const struct key_parts *high,
+                                bool reverse, const char *filter)
 {
     const struct slice table = find_table(schema, low->table);
     buffer_append_text(sql, "SELECT ");
@@ -326,7 +327,7 @@ int sql_select_rows(struct sql_connection *connection, const struct row_lookup *
     if (select->statement == NULL) {
         const struct slice schema = buffer_slice(&connection->schema);
         struct buffer sql = {0};
-        store_sql_write_lookup(&sql, schema, &low, &high, lookup->reverse, NULL);
+        tables_writer_write_lookup(&sql, schema, &low, &high, lookup->reverse, NULL);
         sql_mark_columns(connection, select, "boolean");
         result = prepare(connection->db, &sql, &select->statement);
     }

@@ -17,7 +17,7 @@ static const char *const file_names[SQL_FILES] = {SQL_FILE, "tables.damaged", "t
 
 /* Makes a checkpoint that is not due yet. Its failure must not postpone the next regular one, or a
  * failure in each scan would let the WAL grow. */
-static int checkpoint_early(struct store_sql *tables, int mode)
+static int checkpoint_early(struct tables_writer *tables, int mode)
 {
     const int tried_pages = tables->tried_pages;
     const int result = sql_checkpoint(tables, mode, CHECKPOINT_WAIT_MS);
@@ -27,7 +27,7 @@ static int checkpoint_early(struct store_sql *tables, int mode)
 
 /* Another program may have emptied the WAL. So unless the file is frozen, which prevents that, a
  * page counts as damaged only after a complete checkpoint. */
-static enum error_code scan(struct store_sql *tables, struct error *error)
+static enum error_code scan(struct tables_writer *tables, struct error *error)
 {
     sqlite3 *db = tables->writer.db;
     if (db == NULL) return ERROR_OK;
@@ -43,7 +43,7 @@ static enum error_code scan(struct store_sql *tables, struct error *error)
 
 /* Stores new statistics by a write that changes no row. If the disk is full or the file is locked,
  * a later call tries again. */
-static enum error_code refresh_statistics(struct store_sql *tables, struct sql_report *report)
+static enum error_code refresh_statistics(struct tables_writer *tables, struct sql_report *report)
 {
     struct sql_connection *writer = &tables->writer;
     if (writer->db == NULL || tables->copy != 0 || tables->unfinished) return ERROR_OK;
@@ -61,7 +61,7 @@ static enum error_code refresh_statistics(struct store_sql *tables, struct sql_r
 
 /* Returns some free pages to the file system, by a write that changes no row. It is the checkpoint
  * that truncates the file. If a reader prevents that, a later call tries again. */
-static enum error_code shrink(struct store_sql *tables, struct sql_report *report)
+static enum error_code shrink(struct tables_writer *tables, struct sql_report *report)
 {
     sqlite3 *db = tables->writer.db;
     if (db == NULL || tables->copy != 0 || tables->unfinished) return ERROR_OK;
@@ -89,7 +89,7 @@ static enum error_code shrink(struct store_sql *tables, struct sql_report *repor
 
 /* Erases deleted words from the search indexes, by a write that changes no row. The host repeats a
  * purge until it succeeds, so a write that is too large would keep filling the disk. */
-static enum error_code rebuild_search(struct store_sql *tables, uint64_t token,
+static enum error_code rebuild_search(struct tables_writer *tables, uint64_t token,
                                       struct sql_report *report)
 {
     struct sql_connection *writer = &tables->writer;
@@ -115,7 +115,8 @@ static enum error_code rebuild_search(struct store_sql *tables, uint64_t token,
     return code;
 }
 
-static enum error_code purge(struct store_sql *tables, uint64_t token, struct sql_report *report)
+static enum error_code purge(struct tables_writer *tables, uint64_t token,
+                             struct sql_report *report)
 {
     assert(tables->copy == 0);
     struct error *error = &report->error;
@@ -130,7 +131,7 @@ static enum error_code purge(struct store_sql *tables, uint64_t token, struct sq
     return sql_delete_database(tables, SQL_ASIDE, true, error);
 }
 
-static enum error_code hash_range(struct store_sql *tables, const struct sql_job *job,
+static enum error_code hash_range(struct tables_writer *tables, const struct sql_job *job,
                                   struct sql_report *report)
 {
     if (tables->unfinished || !sql_is_in_place(tables)) return ERROR_UNAVAILABLE;
@@ -142,7 +143,8 @@ static enum error_code hash_range(struct store_sql *tables, const struct sql_job
     return sql_error_of(tables->names[SQL_OWN], NULL, result, &report->error);
 }
 
-void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct sql_report *report)
+void tables_writer_run(struct tables_writer *tables, const struct sql_job *job,
+                       struct sql_report *report)
 {
     enum error_code code = ERROR_OK;
     *report = (struct sql_report){0};
@@ -197,9 +199,9 @@ void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct s
     if (code == ERROR_IO) tables->failed = true;
 }
 
-struct store_sql *store_sql_new(const struct store_sql_options *options)
+struct tables_writer *tables_writer_new(const struct tables_writer_options *options)
 {
-    struct store_sql *tables = memory_zero(1, sizeof *tables);
+    struct tables_writer *tables = memory_zero(1, sizeof *tables);
     tables->options = *options;
     sql_lookups_init(&tables->lookups);
     tables->vfs = store_vfs(options->vfs);
@@ -210,7 +212,7 @@ struct store_sql *store_sql_new(const struct store_sql_options *options)
     return tables;
 }
 
-void store_sql_free(struct store_sql *tables)
+void tables_writer_free(struct tables_writer *tables)
 {
     if (tables == NULL) return;
     sql_lookups_deinit(&tables->lookups);
@@ -221,17 +223,17 @@ void store_sql_free(struct store_sql *tables)
     memory_free(tables);
 }
 
-sqlite3 *store_sql_connection(struct store_sql *tables)
+sqlite3 *tables_writer_connection(struct tables_writer *tables)
 {
     return tables->writer.db;
 }
 
-void store_sql_set_temporary_folder(const char *folder)
+void tables_writer_set_temporary_folder(const char *folder)
 {
     sqlite3_temp_directory = sqlite3_mprintf("%s", folder);
 }
 
-bool store_sql_exist(const char *folder, enum sql_file file)
+bool tables_writer_exist(const char *folder, enum sql_file file)
 {
     const char *name = store_name_in(folder, file_names[file]);
     bool found = access(name, F_OK) == 0;
@@ -252,13 +254,13 @@ static int inspect(sqlite3 *db, const char *name, struct sql_digest *digest)
     if (result == SQLITE_OK)
         result = sql_check_file(db, access(sqlite3_filename_wal(name), F_OK) == 0,
                                 "PRAGMA integrity_check(1)");
-    if (result == SQLITE_OK) result = store_sql_digest(db, digest);
+    if (result == SQLITE_OK) result = tables_writer_digest(db, digest);
     return result;
 }
 
 /* The overlay keeps what SQLite writes when it recovers a WAL. */
-enum error_code store_sql_inspect(const char *folder, struct sql_digest *digest,
-                                  struct error *error)
+enum error_code tables_writer_inspect(const char *folder, struct sql_digest *digest,
+                                      struct error *error)
 {
     const char *name = store_name_in(folder, SQL_FILE);
     sqlite3 *db = NULL;
@@ -275,9 +277,10 @@ enum error_code store_sql_inspect(const char *folder, struct sql_digest *digest,
     return code;
 }
 
-enum error_code store_sql_complete(const char *folder, bool is_portable, struct error *error)
+enum error_code tables_writer_complete(const char *folder, bool is_portable, struct error *error)
 {
-    struct store_sql *tables = store_sql_new(&(struct store_sql_options){.folder = folder});
+    struct tables_writer *tables =
+        tables_writer_new(&(struct tables_writer_options){.folder = folder});
     struct sql_connection *file = &tables->writer;
     int result = sql_connect(tables, SQL_OWN, &file->db);
     if (result == SQLITE_OK) result = sql_read_position(file->db, &(struct sql_position){0}, file);
@@ -289,6 +292,6 @@ enum error_code store_sql_complete(const char *folder, bool is_portable, struct 
     if (result == SQLITE_OK) result = sql_commit(file->db);
     if (result == SQLITE_OK) result = sqlite3_wal_checkpoint(file->db, NULL);
     const enum error_code code = sql_error_of(tables->names[SQL_OWN], file->db, result, error);
-    store_sql_free(tables);
+    tables_writer_free(tables);
     return code;
 }

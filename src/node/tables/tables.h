@@ -31,10 +31,10 @@
 #define SQL_FILE "tables.db"
 
 struct sqlite3;
-struct store_sql;
+struct tables_writer;
 
-struct store_sql_options {
-    const char *folder; /* borrowed until store_sql_free, like the other pointers */
+struct tables_writer_options {
+    const char *folder; /* borrowed until tables_writer_free, like the other pointers */
     void *context;
     /* Called with true before the file is closed, replaced, opened, or changed in several
      * transactions, and before a checkpoint that cannot wait. It must return only when this process
@@ -56,41 +56,45 @@ struct store_sql_options {
 };
 
 /* Creates the writer. No file is opened until the first job. */
-struct store_sql *store_sql_new(const struct store_sql_options *options);
-void store_sql_free(struct store_sql *tables); /* Null is allowed. */
+struct tables_writer *tables_writer_new(const struct tables_writer_options *options);
+void tables_writer_free(struct tables_writer *tables); /* Null is allowed. */
 
 /* Does a job and fills in the report. The caller frees report->bytes. */
-void store_sql_run(struct store_sql *tables, const struct sql_job *job, struct sql_report *report);
+void tables_writer_run(struct tables_writer *tables, const struct sql_job *job,
+                       struct sql_report *report);
 
-/* A row_reader, whose context is a struct store_sql. It has a connection of its own, so another
+/* A row_reader, whose context is a struct tables_writer. It has a connection of its own, so another
  * thread may call it during a job. It always waits for the disk. */
-void store_sql_look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer);
+void tables_writer_look_up(void *context, const struct row_lookup *lookup,
+                           struct row_answer *answer);
 /* Answers a lookup without waiting for the disk or for another thread. Returns false, with an empty
- * buffer, if that is not possible or if it meets any error. Use store_sql_look_up then. */
-bool store_sql_look_up_cached(struct store_sql *tables, const struct row_lookup *lookup,
-                              struct row_answer *answer);
+ * buffer, if that is not possible or if it meets any error. Use tables_writer_look_up then. */
+bool tables_writer_look_up_cached(struct tables_writer *tables, const struct row_lookup *lookup,
+                                  struct row_answer *answer);
 
 /* Appends the SELECT that answers a lookup, without a LIMIT. Its parameters are the values of
  * `low`, and then those of `high`. `filter` is a further condition in SQL, or null. */
-void store_sql_write_lookup(struct buffer *sql, struct slice schema, const struct key_parts *low,
-                            const struct key_parts *high, bool reverse, const char *filter);
+void tables_writer_write_lookup(struct buffer *sql, struct slice schema,
+                                const struct key_parts *low, const struct key_parts *high,
+                                bool reverse, const char *filter);
 /* The same for the bounds of a named index, and the tables of rows_parse_schema. Appends a struct
  * mp_item to `arguments` for each parameter, with strings borrowed from the bounds. Returns false
  * if there is no such index. */
-bool store_sql_write_index_lookup(struct buffer *sql, struct buffer *arguments,
-                                  const struct buffer *tables, const struct key_parts *low,
-                                  const struct key_parts *high, bool reverse, const char *filter);
+bool tables_writer_write_index_lookup(struct buffer *sql, struct buffer *arguments,
+                                      const struct buffer *tables, const struct key_parts *low,
+                                      const struct key_parts *high, bool reverse,
+                                      const char *filter);
 
 /* Like sqlite3_open_v2, and defines the collation that the indexes of a file of tables may need. */
 int sql_open_database(const char *name, struct sqlite3 **db, int flags, const char *vfs);
 
 /* Returns the writer's connection, for reading between jobs on a simulated disk. Returns null if
  * the file is closed. */
-struct sqlite3 *store_sql_connection(struct store_sql *tables);
+struct sqlite3 *tables_writer_connection(struct tables_writer *tables);
 
 /* Changes the tables of a database from one schema (replicated/rows/schema.h) to another. An empty
  * slice is a schema without tables. Returns SQLite's result code. */
-int store_sql_migrate(struct sqlite3 *db, struct slice from, struct slice to);
+int tables_writer_migrate(struct sqlite3 *db, struct slice from, struct slice to);
 
 /* A summary of a file. The hash is the sum of the rows' hashes, so it does not depend on the file's
  * layout. */
@@ -111,28 +115,28 @@ static inline uint64_t sql_row_hash(struct slice table, uint64_t cells)
 }
 
 /* Returns SQLite's result code. */
-int store_sql_digest(struct sqlite3 *db, struct sql_digest *digest);
+int tables_writer_digest(struct sqlite3 *db, struct sql_digest *digest);
 /* Returns false if a file has named indexes, and an index disagrees with its table or cannot be
  * read. */
-bool store_sql_indexes_agree(struct sqlite3 *db);
+bool tables_writer_indexes_agree(struct sqlite3 *db);
 /* Checks and reads the whole file of a stopped node, and changes nothing. Fails with CORRUPT or
  * IO. */
-enum error_code store_sql_inspect(const char *folder, struct sql_digest *digest,
-                                  struct error *error);
+enum error_code tables_writer_inspect(const char *folder, struct sql_digest *digest,
+                                      struct error *error);
 
 /* Returns true if a file passes SQLite's own integrity check, which ignores the checksums of the
  * pages. Changes nothing. */
-bool store_sql_is_well_formed(const char *path);
+bool tables_writer_is_well_formed(const char *path);
 
 /* Builds the search indexes in the file of a backup, in a folder. `is_portable` prepares the file
  * for other programs, which lack this program's collation and tokenizer: it drops or replaces the
  * indexes that use those. No node can use the file afterwards. */
-enum error_code store_sql_complete(const char *folder, bool is_portable, struct error *error);
+enum error_code tables_writer_complete(const char *folder, bool is_portable, struct error *error);
 
 /* Returns whether a folder on the system's file system has this file. */
-bool store_sql_exist(const char *folder, enum sql_file file);
+bool tables_writer_exist(const char *folder, enum sql_file file);
 /* Makes SQLite keep this process's temporary files in a folder. Call it once, before other threads
  * use SQLite. */
-void store_sql_set_temporary_folder(const char *folder);
+void tables_writer_set_temporary_folder(const char *folder);
 
 #endif

@@ -20,7 +20,7 @@
  *   check_tables(folder) -> true
  *       Checks the tables.db in a folder, as a node does before it restores the file.
  *   complete_tables(folder, is_portable) -> true
- *       See store_sql_complete.
+ *       See tables_writer_complete.
  *   seen_keys() -> keys
  *   keys:add(bytes, line) -> what keys:find would have returned before
  *   keys:find(bytes) -> the line with which these bytes were last added, or 0
@@ -309,19 +309,19 @@ static int select_rows(lua_State *L)
 
 static int check_database(lua_State *L)
 {
-    struct store_sql *tables =
-        store_sql_new(&(struct store_sql_options){.folder = luaL_checkstring(L, 1)});
+    struct tables_writer *tables =
+        tables_writer_new(&(struct tables_writer_options){.folder = luaL_checkstring(L, 1)});
     struct sql_report report;
-    store_sql_run(tables, &(struct sql_job){.kind = SQL_CHECK, .file = SQL_OWN}, &report);
-    store_sql_free(tables);
+    tables_writer_run(tables, &(struct sql_job){.kind = SQL_CHECK, .file = SQL_OWN}, &report);
+    tables_writer_free(tables);
     return push_outcome(L, report.error.code, &report.error);
 }
 
 static int complete_tables(lua_State *L)
 {
     struct error error;
-    return push_outcome(L, store_sql_complete(luaL_checkstring(L, 1), lua_toboolean(L, 2), &error),
-                        &error);
+    return push_outcome(
+        L, tables_writer_complete(luaL_checkstring(L, 1), lua_toboolean(L, 2), &error), &error);
 }
 
 static int empty_page(lua_State *L)
@@ -332,23 +332,23 @@ static int empty_page(lua_State *L)
 }
 
 struct packing {
-    struct store_sql *tables; /* null: closed */
-    uint64_t checksum;        /* of the pages that have been read */
+    struct tables_writer *tables; /* null: closed */
+    uint64_t checksum;            /* of the pages that have been read */
 };
 
 /* The file is frozen by a write without changes, as on a node. */
 static int pack_tables(lua_State *L)
 {
-    const struct store_sql_options options = {.folder = luaL_checkstring(L, 1)};
+    const struct tables_writer_options options = {.folder = luaL_checkstring(L, 1)};
     struct packing *packing = new_object(L, PACKED, sizeof *packing, 1);
     struct sql_report report;
     lua_pushvalue(L, 1); /* The store borrows this string. */
     lua_setiuservalue(L, -2, 1);
-    *packing = (struct packing){.tables = store_sql_new(&options)};
-    store_sql_run(packing->tables, &(struct sql_job){.kind = SQL_OPEN}, &report);
+    *packing = (struct packing){.tables = tables_writer_new(&options)};
+    tables_writer_run(packing->tables, &(struct sql_job){.kind = SQL_OPEN}, &report);
     buffer_deinit(&report.bytes);
     const struct sql_job freeze = {.kind = SQL_WRITE, .position = report.position, .copy = 1};
-    if (report.error.code == ERROR_OK) store_sql_run(packing->tables, &freeze, &report);
+    if (report.error.code == ERROR_OK) tables_writer_run(packing->tables, &freeze, &report);
     return report.error.code == ERROR_OK ? 1 : push_failure(L, &report.error);
 }
 
@@ -362,7 +362,7 @@ static int read_packed(lua_State *L)
                                 .size = check_u64(L, 3)};
     struct sql_report report;
     luaL_argcheck(L, packing->tables != NULL, 1, "it is closed");
-    store_sql_run(packing->tables, &job, &report);
+    tables_writer_run(packing->tables, &job, &report);
     packing->checksum = report.checksum;
     push_buffer(L, &report.bytes);
     push_u64(L, report.size);
@@ -372,7 +372,7 @@ static int read_packed(lua_State *L)
 static int close_packed(lua_State *L)
 {
     struct packing *packing = luaL_checkudata(L, 1, PACKED);
-    store_sql_free(packing->tables);
+    tables_writer_free(packing->tables);
     packing->tables = NULL;
     return 0;
 }

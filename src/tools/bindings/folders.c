@@ -192,14 +192,14 @@ static int check_tables(lua_State *L)
     const struct store_overview *overview = check_folder(L)->overview;
     const struct raft_snapshot_meta *snapshot = &overview->meta.snapshot;
     bool needs = overview->has[STORE_META_SNAPSHOT] && snapshot->has_sql_tables,
-         exists = store_sql_exist(overview->folder, SQL_OWN);
+         exists = tables_writer_exist(overview->folder, SQL_OWN);
     struct sql_digest digest;
     struct error error = {.text = SQL_FILE ": it is missing"};
     if (!needs && !exists) return 0;
 
     lua_createtable(L, 0, 4);
     set_u64(L, "needed", needs ? snapshot->index : 0);
-    if (!exists || store_sql_inspect(overview->folder, &digest, &error) != ERROR_OK) {
+    if (!exists || tables_writer_inspect(overview->folder, &digest, &error) != ERROR_OK) {
         set_text(L, "damage", error.text);
         return 1;
     }

@@ -84,8 +84,8 @@
 struct replay {
     struct replica replica;
     struct fsm *fsm;
-    struct store_sql *tables; /* only during `advance` */
-    struct error error;       /* the first one */
+    struct tables_writer *tables; /* only during `advance` */
+    struct error error;           /* the first one */
     struct buffer fired, logged;
     struct buffer configuration; /* the newest configuration, which `advance` updates */
     raft_index configuration_index;
@@ -443,11 +443,11 @@ static int upgrade(lua_State *L)
 
 /* ---- making a backup of a later moment ---- */
 
-static void run_job(struct replay *replay, struct store_sql *tables, const struct sql_job *job)
+static void run_job(struct replay *replay, struct tables_writer *tables, const struct sql_job *job)
 {
     struct sql_report report;
     if (has_failed(replay)) return;
-    store_sql_run(tables, job, &report);
+    tables_writer_run(tables, job, &report);
     replay->error = report.error;
 }
 
@@ -458,18 +458,19 @@ static void write_rows(struct replay *replay, const char *folder, struct slice r
         .kind = SQL_WRITE,
         .position = {replay->replica.applied, replica_hash(&replay->replica)},
         .bytes = rows};
-    struct store_sql *tables = store_sql_new(&(struct store_sql_options){.folder = folder});
+    struct tables_writer *tables =
+        tables_writer_new(&(struct tables_writer_options){.folder = folder});
     run_job(replay, tables, &(struct sql_job){.kind = SQL_OPEN});
     run_job(replay, tables, &write);
-    store_sql_free(tables);
+    tables_writer_free(tables);
 }
 
 static void look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
 {
     struct replay *replay = context;
-    if (store_sql_connection(replay->tables) == NULL)
+    if (tables_writer_connection(replay->tables) == NULL)
         run_job(replay, replay->tables, &(struct sql_job){.kind = SQL_OPEN});
-    store_sql_look_up(replay->tables, lookup, answer);
+    tables_writer_look_up(replay->tables, lookup, answer);
     if (answer->error.code != ERROR_OK) fail(replay, &answer->error);
 }
 
@@ -491,7 +492,7 @@ static int advance(lua_State *L)
                                  ? check_row_source(L, 7, 0, replica->applied)
                                  : (struct row_source){look_up, replay, .base = replica->applied};
 
-    replay->tables = store_sql_new(&(struct store_sql_options){.folder = folder});
+    replay->tables = tables_writer_new(&(struct tables_writer_options){.folder = folder});
     for (size_t size; bytes.size > 0 && !restored; bytes = slice_from(bytes, size)) {
         if (raft_entry_decode(bytes, &entry, &size, &replay->error) != ERROR_OK) break;
         check_follows(replay, &entry);
@@ -517,7 +518,7 @@ static int advance(lua_State *L)
         replay->configuration_index = entry.index;
     }
 
-    store_sql_free(replay->tables);
+    tables_writer_free(replay->tables);
     if (replica->has_sql && !restored) write_rows(replay, folder, buffer_slice(&rows));
     buffer_deinit(&rows);
     raise_if_failed(L, &replay->error);
@@ -556,11 +557,11 @@ static int redeploy(lua_State *L)
                                     .base = replica->applied};
     struct machine_versions versions;
     struct error error = {0};
-    replay->tables = store_sql_new(&(struct store_sql_options){.folder = folder});
+    replay->tables = tables_writer_new(&(struct tables_writer_options){.folder = folder});
     replica->machine.follow_rows(replay->fsm, &file);
     if (replica->machine.upgrade(replay->fsm, &entry, system_bundle(system), &versions, &error))
         fail(replay, &error);
-    store_sql_free(replay->tables);
+    tables_writer_free(replay->tables);
     raise_if_failed(L, &replay->error);
 
     system_set_version(&replica->system, versions.to);

@@ -31,7 +31,7 @@
  *       Returns the SELECT for a lookup (common/lookups.h), without a LIMIT. `filter` is nil, or a
  *       further condition in SQL.
  *   lookup_answer(rows) -> bytes           encodes that SELECT's rows, which are lists of values
- *   is_well_formed(path) -> boolean        see store_sql_is_well_formed
+ *   is_well_formed(path) -> boolean        see tables_writer_is_well_formed
  *   RECORDS, PIECES                        the names of the SQL tables of read records
  */
 #include "tools/bindings/common/fields.h"
@@ -282,7 +282,8 @@ static int index_select(lua_State *L, const struct key_parts *low, const struct 
 {
     struct buffer *tables = new_buffer(L), *arguments = new_buffer(L), statement = {0};
     rows_parse_schema(push_encoded(L, 1), tables);
-    if (!store_sql_write_index_lookup(&statement, arguments, tables, low, high, reverse, filter))
+    if (!tables_writer_write_index_lookup(&statement, arguments, tables, low, high, reverse,
+                                          filter))
         return luaL_error(L, "the schema has no index '%s'", value_push_text(L, low->index));
     buffer_deinit(tables);
     push_buffer(L, &statement);
@@ -300,7 +301,7 @@ static int lookup_select(lua_State *L)
     const bool reverse = field_boolean(L, 2, "reverse");
     const char *filter = luaL_optstring(L, 3, NULL);
     if (low.index.size > 0) return index_select(L, &low, &high, reverse, filter);
-    store_sql_write_lookup(&statement, push_encoded(L, 1), &low, &high, reverse, filter);
+    tables_writer_write_lookup(&statement, push_encoded(L, 1), &low, &high, reverse, filter);
     push_buffer(L, &statement);
     lua_newtable(L);
     append_arguments(L, low.values, low.count);
@@ -343,7 +344,7 @@ static int index_keys(lua_State *L)
 
 static int is_well_formed(lua_State *L)
 {
-    return push_boolean(L, store_sql_is_well_formed(luaL_checkstring(L, 1)));
+    return push_boolean(L, tables_writer_is_well_formed(luaL_checkstring(L, 1)));
 }
 
 int luaopen_moonclave_rows(lua_State *L)

@@ -64,7 +64,7 @@ void lost_writes_before_job(struct sim_node *node, const struct sql_job *job)
 {
     struct sim *sim = node->sim;
     if (!sim->extra->options.lost_writes) return;
-    sqlite3 *db = store_sql_connection(node->disk.tables.store);
+    sqlite3 *db = tables_writer_connection(node->disk.tables.store);
     const bool is_faulty = sim->phase == PHASE_SAFETY && !replaces_file(job);
     vfs_lossy_divert(node->disk.tables.vfs, is_faulty ? divert : NULL, node);
     if (db != NULL && node->disk.extra->sql_stale && world_chance(sim, STREAM_SQL, 300))
@@ -89,7 +89,7 @@ static void check_rows(struct sim_node *node, const char *what, struct slice fil
     sql_open_database(OWN_FILE, &db, SQLITE_OPEN_READWRITE, "spread");
     sqlite3_exec(db, "PRAGMA locking_mode = EXCLUSIVE", NULL, NULL, NULL);
     if (sqlite3_exec(db, "PRAGMA integrity_check(1)", is_not_ok, NULL, NULL) != SQLITE_OK ||
-        store_sql_digest(db, &digest) != SQLITE_OK || digest.position.index != index ||
+        tables_writer_digest(db, &digest) != SQLITE_OK || digest.position.index != index ||
         digest.hash != rows_hash_after(node->sim, index))
         violation_report(node->sim, node, "rows_spread", "%s at index %" PRIu64 " has a stale page",
                          what, index);
@@ -117,7 +117,7 @@ static void back_up(struct sim_node *node, const struct sql_job *freeze)
     const struct sql_job job = {.kind = SQL_READ_PACKED, .copy = freeze->copy, .size = UINT32_MAX};
     struct sql_report report;
     struct buffer file = {0};
-    store_sql_run(node->disk.tables.store, &job, &report);
+    tables_writer_run(node->disk.tables.store, &job, &report);
     if (report.error.code == ERROR_OK) {
         COUNT(node->sim, sql_backups);
         unpack(report.bytes.data, &file);

@@ -281,8 +281,8 @@ void rows_free(struct sim *sim)
 void rows_make_file(struct sim *sim, struct sql_position position, struct buffer *out)
 {
     struct vfs_lossy *vfs = vfs_lossy_new("backup", position.index);
-    struct store_sql *store =
-        store_sql_new(&(struct store_sql_options){.folder = "/backup", .vfs = "backup"});
+    struct tables_writer *store =
+        tables_writer_new(&(struct tables_writer_options){.folder = "/backup", .vfs = "backup"});
     const struct sql_job write = {.kind = SQL_WRITE,
                                   .position = position,
                                   .bytes = changes_up_to(sim->extra->rows, position.index),
@@ -290,11 +290,11 @@ void rows_make_file(struct sim *sim, struct sql_position position, struct buffer
     struct sql_report report;
     struct slice file = {0};
     vfs_lossy_seed_sqlite(vfs);
-    store_sql_run(store, &(struct sql_job){.kind = SQL_OPEN}, &report);
-    store_sql_run(store, &write, &report);
+    tables_writer_run(store, &(struct sql_job){.kind = SQL_OPEN}, &report);
+    tables_writer_run(store, &write, &report);
     vfs_lossy_file_read(vfs, "/backup/" SQL_FILE, &file);
     buffer_append_slice(out, file);
-    store_sql_free(store);
+    tables_writer_free(store);
     vfs_lossy_seed_sqlite(NULL);
     vfs_lossy_free(vfs);
 }
@@ -353,7 +353,7 @@ static void flip_after(struct sim_node *node, const struct sql_job *job)
 {
     struct sim *sim = node->sim;
     struct extension_disk *extra = node->disk.extra;
-    sqlite3 *db = store_sql_connection(node->disk.tables.store);
+    sqlite3 *db = tables_writer_connection(node->disk.tables.store);
     if (job->kind == SQL_RECEIVE && job->file == SQL_INCOMING) {
         if (job->offset == 0) extra->sql_copy_flipped = false;
         if (extra->sql_copy_flipped || !damage_is_planned(sim) ||
@@ -437,7 +437,7 @@ static void check_job(struct sim_node *node, const struct sql_job *job,
     if (job->kind == SQL_DISCARD && extra->sql_flipped) COUNT(sim, sql_flips_found);
     if (job->kind != SQL_OPEN && job->kind != SQL_WRITE) extra->sql_flipped = false;
     if (extra->sql_stale) return; /* Only its copies and backups must be right. */
-    const int result = store_sql_digest(store_sql_connection(tables->store), &file);
+    const int result = tables_writer_digest(tables_writer_connection(tables->store), &file);
     if (sql_take_damage(NULL) != NULL && extra->sql_flipped) return;
     if (result != SQLITE_OK || file.hash != rows_hash_after(sim, file.position.index))
         violation_report(sim, node, "rows_agree",
@@ -535,7 +535,7 @@ void rows_look_up(void *context, const struct row_lookup *lookup, struct row_ans
 {
     struct sim_node *node = context;
     struct sim *sim = node->sim;
-    sqlite3 *db = store_sql_connection(node->disk.tables.store);
+    sqlite3 *db = tables_writer_connection(node->disk.tables.store);
     COUNT(sim, sql_lookups);
     if (sim->phase == PHASE_SAFETY && !sim->options.manual && world_chance(sim, STREAM_SQL, 10)) {
         COUNT(sim, sql_lookups_delayed);

@@ -17,7 +17,7 @@
 #define WAIT_NS 10000000
 
 struct lookup_thread {
-    struct store_sql *tables;
+    struct tables_writer *tables;
     uv_thread_t id;
     uv_mutex_t mutex; /* guards `busy` and `stopping` */
     uv_cond_t asked, answered;
@@ -39,7 +39,7 @@ static void thread_main(void *context)
         uv_mutex_unlock(&thread->mutex);
         if (stopping) return;
         buffer_clear(&thread->answer.bytes);
-        store_sql_look_up(thread->tables, &thread->lookup, &thread->answer);
+        tables_writer_look_up(thread->tables, &thread->lookup, &thread->answer);
         uv_mutex_lock(&thread->mutex);
         thread->busy = false;
         uv_mutex_unlock(&thread->mutex);
@@ -47,7 +47,7 @@ static void thread_main(void *context)
     }
 }
 
-struct lookup_thread *lookup_thread_new(struct store_sql *tables)
+struct lookup_thread *lookup_thread_new(struct tables_writer *tables)
 {
     struct lookup_thread *thread = memory_zero(1, sizeof *thread);
     thread->tables = tables;
@@ -83,10 +83,10 @@ void lookup_thread_ask(struct lookup_thread *thread, const struct row_lookup *lo
                        struct row_answer *answer)
 {
     if (lookup->may_block) {
-        store_sql_look_up(thread->tables, lookup, answer);
+        tables_writer_look_up(thread->tables, lookup, answer);
         return;
     }
-    if (store_sql_look_up_cached(thread->tables, lookup, answer)) return;
+    if (tables_writer_look_up_cached(thread->tables, lookup, answer)) return;
 
     answer->error.code = ERROR_TIMEOUT;
     if (!await_idle(thread)) return;

@@ -34,7 +34,7 @@ struct lane {
 struct sql_thread {
     struct net *net;
     const char *folder;
-    struct store_sql *tables; /* the event loop uses it only for cached lookups */
+    struct tables_writer *tables; /* the event loop uses it only for cached lookups */
     struct lookup_thread *lookups;
     struct select_threads *readers;
     atomic_bool stopping;
@@ -61,7 +61,7 @@ static void lane_main(void *context)
 
         uv_mutex_unlock(&thread->mutex);
         if (work->job.undoes_purge) history_purge_forget(thread->folder);
-        store_sql_run(thread->tables, &work->job, &work->report);
+        tables_writer_run(thread->tables, &work->job, &work->report);
         uv_mutex_lock(&thread->mutex);
 
         STAILQ_INSERT_TAIL(&thread->done, work, link);
@@ -87,11 +87,12 @@ static struct sql_thread *start(struct node *node)
     thread->folder = node->options->data;
 
     thread->readers = select_threads_new(&node->loop, node->net, node->options->data);
-    thread->tables = store_sql_new(&(struct store_sql_options){.folder = node->options->data,
-                                                               .context = thread->readers,
-                                                               .exclude_readers = exclude_readers,
-                                                               .make_way = make_way,
-                                                               .stopping = &thread->stopping});
+    thread->tables =
+        tables_writer_new(&(struct tables_writer_options){.folder = node->options->data,
+                                                          .context = thread->readers,
+                                                          .exclude_readers = exclude_readers,
+                                                          .make_way = make_way,
+                                                          .stopping = &thread->stopping});
     thread->lookups = lookup_thread_new(thread->tables);
 
     STAILQ_INIT(&thread->done);
@@ -200,7 +201,7 @@ void sql_thread_close(struct node *node)
 
     select_threads_close(thread->readers);
     lookup_thread_free(thread->lookups);
-    store_sql_free(thread->tables);
+    tables_writer_free(thread->tables);
 
     while (!STAILQ_EMPTY(&thread->done))
         free_first(&thread->done);

@@ -27,7 +27,7 @@ static int add_rows(sqlite3 *db, const char *table, struct sql_digest *digest)
     return result != SQLITE_OK ? result : sqlite3_finalize(row);
 }
 
-int store_sql_digest(sqlite3 *db, struct sql_digest *digest)
+int tables_writer_digest(sqlite3 *db, struct sql_digest *digest)
 {
     sqlite3_stmt *names;
     *digest = (struct sql_digest){0};
@@ -55,13 +55,13 @@ static bool passes_integrity_check(sqlite3 *db)
     return passes;
 }
 
-bool store_sql_indexes_agree(sqlite3 *db)
+bool tables_writer_indexes_agree(sqlite3 *db)
 {
     return sql_select_number(db, "SELECT count(*) FROM _indexes") == 0 ||
            passes_integrity_check(db);
 }
 
-bool store_sql_is_well_formed(const char *path)
+bool tables_writer_is_well_formed(const char *path)
 {
     sqlite3 *db = NULL;
     int result = sql_open_database(path, &db, SQLITE_OPEN_READWRITE, store_overlay()->zName);

@@ -309,9 +309,10 @@ static void append_argument(struct buffer *sql, const struct sql_column *column,
     }
 }
 
-bool store_sql_write_index_lookup(struct buffer *sql, struct buffer *arguments,
-                                  const struct buffer *tables, const struct key_parts *low,
-                                  const struct key_parts *high, bool reverse, const char *filter)
+bool tables_writer_write_index_lookup(struct buffer *sql, struct buffer *arguments,
+                                      const struct buffer *tables, const struct key_parts *low,
+                                      const struct key_parts *high, bool reverse,
+                                      const char *filter)
 {
     struct plan plan;
     struct test tests[TERMS_MAX + 1];

@@ -56,9 +56,10 @@ static int look_up(struct sql_lookups *lookups, const struct row_lookup *lookup,
 }
 
 /* A simulated file has only the writer's connection, and no other thread. */
-void store_sql_look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+void tables_writer_look_up(void *context, const struct row_lookup *lookup,
+                           struct row_answer *answer)
 {
-    struct store_sql *tables = context;
+    struct tables_writer *tables = context;
     struct sql_lookups *lookups = &tables->lookups;
     const char *name = tables->names[SQL_OWN];
     const bool is_simulated = tables->options.vfs != NULL;
@@ -83,8 +84,8 @@ void store_sql_look_up(void *context, const struct row_lookup *lookup, struct ro
     sqlite3_mutex_leave(lookups->mutex);
 }
 
-bool store_sql_look_up_cached(struct store_sql *tables, const struct row_lookup *lookup,
-                              struct row_answer *answer)
+bool tables_writer_look_up_cached(struct tables_writer *tables, const struct row_lookup *lookup,
+                                  struct row_answer *answer)
 {
     struct sql_lookups *lookups = &tables->lookups;
     if (sqlite3_mutex_try(lookups->mutex) != SQLITE_OK) return false;

@@ -1011,7 +1011,7 @@ static enum error_code check_select(struct slice schema, struct slice sql, struc
     int status = sql_open_database(":memory:", &reader.db, SQLITE_OPEN_READWRITE, NULL);
     if (status == SQLITE_OK) status = sql_words_define_tokenizer(reader.db);
     if (status == SQLITE_OK) status = sql_create_expired(reader.db);
-    if (status == SQLITE_OK) status = store_sql_migrate(reader.db, (struct slice){0}, schema);
+    if (status == SQLITE_OK) status = tables_writer_migrate(reader.db, (struct slice){0}, schema);
 
     enum error_code code = status == SQLITE_OK ? prepare(&reader, sql, INT32_MAX, &statement, error)
                                                : fail(&reader, status, error);

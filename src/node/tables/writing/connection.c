@@ -36,21 +36,21 @@ enum error_code sql_error_of(const char *name, sqlite3 *db, int result, struct e
 
 int sql_is_stopping(void *context)
 {
-    const struct store_sql *tables = context;
+    const struct tables_writer *tables = context;
     return tables->options.stopping != NULL && atomic_load(tables->options.stopping);
 }
 
 /* This hook also turns off automatic checkpoints. */
 static int committed(void *context, sqlite3 *db, const char *name, int pages)
 {
-    struct store_sql *tables = context;
+    struct tables_writer *tables = context;
     (void)db, (void)name;
     tables->wal_pages = pages;
     if (pages < tables->tried_pages) tables->tried_pages = 0;
     return SQLITE_OK;
 }
 
-int sql_connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
+int sql_connect(struct tables_writer *tables, enum sql_file file, sqlite3 **db)
 {
     bool simulated = tables->options.vfs != NULL;
     int result = sql_open_database(tables->names[file], db, STORE_CREATE | SQLITE_OPEN_NOMUTEX,
@@ -83,7 +83,7 @@ int sql_connect(struct store_sql *tables, enum sql_file file, sqlite3 **db)
                        "secure_delete = ON");
 }
 
-size_t sql_piece_bytes(const struct store_sql *tables)
+size_t sql_piece_bytes(const struct tables_writer *tables)
 {
     return tables->options.vfs != NULL ? 32 : 2 * SQL_PAGE_BYTES;
 }
@@ -130,7 +130,7 @@ static int wait_for_readers(void *context, int attempts)
     return 1;
 }
 
-int sql_checkpoint(struct store_sql *tables, int mode, int wait_ms)
+int sql_checkpoint(struct tables_writer *tables, int mode, int wait_ms)
 {
     sqlite3 *db = tables->writer.db;
     const int before = tables->copied_pages;
@@ -150,7 +150,7 @@ int sql_checkpoint(struct store_sql *tables, int mode, int wait_ms)
     return result;
 }
 
-void sql_close_own(struct store_sql *tables, bool checkpoints)
+void sql_close_own(struct tables_writer *tables, bool checkpoints)
 {
     sql_thaw(tables);
     if (tables->writer.db != NULL && !checkpoints)
@@ -166,7 +166,7 @@ void sql_close_own(struct store_sql *tables, bool checkpoints)
  * behind a frame may be left from an interrupted checkpoint, whose frames were then dropped as
  * damaged. The frame may also be of a transaction that was rolled back, so the checksum of the
  * whole file decides. */
-static int finish_recovery(struct store_sql *tables)
+static int finish_recovery(struct tables_writer *tables)
 {
     sqlite3 *db = tables->writer.db;
     bool lags = false;
@@ -180,7 +180,7 @@ static int finish_recovery(struct store_sql *tables)
 /* What a killed process wrote may be in the page cache only, even after a sync that failed. The
  * checkpoint writes it again. If another program is reading, the commit after it still syncs the
  * WAL. */
-enum error_code sql_open_own(struct store_sql *tables, struct sql_report *report)
+enum error_code sql_open_own(struct tables_writer *tables, struct sql_report *report)
 {
     assert(tables->writer.db == NULL);
     assert(tables->copy == 0);
@@ -210,7 +210,7 @@ enum error_code sql_open_own(struct store_sql *tables, struct sql_report *report
     return code;
 }
 
-void sql_exclude_readers(struct store_sql *tables, bool excluded)
+void sql_exclude_readers(struct tables_writer *tables, bool excluded)
 {
     sql_lookups_admit(&tables->lookups, !excluded && tables->writer.db != NULL);
     if (tables->options.exclude_readers != NULL)
@@ -219,14 +219,14 @@ void sql_exclude_readers(struct store_sql *tables, bool excluded)
 
 /* The file is read through SQLite's own descriptor, because closing another one would release
  * SQLite's locks. */
-struct store_file sql_own_file(struct store_sql *tables)
+struct store_file sql_own_file(struct tables_writer *tables)
 {
     struct store_file file = {.name = tables->names[SQL_OWN]};
     sqlite3_file_control(tables->writer.db, NULL, SQLITE_FCNTL_FILE_POINTER, &file.handle);
     return file;
 }
 
-uint64_t sql_free_space(const struct store_sql *tables)
+uint64_t sql_free_space(const struct tables_writer *tables)
 {
     return tables->options.vfs == NULL ? store_free_bytes(tables->options.folder) : UINT64_MAX;
 }

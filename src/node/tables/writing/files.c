@@ -12,7 +12,7 @@
 
 /* ---- deleting and moving ---- */
 
-static enum error_code delete_named(struct store_sql *tables, enum sql_file file,
+static enum error_code delete_named(struct tables_writer *tables, enum sql_file file,
                                     const char *ending, struct error *error)
 {
     char *name = sqlite3_mprintf("%s%s", tables->names[file], ending);
@@ -24,7 +24,7 @@ static enum error_code delete_named(struct store_sql *tables, enum sql_file file
 }
 
 /* A database without its WAL may look intact and lack pages. So the database goes first. */
-enum error_code sql_delete_database(struct store_sql *tables, enum sql_file file, bool itself,
+enum error_code sql_delete_database(struct tables_writer *tables, enum sql_file file, bool itself,
                                     struct error *error)
 {
     static const char *const endings[] = {"", "-wal", "-shm", "-journal"};
@@ -34,17 +34,17 @@ enum error_code sql_delete_database(struct store_sql *tables, enum sql_file file
     return code;
 }
 
-bool sql_exists(struct store_sql *tables, const char *name)
+bool sql_exists(struct tables_writer *tables, const char *name)
 {
     bool found = true;
     return store_file_exists(tables->vfs, name, &found, NULL) != ERROR_OK || found;
 }
 
 /* The first sync keeps a deleted WAL from coming back beside another database. */
-static enum error_code move(struct store_sql *tables, const char *from, const char *to,
+static enum error_code move(struct tables_writer *tables, const char *from, const char *to,
                             struct error *error)
 {
-    const struct store_sql_options *options = &tables->options;
+    const struct tables_writer_options *options = &tables->options;
     bool moved = options->rename != NULL
                      ? options->rename(options->context, from, to)
                      : store_sync_parent(to) && rename(from, to) == 0 && store_sync_parent(to);
@@ -52,7 +52,7 @@ static enum error_code move(struct store_sql *tables, const char *from, const ch
                  : error_set(error, ERROR_IO, "%s: it cannot be renamed to %s", from, to);
 }
 
-enum error_code sql_delete_aside(struct store_sql *tables, struct error *error)
+enum error_code sql_delete_aside(struct tables_writer *tables, struct error *error)
 {
     return sql_exists(tables, tables->names[SQL_ASIDE])
                ? sql_delete_database(tables, SQL_ASIDE, true, error)
@@ -61,7 +61,7 @@ enum error_code sql_delete_aside(struct store_sql *tables, struct error *error)
 
 /* A damaged file may be the last one that has some rows. While an earlier one is still set aside,
  * the node's own file is only the empty replacement, or has only rows that the log has too. */
-static enum error_code set_aside(struct store_sql *tables, struct error *error)
+static enum error_code set_aside(struct tables_writer *tables, struct error *error)
 {
     const char *own = tables->names[SQL_OWN], *aside = tables->names[SQL_ASIDE];
     sql_close_own(tables, false);
@@ -76,7 +76,8 @@ static enum error_code set_aside(struct store_sql *tables, struct error *error)
 
 /* Closing deletes the WAL, unless another program has the file open. A crash then leaves the old
  * file or the new. */
-static enum error_code replace_own(struct store_sql *tables, enum sql_file by, struct error *error)
+static enum error_code replace_own(struct tables_writer *tables, enum sql_file by,
+                                   struct error *error)
 {
     assert(by != SQL_OWN);
     sql_close_own(tables, true);
@@ -91,7 +92,7 @@ static enum error_code replace_own(struct store_sql *tables, enum sql_file by, s
 
 /* ---- receiving ---- */
 
-enum error_code sql_receive_piece(struct store_sql *tables, const struct sql_job *job,
+enum error_code sql_receive_piece(struct tables_writer *tables, const struct sql_job *job,
                                   struct error *error)
 {
     assert(job->file != SQL_OWN); /* only SQLite writes to the open database */
@@ -128,7 +129,7 @@ int sql_check_file(sqlite3 *db, bool has_wal, const char *pragma)
     return result == SQLITE_ABORT ? SQLITE_CORRUPT : result;
 }
 
-enum error_code sql_check_received(struct store_sql *tables, enum sql_file which,
+enum error_code sql_check_received(struct tables_writer *tables, enum sql_file which,
                                    struct sql_report *report)
 {
     struct store_file file;
@@ -155,7 +156,7 @@ static bool same_position(struct sql_position a, struct sql_position b)
 /* Until the next snapshot, a restart replays the entries before a restore, so the restored file
  * gets the read records of the node's own. It has the new position already if a crash has
  * interrupted this job before. A crash may also have left the file of an incomplete upload. */
-static enum error_code restore(struct store_sql *tables, const struct sql_job *job,
+static enum error_code restore(struct tables_writer *tables, const struct sql_job *job,
                                struct error *error)
 {
     enum sql_file which = job->from.index == 0 ? SQL_INCOMING : SQL_OF_BACKUP;
@@ -191,7 +192,7 @@ static enum error_code restore(struct store_sql *tables, const struct sql_job *j
     return code != ERROR_OK ? code : replace_own(tables, which, error);
 }
 
-enum error_code sql_reopen(struct store_sql *tables, const struct sql_job *job,
+enum error_code sql_reopen(struct tables_writer *tables, const struct sql_job *job,
                            struct sql_report *report)
 {
     enum error_code code = ERROR_OK;

@@ -10,7 +10,7 @@
 
 #include "node/tables/writing/packed.h"
 
-void sql_thaw(struct store_sql *tables)
+void sql_thaw(struct tables_writer *tables)
 {
     sql_packed_close(tables->packed);
     tables->packed = NULL;
@@ -19,7 +19,7 @@ void sql_thaw(struct store_sql *tables)
     tables->copy = 0;
 }
 
-bool sql_pin(struct store_sql *tables)
+bool sql_pin(struct tables_writer *tables)
 {
     if (tables->options.vfs != NULL) return true;
     int result = sql_open_database(tables->names[SQL_OWN], &tables->pin,
@@ -29,7 +29,7 @@ bool sql_pin(struct store_sql *tables)
     return result == SQLITE_OK;
 }
 
-static int read_packed(struct store_sql *tables, const struct sql_job *job,
+static int read_packed(struct tables_writer *tables, const struct sql_job *job,
                        struct sql_report *report)
 {
     if (tables->packed == NULL) {
@@ -44,7 +44,7 @@ static int read_packed(struct store_sql *tables, const struct sql_job *job,
 }
 
 /* Each receiver verifies its own copy. The pass here lets this node learn of its damage too. */
-static int read_piece(struct store_sql *tables, const struct sql_job *job, struct buffer *out)
+static int read_piece(struct tables_writer *tables, const struct sql_job *job, struct buffer *out)
 {
     const uint64_t left = tables->copy_size - job->offset,
                    size = left < job->size ? left : job->size;
@@ -57,7 +57,7 @@ static int read_piece(struct store_sql *tables, const struct sql_job *job, struc
     return sql_verify_frozen(tables->writer.db, &tables->sent, last, tables->frozen);
 }
 
-enum error_code sql_read_frozen(struct store_sql *tables, const struct sql_job *job,
+enum error_code sql_read_frozen(struct tables_writer *tables, const struct sql_job *job,
                                 struct sql_report *report)
 {
     const bool is_frozen = tables->copy != 0 && job->copy == tables->copy;

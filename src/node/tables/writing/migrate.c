@@ -356,7 +356,7 @@ static void alter_table(struct migration *migration, const struct sql_table *old
     alter_columns(&migration->sql, old, table);
 }
 
-int store_sql_migrate(sqlite3 *db, struct slice from, struct slice to)
+int tables_writer_migrate(sqlite3 *db, struct slice from, struct slice to)
 {
     struct migration migration = {.db = db};
     struct buffer before = {0}, after = {0};

@@ -24,8 +24,8 @@ struct sql_lookups {
     struct sql_vfs checked; /* on top of `cached` */
 };
 
-struct store_sql {
-    struct store_sql_options options;
+struct tables_writer {
+    struct tables_writer_options options;
     sqlite3_vfs *vfs;       /* for the files as bytes */
     struct sql_vfs checked; /* for connections */
     struct sql_shrinking shrinking;
@@ -55,29 +55,29 @@ struct store_sql {
 /* Converts a result of SQLite to an error. SQLITE_ERROR means that the tables differ from the
  * schema that the file records, which counts as damage only while the file is being opened. */
 enum error_code sql_error_of(const char *name, sqlite3 *db, int result, struct error *error);
-/* Returns nonzero if the node is stopping. `context` is the store_sql. */
+/* Returns nonzero if the node is stopping. `context` is the tables_writer. */
 int sql_is_stopping(void *context);
 /* Opens or creates a file for writing. Close *db even after a failure. */
-int sql_connect(struct store_sql *tables, enum sql_file file, sqlite3 **db);
+int sql_connect(struct tables_writer *tables, enum sql_file file, sqlite3 **db);
 /* Returns the average size of a piece of a read record. On a simulated disk it is so small that
  * most records are split. */
-size_t sql_piece_bytes(const struct store_sql *tables);
+size_t sql_piece_bytes(const struct tables_writer *tables);
 /* Calls sql_verify_wal with the stamp of the file's last commit. */
 int sql_verify_stamps(sqlite3 *db);
 /* Creates the tables that every file has, if they are missing, and commits. */
 int sql_create_own_tables(sqlite3 *db);
 /* Makes a checkpoint in one of SQLite's modes. Waits up to `wait_ms` for readers. */
-int sql_checkpoint(struct store_sql *tables, int mode, int wait_ms);
+int sql_checkpoint(struct tables_writer *tables, int mode, int wait_ms);
 /* Thaws and closes the node's file, if it is open. Readers must be excluded. */
-void sql_close_own(struct store_sql *tables, bool checkpoints);
+void sql_close_own(struct tables_writer *tables, bool checkpoints);
 /* Opens and syncs the node's file, and reports its position. It stays closed after a failure. */
-enum error_code sql_open_own(struct store_sql *tables, struct sql_report *report);
+enum error_code sql_open_own(struct tables_writer *tables, struct sql_report *report);
 /* Keeps lookups and SELECTs away from the file, or admits them again. */
-void sql_exclude_readers(struct store_sql *tables, bool excluded);
+void sql_exclude_readers(struct tables_writer *tables, bool excluded);
 /* Borrows the writer's open database file. */
-struct store_file sql_own_file(struct store_sql *tables);
+struct store_file sql_own_file(struct tables_writer *tables);
 /* Returns UINT64_MAX if the free space is not known. */
-uint64_t sql_free_space(const struct store_sql *tables);
+uint64_t sql_free_space(const struct tables_writer *tables);
 
 /* ---- lookups.c ---- */
 void sql_lookups_init(struct sql_lookups *lookups);   /* The struct must be zeroed. */
@@ -89,45 +89,45 @@ void sql_lookups_expire(struct sql_lookups *lookups);
 
 /* ---- writes.c ---- */
 /* Returns false if the open file or its WAL was deleted, moved or emptied. */
-bool sql_is_in_place(struct store_sql *tables);
+bool sql_is_in_place(struct tables_writer *tables);
 /* Makes a checkpoint if one is due, and freezes the file if the job asks for a copy. */
-enum error_code sql_after_commit(struct store_sql *tables, const struct sql_job *job,
+enum error_code sql_after_commit(struct tables_writer *tables, const struct sql_job *job,
                                  struct sql_report *report);
 /* Does a SQL_WRITE job. */
-enum error_code sql_write_own(struct store_sql *tables, const struct sql_job *job,
+enum error_code sql_write_own(struct tables_writer *tables, const struct sql_job *job,
                               struct sql_report *report);
 /* Completes the write that the last process has left in `_unfinished`, if there is one. Closes the
  * file on failure. */
-enum error_code sql_finish_write(struct store_sql *tables, struct sql_report *report);
+enum error_code sql_finish_write(struct tables_writer *tables, struct sql_report *report);
 
 /* ---- frozen.c ---- */
 /* Gives up the frozen copy, if there is one. */
-void sql_thaw(struct store_sql *tables);
+void sql_thaw(struct tables_writer *tables);
 /* Call it after a complete checkpoint. Returns false if the file cannot be kept frozen now. No
  * other program can open a simulated file. */
-bool sql_pin(struct store_sql *tables);
+bool sql_pin(struct tables_writer *tables);
 /* Does a SQL_READ or SQL_READ_PACKED job. */
-enum error_code sql_read_frozen(struct store_sql *tables, const struct sql_job *job,
+enum error_code sql_read_frozen(struct tables_writer *tables, const struct sql_job *job,
                                 struct sql_report *report);
 
 /* ---- files.c ---- */
 /* Deletes a database's WAL and other side files, and with `itself` also the database. */
-enum error_code sql_delete_database(struct store_sql *tables, enum sql_file file, bool itself,
+enum error_code sql_delete_database(struct tables_writer *tables, enum sql_file file, bool itself,
                                     struct error *error);
 /* Returns false only if the file is known to be missing. */
-bool sql_exists(struct store_sql *tables, const char *name);
+bool sql_exists(struct tables_writer *tables, const char *name);
 /* Deletes the file that was set aside, once the node has all rows again. */
-enum error_code sql_delete_aside(struct store_sql *tables, struct error *error);
+enum error_code sql_delete_aside(struct tables_writer *tables, struct error *error);
 /* Does a SQL_RECEIVE job. */
-enum error_code sql_receive_piece(struct store_sql *tables, const struct sql_job *job,
+enum error_code sql_receive_piece(struct tables_writer *tables, const struct sql_job *job,
                                   struct error *error);
 /* Verifies all checksums, and then runs a pragma that checks the file's structure. */
 int sql_check_file(sqlite3 *db, bool has_wal, const char *pragma);
 /* Does a SQL_CHECK job. */
-enum error_code sql_check_received(struct store_sql *tables, enum sql_file which,
+enum error_code sql_check_received(struct tables_writer *tables, enum sql_file which,
                                    struct sql_report *report);
 /* Does a SQL_OPEN, SQL_DISCARD, SQL_ADOPT or SQL_RESTORE job. */
-enum error_code sql_reopen(struct store_sql *tables, const struct sql_job *job,
+enum error_code sql_reopen(struct tables_writer *tables, const struct sql_job *job,
                            struct sql_report *report);
 
 #endif

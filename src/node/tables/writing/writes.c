@@ -23,7 +23,7 @@
 
 /* Returns the number of pages after which a transaction should end, or 0 if the disk has space for
  * any. */
-static int64_t step_pages(struct store_sql *tables)
+static int64_t step_pages(struct tables_writer *tables)
 {
     struct store_file file = sql_own_file(tables);
     uint64_t size, free_bytes = sql_free_space(tables);
@@ -63,7 +63,7 @@ static int keep_unfinished(sqlite3 *db, struct sql_position position, struct sli
     return result != SQLITE_OK ? result : ended;
 }
 
-static int next_transaction(struct store_sql *tables, struct sql_position position,
+static int next_transaction(struct tables_writer *tables, struct sql_position position,
                             struct slice changes, size_t done)
 {
     sqlite3 *db = tables->writer.db;
@@ -81,7 +81,7 @@ static int next_transaction(struct store_sql *tables, struct sql_position positi
 
 /* Begins and ends within a transaction, which is nearly always the same one. Deleting a row
  * overwrites all its pages, so each transaction first assumes large rows, and doubles its steps. */
-static int change_in_steps(struct store_sql *tables, struct sql_position position,
+static int change_in_steps(struct tables_writer *tables, struct sql_position position,
                            struct slice changes)
 {
     sqlite3 *db = tables->writer.db;
@@ -112,7 +112,7 @@ static int change_in_steps(struct store_sql *tables, struct sql_position positio
 /* Writes to a deleted file succeed, and are lost when it is closed. The WAL may be empty only if a
  * checkpoint has emptied it. If that was another program's, then SQLite too counts no pages in the
  * WAL, or that checkpoint still has its lock. */
-bool sql_is_in_place(struct store_sql *tables)
+bool sql_is_in_place(struct tables_writer *tables)
 {
     int moved = 0, pages = -1;
     struct stat wal;
@@ -126,7 +126,7 @@ bool sql_is_in_place(struct store_sql *tables)
     return result == SQLITE_BUSY || pages == 0;
 }
 
-static int commit(struct store_sql *tables, const struct sql_job *job, struct slice changes,
+static int commit(struct tables_writer *tables, const struct sql_job *job, struct slice changes,
                   struct buffer *slots)
 {
     struct sql_connection *writer = &tables->writer;
@@ -155,7 +155,7 @@ static int commit(struct store_sql *tables, const struct sql_job *job, struct sl
  * needs space for the new pages a second time, so the copy is given up while they still fit.
  * SELECTs must yield, because a node that rejects rows for lack of space would make no other
  * attempt. */
-static enum error_code reclaim_wal(struct store_sql *tables, struct sql_report *report)
+static enum error_code reclaim_wal(struct tables_writer *tables, struct sql_report *report)
 {
     uint64_t size = sql_select_number(tables->writer.db, "PRAGMA page_count") * SQL_PAGE_BYTES;
     if (tables->copy != 0 && size <= tables->copy_size + sql_free_space(tables) / 2)
@@ -172,7 +172,7 @@ static enum error_code reclaim_wal(struct store_sql *tables, struct sql_report *
 /* A checkpoint that a reader or a full disk prevents is tried again later. Readers that always
  * overlap would keep the WAL growing, so it waits a little for them. A freeze truncates a long WAL,
  * because no checkpoint can do that until the copy ends. */
-enum error_code sql_after_commit(struct store_sql *tables, const struct sql_job *job,
+enum error_code sql_after_commit(struct tables_writer *tables, const struct sql_job *job,
                                  struct sql_report *report)
 {
     if ((tables->copy != 0 || job->kind == SQL_THAW) && tables->wal_pages >= CHECKPOINT_PAGES &&
@@ -205,7 +205,7 @@ enum error_code sql_after_commit(struct store_sql *tables, const struct sql_job 
 }
 
 /* The queue is not synced, because the next process gets these changes from the log again. */
-static enum error_code read_queue(struct store_sql *tables, const struct sql_job *job,
+static enum error_code read_queue(struct tables_writer *tables, const struct sql_job *job,
                                   struct sql_report *report)
 {
     struct store_file file;
@@ -224,13 +224,13 @@ static enum error_code read_queue(struct store_sql *tables, const struct sql_job
 
 /* If an undamaged file rejects a statement, it would fail on every node. That is reported as
  * INTERNAL and not as CORRUPT, so that the nodes do not all set their files aside. */
-static enum error_code explain_rejection(struct store_sql *tables, struct error *error)
+static enum error_code explain_rejection(struct tables_writer *tables, struct error *error)
 {
     if (sql_verify_file(tables->writer.db, false) != SQLITE_CORRUPT) return ERROR_INTERNAL;
     return sql_error_of(tables->names[SQL_OWN], NULL, SQLITE_CORRUPT, error);
 }
 
-enum error_code sql_write_own(struct store_sql *tables, const struct sql_job *job,
+enum error_code sql_write_own(struct tables_writer *tables, const struct sql_job *job,
                               struct sql_report *report)
 {
     struct sql_connection *writer = &tables->writer;
@@ -271,7 +271,7 @@ enum error_code sql_write_own(struct store_sql *tables, const struct sql_job *jo
     return sql_error_of(tables->names[SQL_OWN], writer->db, result, &report->error);
 }
 
-enum error_code sql_finish_write(struct store_sql *tables, struct sql_report *report)
+enum error_code sql_finish_write(struct tables_writer *tables, struct sql_report *report)
 {
     struct sql_job job = {.kind = SQL_WRITE, .sync = true};
     sqlite3_stmt *row;

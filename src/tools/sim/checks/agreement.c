@@ -95,9 +95,9 @@ bool agreement_reached(struct sim *sim, bool at_end)
 
 void agreement_check_indexes(struct sim_node *node)
 {
-    struct store_sql *store = node->disk.tables.store;
-    struct sqlite3 *db = store != NULL ? store_sql_connection(store) : NULL;
-    if (db != NULL && !store_sql_indexes_agree(db))
+    struct tables_writer *store = node->disk.tables.store;
+    struct sqlite3 *db = store != NULL ? tables_writer_connection(store) : NULL;
+    if (db != NULL && !tables_writer_indexes_agree(db))
         violation_report(node->sim, node, "indexes_agree",
                          "an index disagrees with its table at the end");
 }

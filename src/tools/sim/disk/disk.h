@@ -76,7 +76,7 @@ struct sim_sql {
     struct vfs_lossy *vfs; /* null: the node has never had tables */
     char name[24];         /* of the VFS */
     /* of this process */
-    struct store_sql *store; /* null: it has given no job yet */
+    struct tables_writer *store; /* null: it has given no job yet */
     struct sql_lane {
         struct sql_work *queue;
         size_t count, capacity;

@@ -39,10 +39,10 @@ void sql_note(void *context, const struct sql_job *job)
         tables->vfs = vfs_lossy_new(tables->name, world_draw(node->sim, STREAM_SQL, UINT64_MAX));
     }
     if (!tables->store)
-        tables->store = store_sql_new(&(struct store_sql_options){.folder = SIM_SQL_FOLDER,
-                                                                  .context = tables->vfs,
-                                                                  .vfs = tables->name,
-                                                                  .rename = rename_file});
+        tables->store = tables_writer_new(&(struct tables_writer_options){.folder = SIM_SQL_FOLDER,
+                                                                          .context = tables->vfs,
+                                                                          .vfs = tables->name,
+                                                                          .rename = rename_file});
 
     struct sql_lane *lane = &tables->lanes[job->file == SQL_QUEUE];
     lane->queue = memory_grow(lane->queue, lane->count, &lane->capacity, sizeof *lane->queue);
@@ -59,7 +59,7 @@ void sql_note(void *context, const struct sql_job *job)
 void sql_read_rows(void *context, const struct row_lookup *lookup, struct row_answer *answer)
 {
     const struct sim_node *node = context;
-    store_sql_look_up(node->disk.tables.store, lookup, answer);
+    tables_writer_look_up(node->disk.tables.store, lookup, answer);
 }
 
 static void work_free(struct sql_work *work)
@@ -84,7 +84,7 @@ static void run(struct sim_node *node, struct sql_work *work)
     /* SQLite's salts come from this disk's seed, so that the written bytes depend on nothing
      * else. */
     vfs_lossy_seed_sqlite(tables->vfs);
-    store_sql_run(tables->store, &work->job, &work->report);
+    tables_writer_run(tables->store, &work->job, &work->report);
     vfs_lossy_seed_sqlite(NULL);
     vfs_lossy_fail(tables->vfs, fault, 0);
 
@@ -134,7 +134,7 @@ void sql_end_process(struct sim_node *node)
     if (!node->stopped && kind == 0) vfs_lossy_kill(tables->vfs);
     if (!node->stopped && kind > 0)
         vfs_lossy_power_cut(tables->vfs, kind == 1 ? VFS_LOSSY_LOSE_ALL : VFS_LOSSY_LOSE_SOME);
-    store_sql_free(tables->store);
+    tables_writer_free(tables->store);
     tables->store = NULL;
     for (struct sql_lane *lane = tables->lanes; lane < tables->lanes + 2; lane++) {
         while (lane->count > 0)

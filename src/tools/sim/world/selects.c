@@ -34,7 +34,8 @@ void selects_note(void *context, const struct host_select *select)
     struct sim_sql *tables = &node->disk.tables;
     struct select_outcome outcome;
     vfs_lossy_seed_sqlite(tables->vfs);
-    sql_select_on(store_sql_connection(tables->store), select->bytes, select->bytes_max, &outcome);
+    sql_select_on(tables_writer_connection(tables->store), select->bytes, select->bytes_max,
+                  &outcome);
     vfs_lossy_seed_sqlite(NULL);
 
     TRACE(sim, node, "runs a SELECT at index %llu: %s", (unsigned long long)tables->index,
