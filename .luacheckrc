@@ -39,11 +39,11 @@ files["scripts/verify/endurance/app/fsm.lua"] = { std = "fsm" }
 files["scripts/verify/leases/public/api.lua"] = { read_globals = { "sleep" } }
 files["examples/orders/sim.lua"] = { read_globals = { "count" } }
 files["lua/moonclave_client"] = { std = "min", read_globals = { "core", "ngx", "vim", math = { fields = { "type" } } } }
-files["spec/search/workflows/operator/fsm.lua"] = { std = "fsm" }
+files["spec/search/modules/workflows/operator/fsm.lua"] = { std = "fsm" }
 files["lua/moonclave_client/neovim.lua"] = { std = "luajit" }
 files["spec"] = { std = "+busted" }
 files["scripts/verify/sqlite"] = { std = "+busted" }
-files["spec/search/workflows/mixed"] = { std = "fsm" }
+files["spec/search/modules/workflows/mixed"] = { std = "fsm" }
 files["spec/system/clients/fsm.lua"] = { std = "fsm" }
 files["spec/support/compatibility/kept/scenario/app/fsm.lua"] = { std = "fsm" }
 files["spec/support/apps/ledger"] = { std = "fsm" }

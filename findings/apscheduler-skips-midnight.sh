@@ -3,7 +3,7 @@
 #
 # New York skipped 2:00 to 3:00 on 10 March 2024, so one would guess that a job at 0:00 is safe. But 11 March has no
 # run. A job at 1:00 has all its runs.
-# spec/system/examples/schedules_spec.lua has this case.
+# spec/system/modules/schedules_spec.lua has this case.
 #
 # Seen, from CronTrigger.get_next_fire_time, which is called a second after each run:
 #     0 0 * * *: 09 00:00, 10 00:00, 12 00:00, 13 00:00

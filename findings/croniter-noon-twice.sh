@@ -2,7 +2,7 @@
 # croniter 1.3.5 (Debian 12): with a zone from zoneinfo, a daily job at noon runs twice on the day of a clock change.
 #
 # New York skipped 2:00 to 3:00 on 10 March 2024, which is far from noon. Yet "0 12 * * *" also yields 11:00 on that
-# day. With the same zone from pytz, the times are right. spec/system/examples/schedules_spec.lua has this case.
+# day. With the same zone from pytz, the times are right. spec/system/modules/schedules_spec.lua has this case.
 #
 # Seen, from four calls of get_next:
 #     zoneinfo: 09 12:00, 10 11:00, 10 12:00, 11 12:00

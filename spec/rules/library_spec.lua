@@ -106,7 +106,8 @@ describe("the Lua library", function()
     end
   end)
 
-  -- spec/system/workflows/review_spec.lua shows that the tools read no module's state either.
+  -- spec/system/modules/workflows/review_spec.lua shows that the tools read no module's state
+  -- either.
   it("lets no other code require or recognise the files of a shipped module", function()
     local wrong = {}
     for _, path in ipairs(find "lua/moonclave src -name '*.lua' -o -name '*.c' -o -name '*.js'") do

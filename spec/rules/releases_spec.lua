@@ -1,5 +1,5 @@
 -- What a release has frozen stays unchanged (releases/README.md). The specs that start nodes from
--- its data are in spec/system/cluster/operations/releases_spec.lua.
+-- its data are in spec/system/node/operations/releases_spec.lua.
 local channel = require "moonclave.channel"
 local checks = require "support.compatibility.kept.checks"
 local releases = require "support.compatibility.releases"

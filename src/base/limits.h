@@ -1,7 +1,7 @@
 /*
  * Every limit that a running service can grow into, in one table. A row yields the metrics
  * `limit_used` and `limit_max`, an entry in the status, a warning in the health report from
- * LIMIT_WARN_PERCENT on, and the end of the error message. spec/system/cluster/limits has a
+ * LIMIT_WARN_PERCENT on, and the end of the error message. spec/system/node/limits has a
  * scenario for each row.
  *
  * A limit with the scope REQUEST applies to each call, and reports the most that a successful call

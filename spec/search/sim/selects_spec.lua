@@ -1,4 +1,4 @@
--- SELECTs in the simulator and in the test kit. spec/system/cluster/apps/selects_spec.lua has those
+-- SELECTs in the simulator and in the test kit. spec/system/node/apps/selects_spec.lua has those
 -- of real nodes.
 local depth = require "support.depth"
 local search = require "search.sim.search"

@@ -1,6 +1,6 @@
 -- Five ways in which a handler can fail, and an app that has them, for
--- spec/system/node/workers_spec.lua. `says` is the log's description of the fault. `traced` is true
--- if the fault is in Lua code, so that the log has a traceback.
+-- spec/system/node/process/workers_spec.lua. `says` is the log's description of the fault.
+-- `traced` is true if the fault is in Lua code, so that the log has a traceback.
 local cluster = require "support.cluster"
 local uv = require "luv"
 

@@ -197,7 +197,7 @@ local function add_codes(add)
   end
 end
 
--- spec/system/cli/guide_spec.lua compares these tables of the guide with the server's.
+-- spec/system/tools/cli/guide_spec.lua compares these tables of the guide with the server's.
 local function add_routes(add)
   for _, page in ipairs { "reference/http", "appendix/unstable-routes" } do
     local text = shell.read("src/guide/" .. page .. ".md") .. "\n## "

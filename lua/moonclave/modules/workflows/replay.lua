@@ -859,7 +859,7 @@ function M.cut(steps, length)
 end
 
 ---Returns true if the next pass must also compare the inputs of the steps in spans, and so needs
----them unfolded. spec/search/workflows/replays_spec.lua patches this function by its text.
+---them unfolded. spec/search/modules/workflows/replays_spec.lua patches this function by its text.
 function M.must_compare(run)
   local app = moonclave._app_hash()
   local compares = run.app ~= app or run.accepted ~= nil

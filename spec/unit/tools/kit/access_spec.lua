@@ -1,5 +1,5 @@
 -- Access rules that name callers: their errors, how they combine and widen, and a cluster that
--- enforces them. system/cluster/security/rules_spec.lua tries every caller on every entry point.
+-- enforces them. system/node/security/rules_spec.lua tries every caller on every entry point.
 local access = require "moonclave.worker.access"
 local shell = require "support.shell"
 local shown = require "moonclave.cli.check.access"

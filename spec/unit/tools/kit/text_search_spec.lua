@@ -1,4 +1,4 @@
--- Text search in a simulated cluster. spec/system/cluster/storage has a spec for its files.
+-- Text search in a simulated cluster. spec/system/node/storage has a spec for its files.
 local depth = require "support.depth"
 local fsm = require "moonclave.fsmcore"
 local shell = require "support.shell"

@@ -10,8 +10,8 @@
  * Memory. How much Lua has allocated differs between nodes: it depends on the garbage of earlier
  * calls, on caches, and on the seed of the string hashes. So it must not decide the outcome of a
  * command. Instead, everything that can allocate much is charged, and the step limit bounds memory:
- * a command allocates at most 80 bytes for each step (spec/system/script/memory_spec.lua). Code
- * that allocates for a script must keep that true. A query is not replicated, so the allocator
+ * a command allocates at most 80 bytes for each step (spec/system/replicated/vm/memory_spec.lua).
+ * Code that allocates for a script must keep that true. A query is not replicated, so the allocator
  * simply limits it to `memory_max`.
  *
  * Every node must stop a command at the same instruction. All code that charges follows these

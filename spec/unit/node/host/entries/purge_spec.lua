@@ -1,5 +1,5 @@
 -- What the hosts do for a purge (src/node/host/entries/purge.c).
--- spec/system/cluster/storage/purge_spec.lua tests the files.
+-- spec/system/node/storage/purge_spec.lua tests the files.
 local support = require "unit.node.host.snapshot_support"
 local world = require "unit.node.host.world"
 

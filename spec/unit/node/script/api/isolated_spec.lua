@@ -1,6 +1,6 @@
 -- How attempts get their processes (lua/moonclave/worker/isolated.lua), on virtual time.
 -- The node is a model in which an attempt's argument says what it does: "waits" until the spec ends
--- it, or "blocks" its process until then. spec/system/cluster/apps/attempts_spec.lua has real
+-- it, or "blocks" its process until then. spec/system/node/apps/attempts_spec.lua has real
 -- processes.
 local SEND, PROBE, KILL, DISMISS = 0, 1, 2, 3
 local STEP_MS = 10
