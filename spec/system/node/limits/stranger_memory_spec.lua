@@ -224,7 +224,14 @@ describe("a stranger's memory in the kernel", function()
         function() return kernel_output(self) > 12 * 32 * KIB end
       )
       cluster.sleep(2500) -- A connection lingers for two seconds after its last response.
-      self:counts(kernel_output(self))
+
+      -- The kernel may pass more output to the clients at any time, so each attempt measures again.
+      cluster.eventually("the output in the kernel is counted", function()
+        local in_kernel, counted = kernel_output(self), self:used()
+        return in_kernel > 12 * 32 * KIB and counted >= in_kernel,
+          ("%d of %d bytes"):format(counted, in_kernel)
+      end, 20000)
+
       for _, one in ipairs(crowd) do
         assert.is_true(#one:read_until(function(text) return #text > 300 * KIB end) > 300 * KIB)
       end
