@@ -18,11 +18,17 @@ LIST     ?= $(PREFIX)/share/moonclave/installed.list
 SANITIZE ?=
 RELEASE  ?=
 MUTANTS  ?=
+COVERAGE ?=
 PROGRESS ?=
 SOURCE   ?= src
 OPTIMIZE ?= $(if $(RELEASE),-O3,-O2)
 VERSION  ?= 1.0.0
 COMMIT   ?= $(shell scripts/package/commit)
+
+# Unlike gcc's counters, those of clang can be kept in a mapped file, where they survive kill -9.
+ifneq ($(COVERAGE),)
+CC := clang
+endif
 
 # ---- what the code needs: scripts/needs has the list ----
 PKG_CONFIG ?= pkg-config
@@ -94,6 +100,13 @@ ifneq ($(shell lua5.4 scripts/verify/mutants/generate.lua --named $(BUILD) && ec
 $(error the mutants do not fit src: see above)
 endif
 endif
+# COVERAGE=1 builds a copy that records the lines of C and Lua that run (scripts/verify/coverage).
+ifneq ($(COVERAGE),)
+RECORDS := $(abspath $(BUILD))/records
+PROFILE := -fprofile-instr-generate=$(RECORDS)/%c%m.profraw
+override CFLAGS += $(PROFILE) -fcoverage-mapping -mllvm -runtime-counter-relocation
+LIBS := $(PROFILE) $(BUILD)/coverage.o -Wl,--wrap=lua_sethook,--wrap=lua_newstate,--wrap=luaL_newstate $(LIBS)
+endif
 # The C++ files have the same compiler and options, so that sanitizers and link-time optimisation match.
 C_ONLY   := -std=c11 -Wstrict-prototypes -Wmissing-prototypes
 CXX_FLAGS = $(filter-out $(C_ONLY),$(subst $(MUTANT_HEADER),,$(CFLAGS))) -std=c++17 -fno-exceptions -fno-rtti
@@ -124,7 +137,7 @@ EXPLORE_OBJ  := $(patsubst spec/support/%.c,$(BUILD)/%.o,$(wildcard spec/support
 EMBEDDED_DIRS := lua/moonclave src/guide src/web src/template src/clients/javascript examples/kv
 EMBEDDED     := $(sort $(shell find $(EMBEDDED_DIRS) ! -name README.md ! -path examples/kv/sim.lua) src/guide/README.md)
 
-.PHONY: needs all program rock modules natives objects release check test asan mutants fuzz bench compare-lua \
+.PHONY: needs all program rock modules natives objects release check test asan coverage site mutants fuzz bench compare-lua \
         explore explore-mutants seeds soak reference behaviour format format-lua lint lint-lua lint-c lint-format clean help install uninstall
 all: program
 
@@ -233,6 +246,13 @@ $(BUILD)/%.o: $(SOURCE)/%.cpp | needs
 	@mkdir -p $(@D)
 	$(CC) $(CXX_FLAGS) -MMD -MP -c -o $@ $<
 
+ifneq ($(COVERAGE),)
+$(BUILD)/moonclave $(ARCHIVE) $(BUILD)/spec/fuzz: | $(BUILD)/coverage.o
+$(BUILD)/coverage.o: scripts/verify/coverage/lines.c | needs
+	@mkdir -p $(@D)
+	$(CC) $(CFLAGS) -fno-profile-instr-generate -fno-coverage-mapping -DCOVERAGE_FOLDER='"$(RECORDS)"' -c -o $@ $<
+endif
+
 $(BUILD)/native/%.o: spec/support/native/%.c | needs
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS) -Ispec/support -MMD -MP -c -o $@ $<
@@ -256,6 +276,10 @@ check test:
 # The specs under AddressSanitizer and UndefinedBehaviorSanitizer, except for those tagged #plain.
 asan:
 	@BUILD=$(BUILD)-asan SANITIZE=1 ./scripts/test --all
+
+# Prints the share of the lines of C and Lua that the specs run. SPECS may name files or folders.
+coverage:
+	@BUILD=$(BUILD) ./scripts/verify/coverage/run $(SPECS)
 
 # Switches off each condition of Raft, the host and the SQL file in turn (scripts/verify/mutants/README.md).
 mutants:
@@ -310,6 +334,10 @@ reference: all natives
 	lua5.4 scripts/list-metrics.lua
 	@$(RUN_LUA) -e 'require("support.source.public_names").update()'
 
+# Writes the guide as static web pages.
+site:
+	@lua5.4 scripts/docs/site.lua $(BUILD)/site
+
 behaviour: all natives
 	@$(RUN_LUA) -e 'require("rules.behaviour.records").update()'
 
@@ -360,6 +388,7 @@ help:
 	@echo '  make natives        the Lua modules that only specs need'
 	@echo '  make install        install under PREFIX=$(PREFIX); make uninstall removes the files'
 	@echo '  make release        archives, packages and the rockspec in build/release, each tested'
+	@echo '  make site           the guide as static web pages, in $(BUILD)/site'
 	@echo '  make clean          remove $(BUILD)'
 	@echo 'Change'
 	@echo '  make check, test    a selection of the specs, in about two minutes (./scripts/test)'
@@ -369,6 +398,7 @@ help:
 	@echo '  make behaviour      record the texts, step costs and names of a level that is not released yet'
 	@echo 'Verify (scripts/README.md)'
 	@echo '  make asan           the specs under AddressSanitizer and UndefinedBehaviorSanitizer'
+	@echo '  make coverage       the share of the lines of C and Lua that the specs run; SPECS= chooses files or folders'
 	@echo '  make seeds          simulated clusters for MINUTES=$(MINUTES)'
 	@echo '  make explore        search all states of small Raft clusters; make explore-mutants tests that search'
 	@echo '  make soak           real nodes under load and kills for MINUTES=$(MINUTES)'
