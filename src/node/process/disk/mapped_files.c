@@ -8,6 +8,9 @@
  * That is not enough on btrfs, where a page needs a new block after each writeback, unless its file
  * has the flag of `chattr +C`. New files inherit that flag from the data folder. Files that were
  * copied there, or written by 1.0.0-rc2, may lack it, and only an empty file can get it.
+ *
+ * The flag only lowers the risk. Linux 6.1 ignores it for mapped files, and on any kernel a write
+ * can fail when the space for metadata is full. The guide therefore recommends ext4 or XFS.
  */
 #include "node/process/internal.h"
 
@@ -82,8 +85,8 @@ static void stop_copy_on_write(const char *folder, const char *name,
     if (file < 0) return;
     if (!store_overwrite_in_place(file) && !(renew != NULL && renew(path, file)))
         log_write(LOG_LEVEL_WARN, "node",
-                  "%s: copy-on-write cannot be turned off, so a full btrfs can kill this node with "
-                  "SIGBUS: see `moonclave help plan-capacity`",
+                  "%s: copy-on-write cannot be turned off, so a full btrfs is more likely to kill "
+                  "this node with SIGBUS: move the data folder to ext4 or XFS",
                   path);
     close(file);
 }
