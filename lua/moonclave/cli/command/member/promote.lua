@@ -5,8 +5,8 @@ return {
   usage = "ID [--force] [flags]",
   help = [[
 Makes a node a voter, and waits until it has caught up with the log and can vote. The role is pinned
-until `member unpin`, so the membership policy takes the vote away only while the node is silent or
-drained. The command says if the policy will change other members instead.
+until `member unpin`, so the membership policy takes the vote away only while the node is silent,
+lastingly unhealthy or drained. The command says if the policy will change other members instead.
 
   moonclave member promote n4
 ]],
