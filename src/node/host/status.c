@@ -1,6 +1,6 @@
 /*
- * The host's part of the status tree, and the list of members. The guide's http.md and
- * unstable-routes.md list the keys.
+ * The host's part of the status tree, and the list of members. The guide's http.md lists the
+ * stable keys.
  * The health rules and the metrics in lua/moonclave/node/monitor read these keys by name.
  */
 #include "node/host/internal.h"
