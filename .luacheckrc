@@ -37,6 +37,7 @@ files["lua/moonclave/modules/*/sim.lua"] = { std = "lua54" }
 files["lua/moonclave/modules/*/meta.lua"] = { std = "lua54" }
 files["scripts/verify/endurance/app/fsm.lua"] = { std = "fsm" }
 files["scripts/verify/leases/public/api.lua"] = { read_globals = { "sleep" } }
+files["examples/orders/payouts.lua"] = { std = "fsm" }
 files["examples/orders/sim.lua"] = { read_globals = { "count" } }
 files["lua/moonclave_client"] = { std = "min", read_globals = { "core", "ngx", "vim", math = { fields = { "type" } } } }
 files["spec/search/modules/workflows/operator/fsm.lua"] = { std = "fsm" }

@@ -5,7 +5,9 @@ local shop = require "support.workloads.shop"
 
 local function serve_orders(name)
   -- The app is started without api.lua, so that only the external worker runs actions.
-  local c <close> = cluster.new { nodes = 1, app = "examples/orders/fsm.lua" }
+  local app <close> = shell.folder()
+  shell.must("cp examples/orders/fsm.lua examples/orders/payouts.lua '%s'", app.path)
+  local c <close> = cluster.new { nodes = 1, app = app.path }
   local s <close> = shop.open(c)
   c:start()
   s:stock(1000)

@@ -125,13 +125,13 @@ local MISTAKES = {
   {
     name = "an app that credits a cancelled payout although its transfer was made",
     report = "the transfers and the balance add up",
-    { "fsm.lua", ', { compensation = "record_transfer" }', "" },
+    { "payouts.lua", ', { compensation = "record_transfer" }', "" },
   },
   {
     name = "an app that records the transfers in a compensation of flow:map #deep",
     report = "the transfers and the balance add up",
-    { "fsm.lua", ', { compensation = "record_transfer" }', "" },
-    { "fsm.lua", '"payout", payouts', '%0, { compensation = "record_transfer" }' },
+    { "payouts.lua", ', { compensation = "record_transfer" }', "" },
+    { "payouts.lua", '"payout", payouts', '%0, { compensation = "record_transfer" }' },
   },
   {
     name = "an app that sends each attempt of a refund under a new key #deep",
