@@ -336,6 +336,7 @@ reference: all natives
 
 # Writes the guide as static web pages.
 site:
+	@rm -rf $(BUILD)/site && mkdir -p $(BUILD)/site
 	@lua5.4 scripts/docs/site.lua $(BUILD)/site
 
 behaviour: all natives

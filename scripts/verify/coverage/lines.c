@@ -87,10 +87,10 @@ static void record_line(lua_State *L, lua_Debug *where)
 #define HOOKS_MAX 3
 static _Atomic(lua_Hook) hooks[HOOKS_MAX];
 
-#define SHARED_HOOK(i)                                                                             \
-    static void shared_hook_##i(lua_State *L, lua_Debug *where)                                    \
-    {                                                                                              \
-        (where->event == LUA_HOOKLINE ? record_line : atomic_load(&hooks[i]))(L, where);           \
+#define SHARED_HOOK(i) \
+    static void shared_hook_##i(lua_State *L, lua_Debug *where) \
+    { \
+        (where->event == LUA_HOOKLINE ? record_line : atomic_load(&hooks[i]))(L, where); \
     }
 SHARED_HOOK(0)
 SHARED_HOOK(1)
