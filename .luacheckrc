@@ -27,7 +27,6 @@ files["scripts/bench/apps/tarantool.lua"] = { std = "luajit", read_globals = { "
 files["scripts/bench/apps/bulk.lua"] = { std = "fsm" }
 files["scripts/bench/apps/pages.lua"] = { std = "fsm" }
 files["scripts/bench/apps/ranges.lua"] = { std = "fsm" }
-files["scripts/bench/apps/realistic/fsm.lua"] = { std = "fsm" }
 files["scripts/bench/apps/tpcb"] = { std = "fsm" }
 files["scripts/bench/workflows/fsm.lua"] = { std = "fsm" }
 files["lua/moonclave/modules/workflows"] = { read_globals = { "debug" } }

@@ -288,14 +288,14 @@ mutants:
 # Runs scripts/bench/$(WHAT).lua on a program that is built with RELEASE=1 (scripts/bench/README.md).
 WHAT ?= peers
 RUN_LUA = LUA_PATH='lua/?.lua;lua/?/init.lua;spec/?.lua;;' LUA_CPATH='$(BUILD)/lua/?.so;$(BUILD)/spec/?.so;;' \
-          MOONCLAVE_BUILD=$(BUILD)$(and $(filter bench,$@),$(filter-out install,$(WHAT)),/optimized) lua5.4
-# With --program that build is skipped, and so it is for `install`, which times builds of its own.
+          MOONCLAVE_BUILD=$(BUILD)$(if $(filter bench,$@),/optimized) lua5.4
+# With --program that build is skipped.
 # A benchmark that builds an earlier release takes RELEASE from the environment.
-NEEDS_OPTIMIZED = $(if $(filter --program=%,$(ARGS))$(filter install,$(WHAT)),,yes)
+NEEDS_OPTIMIZED = $(if $(filter --program=%,$(ARGS)),,yes)
 bench: all natives
 	@[ -f scripts/bench/$(WHAT).lua ] || { echo "there is no benchmark $(WHAT): see scripts/bench/README.md"; exit 2; }
 	@./scripts/deps $(if $(filter peers bulk regions,$(WHAT)),--bench) \
-	    $(if $(filter workflows,$(WHAT)),--restate) $(addprefix --,$(filter services strangers,$(WHAT)))
+	    $(if $(filter workflows,$(WHAT)),--restate) $(if $(filter strangers,$(WHAT)),--strangers)
 	@$(if $(NEEDS_OPTIMIZED),$(MAKE) -s -j"$$(nproc)" BUILD=$(BUILD)/optimized RELEASE=1 $(BUILD)/optimized/moonclave)
 	@ulimit -n $(if $(filter live strangers,$(WHAT)),10000,4096); \
 	    BENCH_PEERS=build/peers $(if $(NEEDS_OPTIMIZED),RELEASE=1) $(RUN_LUA) scripts/bench/$(WHAT).lua $(ARGS)

@@ -8,6 +8,7 @@
 --   join    from the start of a new member until it serves the rows of a large table
 --   restore a restore into three nodes, while a client inserts a row every 20 ms
 --   distant the tools that transfer the data, over a link with a long round trip
+--   trim    a query that trims a text with many inner spaces, so that its pattern backtracks
 local baseline = require "scripts.bench.support.baseline"
 local cluster = require "support.cluster"
 local delays = require "support.faults.delays"
@@ -279,6 +280,25 @@ local function distant()
   end
 end
 
+-- At level 5 the query runs out of steps, so the other program's time can be that of a failure.
+local function trim()
+  local text, queries = "x" .. (" "):rep(65000) .. "x", kit.shrunk(4)
+  local body = ('{"text":"%s"}'):format(text)
+  local results = kit.alternate(subjects, function(subject)
+    local c <close> = new_cluster(subject, "scripts/bench/apps/patterns")
+    kit.settle(c:start())
+
+    local before = kit.processor_seconds(c)
+    for _ = 1, queries do
+      local response = assert(c:http("n1", "POST", "/v1/query/trim?timeout=60", body))
+      local is_excused = subject.name == "other" and response.body:find "query_steps_max"
+      assert(is_excused or tonumber(response.body) == #text, response.body)
+    end
+    return { ms = (kit.processor_seconds(c) - before) * 1000 / queries }
+  end)
+  add_line("trim 65,000 inner spaces: processor milliseconds", results, "ms")
+end
+
 kit.main({
   { "deploy", deploy },
   { "bulk", bulk },
@@ -289,6 +309,7 @@ kit.main({
   { "join", join },
   { "restore", restore },
   { "distant", distant },
+  { "trim", trim },
 }, function()
   print(kit.machine())
   print(("%d records or rows. Medians of %d rounds."):format(count, options.rounds))

@@ -11,7 +11,7 @@ local release
 
 -- Selects the release with this version, and returns a row for kit.options.
 function M.option(version)
-  for _, recorded in ipairs(releases.list(true)) do
+  for _, recorded in ipairs(releases.list()) do
     if recorded.version == version then release = recorded end
   end
   return { "against", "", "the program to compare with, instead of release " .. release.version }

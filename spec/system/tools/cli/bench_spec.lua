@@ -9,10 +9,9 @@ local systems = require "scripts.bench.support.systems"
 
 local function run(script, folder, more)
   return shell.run(
-    "lua5.4 scripts/bench/%s.lua --folder=%s %s --seconds=0.02 --shrink=5000 %s",
+    "lua5.4 scripts/bench/%s.lua --folder=%s --rounds=1 --seconds=0.02 --shrink=5000 %s",
     script,
     shell.quote(folder),
-    script == "jobs" and "--kills=1" or "--rounds=1",
     more
   )
 end
@@ -66,30 +65,11 @@ describe("the benchmarks #deep", function()
     end)
   end)
 
-  it("compare the cost of a JSON document in two programs", function()
+  it("measure a query whose pattern backtracks", function()
     cluster.in_folder(function(folder)
       local text =
-        expect.exit(0, run("realistic", folder, "--only=text --against=" .. cluster.program))
-      assert.matches("\n| POST 100 kB of text | µs +| [%d,]+ +| [%d,]+ +| %d", text)
-    end)
-  end)
-
-  it("compare webhooks and floats in two programs", function()
-    if not os.execute "unshare -rmn true" then return pending "there are no user namespaces" end
-    cluster.in_folder(function(folder)
-      local text = expect.exit(0, run("services", folder, "--against=" .. cluster.program))
-      assert.matches("\n| a webhook as a job +| ms +| [%d.]+ +| [%d.]+ +| %d", text)
-      assert.matches("\n| a vector of 1,536 floats +| ms +| [%d.]+ +| [%d.]+ +| %d", text)
-    end)
-  end)
-
-  it("compare an agent, a large app and more timers", function()
-    cluster.in_folder(function(folder)
-      local flags = "--only=agent,app,timers --against=" .. cluster.program
-      local text = expect.exit(0, run("growth", folder, flags))
-      assert.matches("\n| an agent of 1 turns +| ms +| [%d.]+ +| [%d.]+ +| %d", text)
-      assert.equal(5, select(2, text:gsub(", in the large app +| µs +| %d", "")), text)
-      assert.matches("\n| 2 to 20 pending timers | GET a query +| %d", text)
+        expect.exit(0, run("operations", folder, "--only=trim --against=" .. cluster.program))
+      assert.matches("\n| trim 65,000 inner spaces[^|]*| [%d,.]+ +| [%d,.]+ +| %d", text)
     end)
   end)
 
