@@ -123,7 +123,7 @@ local function observe(c, victim)
   return before, count_ended(c), took_ms
 end
 
-assert(SECONDS and SECONDS >= 30, "usage: run overload [SECONDS], with at least 30 seconds")
+assert(SECONDS and SECONDS >= 30, "usage: run [SECONDS], with at least 30 seconds")
 io.stdout:setvbuf "line"
 cluster.run(function()
   local c <close> = cluster.new { app = HERE .. "public", patient = true, stable = true }

@@ -1,8 +1,8 @@
--- The scenario of scripts/verify/leases with fewer agents, on virtual time.
+-- Agents renew their leases through faults of a simulated cluster. Only a dead agent's may end.
 local depth = require "support.depth"
 local sim = require "moonclave.sim"
 
-local APP = "scripts/verify/leases/app"
+local APP = "spec/search/sim/fleet_app.lua"
 local AGENTS, TTL_MS, STEP_S = 12, 5000, 0.1
 
 -- Like a client library, an agent renews each second, and moves to the next node after a failure.

@@ -1,5 +1,0 @@
-local agents = { callers = { "agent-*" } }
-
-return {
-  access = { ["leases.grant"] = agents, ["leases.renew"] = agents },
-}
