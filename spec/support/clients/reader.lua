@@ -172,7 +172,7 @@ end
 
 -- Raises unless `text` contains `shown`. Numbers, node names, data folders and line breaks may
 -- differ.
-local function contains(text, shown)
+function reader.contains(text, shown)
   local function plain(one)
     return without_numbers(
       (
@@ -185,12 +185,9 @@ local function contains(text, shown)
   end
   assert(
     plain(text):find(pattern_of(plain(shown:match "^%s*(.-)%s*$"))),
-    text .. "\nThe guide shows:" .. shown
+    text .. "\nExpected:" .. shown
   )
 end
-
--- Raises unless `text` contains the block that has `part`.
-function reader.quotes(topic, part, text) contains(text, block_with(topic, part)) end
 
 -- Runs the command that begins with `start`, and returns its exit code and output. `adapt` adapts
 -- the line to the spec. If it ends with `code` (default 0), it must have printed what is shown.
@@ -203,7 +200,7 @@ function reader.command(topic, start, adapt, code)
     { "-c", ("moonclave() { '%s' \"$@\"; }; "):format(cluster.program) .. adapt(line) },
     { limit_ms = 120000 }
   )
-  if ended == (code or 0) then contains(text, shown) end
+  if ended == (code or 0) then reader.contains(text, shown) end
   return ended, text
 end
 

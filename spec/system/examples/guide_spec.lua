@@ -86,6 +86,11 @@ describe("the commands of", function()
       local someone <close> = reader.new(folder)
       someone:start(uv.cwd() .. "/examples/kv", "", "")
       someone:type("moonclave backup kv.backup", "kv.backup: index ...")
+      someone:type("head -c 2000 kv.backup > cut.backup", "")
+      someone:type(
+        "moonclave restore --verify cut.backup",
+        "moonclave: restore: cut.backup: damaged: at byte 2000: it ends in the middle of its data"
+      )
       assert.is_true(someone:follow(reader.path "backup") > 0)
     end)
   end)

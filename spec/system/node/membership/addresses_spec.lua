@@ -64,7 +64,13 @@ describe("a cluster of real processes", function()
         log:find("another process calls itself n2, at " .. c:address "n2", 1, true),
         log
       )
-      reader.quotes("failures", "another process calls itself", log)
+      reader.contains(
+        log,
+        [[
+        n2: stops at once: another process calls itself n2, at 127.0.0.1:5002. The cluster
+        continues with that one, so this one stops. Each node needs a data folder of its own: to
+        add a node, start one with another --id, --join and an empty folder]]
+      )
       assert.is_falsy(c.nodes.n2.process.exited)
       assert.equal(200, c:http("n2", "PUT", "/kv/b", "2").status)
       local health = c:http("n2", "GET", "/v1/health").body

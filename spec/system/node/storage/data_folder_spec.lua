@@ -106,7 +106,12 @@ describe("a data folder", function()
         end
         if start == 1 then c:kill "n2" end
       end
-      reader.quotes("failures", "dropped the journal's last batch", c:log "n2")
+      reader.contains(
+        c:log "n2",
+        [[
+        dropped the journal's last batch, up to entry ... of term ...: a power loss has torn it,
+        or it was acknowledged and is damaged...]]
+      )
       assert.matches(
         "n2 may have lost the end of its log",
         (select(2, run("health", "--addr", c:address "n2")))
@@ -185,7 +190,13 @@ describe("a data folder", function()
       c:launch "n1"
       assert.are.equal(70, (cluster.wait(c.nodes.n1.process)))
       local data = c.nodes.n1.data
-      reader.quotes("repair-tools", "has lost committed entries", c:log "n1")
+      reader.contains(
+        c:log "n1",
+        [[
+        ERROR node n1: stops at once: n2, the leader of term 2, has lost committed entries: ...
+        This node keeps what it has... moonclave: `moonclave repair doctor data/n1` says what is
+        damaged and what to do]]
+      )
       assert.is_truthy(
         c:log("n1"):find("`moonclave repair doctor " .. data .. "`", 1, true),
         c:log "n1"
@@ -200,7 +211,12 @@ describe("a data folder", function()
         health:find("leads without acknowledged entries that n1 holds", 1, true),
         health
       )
-      reader.quotes("repair-tools", "leads without acknowledged", health)
+      reader.contains(
+        health,
+        [[
+        n2 leads without acknowledged entries that n1 holds, up to 31: `moonclave repair doctor`
+        on the data folder of n1 says how to bring them back]]
+      )
 
       local function here(line) return line:gsub("data/n1", data) end
       local text =
@@ -208,6 +224,13 @@ describe("a data folder", function()
       assert.is_truthy(
         text:find("are committed here, and " .. leader .. " leads without them", 1, true),
         text
+      )
+      reader.contains(
+        text,
+        [[
+        acknowledged data is lost there
+        the data folders of a majority were probably replaced by older copies
+        n1 does not follow n2: it stops each time it is started, and keeps its data]]
       )
       local recover = assert(text:match "stop the other nodes, then `([^`]+)`", text)
       c:kill("n2", "n3")
@@ -241,7 +264,15 @@ describe("a data folder", function()
         assert.are.equal(74, (cluster.wait(c.nodes[name].process)), c:log(name))
         assert.is_truthy(c:log(name):find("moonclave.db: " .. why, 1, true), c:log(name))
       end
-      reader.quotes("failures", "the file was deleted", c:log "n2")
+      reader.contains(
+        c:log "n2",
+        [[
+        ERROR node n1: stops at once: /srv/data/n1/moonclave.db: the file was deleted, or its
+        folder was moved or unmounted while the node was running: it stops, because its writes
+        would be lost. If the data folder was moved, move it back; if it was deleted or
+        replaced, keep the data folder. If the other members have a leader, remove this node,
+        ...]]
+      )
       -- The folder that was moved is intact.
       assert(os.rename(data[2] .. ".moved", data[2]))
       assert.are.equal(0, (run("repair", "doctor", data[2], "--alone")))

@@ -157,7 +157,15 @@ describe("a cluster that has permanently lost its majority", function()
       cluster.eventually(
         "n1 rejects it",
         function()
-          return pcall(reader.quotes, "repair-tools", "was recovered without", c:log "n1")
+          return pcall(
+            reader.contains,
+            c:log "n1",
+            [[
+            WARN net rejected n3 at 127.0.0.1:5003: the cluster was recovered without n3, which
+            still belongs to the old cluster (91738bfd3b26c530; n1 is of 7734ca4b24f0e93b):
+            nothing that it says counts. Stop it, move its data folder away and let it join
+            again]]
+          )
         end
       )
       put(c, "n1", 36, 40)
@@ -234,7 +242,14 @@ describe("an entry that crashes every process", function()
       return status and status:find('"halted_at":4', 1, true), c:log "n1"
     end)
     assert.is_truthy(c:log("n1"):find("entry 4, of type command, crashed this node", 1, true))
-    reader.quotes("repair-tools", "crashed this node", c:log "n1")
+    reader.contains(
+      c:log "n1",
+      [[
+      ERROR host entry 4711, of type command, crashed this node while it was applied, 2 times in
+      a row: it continues without applying. Give it what it lacks (memory?), stop it gracefully
+      and start it again, which tries again; or, where every node dies of it, `moonclave repair
+      skip 4711`]]
+    )
     assert.same(
       { 0, "1\n" },
       { cluster.moonclave("repl", c.nodes.n1.data, "-e", "state.done") }

@@ -150,7 +150,12 @@ describe("a node that computes a different result", function()
         c:http("n2", "GET", "/v1/health").body,
         "at entry " .. index .. ", now repaired: prices.7 was 8.5, not 8.0"
       )
-      reader.quotes("failures", "the state diverged", c:log "n2")
+      reader.contains(
+        c:log "n2",
+        [[
+        ERROR host the state diverged at entry 4: after entry 5, prices.7 is 8.5 here and 8.0 on
+        n1]]
+      )
       assert.is_nil(io.open(c.nodes.n2.data .. "/diverged"))
       for _, name in ipairs(c:others "n2") do
         assert.is_nil(c:log(name):find "the state diverged")
@@ -197,7 +202,12 @@ describe("a node that computes a different result", function()
         .. index
         .. " with ok, and the repair undoes that outcome"
       has(c:log "n2", told)
-      reader.quotes("failures", "this node answered", c:log "n2")
+      reader.contains(
+        c:log "n2",
+        [[
+        ERROR host this node answered 'price' at entry 4 with ok, and the repair undoes that
+        outcome]]
+      )
       cluster.eventually("health tells it, whichever node is asked", function()
         local _, text = run("health", "--addr", c:address "n1")
         return text:find(told, 1, true) and text:find "degraded", text

@@ -657,6 +657,10 @@ describe("moonclave repair recover", function()
       assert.are.equal(0, code, text)
       assert.is_truthy(text:find("up to entry 21 of term 1", 1, true), text)
       assert.is_truthy(text:find("lost  what only n2 and n3 had acknowledged", 1, true), text)
+      assert.matches("never%s+reached%s+a%s+majority", text)
+      assert.matches("restore%s+that%s+afterwards", text)
+      assert.matches("gone  n2, n3: never start them on their folders again", text)
+      assert.matches("undo  a copy of the folder is kept", text)
       assert.is_truthy(
         text:find("moonclave start --id n1 --addr 127.0.0.1:1 --data " .. folder, 1, true),
         text

@@ -1,5 +1,5 @@
--- Replays the terminal session of the guide "Repair data by hand". The inputs come from the page,
--- and the screen must show what the page shows.
+-- Replays a terminal session in which an operator repairs data. An order has a duplicate reference,
+-- which holds up a new unique index. It also lacks a price, so its billing timer has failed.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local screens = require "support.clients.screen"
@@ -19,6 +19,49 @@ function fsm.commands.bill(state, args, ctx)
 end
 return fsm]]
 
+local SESSION = [[
+n1 leader t1 #7> health()
+app degraded: 3 of 3 voters, survives the loss of 1: the index orders.by_ref is not ready, because
+rows are duplicates: correct or delete them, and the check continues (and 1 more)
+id  address         role   state     ready  term  applied  behind
+n1  127.0.0.1:5001  voter  leader    true      1        7       0
+n2  127.0.0.1:5002  voter  follower  true      1        7       0
+n3  127.0.0.1:5003  voter  follower  true      1        7       0
+  [fix_app] the index orders.by_ref is not ready, because rows are duplicates: correct or delete
+    them, and the check continues
+    they begin with { id = 7 } like { id = 1100 }
+  [fix_app] a timer of the command bill has failed: `moonclave failures timer:bill` shows why.
+    Correct the cause and retry, or dismiss
+remedy: fix_app. Correct the app, its data or a service that it uses. See help "troubleshoot".
+n1 leader t1 #7> failures "timer:bill"
+1, due 2026-12-31T04:58:54Z, failed 2026-12-31T04:58:54Z
+  arguments  { id = 1100 }
+  error      "fsm.lua:10: the order has no price"
+1 of 1 shown
+n1 leader t1 #7> SELECT id, ref, cents FROM orders WHERE id IN (7, 1100);
+  id  ref  cents
+   7  A-7   1200
+1100  A-7      -
+2 rows
+n1 leader t1 #7> transaction "ticket 4711"
+>>   ctx.sql.update("orders", { id = 1100 }, { ref = "A-7b", cents = 900 })
+>> end
+rows      orders: 1 changed
+          ~ orders[1100].ref  "A-7" -> "A-7b"
+          ~ orders[1100].cents  nil -> 900
+the transaction may change up to 1 row and 0 keys
+continue? [y/N] y
+applied at index 10: 1 row and 0 keys
+n1 leader t1 #10> failures("timer:bill", { retry = true, all = true })
+retried: 1. Work that fails again returns to the list.
+n1 leader t1 #17> health()
+healthy: 3 of 3 voters, survives the loss of 1
+id  address         role   state     ready  term  applied  behind
+n1  127.0.0.1:5001  voter  leader    true      1       17       0
+n2  127.0.0.1:5002  voter  follower  true      1       17       0
+n3  127.0.0.1:5003  voter  follower  true      1       17       0
+]]
+
 local PROMPT = "n%d leader t%d+ #%d+> ?"
 
 -- Masks the parts that vary between runs: the leader, ports, terms, indexes, times, and the spaces
@@ -36,13 +79,9 @@ local function alike(text)
 end
 
 -- Returns the text that follows each prompt of the session: an input and its output.
-local function steps()
-  local session =
-    shell.read "src/guide/howto/repair-data.md":match("```text\n(" .. PROMPT .. ".-)```")
-  return session:gsub(PROMPT, "\0"):gmatch "\0([^\0]+)"
-end
+local function steps() return SESSION:gsub(PROMPT, "\0"):gmatch "\0([^\0]+)" end
 
-describe("the guide's session on repairing data", function()
+describe("a repair of data in the REPL", function()
   cluster.it("makes the cluster healthy without a deploy", function()
     local c <close> = cluster.new()
     local function run(name, ...) return cluster.moonclave(name, "--addr", c:address "n1", ...) end
