@@ -69,7 +69,6 @@ describe("the commands of", function()
   follows(
     reader.path "operating",
     reader.path "change-members",
-    reader.path "experimental",
     reader.path "failures",
     reader.path "repair-tools",
     reader.path "inspect-tools"
