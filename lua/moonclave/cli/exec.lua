@@ -166,6 +166,20 @@ local function is_table_gone(cluster, request, seconds)
   return err and err.code == "cannot_walk"
 end
 
+-- Returns the log index of the latest deploy, rollback or restore, from a leader that has applied
+-- the entry at `index`. Returns nil if there is no such leader in time. The leader is asked because
+-- the node to which this program first connected may be down.
+local function app_index(cluster, index, seconds)
+  local client, deadline = cluster.client, prompt.clock() + seconds
+  repeat
+    local _, address = client:leader { timeout = STATUS_S }
+    local status = address
+      and client:rpc("status", nil, { address = address, timeout = STATUS_S })
+    if status and status.applied_index >= index then return status.app.index end
+    cluster.sleep(POLL_S)
+  until prompt.clock() > deadline
+end
+
 -- Adds how to go on to an error that has stopped a run before the batch `request`.
 local function advise_on_batches(cluster, err, request, seconds)
   local advice
@@ -177,16 +191,23 @@ local function advise_on_batches(cluster, err, request, seconds)
     advice = "The first batch may be applied: --resume --dry-run shows where the latest run is"
   elseif request.batch > 1 and is_deploy and is_table_gone(cluster, request, seconds) then
     advice = TABLE_IS_GONE
+  elseif request.batch > 1 and is_deploy then
+    local index = app_index(cluster, 0, seconds)
+    advice = "The earlier batches stay applied: continue with --resume"
+      .. (index and " --accept-deploy " .. index or "")
   elseif request.batch > 1 and err.code ~= "wrong_batch" and err.code ~= "cannot_walk" then
     advice = "The earlier batches stay applied: continue with --resume"
   end
   if advice then err.message = err.message .. ". " .. advice end
 end
 
--- Returns the progress of the latest run, or nil. Its `same_code` refers to empty code.
-local function latest_run(cluster, seconds)
-  return must(send(cluster, { code = "", dry_run = true }, seconds)).progress
+-- Returns the report of a dry run of empty code.
+local function preview_nothing(cluster, seconds)
+  return must(send(cluster, { code = "", dry_run = true }, seconds))
 end
+
+-- Returns the progress of the latest run, or nil. Its `same_code` refers to empty code.
+local function latest_run(cluster, seconds) return preview_nothing(cluster, seconds).progress end
 
 local function describe(progress)
   return ("%s applied, the last at %s%s"):format(
@@ -305,20 +326,6 @@ local function abandon(cluster, options, seconds)
   return report, options.dry_run and "dry run: this would abandon " .. what or "abandoned"
 end
 
--- Returns the log index of the latest deploy, rollback or restore, from a leader that has applied
--- the entry at `index`. Returns nil if there is no such leader in time. The leader is asked because
--- the node to which this program first connected may be down.
-local function app_index(cluster, index, seconds)
-  local client, deadline = cluster.client, prompt.clock() + seconds
-  repeat
-    local _, address = client:leader { timeout = STATUS_S }
-    local status = address
-      and client:rpc("status", nil, { address = address, timeout = STATUS_S })
-    if status and status.applied_index >= index then return status.app.index end
-    cluster.sleep(POLL_S)
-  until prompt.clock() > deadline
-end
-
 -- Returns an error if the app may have been replaced between the preview and the entry at `index`,
 -- or has been since then. A batch itself only notices a new `version`, although a deploy can rename
 -- a column without one.
@@ -345,6 +352,31 @@ local function find_deploy(cluster, preview, index, seconds)
     )
   end
   return errors.new("app_changed", text .. ". Check that the code suits the new app")
+end
+
+local APP_HAS_CHANGED = "%s at index %d has come after the start of the run (%s). Code that uses a "
+  .. "renamed column or field may skip rows without an error. Check that the code suits the "
+  .. "present app, and then add --accept-deploy %d (in the REPL, { accept_deploy = %d })"
+
+-- Returns a message if the app has been replaced since the unfinished run began, unless the user
+-- has accepted exactly that deploy. The start of the run counts, rather than its last batch,
+-- because one batch may be applied after a deploy. A restore counts too, because its backup may
+-- have been made after a deploy. `now` is the report of any dry run.
+local function unaccepted_deploy(cluster, now, options, seconds)
+  local index, progress =
+    app_index(cluster, now.index, seconds), require_unfinished(now.progress)
+  if not index then
+    fail(
+      "unavailable",
+      "nothing was changed: no leader confirms that the app is that of the run"
+    )
+  end
+
+  -- The id of a run is the ctx.index of its start, which includes the epoch of that time.
+  local start = progress.run - now.epoch
+  if index < start or index == options.accept_deploy then return nil end
+  local what = start < 0 and "a restore or a deploy" or "a deploy or a rollback"
+  return APP_HAS_CHANGED:format(what, index, describe(progress), index, index)
 end
 
 -- Names a batch with its rows or items, which follow the path `after` and end with `last`.
@@ -406,6 +438,8 @@ local function check_options(code, options)
     fail("usage", "give either --resume or --restart")
   elseif (options.restart or options.batch_size) and not (options.each or options.resume) then
     fail("usage", "--restart and --batch-size need --each")
+  elseif options.accept_deploy and not options.resume then
+    fail("usage", "--accept-deploy needs --resume")
   elseif options.stable_keys and not (options.each or options.resume) then
     fail("usage", "--stable-keys needs --each")
   elseif options.abandon and (options.max_rows or options.max_keys or options.skip_compare) then
@@ -431,7 +465,7 @@ end
 ---@param code string
 ---@param options { dry_run: boolean?, reason: string?, max_rows: integer?, max_keys: integer?,
 ---  each: string?, batch_size: integer?, resume: boolean?, restart: boolean?,
----  abandon: boolean?, skip_compare: boolean?, stable_keys: boolean? }
+---  abandon: boolean?, skip_compare: boolean?, stable_keys: boolean?, accept_deploy: integer? }
 function M.run(cluster, code, options)
   check_options(code, options)
   local seconds = cluster:left()
@@ -443,7 +477,21 @@ function M.run(cluster, code, options)
   if options.each or options.resume then
     choose_batch(request, latest_run(cluster, seconds), options)
   end
-  local preview = must(send(cluster, request, seconds))
+  local preview, err = send(cluster, request, seconds)
+
+  -- A deploy may also be the reason why the preview has failed.
+  local deploy = options.resume
+    and not (err and err.code == "cannot_walk")
+    and unaccepted_deploy(
+      cluster,
+      preview or preview_nothing(cluster, seconds),
+      options,
+      seconds
+    )
+  if deploy and not options.dry_run then
+    fail("app_changed", "nothing was changed: %s", deploy)
+  end
+  must(preview, err)
 
   if request.batch == 1 and not options.restart then
     check_not_repeated(preview.progress, options)
@@ -453,6 +501,7 @@ function M.run(cluster, code, options)
   end
 
   local shown = lines_of_progress(preview, options)
+  if deploy then add(shown, "warning", deploy) end
   table.insert(shown, preview_text(preview))
   if request.each and preview.total_rows + preview.total_keys == 0 then
     add(shown, "note", COPIES)

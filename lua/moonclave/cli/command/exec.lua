@@ -36,7 +36,8 @@ of a map in the state, in key order. In that table it may change or delete only 
 
 Each batch is a transaction of its own, and only the first is previewed. The cluster stores the
 position. After an interruption or an error, no other run can start until you choose --resume,
---restart or --abandon.
+--restart or --abandon. If a deploy, a rollback or a restore has come since the run began, --resume
+names it and changes nothing, until you add --accept-deploy with its index.
 ]],
   topic = "repair-data",
   connects = true,
@@ -78,6 +79,13 @@ position. After an interruption or an error, no other run can start until you ch
       unstable = true,
     },
     { "resume", "continue the unfinished run of --each, also with corrected code" },
+    {
+      "accept-deploy",
+      "with --resume: the code suits the app that was deployed or restored at this index",
+      value = "INDEX",
+      min = 1,
+      unstable = true,
+    },
     { "restart", "start --each from the beginning again; nothing is undone" },
     { "abandon", "instead of code: end the unfinished run; nothing is undone" },
     { "yes", "do not ask for confirmation" },

@@ -102,6 +102,11 @@ local function assert_each_changed_once(rows)
   assert.same({ { changes = 1, n = rows } }, query "changes")
 end
 
+-- Returns the flag that an error asks for, in order to resume a run after a deploy.
+local function flag_in(text)
+  return "--accept-deploy=" .. assert(text:match "%-%-accept%-deploy (%d+)", text)
+end
+
 before_each(function()
   folder = shell.folder()
   shell.write_files(path "app", { ["fsm.lua"] = FSM, ["api.lua"] = "return {}" })
@@ -247,7 +252,8 @@ describe("moonclave exec --each", function()
     assert(running:read(10))
     must("restore", path "backup", "--yes")
     has(expect.exit(1, running:finish()), "The earlier batches may be undone")
-    has(expect.exit(0, exec(UPDATE, "--resume")), "a restore or an import has come")
+    local flag = flag_in(expect.exit(1, exec(UPDATE, "--resume")))
+    has(expect.exit(0, exec(UPDATE, "--resume", flag)), "a restore or an import has come")
     assert_each_changed_once(40)
   end)
 
@@ -262,12 +268,17 @@ describe("moonclave exec --each", function()
       local first <close> = launch(UPDATE, "--batch-size=1")
       assert(first:read(2))
       must("deploy", path "app", "--yes")
-      has(expect.exit(1, first:finish()), "from 1 to 2", "The earlier batches stay applied")
-      local second <close> = launch(UPDATE, "--batch-size=1", "--resume")
+      local text = expect.exit(1, first:finish())
+      has(text, "from 1 to 2", "The earlier batches stay applied")
+      local second <close> = launch(UPDATE, "--batch-size=1", "--resume", flag_in(text))
       assert(second:read(2))
       must("rollback", "--yes")
-      has(expect.exit(1, second:finish()), "ran in version 1 of the app", "from 2 to 1")
-      has(expect.exit(0, exec(UPDATE, "--resume")), "ran in version 2 of the app")
+      text = expect.exit(1, second:finish())
+      has(text, "ran in version 1 of the app", "from 2 to 1")
+      has(
+        expect.exit(0, exec(UPDATE, "--resume", flag_in(text))),
+        "ran in version 2 of the app"
+      )
       assert_each_changed_once(40)
       assert.same({ calls = 40, sum = 820 }, query "all")
     end
@@ -296,9 +307,52 @@ describe("moonclave exec --each", function()
       local batch = tonumber(text:match "Batch (%d+) ")
       has(text, ("(from after orders[%d] to orders[%d])"):format(batch - 1, batch))
       assert.is_true(query "all".calls >= batch - 1)
-      has(expect.exit(0, exec(UPDATE, "--resume")), ("applied: %d rows"):format(40 - batch))
+      assert.equal(flag_in(text), flag_in(expect.exit(1, exec(UPDATE, "--resume"))))
+      text = expect.exit(0, exec(UPDATE, "--resume", flag_in(text)))
+      has(text, ("applied: %d rows"):format(40 - batch))
     end
   )
+
+  cluster.it("resumes after a deploy, rollback or restore only if a flag names it", function()
+    start(1, 5)
+    expect.exit(1, exec(UPDATE .. "assert(row.id < 3)", "--each=orders", "--batch-size=2"))
+
+    -- Returns the flag that --resume asks for, after checking that no row has been visited.
+    local function rejected(what, ...)
+      local text = expect.exit(1, exec(UPDATE, "--resume", ...))
+      local index = json.decode(c:status "n1").app.index
+      has(text, "nothing was changed", ("%s at index %d"):format(what, index))
+      assert.equal("--accept-deploy=" .. index, flag_in(text))
+      assert.equal(2, query "all".calls)
+      return flag_in(text)
+    end
+
+    deploy_renamed(
+      'rank = "integer" },%s*indexes = { by_rank = { "rank" }',
+      'place = { type = "integer", renamed_from = "rank" } }, indexes = { by_rank = { "place" }'
+    )
+    local flag = rejected "a deploy or a rollback"
+    assert.equal(flag, flag_in(expect.exit(0, exec(UPDATE, "--resume", "--dry-run"))))
+    has(expect.exit(2, exec(UPDATE, "--each=orders", flag)), "--accept-deploy needs --resume")
+
+    must("rollback", "--yes", "--force")
+    flag = rejected("a deploy or a rollback", flag)
+
+    must("backup", path "backup")
+    must("restore", path "backup", "--yes")
+    flag = rejected("a restore or a deploy", flag)
+
+    local input = ("exec(%q, { resume = true, accept_deploy = %s })"):format(
+      UPDATE,
+      flag:match "%d+"
+    )
+    expect.exit(0, cluster.moonclave("repl", c:address "n1", "-y", "-e", input))
+    assert_each_changed_once(5)
+
+    -- A run that begins after those changes needs no flag.
+    expect.exit(1, exec(UPDATE .. "assert(row.id < 3)", "--each=orders", "--batch-size=2"))
+    expect.exit(0, exec(UPDATE, "--resume"))
+  end)
 
   cluster.it("does not advise --resume after its table has been renamed", function()
     start(1, 40)

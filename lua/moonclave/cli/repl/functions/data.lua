@@ -19,6 +19,7 @@ local EXEC_OPTIONS = {
   "batch_size",
   "stable_keys",
   "resume",
+  "accept_deploy",
   "restart",
   "abandon",
 }
@@ -147,7 +148,7 @@ return {
     'exec "CODE"',
     "run a text as a transaction, and return the report",
     details = "The options are dry_run, reason, max_rows, max_keys, skip_compare, each, "
-      .. "batch_size, stable_keys, resume, restart and abandon (with empty code). "
+      .. "batch_size, stable_keys, resume, accept_deploy, restart and abandon (with empty code). "
       .. "See `moonclave help exec`.",
     examples = { 'exec("state.count = 0", { dry_run = true }).total_keys' },
     arguments_max = 2,
