@@ -18,6 +18,7 @@ local selects = require "moonclave.cli.check.selects"
 local size = require "moonclave.cli.check.size"
 local source = require "moonclave.cli.check.source"
 local tallies = require "moonclave.kit.sim.tally"
+local unused_arguments = require "moonclave.cli.check.unused"
 local warnings = require "moonclave.cli.check.warnings"
 
 local M = {}
@@ -67,6 +68,7 @@ local function check_loading(bundle, options, files, findings, unhealthy)
   if code == "ok" then
     health.run(unhealthy, machine, replay.START_MS, false)
     collections.append(findings, selects.check(machine, files))
+    collections.append(findings, unused_arguments(machine, files))
   elseif not forbidden(text, findings) then
     findings[#findings + 1] = finding_of(
       "fsm.lua",

@@ -14,6 +14,7 @@ finding with its file, its line and advice. These are the kinds of findings:
   global        an assignment to a global in the state machine, or in a handler or task of api.lua
   argument      an argument that a function such as ctx.sql.delete or http.request does not take
   option        something that is ignored, such as `references` in the type of an argument
+  unused        a declared argument that neither its SELECT nor the check of that query uses
   time          a time in microseconds for ctx.at or expire, which take milliseconds
   order         __lt without __le: `<=` differs between builds of Lua
   kept outside  a variable outside the state that a function changes after loading

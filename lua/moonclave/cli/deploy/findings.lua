@@ -8,6 +8,7 @@ local misspellings = require "moonclave.cli.check.misspellings"
 local names = require "moonclave.base.names"
 local scripts = require "moonclave.cli.deploy.scripts"
 local source = require "moonclave.cli.check.source"
+local unused_arguments = require "moonclave.cli.check.unused"
 
 local M = {}
 
@@ -93,6 +94,11 @@ function M.check(found, cluster, machine)
   for _, one in ipairs(without(findings, known)) do
     local stops = one.unknown and not report.rejected
     table.insert(stops and found.unknown_names or report.warnings, text_of(one))
+  end
+
+  -- These are shown even if the running version has them, because they may expose rows.
+  for _, one in ipairs(machine and unused_arguments(machine, found.contents) or {}) do
+    table.insert(report.warnings, text_of(one))
   end
 end
 

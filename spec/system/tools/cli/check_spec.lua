@@ -536,8 +536,14 @@ describe("moonclave check", function()
   end)
 
   it("rejects an invalid SELECT, and notes one that scans a whole table", function()
-    local ARGUMENTS =
-      '{ index = "integer", number = "integer", at = "integer", keys = "string" }'
+    local TYPES = { index = "integer", number = "integer", at = "integer", keys = "string" }
+    local function arguments_of(statement)
+      local fields = {}
+      for name in statement:gmatch ":(%a+)" do
+        fields[#fields + 1] = TYPES[name] and ("%s = %q"):format(name, TYPES[name])
+      end
+      return "{ " .. table.concat(fields, ", ") .. " }"
+    end
     local function findings(statement, arguments)
       local code, lines = check {
         ["fsm.lua"] = ([=[return { commands = {}, declare = { q = { arguments = %s } }, sql = { queries = {
@@ -589,7 +595,7 @@ describe("moonclave check", function()
       "SELECT * FROM (SELECT v FROM t WHERE at < :at ORDER BY at DESC LIMIT 5) ORDER BY v",
       "SELECT v FROM t WHERE k IN (SELECT value FROM json_each(:keys))",
     } do
-      assert.same({ 0 }, { findings(statement, ARGUMENTS) }, statement)
+      assert.same({ 0 }, { findings(statement, arguments_of(statement)) }, statement)
     end
     for _, clause in ipairs { "ORDER BY _index LIMIT 1", 'WHERE at = 1 AND "_INDEX" > 5' } do
       local _, line = findings("SELECT v FROM t " .. clause)
