@@ -5,6 +5,7 @@ local flags = require "moonclave.cli.shell.flags"
 local follow = require "moonclave.cli.archive.follow"
 local format = require "moonclave.base.format"
 local history = require "moonclave.cli.history"
+local outputs = require "moonclave.base.outputs"
 local program = require "moonclave.program"
 local readers = require "moonclave.cli.backups.reader"
 local terminal = require "moonclave.cli.shell.terminal"
@@ -136,7 +137,8 @@ Writes a backup of a running cluster, which `moonclave restore` can restore. The
 state, the SQL tables, the app with its config, the settings and the sessions, all as of one log
 index. Any node can supply it, and keeps serving meanwhile. The data is verified as it arrives, and
 the file is named FILE.partial until it is complete and on disk. If FILE is `-`, the backup goes to
-standard output. If a node cannot supply the backup, the other addresses in --addr are tried.
+standard output. If a node cannot supply the backup, the other addresses in --addr are tried. An
+existing FILE is replaced only if it is a backup, or empty.
 
 With --follow, the command keeps running, and copies snapshots and every committed entry to an
 archive. `moonclave restore DIR --to TIME` can then restore any moment. Give the archiver the
@@ -203,6 +205,7 @@ with --unfollow.
     if path == "-" and tty.isatty(1) then
       flags.usage "stdout is a terminal: name a FILE, or send it somewhere"
     end
+    if path ~= "-" then outputs.check_replaceable(path, "backup") end
   end,
   run = function(options, cluster)
     if options.unfollow then return unfollow(cluster) end

@@ -7,6 +7,7 @@ local format = require "moonclave.base.format"
 local modules = require "moonclave.cli.stored.modules"
 local offline = require "moonclave.cli.archive.offline"
 local order = require "moonclave.cli.export.order"
+local outputs = require "moonclave.base.outputs"
 local parse_path = require "moonclave.cli.export.path"
 local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
@@ -100,7 +101,8 @@ return {
 Writes the state and the SQL tables as of one log index as JSON lines, one for each record, expiry
 and row. Without FILE, or with `-`, it writes to stdout. The node keeps serving. `moonclave import`
 reads the lines back exactly. Timers, the app and the settings are only in a backup.
-`moonclave help backup/the-export-format` describes the lines.
+`moonclave help backup/the-export-format` describes the lines. An existing FILE is replaced only if
+it is an export, or empty.
 
   moonclave export state.jsonl
   moonclave export --table items | jq -c 'select(.value.revision > 100)'
@@ -147,6 +149,7 @@ such data back.
     if path == "-" and options.json then
       flags.usage "--json needs a FILE, because the lines would go to stdout"
     end
+    if path ~= "-" then outputs.check_replaceable(path, "export") end
   end,
   run = function(options, cluster)
     local path, size = options[1] or "-", 0

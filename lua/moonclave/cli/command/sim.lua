@@ -1,4 +1,5 @@
 local config = require "moonclave.cli.shell.config"
+local outputs = require "moonclave.base.outputs"
 local start = require "moonclave.cli.command.start"
 
 return {
@@ -97,6 +98,8 @@ an invalid command line.
   },
   excludes = { replay = "minutes seeds" },
   run = function(options)
+    outputs.check_replaceable(options.coverage, "coverage")
+    outputs.check_replaceable(options.trace, "trace")
     options.app = options[1]
     options.app_config = start.read_app_config(options.config)
     return nil, nil, require "moonclave.kit.sim.command".main(options)

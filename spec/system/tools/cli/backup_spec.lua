@@ -645,7 +645,7 @@ describe("backup and restore", function()
       put(c, "n1", "k" .. i, ("z"):rep(60000))
     end
     local path = c.folder .. "/kv.backup"
-    cluster.write_file(path, "the one of yesterday")
+    cluster.write_file(path, GOLDEN)
     local code, text = cluster.execute("/bin/sh", {
       "-c",
       'ulimit -f 100; exec "$0" "$@"',
@@ -658,7 +658,7 @@ describe("backup and restore", function()
     assert.equal(1, code)
     assert.matches("kv.backup.partial cannot be written: .*: the partial file is removed", text)
     assert.is_nil(uv.fs_stat(path .. ".partial"))
-    assert.equal("the one of yesterday", cluster.read_file(path))
+    assert.equal(GOLDEN, cluster.read_file(path))
     code, text = cluster.execute("/bin/sh", {
       "-c",
       '"$0" "$@" > /dev/full',

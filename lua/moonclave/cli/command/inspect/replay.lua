@@ -12,6 +12,7 @@ local history = require "moonclave.cli.history"
 local levels = require "moonclave.cli.deploy.level"
 local log = require "moonclave.cli.command.inspect.log"
 local mirror = require "moonclave.cli.stored.mirror"
+local outputs = require "moonclave.base.outputs"
 local printable = require "moonclave.base.format".printable
 local printer = require "moonclave.base.printer"
 local profiles = require "moonclave.cli.observe.profile"
@@ -744,6 +745,9 @@ local function check(options)
       end
     end
   end
+
+  outputs.check_replaceable(options.flame, "flame")
+  outputs.check_replaceable(options.folded, "folded")
 end
 
 local function replay(options, cluster)

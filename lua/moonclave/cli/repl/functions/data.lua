@@ -214,7 +214,7 @@ return {
     "backup",
     'backup "FILE"',
     "write the cluster's state to a file",
-    details = 'This replaces an existing file. Without a leader, add { consistency = "stale" } '
+    details = 'This replaces an existing backup. Without a leader, add { consistency = "stale" } '
       .. "to get what one node has. See `moonclave help backup`.",
     examples = { 'backup "kv.backup"', 'backup("kv.backup", { history = true })' },
     arguments_max = 2,

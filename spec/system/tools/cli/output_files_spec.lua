@@ -1,0 +1,98 @@
+-- A command that writes a named file replaces only an empty file, or one of the same kind.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local shell = require "support.shell"
+
+local APP = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+function fsm.commands.add(state) state.n = (state.n or 0) + 1 end
+return fsm]]
+local DATABASE = "SQLite format 3\0" .. ("\0"):rep(100)
+
+describe("the output file of a command", function()
+  local folder, c
+
+  local function path(name) return folder.path .. "/" .. name end
+
+  -- Each function writes to a file, and returns the exit code and the output.
+  local writers = {}
+  for _, command in ipairs { "backup", "export" } do
+    writers[command] = function(file)
+      return cluster.moonclave(command, file, "--addr", c:address "n1")
+    end
+  end
+  for _, flag in ipairs { "--flame", "--folded" } do
+    writers["inspect replay " .. flag] = function(file)
+      return cluster.moonclave("inspect", "replay", flag, file, "--addr", c:address "n1")
+    end
+  end
+  for _, flag in ipairs { "--coverage", "--trace" } do
+    writers["sim " .. flag] = function(file)
+      return cluster.moonclave("sim", path "app.lua", "--seed=1", flag, file)
+    end
+  end
+
+  local function assert_kept(write, bytes)
+    shell.write(path "kept", bytes)
+    assert.matches("kept exists already, and is not", expect.exit(2, write(path "kept")))
+    assert.equal(bytes, shell.read(path "kept"))
+  end
+
+  local function new_backup()
+    expect.exit(0, writers.backup(path "backup"))
+    return shell.read(path "backup")
+  end
+
+  lazy_setup(function()
+    folder = shell.folder()
+    shell.write(path "app.lua", APP)
+    cluster.run(function()
+      c = cluster.started { nodes = 1, app = path "app.lua" }
+      assert.equal(200, c:http("n1", "POST", "/v1/command/add", "{}").status)
+    end)
+  end)
+
+  lazy_teardown(function()
+    cluster.run(function() c:close() end)
+    folder.remove()
+  end)
+
+  for name, write in pairs(writers) do
+    cluster.it(("of `%s` replaces only an empty file or its own kind"):format(name), function()
+      shell.write(path "own", "")
+      expect.exit(0, write(path "own"))
+      expect.exit(0, write(path "own"))
+
+      assert_kept(write, "-- version 1\n" .. APP)
+      assert_kept(write, DATABASE)
+      if name == "backup" then return end
+      assert_kept(write, new_backup())
+      assert_kept(writers.backup, shell.read(path "own"))
+    end)
+  end
+
+  cluster.it("of `backup` replaces a backup whose beginning or end is damaged", function()
+    local bytes = new_backup()
+    for _, damaged in ipairs { bytes:sub(1, 10), "damage" .. bytes:sub(7) } do
+      shell.write(path "damaged", damaged)
+      expect.exit(0, writers.backup(path "damaged"))
+      expect.exit(0, cluster.moonclave("restore", "--verify", path "damaged"))
+    end
+  end)
+
+  cluster.it("is judged by the target of a symbolic link, and in the REPL too", function()
+    shell.write(path "database", DATABASE)
+    shell.must("cd '%s' && ln -s database link", folder.path)
+    assert.matches("is not a backup", expect.exit(2, writers.backup(path "link")))
+    local input = ("backup %q"):format(path "link")
+    local _, text = cluster.moonclave("repl", c:address "n1", "-e", input)
+    assert.matches("is not a backup", text)
+    assert.equal(DATABASE, shell.read(path "database"))
+  end)
+
+  cluster.it("is not read if it is a pipe or a device", function()
+    shell.must("mkfifo '%s'", path "pipe")
+    assert.matches("give %- to write to stdout", expect.exit(2, writers.backup(path "pipe")))
+    expect.exit(0, writers["sim --coverage"] "/dev/null")
+  end)
+end)
