@@ -330,7 +330,8 @@ static enum error_code apply_begin(struct replica *replica, const struct restore
         return outcome_reject(
             replica, ERROR_CONFLICT,
             "another restore is under way, begun at index %" PRIu64 ", with %" PRIu64 " of %" PRIu64
-            " bytes: wait until it is done, or give it up with `moonclave restore --abort`",
+            " bytes, and may still be running: wait for it. If its command has been killed, "
+            "cancel it with `moonclave restore --abort`",
             replica->staged.id, staged->offset, staged->meta.size);
 
     enum error_code code = raft_snapshot_meta_decode(payload->bytes, &meta, &error);

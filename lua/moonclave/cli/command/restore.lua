@@ -733,8 +733,11 @@ The exit code is 70 if a file is damaged.
     }
 
     if options.abort then
-      local given_up = must(ask(job, "abort", 0))
-      return given_up,
+      local given_up, err = ask(job, "abort", 0)
+      if err and err.code == "not_found" then
+        fail(err.code, "no restore is under way, so there is nothing to cancel")
+      end
+      return must(given_up, err),
         ("the restore that began at index %d is cancelled: nothing has changed"):format(
           given_up.id
         )

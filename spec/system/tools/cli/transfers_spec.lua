@@ -233,6 +233,31 @@ describe("a restore with several pieces under way", function()
     expect_letter(c, c.names, "a")
   end)
 
+  cluster.it("makes the next restore name --abort if its tool is killed", function()
+    local c <close> = started {}
+    local process = stalled_restore(c)
+    cluster.signal(process, "sigkill")
+    cluster.wait(process)
+    local function restore(...)
+      return cluster.moonclave("restore", "--addr", c:address "n1", ...)
+    end
+
+    -- The rows and the state take different ways to the nodes.
+    for _, flags in ipairs { { "--yes" }, { "--yes", "--without-rows" } } do
+      local text = expect.exit(1, restore(backup, table.unpack(flags)))
+      assert.matches(
+        "may still be running.* `moonclave restore %-%-abort`",
+        text:match "[^\n]*\n$"
+      )
+      assert.not_matches("try again", text)
+    end
+
+    assert.matches("is cancelled", expect.exit(0, restore "--abort"))
+    local text = expect.exit(1, restore "--abort")
+    assert.matches("no restore is under way", text)
+    assert.not_matches("begin again", text)
+  end)
+
   cluster.it("is completed on all nodes if the leader is killed", function()
     local c <close> = started {}
     local process = stalled_restore(c)

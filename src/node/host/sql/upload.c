@@ -37,6 +37,10 @@ void upload_route(struct host *host, struct waiter *waiter, struct slice argumen
                      "the tables of a backup are sent as {bytes, id, offset}");
     } else if (upload->busy) {
         answer_suspend(host, waiter, waiter->deadline_us);
+    } else if (restore_is_staged(host)) {
+        answer_error(host, waiter, ERROR_CONFLICT,
+                     "another restore is under way, and may still be running: wait for it. If its "
+                     "command has been killed, cancel it with `moonclave restore --abort`");
     } else if (in_use || id != upload->id || job.offset > upload->size) {
         answer_error(host, waiter, ERROR_CONFLICT,
                      "another restore is under way, or this node has restarted: try again");
