@@ -162,20 +162,29 @@ function M.change_lines(label, changes, rules, revealed)
   return lines
 end
 
----Returns a warning for each command that accepts any arguments from clients without a token.
+---Returns a note for each command that accepts any arguments from clients without a token.
 ---`declare` is that of machine:names(), and may be nil.
 function M.undeclared(rules, declare)
   local text = "%s may call `%s` with any arguments, and they are written to the log: "
     .. "declare them in fsm.declare, as arguments = {} if there are none"
-  local warnings = {}
+  local notes = {}
   for _, name in ipairs(names.of(rules.commands)) do
     local rule = rules.commands[name]
     local entry = declare and declare[name]
     if not needs_token(rule) and not (entry and entry.arguments) then
-      table.insert(warnings, text:format(rule == "user" and "every user" or "anybody", name))
+      local callers = rule == "user" and "every user" or "anybody"
+      table.insert(notes, {
+        file = "fsm.lua",
+        line = 0,
+        rule = "undeclared",
+        note = true,
+        text = text:format(callers, name),
+        subject = name,
+        cause = callers,
+      })
     end
   end
-  return warnings
+  return notes
 end
 
 return M

@@ -11,6 +11,7 @@ local json = require "moonclave.json"
 local json_types = require "moonclave.cli.check.json_types"
 local misspellings = require "moonclave.cli.check.misspellings"
 local names = require "moonclave.base.names"
+local notes = require "moonclave.cli.check.notes"
 local plural = require "moonclave.base.format".plural
 local policy = require "moonclave.cli.check.policy"
 local replay = require "moonclave.cli.check.replay"
@@ -90,11 +91,8 @@ local function check_loading(bundle, options, files, findings, unhealthy)
   local mistake = files["policy.lua"] and policy.find_mistake(bundle)
   if mistake then findings[#findings + 1] = finding_of("policy.lua", "raises", mistake) end
 
-  for _, warning in ipairs(rules and access.undeclared(rules, machine:names().declare) or {}) do
-    findings[#findings + 1] =
-      { file = "fsm.lua", line = 0, rule = "undeclared", note = true, text = warning }
-  end
   if rules then
+    collections.append(findings, access.undeclared(rules, machine:names().declare))
     source.check_background(files, rules, machine:names().access or {}, findings)
     size.check_bodies(report, files, options, findings)
   end
@@ -189,9 +187,15 @@ end
 local function check_json_types(results, findings)
   local function note(paths, format)
     for _, name in ipairs(names.of(paths)) do
-      local text = format:format(name, paths[name])
-      findings[#findings + 1] =
-        { file = "fsm.lua", line = 0, rule = "json type", note = true, text = text }
+      findings[#findings + 1] = {
+        file = "fsm.lua",
+        line = 0,
+        rule = "json type",
+        note = true,
+        text = format:format(name, paths[name]),
+        subject = ("%s: %s"):format(name, paths[name]),
+        cause = format,
+      }
     end
   end
 
@@ -283,7 +287,7 @@ local function report(path, options, findings, files, entries, rules)
     for _, line in ipairs(rules and access.lines(rules) or {}) do
       print(line)
     end
-    for _, one in ipairs(findings) do
+    for _, one in ipairs(notes.merge(findings)) do
       print(
         ("%s: %s%s [%s]"):format(
           position(path, one),

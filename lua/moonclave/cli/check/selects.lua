@@ -98,6 +98,8 @@ function M.check(machine, files)
         note = rule ~= "select" or nil,
         rule = rule,
         text = ("sql.queries.%s: %s"):format(name, text),
+        subject = name,
+        cause = text,
       }
     end
 

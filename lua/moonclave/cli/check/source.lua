@@ -136,10 +136,18 @@ local function uses_of(files, of_fsm, patterns)
   return uses
 end
 
-local function note_use(findings, use, text, rule)
+-- Adds a note about the name of a use. notes.lua explains the optional `cause`.
+local function note_use(findings, use, text, rule, cause)
   if use.is_ignored then return end
-  findings[#findings + 1] =
-    { file = use.file, line = use.line, rule = rule or "action", note = true, text = text }
+  findings[#findings + 1] = {
+    file = use.file,
+    line = use.line,
+    rule = rule or "action",
+    note = true,
+    text = text,
+    subject = cause and use.name,
+    cause = cause,
+  }
 end
 
 -- The commands of timers, schedules and workflows.
@@ -164,7 +172,7 @@ function M.check_background(files, effective, declared, findings)
     local is_open = (effective.commands[use.name] or "internal") ~= "internal"
     if is_open and not declared[use.name] and not seen[use.name] then
       seen[use.name] = not use.is_ignored
-      note_use(findings, use, text:format(use.name), "access")
+      note_use(findings, use, text:format(use.name), "access", text)
     end
   end
 end

@@ -42,7 +42,8 @@ invalid results.
 
 To suppress a finding, end its line with `-- check: ignore`. To skip a whole file, such as a bundled
 library, use `-- check: ignore file`. The exit code is 1 if there are findings. Notes point to code
-that may well be correct, so they do not affect the exit code.
+that may well be correct, so they do not affect the exit code. Notes with the same cause are printed
+as one, with a count, and --json lists each of them.
 
   moonclave check examples/kv
   moonclave check counter.lua --entries 100000 --seed 7

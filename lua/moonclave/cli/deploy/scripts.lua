@@ -172,7 +172,8 @@ function M.check(found, cluster, config, machine, list)
   local after = { declare = machine:names().declare, route_types = api.route_types }
   found.report.reveals = access.revealed(before, after, rules)
   found.report.narrows = fsm.array(narrowing.list(before, after))
-  collections.append(found.report.warnings, access.undeclared(rules, after.declare))
+  local undeclared = access.undeclared(rules, after.declare)
+  collections.append(found.report.warnings, collections.pluck(undeclared, "text"))
 end
 
 return M

@@ -510,8 +510,13 @@ describe("moonclave check", function()
     local code, lines = check { ["fsm.lua"] = fsm }
     local noted = {}
     for _, line in ipairs(lines) do
-      noted[#noted + 1] = tonumber(line:match ":(%d+): note: `x?pcall` .*`moonclave.try`")
+      for number in
+        (line:match ".*: note: `x?pcall` .*`moonclave.try`.*" or ""):gmatch "lua:(%d+)"
+      do
+        noted[#noted + 1] = tonumber(number)
+      end
     end
+    table.sort(noted)
     assert.same({ 0, { 1, 3, 4, 5, 7 } }, { code, noted })
   end)
 
@@ -657,14 +662,9 @@ describe("moonclave check", function()
         return fsm]],
     }
     local code, lines = check(files)
-    assert.same({ 0, 4 }, { code, #lines })
-    for i, name in ipairs {
-      "5: note: .* `expire`",
-      "8: note: .* `hold`",
-      "8: note: .* `release`",
-    } do
-      assert.matches(name .. '.*access = "internal".*%[access%]$', lines[i])
-    end
+    assert.same({ 0, 2 }, { code, #lines })
+    assert.matches('5: note: .* `expire`.*access = "internal"', lines[1])
+    assert.matches("2 more: hold (fsm.lua:8), release (fsm.lua:8) [access]", lines[1], 1, true)
     files["api.lua"] = 'return { access = { ["*"] = "internal" } }'
     assert.equal(1, #select(2, check(files)))
   end)

@@ -232,3 +232,49 @@ describe("the clock of moonclave check", function()
     assert.not_matches("%[shared%]", text)
   end)
 end)
+
+describe("moonclave check, for notes with the same cause and the same fix,", function()
+  local FSM = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+for _, name in ipairs { "t", "u" } do
+  fsm.sql.tables[name] = { key = { "id" }, columns = { id = "integer" } }
+end
+fsm.sql.queries.other = "SELECT * FROM u"
+for i = 1, 76 do
+  local name = ("c%%02d"):format(i)
+  fsm.commands[name], fsm.declare[name] = function() end, { access = "public" }
+end
+%s
+return fsm]]
+
+  local function run(flags)
+    local lines = {}
+    for i = 1, 4 do
+      lines[#lines + 1] = ('fsm.sql.queries.q%d = "SELECT * FROM t"'):format(i)
+      lines[#lines + 1] = ('function fsm.commands.t%d(_, _, ctx) ctx.after(1, "t%d") end'):format(
+        i,
+        i
+      )
+    end
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/fsm.lua", FSM:format(table.concat(lines, "\n")))
+    local code, text =
+      shell.run("cd '%s' && '%s' check . --entries 0 %s", folder.path, shell.program, flags)
+    assert.equal(0, code, text)
+    return text
+  end
+
+  it("prints one note with a count", function()
+    local text = run ""
+    assert.equal(4, select(2, text:gsub(": note: ", "")), text)
+    assert.matches("`c01`[^\n]* 75 more: c02, c03, [^\n]*%-%-json[^\n]*%[undeclared%]", text)
+    assert.matches("`t1`[^\n]* 3 more: t2 %(fsm.lua:13%), t3 [^\n]*%[access%]", text)
+    assert.matches("queries.q1: [^\n]* 3 more: q2 %(fsm.lua:12%), q3 [^\n]*%[scan%]", text)
+    assert.matches("queries.other: it reads all of u", text)
+  end)
+
+  it(
+    "still lists each note with --json",
+    function() assert.equal(76 + 4 + 4 + 1, #json.decode(run "--json").findings) end
+  )
+end)
