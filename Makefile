@@ -344,13 +344,21 @@ behaviour: all natives
 
 C_FILES = $(shell find src spec scripts -name '*.[ch]' -o -name '*.cpp')
 LUA_DIRS = lua spec scripts examples src/template
-# scripts/deps --all installs StyLua.
-STYLUA ?= build/format/node_modules/.bin/stylua
+STYLUA       ?= build/format/node_modules/.bin/stylua
+CLANG_FORMAT ?= clang-format
+LUACHECK     ?= luacheck
+CPPCHECK     ?= cppcheck
+# $(call need,TOOL) is a command that fails, and says what to do, if the tool is not installed.
+need = command -v $(firstword $(1)) >/dev/null || \
+    { echo '$(firstword $(1)) is missing: run `scripts/deps --lint` to install it' >&2; exit 1; }
+
 format: format-lua
-	@clang-format -i $(C_FILES)
+	@$(call need,$(CLANG_FORMAT))
+	@$(CLANG_FORMAT) -i $(C_FILES)
 # StyLua 2.5.2 drops the parentheses of `(-x) ^ n` when it wraps that line, which --verify notices. That option fails for
 # any file with a hexadecimal float or a hexadecimal integer from 2^63 on, so it only gets the files that must change.
 format-lua:
+	@$(call need,$(STYLUA))
 	@summary=$$($(STYLUA) --check --output-format=summary $(LUA_DIRS)) || [ $$? = 1 ] || exit; \
 	for file in $$(echo "$$summary" | grep '\.lua$$'); do \
 	    $(STYLUA) --verify $$file && continue; \
@@ -361,15 +369,19 @@ format-lua:
 
 lint: lint-lua lint-c lint-format
 lint-lua:
-	luacheck --quiet $(LUA_DIRS)
+	@$(call need,$(LUACHECK))
+	$(LUACHECK) --quiet $(LUA_DIRS)
 # cppcheck reads no system header by itself, and takes the operand of _Generic for a dereference.
 QUEUE_HEADER = $(firstword $(wildcard /usr/include/sys/queue.h /usr/include/*/sys/queue.h))
 lint-c:
-	cppcheck --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec/support --include=$(QUEUE_HEADER) \
+	@$(call need,$(CPPCHECK))
+	$(CPPCHECK) --quiet --std=c11 --enable=warning,portability --inline-suppr -Isrc -Ispec/support --include=$(QUEUE_HEADER) \
 	    '-D__has_include(header)=1' '--suppress=nullPointer:src/tools/bindings/sim/options.c' \
 	    '--suppress=nullPointer:spec/support/native/sim/module.c' --error-exitcode=1 src spec/support/native
 lint-format:
-	@clang-format --dry-run --Werror $(C_FILES)
+	@$(call need,$(CLANG_FORMAT))
+	@$(call need,$(STYLUA))
+	@$(CLANG_FORMAT) --dry-run --Werror $(C_FILES)
 	@$(STYLUA) --check $(LUA_DIRS)
 
 # scripts/package/install knows what goes where; a folder that is set to nothing gets nothing.

@@ -46,3 +46,19 @@ describe("`make format` #plain #extra", function()
     assert.same({ 0, text }, format(text))
   end)
 end)
+
+describe("a target of make whose tool is missing #plain", function()
+  for target, variable in pairs {
+    ["format"] = "CLANG_FORMAT",
+    ["format-lua"] = "STYLUA",
+    ["lint-c"] = "CPPCHECK",
+    ["lint-format"] = "STYLUA",
+    ["lint-lua"] = "LUACHECK",
+  } do
+    it(("names the command that installs it: %s"):format(target), function()
+      local command = "env -u MAKEFLAGS make -s %s STYLUA=true CLANG_FORMAT=true %s=absent-tool"
+      local text = expect.exit(2, shell.run(command, target, variable))
+      assert.matches("absent%-tool is missing: run `scripts/deps %-%-lint`", text)
+    end)
+  end
+end)
