@@ -147,6 +147,22 @@ static bool explain_characters(struct reader *reader)
            !reject(reader, opening, "the string is not closed");
 }
 
+/* Returns true if each escape in the string that begins at `start` has a valid form. If simdjson
+ * rejects such a string, it has half of a surrogate pair. */
+static bool has_well_formed_escapes(struct slice text, size_t start)
+{
+    const size_t end = string_end(text, start);
+    for (size_t at = start + 1; at + 1 < end; at++) {
+        if (text.data[at] != '\\') continue;
+        const uint8_t letter = text.data[++at];
+        if (!is_one_of(letter, "\"\\/bfnrtu")) return false;
+        for (int digits = letter == 'u' ? 4 : 0; digits > 0; digits--) {
+            if (++at == end || !is_one_of(text.data[at], "0123456789abcdefABCDEF")) return false;
+        }
+    }
+    return true;
+}
+
 static void explain_syntax(struct reader *reader, enum json_outcome outcome, size_t offset)
 {
     static const char *const problems[] = {
@@ -154,13 +170,20 @@ static void explain_syntax(struct reader *reader, enum json_outcome outcome, siz
         [JSON_BAD_VALUE] = "expected a value",
         [JSON_BAD_NUMBER] = "invalid number",
         [JSON_HUGE_NUMBER] = "the number is too large for a float: write it as a string",
-        [JSON_BAD_ESCAPE] = "the string has an invalid escape, or half of a surrogate pair",
+        [JSON_BAD_ESCAPE] = "the string has an invalid escape",
         [JSON_BAD_ARRAY] = "expected ',' or ']'",
         [JSON_BAD_OBJECT] = "expected ':' after a key, or ',' or '}' after a value",
         [JSON_INCOMPLETE] = "the text ends too early",
         [JSON_TRAILING_TEXT] = "unexpected text after the value",
         [JSON_TOO_LONG] = "the text is too long",
     };
+
+    if (outcome == JSON_BAD_ESCAPE && has_well_formed_escapes(reader->text, offset)) {
+        reject(reader, offset,
+               "the string has half of a surrogate pair: was it cut within a character? "
+               "In JavaScript, send text.toWellFormed()");
+        return;
+    }
 
     size_t before = offset;
     while (before > 0 && is_one_of(reader->text.data[before - 1], " \t\r\n"))

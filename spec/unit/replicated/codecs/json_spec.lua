@@ -3,6 +3,9 @@ local base = require "native.base"
 local expect = require "support.expect"
 local http = require "native.http"
 
+local HALF_OF_PAIR = "the string has half of a surrogate pair: was it cut within a character? "
+  .. "In JavaScript, send text.toWellFormed()"
+
 local function value_of(json) return (base.unpack((assert(http.json_to_value(json))))) end
 local function json_of(value) return assert(http.json_from_value(base.pack(value))) end
 local function again(json) return assert(http.json_from_value(assert(http.json_to_value(json)))) end
@@ -287,9 +290,12 @@ describe("the JSON codec", function()
       ["1e999"] = "line 1 column 1: the number is too large for a float: write it as a string",
       ['"\\é"'] = "line 1 column 2: invalid escape",
       ['{"a\\u0000b":1}'] = "line 1 column 2: a key must not contain \\u0000",
-      ['["\\q"]'] = "line 1 column 2: the string has an invalid escape, or half of a surrogate pair",
-      ['"\\ud800"'] = "line 1 column 1: the string has an invalid escape, or half of a surrogate pair",
-      ['"\\udc00"'] = "line 1 column 1: the string has an invalid escape, or half of a surrogate pair",
+      ['["\\q"]'] = "line 1 column 2: the string has an invalid escape",
+      ['"\\u12g4"'] = "line 1 column 1: the string has an invalid escape",
+      ['"\\\\ud800\\q"'] = "line 1 column 1: the string has an invalid escape",
+      ['{"\\"\\ud83d\\u0041":1}'] = "line 1 column 2: " .. HALF_OF_PAIR,
+      ['"\\ud800"'] = "line 1 column 1: " .. HALF_OF_PAIR,
+      ['"\\udc00"'] = "line 1 column 1: " .. HALF_OF_PAIR,
       ['\n\n"a\n"'] = "line 3 column 3: a control character in a string must be escaped",
       ['"é\xff"'] = "line 1 column 3: invalid UTF-8",
       ['[1,"a]'] = "line 1 column 4: the string is not closed",
