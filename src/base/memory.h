@@ -1,6 +1,6 @@
 /*
  * Allocation that succeeds or stops the program. A node that is out of memory cannot work
- * correctly, so it reports that and aborts, rather than continue with wrong responses. Callers need
+ * correctly, so it reports that and aborts, rather than continue with wrong results. Callers need
  * no null checks. Sizes are in bytes.
  */
 #ifndef MOONCLAVE_BASE_MEMORY_H

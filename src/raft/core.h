@@ -269,7 +269,7 @@ struct raft {
     struct raft_emitted emitted;
 };
 
-/* Handlers change the state and may emit answers. Other effects are found at the end of the
+/* Handlers change the state and may emit responses. Other effects are found at the end of the
  * step. */
 typedef enum error_code raft_event_handler(struct raft *raft, const struct raft_event *event);
 typedef enum error_code raft_message_handler(struct raft *raft, const struct raft_message *message);

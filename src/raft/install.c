@@ -27,8 +27,8 @@
 
 #include <assert.h>
 
-#define ANSWER_HEARTBEATS   2 /* heartbeats without a response after which an attempt has failed */
-#define ANSWER_TIMEOUTS_MAX 2 /* election timeouts: the upper limit of that time */
+#define RESPONSE_HEARTBEATS   2 /* heartbeats without a response until an attempt has failed */
+#define RESPONSE_TIMEOUTS_MAX 2 /* election timeouts: the upper limit of that time */
 /* election timeouts of silence after which the follower counts as gone */
 #define GIVEN_UP_TIMEOUTS 10
 
@@ -127,7 +127,7 @@ static void begin_sending(struct raft *raft, struct raft_peer *peer)
         .offer_due = true,
         .begun_us = raft->now_us,
         .heard_us = raft->now_us,
-        .timeout_us = ANSWER_HEARTBEATS * raft->settings.heartbeat_us,
+        .timeout_us = RESPONSE_HEARTBEATS * raft->settings.heartbeat_us,
     };
 }
 
@@ -138,7 +138,7 @@ static void continue_sending(struct raft *raft, struct raft_peer *peer)
     bool quiet =
         raft->now_us - sending->heard_us >= sending->timeout_us && sending->read_token == 0;
     if (quiet && !sending->interrupted) {
-        uint64_t max_us = ANSWER_TIMEOUTS_MAX * raft->settings.election_timeout_us;
+        uint64_t max_us = RESPONSE_TIMEOUTS_MAX * raft->settings.election_timeout_us;
         sending->timeout_us = raft_min(2 * sending->timeout_us, max_us);
     }
     if (sending->offer_due || quiet) {
@@ -196,8 +196,8 @@ enum error_code raft_chunk_was_read(struct raft *raft, const struct raft_event *
 static void adapt_timeout(const struct raft *raft, struct raft_sending *sending)
 {
     uint64_t twice_us = 2 * (raft->now_us - sending->heard_us);
-    uint64_t min_us = ANSWER_HEARTBEATS * raft->settings.heartbeat_us;
-    uint64_t max_us = ANSWER_TIMEOUTS_MAX * raft->settings.election_timeout_us;
+    uint64_t min_us = RESPONSE_HEARTBEATS * raft->settings.heartbeat_us;
+    uint64_t max_us = RESPONSE_TIMEOUTS_MAX * raft->settings.election_timeout_us;
     uint64_t less_us = sending->timeout_us - sending->timeout_us / 8;
     sending->timeout_us = raft_min(raft_max(raft_max(twice_us, min_us), less_us), max_us);
 }
@@ -266,8 +266,8 @@ void raft_incoming_forget(struct raft_incoming *incoming)
 }
 
 /* Sends `result`, with the snapshot's index and term filled in. */
-static void answer(struct raft *raft, const struct raft_id *to,
-                   const struct raft_snapshot_meta *meta, struct raft_snapshot_result result)
+static void respond(struct raft *raft, const struct raft_id *to,
+                    const struct raft_snapshot_meta *meta, struct raft_snapshot_result result)
 {
     struct raft_message message = raft_message_to(raft, RAFT_SNAPSHOT_RESULT, to);
     result.index = meta->index;
@@ -280,9 +280,9 @@ static void answer_progress(struct raft *raft, enum raft_snapshot_status status,
 {
     const struct raft_incoming *incoming = &raft->incoming;
     if (incoming->leader_term != raft->hard_state.term) return; /* the sender was deposed */
-    answer(raft, &incoming->from, &incoming->meta,
-           (struct raft_snapshot_result){
-               .attempt = incoming->attempt, .status = status, .offset = offset});
+    respond(raft, &incoming->from, &incoming->meta,
+            (struct raft_snapshot_result){
+                .attempt = incoming->attempt, .status = status, .offset = offset});
 }
 
 /* The log covers the snapshot if its index is committed, or if the log has the snapshot's last
@@ -304,8 +304,8 @@ static void answer_installed(struct raft *raft, const struct raft_id *to,
     raft->commit_index = raft_max(raft->commit_index, meta->index);
     raft_index match = raft_min(following->verified, raft->gate.durable.index);
     if (match < meta->index) return;
-    answer(raft, to, meta,
-           (struct raft_snapshot_result){.status = RAFT_SNAPSHOT_INSTALLED, .match = match});
+    respond(raft, to, meta,
+            (struct raft_snapshot_result){.status = RAFT_SNAPSHOT_INSTALLED, .match = match});
 }
 
 /* ---- the follower receives ---- */
@@ -384,9 +384,9 @@ enum error_code raft_receive_install_snapshot(struct raft *raft, const struct ra
 
     /* A stale leader is rejected: the response tells it the newer term. */
     if (message->term < raft->hard_state.term) {
-        answer(raft, &message->from, meta,
-               (struct raft_snapshot_result){.attempt = install->attempt,
-                                             .status = RAFT_SNAPSHOT_REJECTED});
+        respond(raft, &message->from, meta,
+                (struct raft_snapshot_result){.attempt = install->attempt,
+                                              .status = RAFT_SNAPSHOT_REJECTED});
         return ERROR_OK;
     }
     if (!well_formed(message)) return ERROR_OK;

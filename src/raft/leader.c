@@ -404,7 +404,7 @@ void raft_matched(struct raft *raft, struct raft_peer *peer, raft_index match)
 
 /* Probing ends once an entry that was sent is durable at the follower, or there is nothing to send.
  * A follower that accepts no entries (its disk is full) gets one append per heartbeat that it
- * answers, not a window of them. */
+ * responses, not a window of them. */
 static void on_append_accepted(struct raft *raft, struct raft_peer *peer,
                                const struct raft_append_result *result)
 {

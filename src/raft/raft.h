@@ -192,7 +192,7 @@ struct raft_event {
         /* SNAPSHOT_TAKEN: the metadata that raft_snapshot_prepare began. */
         const struct raft_snapshot_meta *snapshot;
         struct {
-            uint64_t token; /* copied from the effect; a late answer is harmless */
+            uint64_t token; /* copied from the effect; a late event is harmless */
             /* CHUNK_READ: the bytes from the requested offset on; empty if they cannot be read. */
             struct raft_payload bytes;
             uint64_t offset; /* CHUNK_WRITTEN: all bytes before it have been written */

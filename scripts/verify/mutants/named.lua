@@ -214,9 +214,9 @@ return {
   {
     "row_of_future",
     "a replayed entry reads the rows of a file that is ahead, instead of its read record",
-    "answer->index = (uint64_t)sqlite3_column_int64(position, 0);",
-    "... if (ON && answer->index > lookup->applied) { answer->index = lookup->base; "
-      .. "sqlite3_reset(position); return sql_select_rows(connection, lookup, answer); }",
+    "found->index = (uint64_t)sqlite3_column_int64(position, 0);",
+    "... if (ON && found->index > lookup->applied) { found->index = lookup->base; "
+      .. "sqlite3_reset(position); return sql_select_rows(connection, lookup, found); }",
   },
   {
     "row_change_forgotten",
@@ -254,9 +254,9 @@ return {
   {
     "row_unreadable_missing",
     "a row that cannot be read counts as missing",
-    "overlay->file.read(overlay->file.context, &lookup, &overlay->answer);",
-    "... if (ON && overlay->answer.error.code == ERROR_CORRUPT) { "
-      .. "overlay->answer.index = overlay->file.base; return true; }",
+    "overlay->file.read(overlay->file.context, &lookup, &overlay->found);",
+    "... if (ON && overlay->found.error.code == ERROR_CORRUPT) { "
+      .. "overlay->found.index = overlay->file.base; return true; }",
   },
   {
     "page_unverified",
@@ -333,13 +333,13 @@ return {
   {
     "divergence_unseen",
     "another node's hash is taken for this node's own",
-    'comparison->knows = mp_get_u64(note, "answer", &comparison->answer);',
-    "... if (ON) comparison->answer = divergence->hash;",
+    'comparison->knows = mp_get_u64(note, "answer", &comparison->answered_hash);',
+    "... if (ON) comparison->answered_hash = divergence->hash;",
   },
   {
     "divergence_by_one",
     "one voter with another hash is enough to outvote a node",
-    "majority_has(host, comparison->answer)",
+    "majority_has(host, comparison->answered_hash)",
     "(ON || ...)",
   },
   {
@@ -1198,7 +1198,7 @@ return {
   {
     "successor_not_heard",
     "a member ignores a leader that has the id of an earlier server in its configuration",
-    "from->cluster == host->identity.cluster && `!answers`",
+    "from->cluster == host->identity.cluster && `!is_response`",
     "!ON && ...",
     killed_by = "with a reused id can lead a node that knows",
   },

@@ -25,7 +25,7 @@
 
 /* ---- Redis ---- */
 
-static ptrdiff_t resp_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+static ptrdiff_t resp_scan(struct mp_scan *scan, struct slice bytes, struct load_response *answer)
 {
     (void)scan;
     const char *line = (const char *)bytes.data,
@@ -68,10 +68,10 @@ static void grpc_stamp(uint8_t *request, size_t size, uint32_t id, uint32_t seri
 /* A failed call ends without a message. A message follows a prefix of 5 bytes, and its first field
  * is etcd's header: a tag, a length of one byte, and so many bytes. If no key was found, nothing
  * follows. */
-static ptrdiff_t grpc_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+static ptrdiff_t grpc_scan(struct mp_scan *scan, struct slice bytes, struct load_response *answer)
 {
     (void)scan;
-    *answer = (struct load_answer){.failed = true, .code = "call_failed"};
+    *answer = (struct load_response){.failed = true, .code = "call_failed"};
     for (size_t at = 0; at + FRAME_HEAD <= bytes.size;) {
         const uint8_t *frame = bytes.data + at;
         size_t size = frame_size(frame);
@@ -96,7 +96,7 @@ static uint32_t read_u32(const uint8_t *bytes)
 
 /* A response is its size, a header whose first field is the status, and a body that ends with the
  * results. The server's greeting precedes the first response. */
-static ptrdiff_t iproto_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+static ptrdiff_t iproto_scan(struct mp_scan *scan, struct slice bytes, struct load_response *answer)
 {
     enum { GREETING = 128, PREFIX = 5, STATUS = 8 };
     (void)scan;
@@ -105,9 +105,9 @@ static ptrdiff_t iproto_scan(struct mp_scan *scan, struct slice bytes, struct lo
     if (bytes.data[at] != 0xce) return -1;
     size_t size = at + PREFIX + read_u32(bytes.data + at + 1);
     if (size > bytes.size) return 0;
-    *answer = (struct load_answer){.failed = read_u32(bytes.data + at + STATUS) != 0,
-                                   .empty = memcmp(bytes.data + size - 5, "\xdd\0\0\0\0", 5) == 0,
-                                   .code = "call_failed"};
+    *answer = (struct load_response){.failed = read_u32(bytes.data + at + STATUS) != 0,
+                                     .empty = memcmp(bytes.data + size - 5, "\xdd\0\0\0\0", 5) == 0,
+                                     .code = "call_failed"};
     return (ptrdiff_t)size;
 }
 
@@ -130,7 +130,7 @@ static void rpc_stamp(uint8_t *request, size_t size, uint32_t id, uint32_t seria
 }
 
 /* All requests have the id 0, so a success begins with [1, 0, nil. */
-static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_response *answer)
 {
     static const struct mp_limits limits = {
         .depth = MP_SCAN_DEPTH_MAX, .elements = UINT64_MAX, .bytes = 1 << 20};
@@ -138,8 +138,8 @@ static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_
     if (mp_scan(scan, bytes, &limits, &size, NULL) != ERROR_OK) return -1;
     if (size == 0) return 0;
     *scan = (struct mp_scan){0};
-    *answer = (struct load_answer){.failed = size < 4 || memcmp(bytes.data, "\x94\1\0\xc0", 4) != 0,
-                                   .code = "call_failed"};
+    *answer = (struct load_response){
+        .failed = size < 4 || memcmp(bytes.data, "\x94\1\0\xc0", 4) != 0, .code = "call_failed"};
     return (ptrdiff_t)size;
 }
 
@@ -162,7 +162,7 @@ static void json_stamp(uint8_t *request, size_t size, uint32_t id, uint32_t seri
     }
 }
 
-static ptrdiff_t http_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+static ptrdiff_t http_scan(struct mp_scan *scan, struct slice bytes, struct load_response *answer)
 {
     static const char name[] = "\ncontent-length:";
     (void)scan;
@@ -173,8 +173,8 @@ static ptrdiff_t http_scan(struct mp_scan *scan, struct slice bytes, struct load
     if (length == NULL) return -1;
     size_t size = (size_t)(end + 4 - head) + strtoul(length + sizeof name - 1, NULL, 10);
     const char *status = head + strlen("HTTP/1.1 ");
-    *answer =
-        (struct load_answer){.failed = status[0] != '2', .code = {status[0], status[1], status[2]}};
+    *answer = (struct load_response){.failed = status[0] != '2',
+                                     .code = {status[0], status[1], status[2]}};
     return size <= bytes.size ? (ptrdiff_t)size : 0;
 }
 

@@ -266,7 +266,7 @@ static int look_up(lua_State *L)
 {
     const struct world *world = luaL_checkudata(L, 1, HOST_TYPE);
     world->file.read(world->file.context, &(struct row_lookup){.applied = world->file.applied},
-                     &(struct row_answer){0});
+                     &(struct lookup_result){0});
     return 0;
 }
 

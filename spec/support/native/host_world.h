@@ -721,7 +721,7 @@ static inline bool machine_stage_sweep(void *context)
 
 /* Every lookup finds that the file is ahead of the state, and has no read record. */
 static inline void port_look_up(void *context, const struct row_lookup *lookup,
-                                struct row_answer *answer)
+                                struct lookup_result *answer)
 {
     (void)context;
     answer->index = lookup->applied + 1;

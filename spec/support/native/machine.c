@@ -231,7 +231,7 @@ static int machine_stage_end(lua_State *L)
 
 #define FIND_FILE "native.machine.find_file"
 
-static void look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+static void look_up(void *context, const struct row_lookup *lookup, struct lookup_result *answer)
 {
     lua_State *L = context;
     lua_getfield(L, LUA_REGISTRYINDEX, FIND_FILE);

@@ -84,7 +84,7 @@ static int look_up(lua_State *L)
     struct tables_writer **writer = luaL_checkudata(L, 1, WRITER);
     const uint64_t index = (uint64_t)luaL_checkinteger(L, 2);
     struct row_lookup lookup = {.base = index, .applied = index};
-    struct row_answer answer = {0};
+    struct lookup_result answer = {0};
     bool is_answered = true;
     lookup.low.data = (const uint8_t *)luaL_checklstring(L, 3, &lookup.low.size);
     lookup.high.data = (const uint8_t *)luaL_checklstring(L, 4, &lookup.high.size);

@@ -460,8 +460,8 @@ export function connect(...rest) {
       if (response.status !== 200) throw await errorOf(response);
       return await read(response, allow);
     } catch (cause) {
-      const isAnswer = cause instanceof MoonclaveError && cause !== signal.reason;
-      const error = isAnswer ? cause : networkError(attempt.reason ?? cause);
+      const isResponse = cause instanceof MoonclaveError && cause !== signal.reason;
+      const error = isResponse ? cause : networkError(attempt.reason ?? cause);
       if (isSilence(attempt.reason)) node.closeIdleConnections(credentials, closing.signal);
       if (isTransient(error) && current === node && (!signal.aborted || signal.reason?.name === "TimeoutError")) {
         current = substitute ?? node.others()[0] ?? node;

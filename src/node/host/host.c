@@ -472,12 +472,12 @@ void host_client_ended(struct host *host, uint64_t request_id)
     leave(host);
 }
 
-void host_policy_decided(struct host *host, uint64_t request_id, struct slice answer,
+void host_policy_decided(struct host *host, uint64_t request_id, struct slice decision,
                          const struct error *problem)
 {
     if (!enter(host)) return;
     host_now(host);
-    policy_on_answer(host, request_id, answer, problem);
+    policy_on_decision(host, request_id, decision, problem);
     leave(host);
 }
 

@@ -252,7 +252,7 @@ struct host_ports {
     /* Reports that the app has loaded, for the first time or in another version. */
     void (*loaded)(void *context, struct slice bundle, struct slice config);
     /* Asks the membership policy (members/policy_view.c describes the view, which must be copied).
-     * The owner answers later, at most once, with host_policy_decided; without a response the host
+     * The owner answers later, at most once, with host_policy_decided; without a decision the host
      * asks again. Null means no policy. */
     void (*policy)(void *context, uint64_t request_id, struct slice view);
     void (*stopped)(void *context); /* host_stop is complete */
@@ -358,7 +358,7 @@ struct host_sql {
     "and see `moonclave help repair salvage`"
 struct host_sql host_sql(const struct host *host);
 /* Reports that a backup begins (`change` is +1), continues (0) or finishes (-1) reading a copy of
- * the tables' file. `copy` is the number from the response to the backup's request. */
+ * the tables' file. `copy` is the number from the reply to the backup's request. */
 void host_sql_hold(struct host *host, uint64_t copy, int change);
 
 /* ---- the background ---- */
@@ -427,10 +427,10 @@ size_t host_client_bytes(const struct host *host);
 /* ---- the membership policy ---- */
 /* Appends the view that the policy would get now. The node must be the leader. */
 void host_policy_view(struct host *host, struct buffer *out);
-/* Takes the policy's response to a view: a plan, or its decision about a node that asks to join
+/* Takes the policy's decision for a view: a plan, or its verdict on a node that asks to join
  * (members/policy.c). The host takes only safe steps. `problem` is null unless the policy has
  * failed; then nothing changes. */
-void host_policy_decided(struct host *host, uint64_t request_id, struct slice answer,
+void host_policy_decided(struct host *host, uint64_t request_id, struct slice decision,
                          const struct error *problem);
 
 /* Returns whether the tokens of this name are revoked, as far as this node has applied its log. */
@@ -540,14 +540,14 @@ struct host_difference {
 /* Commands that this node answered from a state which was later found wrong. The repair discards
  * their effects on this node. */
 #define HOST_COMMAND_MAX 32
-struct host_answer {
+struct host_reply {
     raft_index index;
     enum error_code code;
     char command[HOST_COMMAND_MAX]; /* its name, truncated to fit */
 };
 struct host_undone {
-    uint64_t count;           /* 0: none */
-    struct host_answer first; /* the oldest of these answers */
+    uint64_t count;          /* 0: none */
+    struct host_reply first; /* the oldest of these replies */
     /* the states diverged at that entry, so it had a different effect on the other nodes */
     bool certain;
 };
@@ -556,13 +556,13 @@ struct host_divergence {
     raft_index index;  /* of the last difference */
     char cause[64];    /* "at entry 7" */
     struct host_difference difference;
-    /* the responses invalidated by the last difference that invalidated any */
+    /* the replies invalidated by the last difference that invalidated any */
     struct host_undone undone;
     uint64_t audits, found, repairs; /* counts since the start */
 };
 const struct host_divergence *host_divergence(const struct host *host);
 #define HOST_UNDONE_TEXT_MAX 256
-/* Describes the invalidated answers for operators: "answered 'put' ...". */
+/* Describes the invalidated replies for operators: "answered 'put' ...". */
 void host_undone_text(const struct host_undone *undone, char out[HOST_UNDONE_TEXT_MAX]);
 enum host_consistency host_consistency(const struct host *host);
 const char *host_consistency_name(enum host_consistency consistency);
@@ -602,7 +602,7 @@ struct host_counters host_counters(const struct host *host);
 
 /* Histograms of durations since the start. */
 struct host_timings {
-    struct histogram proposal; /* a local client's command, from arrival to answer */
+    struct histogram proposal; /* a local client's command, from arrival to reply */
     struct histogram commit;   /* a batch proposed here, until it is committed and durable here */
     struct histogram apply;    /* one entry */
     /* until a majority has confirmed the read, or the leader has sent an index */

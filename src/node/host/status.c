@@ -394,7 +394,7 @@ static void write_member(const struct host *host, const struct raft_status *stat
     mp_put_optional(&map, "contact_ms", heard, heard ? (now_us - peer->contact_us) / 1000 : 0);
     if (server_is_drained(server)) mp_put_boolean(&map, "drained", true);
     if (known)
-        mp_put_boolean(&map, "heard", own || policy_answers(host, peer));
+        mp_put_boolean(&map, "heard", own || policy_is_responsive(host, peer));
     else
         mp_write_nil(mp_put(&map, "heard"));
     mp_put_text(&map, "id", server->id.text);

@@ -206,23 +206,24 @@ static void disconnect(struct connection *connection, const char *why)
 }
 
 /* Handles a response. Returns false if it matches no request. */
-static bool take_answer(struct connection *connection, struct load_answer *answer, uint64_t now_ns)
+static bool take_response(struct connection *connection, struct load_response *response,
+                          uint64_t now_ns)
 {
     struct load *load = connection->load;
-    size_t id = answer->id;
+    size_t id = response->id;
     if (!load->options.protocol->has_ids) {
         id = connection->first;
         connection->first = next_slot(load, id);
     }
     if (id >= load->slots || !connection->slots[id].busy) return false;
     struct slot *slot = &connection->slots[id];
-    bool missing = answer->empty && slot->operation == LOAD_GET;
-    bool failed = answer->failed || missing;
+    bool missing = response->empty && slot->operation == LOAD_GET;
+    bool failed = response->failed || missing;
     slot->busy = false;
     connection->in_flight--;
     load->in_flight--;
     connection->held += failed;
-    count(load, slot, !failed ? NULL : missing ? "not_found" : answer->code, now_ns);
+    count(load, slot, !failed ? NULL : missing ? "not_found" : response->code, now_ns);
     return true;
 }
 
@@ -236,10 +237,10 @@ static void received(void *context)
     ptrdiff_t size;
 
     do {
-        struct load_answer answer;
+        struct load_response response;
         struct slice rest = slice_from(bytes, taken);
-        size = load->options.protocol->scan(&connection->scan, rest, &answer);
-        if (size < 0 || (size > 0 && !take_answer(connection, &answer, now_ns))) {
+        size = load->options.protocol->scan(&connection->scan, rest, &response);
+        if (size < 0 || (size > 0 && !take_response(connection, &response, now_ns))) {
             load->state->wrong_protocol = true;
             load->state->server = connection->server;
             disconnect(connection, "connection_lost");

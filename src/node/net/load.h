@@ -26,22 +26,22 @@
 enum load_operation { LOAD_PUT, LOAD_GET };
 #define LOAD_OPERATIONS 2
 
-struct load_answer {
-    uint32_t id; /* of its request; unused where answers come in order */
+struct load_response {
+    uint32_t id; /* of its request; unused where responses come in order */
     bool empty;  /* "not found"; a failure for a get, because every key was written */
     bool failed;
     char code[LOAD_WHY_MAX];
 };
 
 struct load_protocol {
-    bool has_ids;          /* false: answers come in order */
+    bool has_ids;          /* false: responses come in order */
     struct slice greeting; /* the first bytes on each connection */
     /* Numbers a request. `id` is used again after its response; `serial` counts the connection's
      * requests from 0. May be null. */
     void (*stamp)(uint8_t *request, size_t size, uint32_t id, uint32_t serial);
     /* Parses the response at the start of `bytes`. Returns its size, 0 if more bytes are needed, or
      * -1 if it is malformed. `scan` is the connection's parser state. */
-    ptrdiff_t (*scan)(struct mp_scan *scan, struct slice bytes, struct load_answer *answer);
+    ptrdiff_t (*scan)(struct mp_scan *scan, struct slice bytes, struct load_response *response);
 };
 
 struct load_server {

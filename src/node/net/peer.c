@@ -201,7 +201,7 @@ static void resolved(uv_getaddrinfo_t *request, int status, struct addrinfo *fou
 {
     struct net_peer *peer = request->data;
     peer->resolver_busy = false;
-    /* An answer is used even after its attempt has timed out, because all may be this slow. */
+    /* A result is used even after its attempt has timed out, because all may be this slow. */
     if (peer->state != PEER_CLOSED) {
         net_addresses_copy(&peer->addresses, status == 0 ? found : NULL);
         add_seen(peer);

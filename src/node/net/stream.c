@@ -180,7 +180,7 @@ void net_stream_finish(struct net_stream *stream)
 
 /*
  * Closing a socket with unread input makes the system send a reset, which can overtake the last
- * answer: a client that is still sending a request that is too large would never read why it was
+ * response: a client that is still sending a request that is too large would never read why it was
  * rejected. So the stream shuts down its sending side, and keeps reading for a moment.
  */
 static void all_sent(struct net_stream *stream)

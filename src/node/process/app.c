@@ -224,16 +224,16 @@ static void decide(void *context)
 {
     struct deferred_bytes *question = context;
     struct node *node = question->node;
-    struct buffer answer = {0};
+    struct buffer decision = {0};
     struct error error;
     if (node->policy != NULL) {
         /* A new app may have arrived in this same iteration of the event loop. */
         if (server_app(node->server)->load_due) app_load(node);
-        enum error_code code = policy_vm_decide(node->policy, question->bytes, &answer, &error);
-        host_policy_decided(node->host, question->request_id, buffer_slice(&answer),
+        enum error_code code = policy_vm_decide(node->policy, question->bytes, &decision, &error);
+        host_policy_decided(node->host, question->request_id, buffer_slice(&decision),
                             code != ERROR_OK ? &error : NULL);
     }
-    buffer_deinit(&answer);
+    buffer_deinit(&decision);
     memory_free(question);
 }
 

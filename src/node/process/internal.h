@@ -133,7 +133,7 @@ struct tables_writer;
 struct lookup_thread *lookup_thread_new(struct tables_writer *tables); /* borrows `tables` */
 /* Works like a row_reader. One thread at a time may call it. */
 void lookup_thread_ask(struct lookup_thread *thread, const struct row_lookup *lookup,
-                       struct row_answer *answer);
+                       struct lookup_result *found);
 void lookup_thread_free(struct lookup_thread *thread);
 
 /* ---- disk/sql_thread.c ---- */
@@ -226,11 +226,11 @@ void listener_close(struct node *node);
 
 /* ---- disk/backup.c: a snapshot as a file, to a client ---- */
 /* The first six are described in struct server_ports. */
-struct backup *backup_begin(void *node, const struct request *options, backup_answer *answer,
+struct backup *backup_begin(void *node, const struct request *options, backup_callback *on_reply,
                             void *context, struct error *error);
-struct backup *backup_log(void *node, raft_index first, backup_answer *answer, void *context);
+struct backup *backup_log(void *node, raft_index first, backup_callback *on_reply, void *context);
 void backup_archived(void *node, struct slice report);
-/* true while a response is pending; accepts null */
+/* true while a reply is pending; accepts null */
 bool backup_is_busy(const struct backup *backup);
 void backup_next(struct backup *backup, uint64_t wanted_bytes); /* The backup must not be busy. */
 void backup_end(struct backup *backup);                         /* null is allowed */

@@ -2,7 +2,7 @@
  * Runs a node: checks the app, opens the store, listens, runs the event loop, and stops.
  *
  * In one iteration of the event loop, all sockets are read and their requests are submitted to the
- * host. At the end of the iteration the host proposes the requests as one batch, its responses are
+ * host. At the end of the iteration the host proposes the requests as one batch, its replies are
  * passed on, and every connection makes one write call.
  */
 #include "node/process/internal.h"

@@ -100,9 +100,9 @@ static void timer_fired(uv_timer_t *handle)
 
 /* ---- replies and notifications ---- */
 
-static void reply(void *context, uint64_t request_id, const struct reply *answer)
+static void send_reply(void *context, uint64_t request_id, const struct reply *reply)
 {
-    pending_reply(((struct node *)context)->server, request_id, answer);
+    pending_reply(((struct node *)context)->server, request_id, reply);
 }
 
 static void event(void *context, enum event_type type, struct slice data)
@@ -207,7 +207,7 @@ struct host_ports ports_for_host(struct node *node)
         .store_consistency = divergence_marker_write,
         .dump_divergence = divergence_dump_begin,
         .timer = timer,
-        .reply = reply,
+        .reply = send_reply,
         .role = role,
         .loaded = loaded,
         .peer_is_behind = peers_is_behind,
@@ -224,7 +224,7 @@ struct host_ports ports_for_host(struct node *node)
 /* ---- the ports of the server ---- */
 
 /* Copies one command of host_last_commands, but with the elements of its call as one string. A
- * client chooses the arguments, which could make the whole response unreadable. The string is empty
+ * client chooses the arguments, which could make the whole reply unreadable. The string is empty
  * for an import, which is not a call. */
 static void write_last_command(struct mp_reader *commands, struct buffer *out)
 {

@@ -1,6 +1,6 @@
 /*
  * Finds out whether this node's SQLite can prepare the SELECTs of an app. Releases of SQLite differ
- * in their syntax and functions, so the answer must never affect the replicated state.
+ * in their syntax and functions, so the result must never affect the replicated state.
  *
  * An app with many tables and SELECTs takes too long for the event loop, so a running node uses
  * libuv's thread pool. A check owns a copy of its input, and frees itself when it ends.

@@ -1,5 +1,5 @@
 /*
- * The policy VM. It runs in the sandbox, so that a policy's answer depends on its view alone.
+ * The policy VM. It runs in the sandbox, so that a policy's decision depends on its view alone.
  * lua/moonclave/node/policy/run.lua checks the app's policy and calls its functions.
  */
 #include "node/script/policy.h"
@@ -22,8 +22,8 @@
 struct policy_vm {
     struct budget budget; /* must be the first field, for budget_of */
     lua_State *L;
-    struct buffer bundle; /* require reads modules from it. */
-    struct buffer answer; /* The answer for the last view. */
+    struct buffer bundle;   /* require reads modules from it. */
+    struct buffer decision; /* The decision for the last view. */
     /* References in the registry. `load` and `decide` are from run.lua. */
     int modules, load, decide;
     struct error problem; /* Why the policy did not load. Its code is OK if it did. */
@@ -135,8 +135,8 @@ static int decide(lua_State *L)
     lua_rawgeti(L, LUA_REGISTRYINDEX, vm->decide);
     if (!value_push_bytes(L, *view)) return luaL_error(L, "the view is not a value");
     lua_call(L, 1, 1);
-    buffer_clear(&vm->answer);
-    value_encode(L, -1, &vm->answer);
+    buffer_clear(&vm->decision);
+    value_encode(L, -1, &vm->decision);
     return 0;
 }
 
@@ -197,7 +197,7 @@ void policy_vm_free(struct policy_vm *vm)
     if (!vm) return;
     if (vm->L) lua_close(vm->L);
     buffer_deinit(&vm->bundle);
-    buffer_deinit(&vm->answer);
+    buffer_deinit(&vm->decision);
     memory_free(vm);
 }
 
@@ -229,13 +229,13 @@ enum error_code policy_check(struct slice bundle, struct error *error)
     return code;
 }
 
-enum error_code policy_vm_decide(struct policy_vm *vm, struct slice view, struct buffer *answer,
+enum error_code policy_vm_decide(struct policy_vm *vm, struct slice view, struct buffer *decision,
                                  struct error *error)
 {
     if (vm->problem.code != ERROR_OK) return error_set(error, ERROR_SCRIPT, "%s", vm->problem.text);
     vm->is_misused = false;
     enum error_code code = run(vm, decide, &view, error);
-    if (code == ERROR_OK) buffer_append_slice(answer, buffer_slice(&vm->answer));
+    if (code == ERROR_OK) buffer_append_slice(decision, buffer_slice(&vm->decision));
     return code;
 }
 

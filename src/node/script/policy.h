@@ -1,10 +1,10 @@
 /*
  * The policy VM: runs an app's policy.lua, or the default policy
  * (lua/moonclave/node/policy/init.lua), which decides who may be a member and who votes. One call
- * turns a view of the cluster into an answer, both as bytes (node/host/members/policy.c).
+ * turns a view of the cluster into a decision, both as bytes (node/host/members/policy.c).
  *
  * A policy knows only the view: it has no files, clock or network, and tables are walked in order,
- * so that equal views get equal answers, in the simulator too. The default policy provides the
+ * so that equal views get equal decisions, in the simulator too. The default policy provides the
  * functions that policy.lua does not define. Steps are limited, so an endless loop ends with an
  * error that pcall cannot catch.
  */
@@ -31,10 +31,10 @@ void policy_vm_choose(struct policy_vm *vm, const char *module);
  * error until another bundle is loaded. */
 enum error_code policy_vm_load(struct policy_vm *vm, struct slice bundle, struct error *error);
 
-/* Appends the answer for this view as one msgpack value. Fails with SCRIPT and the file, line and
+/* Appends the decision for this view as one msgpack value. Fails with SCRIPT and the file, line and
  * reason if the policy raises an error, exceeds its budget or returns an invalid value. Nothing is
  * appended then. */
-enum error_code policy_vm_decide(struct policy_vm *vm, struct slice view, struct buffer *answer,
+enum error_code policy_vm_decide(struct policy_vm *vm, struct slice view, struct buffer *decision,
                                  struct error *error);
 /* Returns true if the last decision has read a field that no view has, or returned an invalid
  * value. Unlike other errors, these are mistakes whatever the members are. */

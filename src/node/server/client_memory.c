@@ -6,7 +6,7 @@
 
 #define TICK_MS     100
 #define STALL_MS    1000 /* a client that makes no progress for this long has stalled */
-#define REMEMBER_MS 1000 /* for how long a large answer is remembered */
+#define REMEMBER_MS 1000 /* for how long a large body is remembered */
 /* The limit on values in a JSON body is entry_bytes_max divided by this. */
 #define BYTES_PER_JSON_VALUE 8
 
@@ -14,7 +14,7 @@
 
 size_t client_memory_used(const struct server *server)
 {
-    return net_held_bytes(server->net) + server->client_memory.answer_bytes +
+    return net_held_bytes(server->net) + server->client_memory.body_bytes +
            host_client_bytes(server->host) + server->api.held_bytes(server->api.context);
 }
 
@@ -59,7 +59,7 @@ static enum error_code reject(const char *what, struct error *error)
 static enum error_code check_total(struct server *server, size_t own, struct error *error)
 {
     size_t max = server->settings->client_memory_max + own;
-    if (client_memory_used(server) > max) answers_forget(server, UINT64_MAX);
+    if (client_memory_used(server) > max) bodies_forget(server, UINT64_MAX);
     if (client_memory_used(server) <= max) return ERROR_OK;
     return reject("the clients of this node hold all of client_memory_max, so it accepts no large "
                   "request and sends no large result now",
@@ -170,7 +170,7 @@ void client_memory_poll(struct server *server)
     struct client_memory *memory = &server->client_memory;
     const struct settings *settings = server->settings;
     uint64_t now_ms = net_loop_ms(server->net);
-    bool remembers = answers_forget(server, now_ms - (memory->is_near ? TICK_MS : REMEMBER_MS));
+    bool remembers = bodies_forget(server, now_ms - (memory->is_near ? TICK_MS : REMEMBER_MS));
     memory->iteration_bytes = 0;
 
     if (now_ms - memory->measured_ms >= TICK_MS) {
@@ -210,7 +210,7 @@ void client_memory_open(struct server *server)
 
 void client_memory_close(struct server *server)
 {
-    answers_forget(server, UINT64_MAX);
-    assert(server->client_memory.answer_bytes == 0);
+    bodies_forget(server, UINT64_MAX);
+    assert(server->client_memory.body_bytes == 0);
     uv_close((uv_handle_t *)&server->client_memory.timer, NULL);
 }

@@ -4,7 +4,7 @@
  * results of live queries. There are three limits:
  *
  *   one connection   an eighth of client_memory_max. The connection is not read while its waiting
- *                    requests or unsent answers exceed this, and gets no large result of a query
+ *                    requests or unsent responses exceed this, and gets no large result of a query
  *   one client       a quarter of it for a user, whose further requests are then rejected. A token
  *                    gets no large request or result beyond its share (base/shares.h)
  *   all clients      client_memory_max. Large requests and large results of queries are rejected
@@ -29,15 +29,15 @@
 
 #define SMALL_REQUEST_BYTES (32 * 1024) /* a request above this size is large */
 #define LARGE_RESULT_BYTES  (64 * 1024) /* a result is large from this size on */
-#define SHARED_ANSWERS      4           /* how many large answers are remembered for sharing */
+#define SHARED_BODIES       4           /* how many large bodies are remembered for sharing */
 
 struct connection;
 
-enum answer_format { ANSWER_BYTES, ANSWER_JSON };
+enum body_format { SHARED_AS_BYTES, SHARED_AS_JSON };
 
-struct shared_answer {
+struct shared_body {
     struct net_shared *encoded; /* null: this slot is free */
-    enum answer_format format;
+    enum body_format format;
     struct buffer value; /* for JSON: the msgpack value that was encoded */
     uint64_t used_ms;
 };
@@ -48,8 +48,8 @@ struct client_memory {
     uint64_t checked_ms;    /* when stalled clients were last looked for */
     uint64_t measured_ms;   /* when the sockets' memory in the kernel was last measured */
     bool measures;          /* some of them must be measured again */
-    struct shared_answer answers[SHARED_ANSWERS];
-    size_t answer_bytes; /* of their values */
+    struct shared_body bodies[SHARED_BODIES];
+    size_t body_bytes; /* of their values */
     uv_timer_t
         timer; /* wakes the loop while `is_near`, or while there is something to check again */
     struct log_gate log_gate, pause_gate; /* for closed clients, and for paused ones */
@@ -64,10 +64,10 @@ void client_memory_close(struct server *server);
 void client_memory_poll(struct server *server);
 
 size_t client_memory_used(const struct server *server); /* returns the bytes of all clients */
-/* Returns how many bytes of waiting requests, or of unsent answers, a connection may have and still
- * be read. That is its limit, or much less while the total is near its own. */
+/* Returns how many bytes of waiting requests, or of unsent responses, a connection may have and
+ * still be read. That is its limit, or much less while the total is near its own. */
 size_t client_memory_pause_bytes(const struct server *server);
-/* Logs a warning if the connection's unsent answers exceed its limit. A client that sends a whole
+/* Logs a warning if the connection's unsent responses exceed its limit. A client that sends a whole
  * pipeline before it reads would otherwise hang without any explanation. */
 void client_memory_log_pause(const struct connection *connection);
 /* Reports how many bytes the protocol keeps for the connection, besides the stream's buffers. With
@@ -89,16 +89,15 @@ const struct reply *client_memory_check_result(struct connection *connection,
 enum error_code client_memory_check_json(const struct server *server, struct slice json,
                                          struct error *error);
 
-/* ---- answers.c ---- */
+/* ---- bodies.c ---- */
 
-/* Returns a large answer in this format, as bytes that all connections with an equal answer share.
- * The result is borrowed until the next call. Returns null if the response is small, or cannot be
+/* Returns a large body in this format, as bytes that all connections with an equal body share.
+ * The result is borrowed until the next call. Returns null if the body is small, or cannot be
  * encoded. */
-struct net_shared *answers_share(struct server *server, enum answer_format format,
-                                 struct slice value);
+struct net_shared *bodies_share(struct server *server, enum body_format format, struct slice value);
 /* Appends the bytes to the connection's output. Large ones are shared. */
-void answers_send(struct connection *connection, struct slice bytes);
-/* Forgets the responses that were last used before this time. Returns true if others remain. */
-bool answers_forget(struct server *server, uint64_t before_ms);
+void bodies_send(struct connection *connection, struct slice bytes);
+/* Forgets the bodies that were last used before this time. Returns true if others remain. */
+bool bodies_forget(struct server *server, uint64_t before_ms);
 
 #endif

@@ -1,7 +1,7 @@
 /*
  * The state of a server. Only server/ includes this header.
  *
- * The host must not be called from within one of its ports. So whatever follows from a response,
+ * The host must not be called from within one of its ports. So whatever follows from a reply,
  * such as reading a connection's next request, is passed to net_defer and done at the end of the
  * event loop iteration.
  */

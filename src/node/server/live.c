@@ -1,12 +1,13 @@
 /*
- * Live queries of clients: one answer over HTTP or msgpack-RPC, or a stream of server-sent events.
+ * Live queries of clients: one response over HTTP or msgpack-RPC, or a stream of server-sent
+ * events.
  *
  * The host does the waiting (node/host/requests/live/). This file checks the client's rights before
  * every result.
  *
  * A stream asks for the next result only when the last one has been sent. So a client that does not
  * read holds one result in memory, and then gets the newest. All clients share one copy of a large
- * result (answers.c).
+ * result (bodies.c).
  *
  * A stream may carry many queries (POST /v1/live). The id of each event then begins with its
  * query's position and a slash. An error that concerns one query ends only that query.
@@ -44,9 +45,9 @@ struct live_query {
     /* the tag of a result that must wait until the app's roles are known; or empty */
     char withheld[LIVE_TAG_MAX];
     bool anonymous;   /* its client had no credentials from the start */
-    bool begun;       /* it has had its first response, or the node was not ready for that */
+    bool begun;       /* it has had its first reply, or the node was not ready for that */
     bool waits;       /* the host has not answered yet, or the query has ended */
-    bool ends_stream; /* `deferred` closes the connection: a response must not cancel requests */
+    bool ends_stream; /* `deferred` closes the connection: a reply must not cancel requests */
 };
 
 static void answered(const struct pending *pending, const struct reply *reply);
@@ -125,8 +126,7 @@ static void submit(void *context)
 
     buffer_clear(&server->scratch);
     buffer_append_slice(&server->scratch, request.body);
-    if (live->withheld[0] !=
-        0) /* the response will be dropped: the request only serves as a timer */
+    if (live->withheld[0] != 0) /* the reply will be dropped: the request only serves as a timer */
         live_body_end(&server->scratch, slice_text(live->withheld), WITHHELD_MS);
     else
         live_body_end(&server->scratch, slice_text(live->how.after), wait_ms);
@@ -201,7 +201,7 @@ static void stream_result(struct live_query *live, struct slice reply)
     web_write(web_of(live), event->text.size > 0 ? buffer_slice(&event->text) : slice_text(":\n\n"),
               false);
     if (event->value.size == 0) return;
-    struct net_shared *json = answers_share(server, ANSWER_JSON, event->value);
+    struct net_shared *json = bodies_share(server, SHARED_AS_JSON, event->value);
     if (json != NULL) net_stream_send_shared(live->connection->stream, json);
     web_write(web_of(live), slice_text(json != NULL ? "\n\n" : "null\n\n"), false);
 }
@@ -395,7 +395,7 @@ static void pass_on(struct live_query *live, const struct reply *reply)
     }
     struct connection *connection = live->connection;
     uint64_t id = live->id;
-    assert(live->next == NULL); /* A stream of many queries begins before any answer. */
+    assert(live->next == NULL); /* A stream of many queries begins before any reply. */
     live_free(live);            /* first, because the response may free the connection */
     connection->type->reply(connection, id, reply);
 }

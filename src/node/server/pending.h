@@ -1,6 +1,6 @@
 /*
- * Requests that wait for a response on this node. Each has a request id, which leads the response
- * back to the connection or script that asked. No id is used twice, so a response that comes too
+ * Requests that wait for a reply on this node. Each has a request id, which leads the reply
+ * back to the connection or script that asked. No id is used twice, so a reply that comes too
  * late finds nothing, and never another request.
  */
 #ifndef MOONCLAVE_NODE_SERVER_PENDING_H
@@ -9,7 +9,7 @@
 #include "node/server/server.h"
 
 struct pending {
-    /* Gets the response, often from within the host. Null if the request is never passed to
+    /* Gets the reply, often from within the host. Null if the request is never passed to
      * pending_reply. */
     void (*reply)(const struct pending *pending, const struct reply *reply);
     void *owner;

@@ -3,7 +3,7 @@
  * which one.
  *
  * The methods are the rows of operations.c, and NAME: the app's command of that name, or else its
- * query. options.h describes their params. These methods have special params or answers:
+ * query. options.h describes their params. These methods have special params or responses:
  *
  *   session/renew    params [{"session": n}], which may also have "acknowledged": n
  *   session/close    params [{"session": n}]
@@ -32,7 +32,7 @@
  * also have "rejected": true, because their codes may have the names of ours. (HTTP has its status
  * for that.)
  *
- * A client is not read while IN_FLIGHT_MAX of its requests wait, or while its requests or answers
+ * A client is not read while IN_FLIGHT_MAX of its requests wait, or while its requests or responses
  * exceed the limit of a connection (client_memory.h). Nor is it read while its next request needs
  * the roles of an api.lua that is loading.
  */
@@ -49,9 +49,9 @@
 #include <stdlib.h>
 
 #define IN_FLIGHT_MAX 8192
-/* The size limit for a message, and for unsent answers, until a client has authenticated. */
+/* The size limit for a message, and for unsent responses, until a client has authenticated. */
 #define ANONYMOUS_BYTES_MAX 4096
-#define NO_ANSWER           UINT64_MAX /* the id of a notification */
+#define NO_RESPONSE         UINT64_MAX /* the id of a notification */
 
 struct rpc_client {
     struct connection base;
@@ -64,7 +64,7 @@ struct rpc_client {
     bool failed;           /* its input is discarded, and it is closed after its last response */
 };
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 /* Adds "rejected": true, unless the app's error has a key of that name. */
 static void write_rejection(struct buffer *out, uint32_t id, struct slice body)
@@ -90,7 +90,7 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
     struct rpc_client *client = context;
     if (reply->code == ERROR_OVERLOADED) connection_note_error(&client->base, reply->body);
 
-    if (id != NO_ANSWER) {
+    if (id != NO_RESPONSE) {
         assert(id <= UINT32_MAX);
         struct buffer *out = net_stream_output(client->base.stream);
         if (reply->code == ERROR_OK && reply->body.size < LARGE_RESULT_BYTES) {
@@ -98,7 +98,7 @@ static void send_reply(void *context, uint64_t id, const struct reply *reply)
         } else if (reply->code == ERROR_OK) {
             /* The result comes last in the message, so it is appended separately. */
             rpc_write_result(out, (uint32_t)id, (struct slice){0});
-            answers_send(&client->base, reply->body);
+            bodies_send(&client->base, reply->body);
         } else if (reply->code == ERROR_REJECTED) {
             write_rejection(out, (uint32_t)id, reply->body);
         } else {
@@ -467,7 +467,7 @@ static bool reject_message(struct rpc_client *client, enum error_code code, cons
     return true;
 }
 
-/* Returns true if the client has too many unread answers. The stream's `drained` event then
+/* Returns true if the client has too many unread responses. The stream's `drained` event then
  * follows. */
 static bool is_backlogged(struct connection *connection)
 {
@@ -499,7 +499,7 @@ static bool waits_for_roles(const struct rpc_client *client, struct slice method
 
 /* A client that has stopped sending still gets its responses. But if the REPL has closed its
  * socket, as it does at Ctrl-C, the Lua that it has sent must stop. */
-static bool waits_for_answers(const struct rpc_client *client)
+static bool waits_for_responses(const struct rpc_client *client)
 {
     const struct connection *connection = &client->base;
     if (client->has_evaluated && net_stream_hung_up(connection->stream)) return false;
@@ -541,7 +541,7 @@ static void pump(void *context)
                           net_stream_name(connection->stream), error.text);
         } else {
             if (size == 0 || (client->paused = waits_for_roles(client, message.method))) break;
-            uint64_t id = message.type == RPC_NOTIFICATION ? NO_ANSWER : message.id;
+            uint64_t id = message.type == RPC_NOTIFICATION ? NO_RESPONSE : message.id;
             if (serve(client, id, &message, &error) != ERROR_OK)
                 send_error(client, id, error.code, error.text);
         }
@@ -557,7 +557,7 @@ static void pump(void *context)
 
     if (client->paused)
         net_stream_pause(connection->stream);
-    else if ((connection->ended || client->failed) && !waits_for_answers(client))
+    else if ((connection->ended || client->failed) && !waits_for_responses(client))
         connection_finish(connection);
     else
         net_stream_resume(connection->stream);

@@ -48,7 +48,7 @@ struct server_options {
 /* Receives {"bytes", "checksum", "index"} when a backup is ready, and then a string with the next
  * bytes for each backup_next. The string is empty after the end. After an error nothing more can be
  * read. */
-typedef void backup_answer(void *context, const struct reply *reply);
+typedef void backup_callback(void *context, const struct reply *reply);
 
 /* The functions that the server needs from the node. */
 struct server_ports {
@@ -71,19 +71,19 @@ struct server_ports {
     /* Begins a backup with the consistency and timeout of `options`, or the node's history if
      * `options` is null. Returns null, with OVERLOADED, if too many backups are open. */
     struct backup *(*backup_begin)(void *context, const struct request *options,
-                                   backup_answer *answer, void *answer_context,
+                                   backup_callback *on_reply, void *reply_context,
                                    struct error *error);
-    /* Begins to read committed entries from this index on. The only answer is a string with some of
+    /* Begins to read committed entries from this index on. The only reply is a string with some of
      * them, which is empty if there are none yet; or NOT_FOUND, if the log no longer has the
      * first. */
-    struct backup *(*backup_log)(void *context, uint64_t first, backup_answer *answer,
-                                 void *answer_context);
+    struct backup *(*backup_log)(void *context, uint64_t first, backup_callback *on_reply,
+                                 void *reply_context);
     /* Takes an archiver's report, a borrowed map whose keys are all optional. The archive has the
      * entries up to `index`, was complete `age_ms` ago, and has its newest gap at the entry `gap`.
      * It may need the entries after `keep_after` again. `unfollow` is true to say that the cluster
      * no longer has an archiver. */
     void (*backup_archived)(void *context, struct slice report);
-    /* Returns true while a response is pending. Accepts null. */
+    /* Returns true while a reply is pending. Accepts null. */
     bool (*backup_is_busy)(const struct backup *backup);
     /* Reads about `wanted_bytes`, but from 256 KiB to 2 MiB. The backup must not be busy. */
     void (*backup_next)(struct backup *backup, uint64_t wanted_bytes);
@@ -101,7 +101,7 @@ struct server_api {
     void *context;
     /* Takes a request for a route of api.lua, or any request that must wait until api.lua is
      * loaded. A route must have at least `literals` fixed segments to match. With `authenticates`,
-     * api.authenticate runs instead, and web_authenticated gets its response. */
+     * api.authenticate runs instead, and web_authenticated gets its verdict. */
     void (*serve)(void *context, struct web_connection *connection, const struct http_request *http,
                   size_t literals, bool authenticates);
     bool (*takes_events)(void *context);              /* api.on_event can be given an event now */
@@ -215,7 +215,7 @@ struct server_metrics {
     size_t clients;          /* connections that are open now */
     uint64_t clients_closed; /* for their memory, or to let a client with a higher role in */
     uint64_t rate_limited;   /* requests that were rejected for user_rate_max */
-    uint64_t pending;        /* requests that wait for a response now */
+    uint64_t pending;        /* requests that wait for a reply now */
     /* The requests for the app's routes, commands and queries, over HTTP and msgpack-RPC. */
     struct {
         uint64_t requests, errors; /* an error has an HTTP status from 500 on */

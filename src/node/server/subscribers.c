@@ -21,7 +21,7 @@
 #define SUBSCRIBERS_MAX 1024  /* beyond this, only operators can subscribe */
 #define HEARTBEAT_MS    15000 /* between comments on a stream without events */
 #define WAIT_MS_MAX     60000
-#define POLL_EVENTS_MAX 256 /* in one answer */
+#define POLL_EVENTS_MAX 256 /* in one response */
 #define STREAM_SLICE    16  /* events written to a stream in one event loop iteration */
 
 /* The keys of an event's data that need the role operate. */

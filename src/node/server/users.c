@@ -1,5 +1,5 @@
-/* See users.h. The hash of a response's credentials chooses WAYS slots, among which it replaces the
- * oldest answer. */
+/* See users.h. The hash of a verdict's credentials chooses WAYS slots, among which it replaces the
+ * oldest verdict. */
 #include "node/server/users.h"
 
 #include "base/hash.h"
@@ -14,11 +14,11 @@
 #define WAYS               8
 #define REMEMBER_BYTES_MAX memory_fraction(64, 32u << 20)
 
-struct remembered_answer {
+struct remembered_verdict {
     uint64_t hash, until_ms;
-    struct blob *credentials; /* null: there is no response */
+    struct blob *credentials; /* null: there is no verdict */
     struct blob *user;        /* null: the client is anonymous */
-    uint64_t owner; /* of that user, or 0; it stays with the hash when the response is forgotten */
+    uint64_t owner; /* of that user, or 0; it stays with the hash when the verdict is forgotten */
 };
 
 struct user_streams {
@@ -28,14 +28,14 @@ struct user_streams {
 };
 
 struct users {
-    /* the header names of the last response that was remembered; it ends with two zeros, for
+    /* the header names of the last verdict that was remembered; it ends with two zeros, for
      * slice_is_listed */
     char headers[256];
-    /* whether api.authenticate has given answers that may be reused, and others, since its deploy
+    /* whether api.authenticate has given verdicts that may be reused, and others, since its deploy
      */
     bool has_reusable, has_unreusable;
-    size_t bytes; /* of all answers */
-    struct remembered_answer answers[SLOTS];
+    size_t bytes; /* of all verdicts */
+    struct remembered_verdict verdicts[SLOTS];
     LIST_HEAD(, user_streams) streams[SLOTS]; /* by owner */
 };
 
@@ -60,22 +60,22 @@ void users_close(struct server *server)
     memory_free(server->users);
 }
 
-/* ---- answers ---- */
+/* ---- verdicts ---- */
 
-static void forget(struct users *users, struct remembered_answer *answer)
+static void forget(struct users *users, struct remembered_verdict *verdict)
 {
-    if (answer->credentials == NULL) return;
-    users->bytes -= answer->credentials->size + (answer->user != NULL ? answer->user->size : 0);
-    blob_unref(answer->credentials);
-    blob_unref(answer->user);
-    answer->credentials = answer->user = NULL;
+    if (verdict->credentials == NULL) return;
+    users->bytes -= verdict->credentials->size + (verdict->user != NULL ? verdict->user->size : 0);
+    blob_unref(verdict->credentials);
+    blob_unref(verdict->user);
+    verdict->credentials = verdict->user = NULL;
 }
 
 void users_forget(struct server *server, uint64_t until_ms)
 {
     struct users *users = server->users;
     for (size_t i = 0; users != NULL && users->bytes > 0 && i < SLOTS; i++) {
-        if (users->answers[i].until_ms <= until_ms) forget(users, &users->answers[i]);
+        if (users->verdicts[i].until_ms <= until_ms) forget(users, &users->verdicts[i]);
     }
 }
 
@@ -98,10 +98,11 @@ static struct slice credentials_of(struct server *server, const struct http_requ
 }
 
 /* Returns the slot that has this hash, or else the one to replace. */
-static struct remembered_answer *slot_of(struct users *users, uint64_t hash)
+static struct remembered_verdict *slot_of(struct users *users, uint64_t hash)
 {
-    struct remembered_answer *first = &users->answers[hash % (SLOTS / WAYS) * WAYS], *best = first;
-    for (struct remembered_answer *at = first; at < first + WAYS && best->hash != hash; at++) {
+    struct remembered_verdict *first = &users->verdicts[hash % (SLOTS / WAYS) * WAYS],
+                              *best = first;
+    for (struct remembered_verdict *at = first; at < first + WAYS && best->hash != hash; at++) {
         if (at->hash == hash || at->until_ms < best->until_ms) best = at;
     }
     return best;
@@ -114,23 +115,23 @@ bool users_recall(struct server *server, struct principal *principal,
 {
     struct slice credentials = credentials_of(server, http);
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
-    const struct remembered_answer *answer = slot_of(server->users, hash);
-    if (answer->hash != hash || answer->credentials == NULL ||
-        answer->until_ms <= net_loop_ms(server->net) ||
-        !slice_equal(credentials, blob_slice(answer->credentials)))
+    const struct remembered_verdict *verdict = slot_of(server->users, hash);
+    if (verdict->hash != hash || verdict->credentials == NULL ||
+        verdict->until_ms <= net_loop_ms(server->net) ||
+        !slice_equal(credentials, blob_slice(verdict->credentials)))
         return false;
-    return answer->user == NULL ||
-           auth_identify_user(server, principal, answer->user, NULL) == ERROR_OK;
+    return verdict->user == NULL ||
+           auth_identify_user(server, principal, verdict->user, NULL) == ERROR_OK;
 }
 
 uint64_t users_last_owner(struct server *server, const struct http_request *http, bool rejected)
 {
     struct slice credentials = credentials_of(server, http);
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
-    struct remembered_answer *answer = slot_of(server->users, hash);
-    if (answer->hash != hash) return 0;
-    if (rejected) answer->owner = 0;
-    return answer->owner;
+    struct remembered_verdict *verdict = slot_of(server->users, hash);
+    if (verdict->hash != hash) return 0;
+    if (rejected) verdict->owner = 0;
+    return verdict->owner;
 }
 
 uint64_t users_sharing_key(struct server *server, const struct http_request *http)
@@ -141,7 +142,7 @@ uint64_t users_sharing_key(struct server *server, const struct http_request *htt
 }
 
 /* Credentials that were not accepted are not remembered, because they may become valid at any
- * moment. With a `cache_ms` of 0, the answer has expired at once, and only its owner is used. */
+ * moment. With a `cache_ms` of 0, the verdict has expired at once, and only its owner is used. */
 static void remember(struct server *server, const struct http_request *http, struct blob *user,
                      uint64_t cache_ms)
 {
@@ -151,17 +152,17 @@ static void remember(struct server *server, const struct http_request *http, str
         (user == NULL && credentials.size > strlen(users->headers) + 1))
         return;
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
-    struct remembered_answer *answer = slot_of(users, hash);
-    forget(users, answer);
+    struct remembered_verdict *verdict = slot_of(users, hash);
+    forget(users, verdict);
     uint64_t until_ms = net_loop_ms(server->net) + cache_ms;
-    *answer = (struct remembered_answer){
+    *verdict = (struct remembered_verdict){
         hash, until_ms, blob_new(credentials.data, credentials.size), blob_ref(user),
         user != NULL ? access_user_owner(blob_slice(user)) : 0};
     users->bytes += credentials.size + (user != NULL ? user->size : 0);
 }
 
 enum error_code users_take(struct server *server, struct principal *principal,
-                           const struct http_request *http, struct slice answer, bool current,
+                           const struct http_request *http, struct slice verdict, bool current,
                            struct error *error)
 {
     const struct mp_limits limits = {
@@ -169,7 +170,7 @@ enum error_code users_take(struct server *server, struct principal *principal,
     struct slice bytes, message;
     enum error_code code = ERROR_OK;
 
-    if (mp_get_string(answer, "code", &bytes) && mp_get_string(answer, "message", &message)) {
+    if (mp_get_string(verdict, "code", &bytes) && mp_get_string(verdict, "message", &message)) {
         if (!error_from_name((const char *)bytes.data, bytes.size, &code) || code == ERROR_OK)
             code = ERROR_INTERNAL;
         message = utf8_for_message(message, ERROR_TEXT_MAX - 1);
@@ -177,7 +178,7 @@ enum error_code users_take(struct server *server, struct principal *principal,
     }
 
     struct blob *user = NULL;
-    if (mp_get_string(answer, "user", &bytes)) {
+    if (mp_get_string(verdict, "user", &bytes)) {
         if (mp_check(bytes, &limits, NULL) != ERROR_OK || access_user_owner(bytes) == 0)
             return error_set(error, ERROR_INTERNAL,
                              "api.authenticate returned a user that is not valid");
@@ -189,8 +190,8 @@ enum error_code users_take(struct server *server, struct principal *principal,
     if (code == ERROR_OK && current) {
         uint64_t cache_ms = 0;
         const bool has_headers =
-            mp_get_u64(answer, "cache_ms", &cache_ms) &&
-            mp_get_text(answer, "headers", users->headers, sizeof users->headers - 2);
+            mp_get_u64(verdict, "cache_ms", &cache_ms) &&
+            mp_get_text(verdict, "headers", users->headers, sizeof users->headers - 2);
         if (has_headers) remember(server, http, user, cache_ms);
         if (has_headers && cache_ms > 0)
             users->has_reusable = true;

@@ -269,7 +269,7 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
 
 /* ---- looking up rows ---- */
 
-#define PAGE_BYTES_MAX (256u << 10) /* A response ends with the row that reaches this size. */
+#define PAGE_BYTES_MAX (256u << 10) /* A result ends with the row that reaches this size. */
 
 /* For a comparison of row values with < or >, SQLite visits all rows that equal the bound. So such
  * a bound is extended to the whole key, with the lowest value of each column, or with a blob, which
@@ -311,12 +311,12 @@ void tables_writer_write_lookup(struct buffer *sql, struct slice schema,
 }
 
 int sql_select_rows(struct sql_connection *connection, const struct row_lookup *lookup,
-                    struct row_answer *answer)
+                    struct lookup_result *found)
 {
     struct key_parts low, high;
     key_decode(lookup->low, &low);
     key_decode(lookup->high, &high);
-    if (low.index.size > 0) return sql_select_by_index(connection, lookup, &low, &high, answer);
+    if (low.index.size > 0) return sql_select_by_index(connection, lookup, &low, &high, found);
 
     const struct slice name = low.table;
     const uint8_t shape[] = {(uint8_t)(2 * low.count + low.is_above),
@@ -337,21 +337,21 @@ int sql_select_rows(struct sql_connection *connection, const struct row_lookup *
         result = sql_bind_value(
             row, (int)i + 1, i < low.count ? &low.values[i] : &high.values[i - low.count], false);
     uint32_t left = lookup->limit;
-    return result != SQLITE_OK ? result : sql_append_rows(select, &left, answer);
+    return result != SQLITE_OK ? result : sql_append_rows(select, &left, found);
 }
 
-int sql_append_rows(const struct sql_prepared *select, uint32_t *left, struct row_answer *answer)
+int sql_append_rows(const struct sql_prepared *select, uint32_t *left, struct lookup_result *found)
 {
     sqlite3_stmt *row = select->statement;
-    while (!answer->has_more && sqlite3_step(row) == SQLITE_ROW) {
-        mp_write_array(&answer->bytes, (uint32_t)select->converted.size);
+    while (!found->has_more && sqlite3_step(row) == SQLITE_ROW) {
+        mp_write_array(&found->bytes, (uint32_t)select->converted.size);
         for (int i = 0; i < (int)select->converted.size; i++) {
             if (select->converted.data[i] && sqlite3_column_type(row, i) != SQLITE_NULL)
-                mp_write_boolean(&answer->bytes, sqlite3_column_int(row, i));
+                mp_write_boolean(&found->bytes, sqlite3_column_int(row, i));
             else
-                sql_write_value(&answer->bytes, row, i);
+                sql_write_value(&found->bytes, row, i);
         }
-        answer->has_more = --*left == 0 || answer->bytes.size >= PAGE_BYTES_MAX;
+        found->has_more = --*left == 0 || found->bytes.size >= PAGE_BYTES_MAX;
     }
     return sqlite3_reset(row);
 }
@@ -359,7 +359,7 @@ int sql_append_rows(const struct sql_prepared *select, uint32_t *left, struct ro
 /* The statement for the position stays active while the rows are read, so both are of one version
  * of the file. */
 int sql_look_up(struct sql_connection *connection, const struct row_lookup *lookup,
-                struct row_answer *answer)
+                struct lookup_result *found)
 {
     int result =
         connection->position != NULL
@@ -373,20 +373,20 @@ int sql_look_up(struct sql_connection *connection, const struct row_lookup *look
     if (result == SQLITE_OK) result = sqlite3_bind_int64(position, 1, (int64_t)lookup->applied + 1);
     if (result != SQLITE_OK) return result;
 
-    answer->index = 0;
-    answer->has_more = false;
+    found->index = 0;
+    found->has_more = false;
     if (sqlite3_step(position) == SQLITE_ROW) {
         const void *data = sqlite3_column_blob(position, 1);
         const struct slice bytes = slice_of(data, (size_t)sqlite3_column_bytes(position, 1));
-        answer->index = (uint64_t)sqlite3_column_int64(position, 0);
-        if (answer->index > lookup->applied) {
-            buffer_append_slice(&answer->bytes, bytes);
+        found->index = (uint64_t)sqlite3_column_int64(position, 0);
+        if (found->index > lookup->applied) {
+            buffer_append_slice(&found->bytes, bytes);
             if (bytes.size == 0)
-                result = sql_join_pieces(connection, lookup->applied + 1, &answer->bytes);
-        } else if (answer->index == lookup->base) {
+                result = sql_join_pieces(connection, lookup->applied + 1, &found->bytes);
+        } else if (found->index == lookup->base) {
             if (!slice_equal(bytes, buffer_slice(&connection->schema)))
                 sql_set_schema(connection, bytes);
-            result = sql_select_rows(connection, lookup, answer);
+            result = sql_select_rows(connection, lookup, found);
         }
     }
 

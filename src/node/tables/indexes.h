@@ -27,6 +27,6 @@ int sql_drop_folded(sqlite3 *db, struct slice schema);
 /* Does the work of sql_select_rows for the decoded bounds of an index. */
 int sql_select_by_index(struct sql_connection *connection, const struct row_lookup *lookup,
                         const struct key_parts *low, const struct key_parts *high,
-                        struct row_answer *answer);
+                        struct lookup_result *found);
 
 #endif

@@ -74,15 +74,15 @@ void sql_write_value(struct buffer *out, sqlite3_stmt *row, int column);
  * those that are complete. Stops after rows_max rows, also within a delete, unless that is
  * INT64_MAX. */
 int sql_change(struct sql_connection *writer, struct slice changes, size_t *done, int64_t rows_max);
-/* Answers a lookup in one read transaction. Does not set answer->error. */
+/* Answers a lookup in one read transaction. Does not set found->error. */
 int sql_look_up(struct sql_connection *connection, const struct row_lookup *lookup,
-                struct row_answer *answer);
+                struct lookup_result *found);
 /* Appends only the rows of a lookup. The connection must have the schema of the file. */
 int sql_select_rows(struct sql_connection *connection, const struct row_lookup *lookup,
-                    struct row_answer *answer);
-/* Runs the bound statement of a lookup until the answer is full, and subtracts its rows from *left.
+                    struct lookup_result *found);
+/* Runs the bound statement of a lookup until the result is full, and subtracts its rows from *left.
  */
-int sql_append_rows(const struct sql_prepared *select, uint32_t *left, struct row_answer *answer);
+int sql_append_rows(const struct sql_prepared *select, uint32_t *left, struct lookup_result *found);
 /* Sets prepared->converted for the columns that have this type. */
 void sql_mark_columns(const struct sql_connection *connection, struct sql_prepared *prepared,
                       const char *type);

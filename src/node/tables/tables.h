@@ -66,11 +66,11 @@ void tables_writer_run(struct tables_writer *tables, const struct sql_job *job,
 /* A row_reader, whose context is a struct tables_writer. It has a connection of its own, so another
  * thread may call it during a job. It always waits for the disk. */
 void tables_writer_look_up(void *context, const struct row_lookup *lookup,
-                           struct row_answer *answer);
+                           struct lookup_result *found);
 /* Answers a lookup without waiting for the disk or for another thread. Returns false, with an empty
  * buffer, if that is not possible or if it meets any error. Use tables_writer_look_up then. */
 bool tables_writer_look_up_cached(struct tables_writer *tables, const struct row_lookup *lookup,
-                                  struct row_answer *answer);
+                                  struct lookup_result *found);
 
 /* Appends the SELECT that answers a lookup, without a LIMIT. Its parameters are the values of
  * `low`, and then those of `high`. `filter` is a further condition in SQL, or null. */

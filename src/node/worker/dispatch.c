@@ -9,8 +9,8 @@
  * continues without a connection, so that no client can stop a handler between two commands.
  *
  * A request that needs api.authenticate waits if that is already running for the same credentials.
- * When the run ends, however it ends, the request is routed again. It then finds the answer in the
- * server's cache, or gets a run of its own. So it never gets an answer that the cache would not
+ * When the run ends, however it ends, the request is routed again. It then finds the verdict in the
+ * server's cache, or gets a run of its own. So it never gets a verdict that the cache would not
  * have given it.
  *
  * Routing a request may decode its body, which takes milliseconds. So a request that has waited is
@@ -48,10 +48,10 @@ struct job {
     LIST_ENTRY(job) run_link;
     struct jobs sharers;
     struct deferred turn; /* routes the request again, while the job is in the pool's `waiting` */
-    /* The response of api.authenticate, if it waits for that turn, and the app's `outlines` that it
+    /* The verdict of api.authenticate, if it waits for that turn, and the app's `outlines` that it
      * is current for, or 0. */
-    struct buffer answer;
-    uint64_t answer_outline;
+    struct buffer verdict;
+    uint64_t verdict_outline;
     char log_id[LOG_ID_SIZE];
     size_t size;
     uint8_t request[]; /* the body of its LINK_SERVE */
@@ -118,7 +118,7 @@ static void job_detach(struct job *job)
         net_defer(pool->net, &pool->maintain);
     run_end(job, false);
     net_cancel_deferred(&job->turn);
-    buffer_deinit(&job->answer);
+    buffer_deinit(&job->verdict);
     job_unlist(job);
     job_set_must_finish(job, false);
     shares_remove(&pool->job_count, job->client, 1);
@@ -269,17 +269,17 @@ static void job_route(void *context)
 {
     struct job *job = context;
     struct link_request request;
-    struct buffer answer = job->answer;
-    job->answer = (struct buffer){0};
+    struct buffer verdict = job->verdict;
+    job->verdict = (struct buffer){0};
     job_detach(job);
 
     link_read_request(slice_of(job->request, job->size), &request);
-    if (answer.size > 0)
-        web_authenticated(job->connection, &request.http, buffer_slice(&answer),
-                          job->answer_outline == job->pool->app->outlines);
+    if (verdict.size > 0)
+        web_authenticated(job->connection, &request.http, buffer_slice(&verdict),
+                          job->verdict_outline == job->pool->app->outlines);
     else
         web_dispatch(job->connection, &request.http);
-    buffer_deinit(&answer);
+    buffer_deinit(&verdict);
     memory_free(job);
 }
 
@@ -389,28 +389,28 @@ void dispatch_serve(void *context, struct web_connection *connection,
                 http->body);
 }
 
-/* Takes the job from its worker, and keeps the response of api.authenticate until the connection's
+/* Takes the job from its worker, and keeps the verdict of api.authenticate until the connection's
  * turn. */
-static void job_keep_answer(struct job *job, struct slice answer)
+static void job_keep_verdict(struct job *job, struct slice verdict)
 {
     struct workers *pool = job->pool;
     if (job->list->worker->state == WORKER_SERVING)
-        job->answer_outline = pool->app->outlines;
+        job->verdict_outline = pool->app->outlines;
     else
         net_defer(pool->net, &pool->maintain); /* this may have been the worker's last job */
-    buffer_append_slice(&job->answer, answer);
+    buffer_append_slice(&job->verdict, verdict);
     job_set_must_finish(job, false);
     job_unlist(job);
     job_list(job, &pool->waiting);
     net_stream_defer(web_stream(job->connection), &job->turn);
 }
 
-/* Frees the job, and lets the server continue with its request: with the response of
+/* Frees the job, and lets the server continue with its request: with the verdict of
  * api.authenticate, or else with the live query that its handler has returned. */
 static void job_hand_back(struct job *job, struct slice value)
 {
     if (job->authenticates && !net_stream_has_time(web_stream(job->connection))) {
-        job_keep_answer(job, value);
+        job_keep_verdict(job, value);
         return;
     }
 

@@ -50,8 +50,8 @@ struct worker {
     struct worker *parent; /* of an isolated worker; otherwise null */
     uint64_t number;       /* by which its parent knows it */
     uint64_t children;     /* the number of the last isolated worker that it has asked for */
-    bool has_attempts;     /* It may have attempts or their responses, so it must not be stopped. */
-    char fault[17];        /* the id of its fault in the log and in answers; empty: it had none */
+    bool has_attempts;     /* It may have attempts or their answers, so it must not be stopped. */
+    char fault[17];        /* the id of its fault in the log and in responses; empty: it had none */
 };
 
 struct workers {
@@ -135,7 +135,7 @@ void trial_cancel(struct workers *pool); /* Kills the trial's worker, if there i
 
 /* ---- isolated.c ---- */
 
-/* Returns true if any worker may have attempts or their responses. */
+/* Returns true if any worker may have attempts or their answers. */
 bool isolated_any_held(const struct workers *pool);
 /* Returns null if the parent has no such worker, or not any more. */
 struct worker *isolated_find(const struct worker *parent, uint64_t number);

@@ -166,7 +166,7 @@ struct question {
     void *context;
 };
 
-static raft_index answer(void *context, const struct raft_id *id)
+static raft_index ask(void *context, const struct raft_id *id)
 {
     const struct question *question = context;
     return question->has(question->context, id);
@@ -175,7 +175,7 @@ static raft_index answer(void *context, const struct raft_id *id)
 bool raft_quorum_has(const struct raft_configuration *configuration,
                      bool (*has)(void *context, const struct raft_id *id), void *context)
 {
-    return raft_quorum_index(configuration, answer, &(struct question){has, context}) > 0;
+    return raft_quorum_index(configuration, ask, &(struct question){has, context}) > 0;
 }
 
 /* ---- addresses ---- */

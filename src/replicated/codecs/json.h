@@ -51,8 +51,8 @@ struct json_cost {
 /* Estimates the cost of decoding the text, in one cheap pass. */
 struct json_cost json_decoding_cost(struct slice json);
 
-/* The most floats in one answer. Printing a float takes over a microsecond, so more would block the
- * event loop for too long. */
+/* The most floats in one response. Printing a float takes over a microsecond, so more would block
+ * the event loop for too long. */
 #define JSON_FLOATS_MAX 262144
 #define JSON_FLOATS_TEXT \
     "the response has more than 262144 floats, which is too many for JSON: fetch the data in " \

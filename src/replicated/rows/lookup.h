@@ -1,6 +1,6 @@
 /*
  * How the state machine reads rows from the file of the SQL tables. It asks only for rows in the
- * order of their primary key or of a named index, so a response does not depend on SQLite's query
+ * order of their primary key or of a named index, so a result does not depend on SQLite's query
  * planner. The bounds name the table and the index as the file's schema does.
  */
 #ifndef MOONCLAVE_REPLICATED_ROWS_LOOKUP_H
@@ -21,7 +21,7 @@ struct row_lookup {
     bool keys_only;
 };
 
-struct row_answer {
+struct lookup_result {
     uint64_t index; /* that the file had reached */
     /* If `index` is the lookup's `base`: the rows in order, each as the msgpack array [_index,
      * _number, a value for each column of the schema]. If `index` is above `applied`: the read
@@ -32,10 +32,11 @@ struct row_answer {
     struct error error; /* TIMEOUT or UNAVAILABLE: try again. CORRUPT: the file is damaged */
 };
 
-/* Fills in the response, whose buffer is empty. It may be called on the machine's background
+/* Fills in the result, whose buffer is empty. It may be called on the machine's background
  * thread.
  */
-typedef void row_reader(void *context, const struct row_lookup *lookup, struct row_answer *answer);
+typedef void row_reader(void *context, const struct row_lookup *lookup,
+                        struct lookup_result *found);
 
 /* The file, as the machine's owner describes it between two entries. */
 struct row_source {

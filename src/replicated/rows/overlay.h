@@ -23,7 +23,7 @@ struct overlay {
     size_t committed_size; /* The changes from this offset on belong to the open transaction. */
     uint64_t entry_index;  /* of the entry whose changes begin at the offset entry_at */
     size_t entry_at;
-    struct row_answer answer; /* of the last lookup */
+    struct lookup_result found; /* of the last lookup */
 
     /* The rest is private. overlay/internal.h describes it, and the elements of its arrays. */
     size_t first, mapped; /* the offsets of the first change that is unwritten, and not mapped */
@@ -92,7 +92,7 @@ struct row_read {
 
 enum overlay_result {
     OVERLAY_DONE,
-    OVERLAY_FILE_AHEAD, /* of the state. answer.bytes has its read record of the entry, if any */
+    OVERLAY_FILE_AHEAD, /* of the state. found.bytes has its read record of the entry, if any */
     OVERLAY_RETRY,      /* The file cannot be read now, or must first get more changes. */
     OVERLAY_NO_FILE,    /* The file is needed, and overlay_follow has not named one. */
 };

@@ -60,7 +60,7 @@ enum overlay_result record_find(struct read_record *record, struct overlay *over
     const enum overlay_result result =
         record->is_replayed ? OVERLAY_FILE_AHEAD : overlay_find(overlay, read, row);
     if (result == OVERLAY_FILE_AHEAD) {
-        const struct slice stored = buffer_slice(&overlay->answer.bytes);
+        const struct slice stored = buffer_slice(&overlay->found.bytes);
         record->is_replayed = find_stored(stored, record->bytes.size, hash, row) &&
                               (row->size == 0 || row_is_whole(read->table, *row));
     }

@@ -24,7 +24,7 @@ struct read_record {
     size_t hashed;    /* `history` covers the overlay's changes up to this offset. */
     uint64_t history;
     uint64_t last_history, last_end; /* the hashes that the previous read of the call has covered */
-    bool is_replayed;                /* overlay.answer has the file's record of this entry. */
+    bool is_replayed;                /* overlay.found has the file's record of this entry. */
 };
 
 /* Empties the record, unless it belongs to the entry at this index already. */

@@ -1,7 +1,7 @@
 /*
  * moonclave.channel: a msgpack-RPC connection that never waits, for the client library
- * (lua/moonclave/client). It writes requests and reads answers. Lua decides who waits for which
- * answer, and what is sent again.
+ * (lua/moonclave/client). It writes requests and reads responses. Lua decides who waits for which
+ * response, and what is sent again.
  *
  *   open(address, token) -> channel    Begins to connect to "127.0.0.1:5001", "[::1]:5001",
  *                                      "unix:/path" or "/path", with TLS if there is a token. Fails
@@ -67,12 +67,12 @@
 #include <time.h>
 #include <unistd.h>
 
-#define CHANNEL          "moonclave.channel"
-#define CHANNEL_SET      "moonclave.channel.set"
-#define PACKED           "moonclave.channel.packed"
-#define ANSWER_BYTES_MAX (256u << 20)
-#define ELEMENTS_MAX     (1u << 24)
-#define READ_SIZE        65536
+#define CHANNEL            "moonclave.channel"
+#define CHANNEL_SET        "moonclave.channel.set"
+#define PACKED             "moonclave.channel.packed"
+#define RESPONSE_BYTES_MAX (256u << 20)
+#define ELEMENTS_MAX       (1u << 24)
+#define READ_SIZE          65536
 /* A buffer that is larger than this is freed when it becomes empty. */
 #define KEPT_MAX    (1u << 20)
 #define EVENTS_MAX  32 /* One wait handles this many events. The next wait finds the others. */
@@ -341,7 +341,7 @@ static void read_input(struct channel *channel)
 static void make_progress(struct channel *channel)
 {
     if (channel->state == CONNECTING) continue_connect(channel);
-    /* Reading comes first, because a failed write would hide answers that have arrived. */
+    /* Reading comes first, because a failed write would hide responses that have arrived. */
     read_input(channel);
     write_output(channel);
 }
@@ -489,13 +489,13 @@ static int send_request(lua_State *L)
     return 2;
 }
 
-static int next_answer(lua_State *L)
+static int next_response(lua_State *L)
 {
     struct channel *channel = to_channel(L, 1);
     if (channel->input.size == channel->input_taken) return 0;
 
     struct slice bytes = buffer_from(&channel->input, channel->input_taken);
-    struct mp_limits limits = rpc_limits(ANSWER_BYTES_MAX);
+    struct mp_limits limits = rpc_limits(RESPONSE_BYTES_MAX);
     struct rpc_message message;
     struct error error;
     size_t size;
@@ -577,10 +577,11 @@ static int random_unit(lua_State *L)
 int luaopen_moonclave_channel(lua_State *L)
 {
     static const luaL_Reg methods[] = {
-        {"send", send_request}, {"work", work},           {"flush", flush},
-        {"next", next_answer},  {"state", state},         {"written", written},
-        {"received", received}, {"close", channel_close}, {"__gc", channel_close},
-        {NULL, NULL},
+        {"send", send_request},  {"work", work},
+        {"flush", flush},        {"next", next_response},
+        {"state", state},        {"written", written},
+        {"received", received},  {"close", channel_close},
+        {"__gc", channel_close}, {NULL, NULL},
     };
     static const luaL_Reg set_methods[] = {
         {"add", set_add},     {"wait", set_wait},  {"fd", set_descriptor},

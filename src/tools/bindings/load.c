@@ -27,9 +27,9 @@
 #include <string.h>
 #include <strings.h>
 
-#define LOAD             "moonclave.load"
-#define ANSWER_BYTES_MAX (64u << 20)
-#define HEAD_BYTES_MAX   65536
+#define LOAD               "moonclave.load"
+#define RESPONSE_BYTES_MAX (64u << 20)
+#define HEAD_BYTES_MAX     65536
 
 struct generator {
     struct load *load; /* null: closed */
@@ -48,10 +48,10 @@ static void rpc_stamp(uint8_t *request, size_t size, uint32_t id, uint32_t seria
 
 /* Reads only the first bytes of a complete message: [1, id, nil, result] is 0x94 0x01 id 0xc0
  * ... */
-static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_response *response)
 {
     static const struct mp_limits limits = {
-        .depth = MP_SCAN_DEPTH_MAX, .elements = UINT64_MAX, .bytes = ANSWER_BYTES_MAX};
+        .depth = MP_SCAN_DEPTH_MAX, .elements = UINT64_MAX, .bytes = RESPONSE_BYTES_MAX};
     size_t size = 0;
     if (mp_scan(scan, bytes, &limits, &size, NULL) != ERROR_OK) return -1;
     if (size == 0) return 0;
@@ -62,12 +62,12 @@ static ptrdiff_t rpc_scan(struct mp_scan *scan, struct slice bytes, struct load_
     if (size < 5 || bytes.data[0] != 0x94 || bytes.data[1] != RPC_RESPONSE) return -1;
     if (!mp_read_u64(&reader, &id) || id > UINT32_MAX || reader.at >= reader.end) return -1;
 
-    answer->id = (uint32_t)id;
-    answer->failed = reader.at[0] != 0xc0;
-    answer->empty = reader.end - reader.at == 2 && reader.at[1] == 0xc0;
+    response->id = (uint32_t)id;
+    response->failed = reader.at[0] != 0xc0;
+    response->empty = reader.end - reader.at == 2 && reader.at[1] == 0xc0;
     struct slice error = mp_rest(&reader);
-    if (answer->failed && !mp_get_text(error, "code", answer->code, sizeof answer->code))
-        strcpy(answer->code, "?");
+    if (response->failed && !mp_get_text(error, "code", response->code, sizeof response->code))
+        strcpy(response->code, "?");
     return (ptrdiff_t)size;
 }
 
@@ -82,7 +82,7 @@ static size_t http_length(const char *head, const char *end, bool *known)
         if (*line != '\n' || (line[1] | 0x20) != 'c') continue;
         if (strncasecmp(line, name, sizeof name - 1) != 0) continue;
         unsigned long long length = strtoull(line + sizeof name - 1, NULL, 10);
-        *known = length <= ANSWER_BYTES_MAX;
+        *known = length <= RESPONSE_BYTES_MAX;
         return (size_t)length;
     }
     return 0;
@@ -90,7 +90,7 @@ static size_t http_length(const char *head, const char *end, bool *known)
 
 /* Records the HTTP status, and the code in the body of an error: {"error": {"code": "timeout",
  * ...}}. */
-static void http_code(const char *head, struct slice body, struct load_answer *answer)
+static void http_code(const char *head, struct slice body, struct load_response *response)
 {
     static const char key[] = "\"code\":\"";
     const char *text = body.size > 0 ? memmem(body.data, body.size, key, sizeof key - 1) : NULL;
@@ -100,11 +100,11 @@ static void http_code(const char *head, struct slice body, struct load_answer *a
         const char *end = memchr(text, '"', (size_t)((const char *)body.data + body.size - text));
         if (end != NULL && end - text < LOAD_WHY_MAX) size = (int)(end - text);
     }
-    snprintf(answer->code, sizeof answer->code, "%.3s%s%.*s", head + 9, size > 0 ? " " : "", size,
-             text != NULL ? text : "");
+    snprintf(response->code, sizeof response->code, "%.3s%s%.*s", head + 9, size > 0 ? " " : "",
+             size, text != NULL ? text : "");
 }
 
-static ptrdiff_t http_scan(struct mp_scan *scan, struct slice bytes, struct load_answer *answer)
+static ptrdiff_t http_scan(struct mp_scan *scan, struct slice bytes, struct load_response *response)
 {
     (void)scan;
     const char *head = (const char *)bytes.data;
@@ -117,9 +117,9 @@ static ptrdiff_t http_scan(struct mp_scan *scan, struct slice bytes, struct load
     size_t head_size = (size_t)(end + 4 - head);
     if (!known) return -1;
     if (bytes.size < head_size + length) return 0;
-    answer->failed = head[9] != '2';
-    answer->empty = false;
-    if (answer->failed) http_code(head, slice_of(bytes.data + head_size, length), answer);
+    response->failed = head[9] != '2';
+    response->empty = false;
+    if (response->failed) http_code(head, slice_of(bytes.data + head_size, length), response);
     return (ptrdiff_t)(head_size + length);
 }
 

@@ -17,7 +17,7 @@
  *       The replicated time stays. The real time `now_ms` keeps new ids above those that the
  *       original cluster may have given out since.
  *   replica:skip(entry)               Announces a SKIP, before the entry that it skips is applied.
- *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the response), ran (the app
+ *   replica:apply(entry) -> outcome   Returns { code, answer, bytes (of the reply), ran (the app
  *                                     was called), took_us, loaded (it brought an app), written =
  *                                     list of { path_hash, key }, timers = list of { answer, body =
  *                                     { name, argument }, code, due, late_ms, timer }, logged =
@@ -465,13 +465,13 @@ static void write_rows(struct replay *replay, const char *folder, struct slice r
     tables_writer_free(tables);
 }
 
-static void look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+static void look_up(void *context, const struct row_lookup *lookup, struct lookup_result *found)
 {
     struct replay *replay = context;
     if (tables_writer_connection(replay->tables) == NULL)
         run_job(replay, replay->tables, &(struct sql_job){.kind = SQL_OPEN});
-    tables_writer_look_up(replay->tables, lookup, answer);
-    if (answer->error.code != ERROR_OK) fail(replay, &answer->error);
+    tables_writer_look_up(replay->tables, lookup, found);
+    if (found->error.code != ERROR_OK) fail(replay, &found->error);
 }
 
 static int advance(lua_State *L)

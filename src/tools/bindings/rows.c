@@ -24,13 +24,13 @@
  *       Encodes a key, or its first columns (replicated/rows/keys.h). It begins with the table's
  *       name.
  *   index_keys(schema, lookup, bytes) -> list
- *       Takes a lookup in an index, and rows from lookup_answer. Returns the index key of each row,
+ *       Takes a lookup in an index, and rows from lookup_result. Returns the index key of each row,
  *       or "" if the index omits it.
  *   ABOVE                                  key .. ABOVE follows all keys that begin with `key`
  *   lookup_select(schema, lookup, filter) -> statement, arguments
  *       Returns the SELECT for a lookup (common/lookups.h), without a LIMIT. `filter` is nil, or a
  *       further condition in SQL.
- *   lookup_answer(rows) -> bytes           encodes that SELECT's rows, which are lists of values
+ *   lookup_result(rows) -> bytes           encodes that SELECT's rows, which are lists of values
  *   is_well_formed(path) -> boolean        see tables_writer_is_well_formed
  *   RECORDS, PIECES                        the names of the SQL tables of read records
  */
@@ -309,7 +309,7 @@ static int lookup_select(lua_State *L)
     return 2;
 }
 
-static int lookup_answer(lua_State *L)
+static int lookup_result(lua_State *L)
 {
     luaL_checktype(L, 1, LUA_TTABLE);
     struct mp_reader rows = mp_reader_of(push_encoded(L, 1));
@@ -357,7 +357,7 @@ int luaopen_moonclave_rows(lua_State *L)
                                          {"record_change", record_change},
                                          {"decode_changes", decode_changes},
                                          {"lookup_select", lookup_select},
-                                         {"lookup_answer", lookup_answer},
+                                         {"lookup_result", lookup_result},
                                          {"is_well_formed", is_well_formed},
                                          {"changed_keys", changed_keys},
                                          {"key", encode_key},

@@ -3,7 +3,7 @@
  * `deploy`. On failure, all functions return nil, the error's code and its text.
  *
  *   check_policy(bundle)                     Returns true.
- *   run_policy(bundle, view, default)        Returns the policy's answer; they and the view are
+ *   run_policy(bundle, view, default)        Returns the policy's decision; they and the view are
  *                                            msgpack bytes. `default` is for policy_vm_choose.
  *                                            A failure also returns policy_vm_is_misused.
  *   check_api(bundle, config, names, node)   Also calls start(config) and stop(). `config` and
@@ -79,15 +79,15 @@ static int run_policy(lua_State *L)
 {
     struct slice bundle = check_slice(L, 1), view = check_slice(L, 2);
     const char *chosen = luaL_optstring(L, 3, NULL);
-    struct buffer answer = {0};
+    struct buffer decision = {0};
     struct error error;
     struct policy_vm *vm = policy_vm_new(NULL, NULL);
     policy_vm_choose(vm, chosen);
     enum error_code code = policy_vm_load(vm, bundle, &error);
-    if (code == ERROR_OK) code = policy_vm_decide(vm, view, &answer, &error);
+    if (code == ERROR_OK) code = policy_vm_decide(vm, view, &decision, &error);
     const bool is_misused = policy_vm_is_misused(vm);
     policy_vm_free(vm);
-    if (code == ERROR_OK) return push_buffer(L, &answer);
+    if (code == ERROR_OK) return push_buffer(L, &decision);
     const int count = push_failure(L, &error);
     return count + push_boolean(L, is_misused);
 }

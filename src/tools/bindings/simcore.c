@@ -20,7 +20,7 @@
  *   ended(operation), applied(number, index, time), deployed(time, index)
  *   struck(number, kind, time, what), moment(time, step, kind, ...)
  *   front(node, what, number, bytes) -> bytes, number
- *   view(node, view) -> the packed answer of the membership policy
+ *   view(node, view) -> the packed decision of the membership policy
  */
 #include "tools/bindings/modules.h"
 #include "tools/bindings/sim/simulation.h"
@@ -304,17 +304,17 @@ static int simulation_join_error(lua_State *L)
     return error ? push_failure(L, error) : 0;
 }
 
-/* decide(node, view) -> the policy's log, and its packed answer or nil, code and text */
+/* decide(node, view) -> the policy's log, and its packed decision or nil, code and text */
 static int simulation_decide(lua_State *L)
 {
     struct simulation *self = check_simulation(L);
     unsigned node = check_node(L, self, 2);
     struct slice view = push_encoded(L, 3);
-    struct buffer answer = {0}, log = {0};
+    struct buffer decision = {0}, log = {0};
     struct error error;
-    enum error_code code = sim_policy_decide(self->sim, node, view, &answer, &log, &error);
+    enum error_code code = sim_policy_decide(self->sim, node, view, &decision, &log, &error);
     push_buffer(L, &log);
-    return 1 + (code == ERROR_OK ? push_buffer(L, &answer) : push_failure(L, &error));
+    return 1 + (code == ERROR_OK ? push_buffer(L, &decision) : push_failure(L, &error));
 }
 
 static int simulation_up(lua_State *L)

@@ -154,9 +154,9 @@ struct sim_options {
     bool late;
     bool slow_links; /* some links have little bandwidth; false: drawn */
     bool manual; /* there are no faults, clients or phases: everything comes from the calls below */
-    /* Appends the membership policy's answer for a leader's view, usually by calling
+    /* Appends the membership policy's decision for a leader's view, usually by calling
      * sim_policy_decide. Only for a manual run; null: there is no policy. */
-    void (*policy)(void *context, unsigned node, struct slice view, struct buffer *answer);
+    void (*policy)(void *context, unsigned node, struct slice view, struct buffer *decision);
     bool
         statefulset; /* the nodes have that policy as their default, and the ids pod-0, pod-1 ... */
     /* the run ends after so many calls of raft_step, without a check of progress; 0: never */
@@ -276,7 +276,7 @@ const struct error *sim_join_error(const struct sim *sim, unsigned node);
 /* Runs the policy of the app that a running node has loaded, and fails as policy_vm_decide does.
  * Appends the lines that the policy logs to `log`, which may be null. */
 enum error_code sim_policy_decide(struct sim *sim, unsigned node, struct slice view,
-                                  struct buffer *answer, struct buffer *log, struct error *error);
+                                  struct buffer *decision, struct buffer *log, struct error *error);
 
 /* The faults that sim_inject causes, and the meaning of its `amount`. From `cut` on, the amount is
  * the number of the other node. */

@@ -17,13 +17,13 @@ export const parse = text => JSON.parse(text, (_, value, context) =>
   typeof value === "number" && context && String(value) !== context.source ? JSON.rawJSON(context.source) : value);
 
 async function send(path, body, { headers, signal }) {
-  const answer = await fetch(path, {
+  const response = await fetch(path, {
     method: body === undefined ? "GET" : "POST", body: JSON.stringify(body), cache: "no-store", signal,
     headers: { "content-type": "application/json", ...token && { authorization: `Bearer ${token}` }, ...headers },
   }).catch(() => { throw new Error("The node did not respond.") });
-  if (answer.ok) return answer;
-  const { error } = await answer.text().then(parse).catch(() => ({}));
-  throw Object.assign(new Error(error?.message ?? answer.statusText), { status: answer.status, error });
+  if (response.ok) return response;
+  const { error } = await response.text().then(parse).catch(() => ({}));
+  throw Object.assign(new Error(error?.message ?? response.statusText), { status: response.status, error });
 }
 
 let unanswered = 0;
@@ -56,8 +56,8 @@ export async function follow(path, body, signal, listener) {
     try {
       restartTimer();
       const headers = { ...listener.headers, ...listener.id && { "last-event-id": listener.id } };
-      const answer = await send(path, body, { signal: AbortSignal.any([signal, silence.signal]), headers });
-      const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+      const response = await send(path, body, { signal: AbortSignal.any([signal, silence.signal]), headers });
+      const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
       for (let rest = "", piece; !(piece = await reader.read()).done && !signal.aborted;) {
         restartTimer();
         const blocks = (rest + piece.value).split("\n\n");

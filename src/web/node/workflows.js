@@ -152,12 +152,12 @@ export async function open([name, wanted, id], signal) {
   refresh = async () => {
     const mine = latest = {}, isCurrent = () => latest === mine && !signal.aborted;
     try {
-      const answer = await (id !== undefined ? askRun(id) : Promise.all([query("counts", {}),
+      const result = await (id !== undefined ? askRun(id) : Promise.all([query("counts", {}),
         query("list", { status: TONES[status] && status, failing: status === "failing", ...filters,
           after: trail.at(-1) })]));
       if (!isCurrent()) return true;
       show($("trouble"));
-      (id !== undefined ? showRun : showList)(answer, modules);
+      (id !== undefined ? showRun : showList)(result, modules);
     } catch (error) {
       if (isCurrent()) complain(error);
       return error.status !== 401 && error.status !== 403;

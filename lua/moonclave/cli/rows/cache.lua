@@ -23,7 +23,7 @@ M.__index = M
 --   read                  the function for machine:follow_rows
 --   rows, bytes, seconds  how much was fetched, and how long that took
 --   lookups               the number of lookups so far, including those that fetched nothing
---   deadline              nil, or the time of channel.clock after which lookups get no answer
+--   deadline              nil, or the time of channel.clock after which lookups get no result
 --   failure               the error of a read that has failed
 function M.new(select)
   local self = setmetatable({ select = select, page_rows = {} }, M)
@@ -109,7 +109,7 @@ local function fetch(self, lookup, low, high)
   for i = 1, #rows do
     local row = rows[reverse and #rows + 1 - i or i]
     page.keys[i] = key_of(name, self.schema[name], row)
-    page.rows[i] = row_formats.lookup_answer { row }
+    page.rows[i] = row_formats.lookup_result { row }
     bytes = bytes + #page.keys[i] + #page.rows[i]
   end
 

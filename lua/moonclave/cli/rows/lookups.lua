@@ -56,12 +56,12 @@ function M.find(select, schema, lookup, filter)
   return M.select_page(select, statement, arguments, lookup.limit)
 end
 
--- Converts the results of M.find to the response for the machine.
+-- Converts the results of M.find to the form that the machine takes.
 function M.with_rows(lookup, rows, has_more)
-  return lookup.base, row_formats.lookup_answer(rows), has_more
+  return lookup.base, row_formats.lookup_result(rows), has_more
 end
 
--- Returns the response that makes the next entry take its rows from this read record.
+-- Returns the result that makes the next entry take its rows from this read record.
 function M.with_record(lookup, record) return lookup.applied + 1, record end
 
 -- Returns `read` as a function for a machine. An error cannot pass through the machine, so it is

@@ -152,7 +152,7 @@ static enum sim_outcome judge(struct sim_node *node, struct sim_op *op, uint64_t
         once_judge_rejection(node, op, reply);
         return judge_failure(node, op, reply);
     }
-    if (op->kind == REQUEST_SESSION && judge_is_answer(sim, op, reply)) {
+    if (op->kind == REQUEST_SESSION && judge_is_from_machine(sim, op, reply)) {
         once_judge_session(node, op, number, reply);
         return OUTCOME_ANSWERED;
     }

@@ -531,7 +531,7 @@ void rows_selected(struct sim_node *node, const struct host_select *select)
 /* ---- the reads of commands and queries ---- */
 
 /* A lookup may be too slow for the event loop, find the file locked, or meet a flipped bit. */
-void rows_look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+void rows_look_up(void *context, const struct row_lookup *lookup, struct lookup_result *answer)
 {
     struct sim_node *node = context;
     struct sim *sim = node->sim;

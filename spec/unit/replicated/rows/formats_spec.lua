@@ -62,7 +62,7 @@ describe("moonclave.rows", function()
     local name, statement, arguments
     machine:follow_rows(function(lookup)
       name, statement, arguments = lookup.table, formats.lookup_select(schema, lookup, "paid")
-      return lookup.base, formats.lookup_answer { { 1, 1, 9, "a", channel.null } }, false
+      return lookup.base, formats.lookup_result { { 1, 1, 9, "a", channel.null } }, false
     end, 1)
     changes_of "assert(sql.range('t', { owner = 'a' }, { after = -7 })().n == 9)"
     assert.equal(

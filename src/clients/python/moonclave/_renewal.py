@@ -60,7 +60,7 @@ class Renewed:
     def held(self) -> bool:
         """Returns true until the loss or the release. Once false, it stays false.
 
-        A lock reads the clock, so its answer is correct after a suspension too.
+        A lock reads the clock, so its result is correct after a suspension too.
         """
         if os.getpid() != self._pid:  # A forked child would not learn of a release or a loss.
             return False

@@ -3,7 +3,7 @@
  * (answer.c), long calls (background.c), and what a node observes about itself (monitor.c).
  *
  * One event goes into the Raft core (host_step), and all its effects are carried out before the
- * next event. Work that the effects cause (answers, retries, applying) is only recorded, and
+ * next event. Work that the effects cause (replies, retries, applying) is only recorded, and
  * host_iterate performs it.
  *
  * Throughout the host, a time named _us is on the monotonic clock, and 0 means "never". A function

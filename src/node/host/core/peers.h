@@ -30,8 +30,8 @@ struct state_comparison {
     uint64_t round, hash; /* its question, which is its hash at `index`; round 0: none */
     raft_index index;
     uint64_t answered; /* the last round of this node that it has answered */
-    bool knows;        /* that answer has a hash, which is `answer` */
-    uint64_t answer;
+    bool knows;        /* that response has a hash, which is `answered_hash` */
+    uint64_t answered_hash;
     /* the entry since which its state differs from this node's; 0: no difference is known */
     raft_index differs;
     bool exact;   /* the states were equal before that entry */

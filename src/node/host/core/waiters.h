@@ -72,7 +72,7 @@ struct waiter {
     raft_index min_index;    /* a backup must hold the log up to here; 0: not decided yet */
     uint64_t again_until_us; /* a command may be sent again until this time; 0: never */
     uint8_t attempts;        /* number of forwards */
-    bool uncertain;          /* an earlier attempt without a response may have been proposed */
+    bool uncertain;          /* an earlier attempt without a reply may have been proposed */
     /* FORWARDED: the request or its reply may have been lost, so the waiter gives up on this
      * attempt before its deadline */
     bool doubted;

@@ -110,7 +110,7 @@ void apply_effects(struct host *host)
 static void answer_applied(struct host *host, struct waiter *waiter, const struct raft_entry *entry,
                            struct reply reply)
 {
-    if (depends_on_state(entry->type)) undone_note(&host->apply->answers, entry, reply.code);
+    if (depends_on_state(entry->type)) undone_note(&host->apply->replies, entry, reply.code);
     const struct slice body = reply_with_advice(&reply, &host->scratch);
     answer_with(host, waiter, (struct reply){reply.code, body, entry->index});
 }
@@ -184,8 +184,8 @@ static void applied(struct host *host, const struct raft_entry *entry)
     log_usage_note(host, entry);
     host->counters.applied++;
     keep_own_result(host, entry);
-    const bool may_answer = host->waiters.lists[WAITER_PROPOSED].count > 0;
-    if (may_answer && state_trusted(host) && depends_on_state(entry->type))
+    const bool has_waiters = host->waiters.lists[WAITER_PROPOSED].count > 0;
+    if (has_waiters && state_trusted(host) && depends_on_state(entry->type))
         host->recorded->unconfirmed = entry->index;
     recorded_store(host);
     answer_index(host, entry);

@@ -140,7 +140,7 @@ void entries_reset(struct host *host, const struct raft_snapshot_meta *meta);
 void entries_resume(struct host *host);
 
 /* ---- undone.c ---- */
-/* Logs the responses that this node has given from the entry `since` on, and summarizes them in
+/* Logs the replies that this node has given from the entry `since` on, and summarizes them in
  * `undone` if there are any. `exact` means that the states diverged at that very entry. */
 void undone_report(struct host *host, raft_index since, bool exact, struct host_undone *undone);
 

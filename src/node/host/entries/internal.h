@@ -43,16 +43,16 @@ void builds_on_step(struct host *host, uint64_t took_us); /* Called after each s
 uint64_t builds_poll(struct host *host);
 
 /* ---- undone.c ---- */
-#define ANSWERS_KEPT HASHES_KEPT /* as far back as the first entry of a divergence can be found */
+#define REPLIES_KEPT HASHES_KEPT /* as far back as the first entry of a divergence can be found */
 
 /* The newest commands that this node has answered. */
-struct answers {
-    struct host_answer ring[ANSWERS_KEPT];
+struct replies {
+    struct host_reply ring[REPLIES_KEPT];
     uint64_t count;
 };
 
 /* Records that this node has answered the entry's command, in case its state turns out wrong. */
-void undone_note(struct answers *answers, const struct raft_entry *entry, enum error_code code);
+void undone_note(struct replies *replies, const struct raft_entry *entry, enum error_code code);
 
 /* ---- backlog.c ---- */
 /* The recent work of applying, and how long it took. */
@@ -217,7 +217,7 @@ struct apply {
     struct timers timers;
     struct builds builds;
     struct backlog backlog;
-    struct answers answers;
+    struct replies replies;
 };
 
 /* Applies committed entries until `until_us` (0: no limit), and does a slice of the deferred work

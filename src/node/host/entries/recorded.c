@@ -17,7 +17,7 @@
 
 #include "node/host/sql/sql.h"
 
-/* A restart may correct a disputed state, unless clients have received answers from that state. */
+/* A restart may correct a disputed state, unless clients have received replies from that state. */
 static bool must_be_reproduced(const struct host *host)
 {
     if (host->trust.consistency == HOST_DISPUTED && host->recorded->unconfirmed == 0) return false;

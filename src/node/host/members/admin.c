@@ -24,7 +24,7 @@ struct task {
     char id[ID_MAX + 1], address[ADDRESS_MAX + 1];
     struct raft_configuration *wanted; /* the copy being edited */
     bool forced;
-    bool final; /* UNAVAILABLE is the final answer, not a reason to retry */
+    bool final; /* UNAVAILABLE is the final reply, not a reason to retry */
     struct error error;
 };
 
@@ -382,7 +382,7 @@ static void run_transfer(struct task *task)
 }
 
 /* Reports whether the drained members may be stopped. A deposed leader may not know of the newest
- * drain, so the response has the index of the configuration that it has judged. */
+ * drain, so the reply has the index of the configuration that it has judged. */
 static void run_drained(struct task *task)
 {
     struct host *host = task->host;
@@ -608,7 +608,7 @@ static enum error_code check_majority(struct task *task)
         const char *id = task->wanted->servers[i].id.text;
         if (task->wanted->servers[i].role != RAFT_VOTER) continue;
         voters++;
-        heard += is_self(host, id) || policy_answers(host, peer_status(&host->status, id));
+        heard += is_self(host, id) || policy_is_responsive(host, peer_status(&host->status, id));
     }
 
     if (!takes || voters == 0 || mp_is_true(task->arguments, "force")) return ERROR_OK;
@@ -625,7 +625,7 @@ static bool is_known_to_have_rows(const struct host *host, const char *id)
 {
     if (is_self(host, id)) return !lacks_rows(host);
     const struct raft_peer_status *peer = peer_status(&host->status, id);
-    return policy_answers(host, peer) && peer->caught_up &&
+    return policy_is_responsive(host, peer) && peer->caught_up &&
            peer->fitness < RAFT_UNFIT_TABLES_LACKING;
 }
 

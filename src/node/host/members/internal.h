@@ -270,7 +270,7 @@ enum error_code admin_edit(struct host *host, configuration_edit *edit, const st
 
 enum policy_decision { POLICY_ASKED, POLICY_ADMITTED, POLICY_REJECTED, POLICY_FAILED };
 
-/* A node that asks to join, and the response of the policy. */
+/* A node that asks to join, and the decision of the policy. */
 struct admission {
     uint64_t hash;       /* of everything that the policy is shown about the node */
     uint64_t request_id; /* 0: a free slot */
@@ -313,11 +313,11 @@ struct policy {
 };
 
 void policy_poll(struct host *host);
-void policy_on_answer(struct host *host, uint64_t request_id, struct slice answer,
-                      const struct error *problem);
+void policy_on_decision(struct host *host, uint64_t request_id, struct slice decision,
+                        const struct error *problem);
 uint64_t policy_wakes_us(const struct host *host);
 /* Asks the policy whether a new node may join. Requires a fresh host->status. UNAVAILABLE means
- * that there is no response yet or, if *failed is set, that the policy has failed.
+ * that there is no decision yet or, if *failed is set, that the policy has failed.
  * MEMBERSHIP_DENIED means that the policy rejects the node. */
 enum error_code policy_admit(struct host *host, const struct raft_server *server, bool *failed,
                              struct error *error);
@@ -363,7 +363,7 @@ bool policy_wiped(const struct host *host, const struct member *member);
 /* Returns true if the node has been silent for policy_dead_ms. */
 bool policy_dead(const struct host *host, const struct member *member);
 /* Returns whether the peer is connected, and has answered within an election timeout. */
-bool policy_answers(const struct host *host, const struct raft_peer_status *peer);
+bool policy_is_responsive(const struct host *host, const struct raft_peer_status *peer);
 /* Returns true if the node is this leader, or responds and stores new entries in time. */
 bool policy_keeps_up(const struct host *host, const char *id);
 /* Returns the view's `healthy`. A problem that this leader shares makes no member unhealthy. */

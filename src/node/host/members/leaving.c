@@ -25,7 +25,7 @@
 static bool keeps_up(const struct host *host, const struct member *member)
 {
     const struct raft_peer_status *peer = peer_status(&host->status, member->id.text);
-    return is_self(host, member->id.text) || (policy_answers(host, peer) && peer->caught_up);
+    return is_self(host, member->id.text) || (policy_is_responsive(host, peer) && peer->caught_up);
 }
 
 static bool is_drained(const struct host *host, const struct member *member)
@@ -67,7 +67,7 @@ static bool remains(const struct host *host, const struct raft_server *server)
     const struct member *member = member_find(host, id);
     return !server_is_drained(server) && !member_is_leaving(host, member) &&
            !policy_stays_unhealthy(host, member) &&
-           (is_self(host, id) || policy_answers(host, peer_status(&host->status, id)));
+           (is_self(host, id) || policy_is_responsive(host, peer_status(&host->status, id)));
 }
 
 enum error_code drains_check_possible(const struct host *host,

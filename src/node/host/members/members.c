@@ -211,8 +211,8 @@ bool member_may_send(struct host *host, const struct identity *from, enum raft_m
 {
     if (member_is_accepted(host, from)) return true;
     const struct contact *contact = contact_find(host, from->id);
-    bool answers = type == RAFT_VOTE || type == RAFT_APPEND_RESULT || type == RAFT_RECEIVING;
-    return from->cluster == host->identity.cluster && !answers && contact != NULL &&
+    bool is_response = type == RAFT_VOTE || type == RAFT_APPEND_RESULT || type == RAFT_RECEIVING;
+    return from->cluster == host->identity.cluster && !is_response && contact != NULL &&
            contact->incarnation == from->incarnation;
 }
 

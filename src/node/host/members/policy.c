@@ -3,10 +3,10 @@
  * policy_interval_ms, and it answers with a plan: {voters: [id], leader: id, remove: [id],
  * replicas: [id], reasons: {id: text}}, of which only the voters are required. policy_steps.c takes
  * one safe step towards each plan. The leader also asks about each server that wants to join, and
- * the answer is true, or the reason for a rejection as a string.
+ * the decision is true, or the reason for a rejection as a string.
  *
- * The answer is not trusted. If the policy fails or its plan is malformed, and while the policy is
- * paused, the plan is to keep everything as it is. Only pins and drains then cause steps.
+ * The decision is not trusted. If the policy fails or its plan is malformed, and while the policy
+ * is paused, the plan is to keep everything as it is. Only pins and drains then cause steps.
  *
  * If the port is null, there is no policy. Every server is admitted, and votes once it has caught
  * up.
@@ -18,7 +18,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#define PATIENCE_TIMEOUTS 4  /* election timeouts until a missing answer is asked for again */
+#define PATIENCE_TIMEOUTS 4  /* election timeouts until a missing decision is asked for again */
 #define STUCK_TIMEOUTS    32 /* election timeouts until a stuck plan is logged */
 
 /* ---- asking about all servers ---- */
@@ -207,7 +207,7 @@ static struct admission *admission_of(struct host *host, const struct raft_serve
     struct admission *free = NULL;
     for (size_t i = 0; i < ADMISSIONS_MAX; i++) {
         struct admission *one = &policy->admissions[i];
-        /* Requests without an answer, and answers that were never used, expire. */
+        /* Requests without a decision, and decisions that were never used, expire. */
         if (host->now_us >= one->asked_us + timeouts_us(host, PATIENCE_TIMEOUTS))
             one->request_id = 0;
         if (one->request_id != 0 && one->hash == hash) return one;
@@ -227,7 +227,7 @@ enum error_code policy_admit(struct host *host, const struct raft_server *server
     struct admission *one = host->policy->leads ? admission_of(host, server) : NULL;
     if (one == NULL || one->decision == POLICY_ASKED)
         return error_set(error, ERROR_UNAVAILABLE, "the membership policy has not answered yet");
-    one->request_id = 0; /* the answer is used once */
+    one->request_id = 0; /* the decision is used once */
     *failed = one->decision == POLICY_FAILED;
     if (*failed)
         return error_set(error, ERROR_UNAVAILABLE,
@@ -239,7 +239,7 @@ enum error_code policy_admit(struct host *host, const struct raft_server *server
     return ERROR_OK;
 }
 
-/* ---- answers ---- */
+/* ---- decisions ---- */
 
 static void fail(struct host *host, const char *text)
 {
@@ -341,10 +341,10 @@ static void on_plan(struct host *host, struct slice plan, const struct error *pr
     step(host);
 }
 
-static void on_admission(struct host *host, struct admission *one, struct slice answer,
+static void on_admission(struct host *host, struct admission *one, struct slice decision,
                          const struct error *problem)
 {
-    struct mp_reader as_boolean = mp_reader_of(answer), as_string = as_boolean;
+    struct mp_reader as_boolean = mp_reader_of(decision), as_string = as_boolean;
     struct slice reason;
     bool admits = false;
     if (problem == NULL && mp_read_boolean(&as_boolean, &admits) && admits &&
@@ -366,8 +366,8 @@ static void on_admission(struct host *host, struct admission *one, struct slice 
     host->policy->problem.code = ERROR_OK;
 }
 
-void policy_on_answer(struct host *host, uint64_t request_id, struct slice answer,
-                      const struct error *problem)
+void policy_on_decision(struct host *host, uint64_t request_id, struct slice decision,
+                        const struct error *problem)
 {
     struct policy *policy = host->policy;
     bool awaited = policy->leads && host->role == RAFT_LEADER && request_id != 0 &&
@@ -375,13 +375,13 @@ void policy_on_answer(struct host *host, uint64_t request_id, struct slice answe
     if (!awaited) return;
     if (request_id == policy->request_id) {
         policy->request_id = 0;
-        on_plan(host, answer, problem);
+        on_plan(host, decision, problem);
         return;
     }
     for (size_t i = 0; i < ADMISSIONS_MAX; i++) {
         struct admission *one = &policy->admissions[i];
         if (one->request_id != request_id || one->decision != POLICY_ASKED) continue;
-        on_admission(host, one, answer, problem);
+        on_admission(host, one, decision, problem);
         resume_requests(host);
         return;
     }

@@ -135,7 +135,7 @@ bool policy_wiped(const struct host *host, const struct member *member)
 }
 
 /* After a broken connection the core stays in `probe` until an append arrives again. */
-bool policy_answers(const struct host *host, const struct raft_peer_status *peer)
+bool policy_is_responsive(const struct host *host, const struct raft_peer_status *peer)
 {
     uint64_t limit_us = timeouts_us(host, 1);
     return !peer->forgot && peer->contact_us != 0 && strcmp(peer->progress, "probe") != 0 &&
@@ -205,7 +205,7 @@ const char *policy_wanted(const struct host *host, const char *id, const char **
     return is_known ? names[member->wanted] : NULL;
 }
 
-/* Writes the outcomes of the policy's answers. Keys must be sorted. */
+/* Writes the outcomes of the policy's decisions. Keys must be sorted. */
 void policy_write_status(const struct host *host, struct buffer *out)
 {
     const struct policy *policy = host->policy;

@@ -26,7 +26,7 @@
  * A command in a session or with an idempotency key is executed only once even if it is proposed
  * again, and a query has no effect, so these are sent again to the current leader. From then on
  * such a command is marked `uncertain`, because the rejection of one attempt says nothing about the
- * others. A request is never sent again only because a slow link delays the response.
+ * others. A request is never sent again only because a slow link delays the reply.
  */
 #include "node/host/requests/internal.h"
 
@@ -39,7 +39,7 @@
 #define ATTEMPTS_COUNTED 8
 
 /* Returns the timeout to send with the request. An admin request may wait at the leader until its
- * deadline, so its timeout is shortened by a heartbeat. The leader's response, which gives the
+ * deadline, so its timeout is shortened by a heartbeat. The leader's reply, which gives the
  * reason, then arrives in time. */
 static uint32_t remaining_ms(const struct host *host, const struct waiter *waiter)
 {
@@ -150,7 +150,7 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
 {
     struct waiter *waiter =
         waiter_index_find(&host->waiters, WAITERS_BY_NUMBER, request_id, WAITER_FORWARDED);
-    /* A late response, or a response to an abandoned attempt, matches no waiter. */
+    /* A late reply, or a reply to an abandoned attempt, matches no waiter. */
     if (waiter == NULL || strcmp(waiter->peer.text, from->id) != 0) return;
 
     if (reply->code == ERROR_NOT_LEADER || reply->code == ERROR_SHUTTING_DOWN) {
@@ -215,7 +215,7 @@ void forward_poll(struct host *host)
     }
 }
 
-/* ---- missing answers ---- */
+/* ---- missing replies ---- */
 
 static void give_up(struct host *host, struct waiter *waiter)
 {
@@ -278,7 +278,7 @@ void forward_overdue(struct host *host, struct waiter *waiter)
     } else if (may_ask_again(host, waiter) && host_runs(host) &&
                raft_id_equal(&waiter->peer, &host->leader)) {
         /* The request id stays the same, because the earlier attempt may still be waiting or
-         * running, or its response may be on the way. */
+         * running, or its reply may be on the way. */
         if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
         send_request(host, waiter);
     } else if (may_ask_again(host, waiter)) {

@@ -165,7 +165,8 @@ void reads_deinit(struct host *host);
 bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms);
 /* Handles the outcome of a query that the machine has run, usually by answering it. Its result is
  * in host->requests->reply. */
-void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms);
+void reads_answer_query(struct host *host, struct waiter *waiter, enum error_code code,
+                        uint64_t min_ms);
 
 /* ---- long.c ---- */
 /* Queues a query for the background, because it has returned TIMEOUT in the foreground. */
@@ -175,7 +176,7 @@ struct waiter *long_running(const struct host *host);
 /* Records the end of a long query, so that other work runs before the next. */
 void long_query_ended(struct host *host);
 /* Returns the waiter of a query that another node has forwarded, if it is queued or running in the
- * background here, or null. That node repeats the query while it waits for the response. */
+ * background here, or null. That node repeats the query while it waits for the reply. */
 struct waiter *long_find_forwarded(const struct host *host, const struct raft_id *from,
                                    uint64_t request_id);
 /* Starts or interrupts a call in the background. `more` is true if short queries or a snapshot have
@@ -213,8 +214,8 @@ void live_route(struct host *host, struct waiter *waiter);
 /* Attaches the request to its live result. This is called at the point where a plain query would
  * run. */
 void live_join(struct host *host, struct waiter *waiter, uint64_t min_ms);
-/* Handles a live request whose wake_us has come (`answers` is true), or that is cancelled. */
-void live_leave(struct host *host, struct waiter *waiter, bool answers);
+/* Handles a live request whose wake_us has come (`must_reply` is true), or that is cancelled. */
+void live_leave(struct host *host, struct waiter *waiter, bool must_reply);
 /* On a leader, proposes a clock entry unless the replicated time is recent. */
 void live_propose_clock_entry(struct host *host);
 /* Marks the live results dirty that a call in the background has affected. */
@@ -297,12 +298,12 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
 void forward_lost(struct host *host, const struct raft_id *id);
 /* Called when that node's process has ended. */
 void forward_gone(struct host *host, const struct raft_id *id);
-/* Records that the responses of that node may never come. It only sets wake times, so it may be
+/* Records that the replies of that node may never come. It only sets wake times, so it may be
  * called within effects. */
 void forward_doubt(struct host *host, const struct raft_id *id);
 /* Notes that a link to or from that node is slow. */
 void forward_slow(struct host *host, const char *id);
-/* Handles a forwarded request whose wake_us has come without a response. */
+/* Handles a forwarded request whose wake_us has come without a reply. */
 void forward_overdue(struct host *host, struct waiter *waiter);
 /* Sends again the requests that a previous leader has not answered, where that is safe. */
 void forward_reconsider(struct host *host);

@@ -84,7 +84,7 @@ static void query_ended(struct host *host, enum error_code code)
              (code == ERROR_TIMEOUT || (!state_trusted(host) && !waiter->inspects)))
         arrive_again(host, waiter);
     else if (waiter != NULL)
-        reads_answer(host, waiter, code, waiter->live_min_ms);
+        reads_answer_query(host, waiter, code, waiter->live_min_ms);
     long_query_ended(host);
 }
 

@@ -6,7 +6,7 @@
  *
  * A round also has the leader's time, taken after its queries arrived. A query waits for a clock
  * entry on the leader if a timer or an expiry was due SLACK_MS before that time, or if the query
- * reads the time and the state's time is more than SLACK_MS behind. Answers show only committed
+ * reads the time and the state's time is more than SLACK_MS behind. Replies show only committed
  * times, so the time that clients see never goes back.
  *
  * A follower asks the leader for the round's index, and runs the queries itself. It forwards a
@@ -250,7 +250,8 @@ bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
     return false;
 }
 
-void reads_answer(struct host *host, struct waiter *waiter, enum error_code code, uint64_t min_ms)
+void reads_answer_query(struct host *host, struct waiter *waiter, enum error_code code,
+                        uint64_t min_ms)
 {
     struct select_query select;
     const struct reply reply = {code, .body = buffer_slice(&host->requests->reply)};
@@ -280,8 +281,9 @@ static void run_query(struct host *host, struct waiter *waiter, uint64_t min_ms)
         return;
     }
     buffer_clear(reply);
-    reads_answer(host, waiter,
-                 host->machine.query(host->machine.context, waiter->body.bytes, reply), min_ms);
+    reads_answer_query(host, waiter,
+                       host->machine.query(host->machine.context, waiter->body.bytes, reply),
+                       min_ms);
 }
 
 /* Runs at least one query, and then more until `until_us`. Returns true if queries are left. */

@@ -2,7 +2,7 @@
  * A backup is a snapshot that operators copy from a node. Any node can take one. For a linearizable
  * backup the node first confirms, like a query, that it has applied everything acknowledged before
  * the request. For a stale backup it first applies everything that it has committed, including
- * entries from before its last start. The response has all data for the header of the backup file.
+ * entries from before its last start. The reply has all data for the header of the backup file.
  * The owner of the host reads the contents from the snapshot file.
  */
 #include "node/host/snapshot/internal.h"
@@ -96,7 +96,7 @@ bool backup_needs_rows(const struct host *host, const struct waiter *waiter)
     return !admin_argument(arguments, "tables", &value) || mp_is_true(arguments, "tables");
 }
 
-void backup_answer(struct host *host, struct waiter *waiter)
+void backup_answer_request(struct host *host, struct waiter *waiter)
 {
     const struct snapshots *snapshots = host->snapshots;
     if (host->snapshot_index < waiter->min_index) {

@@ -11,7 +11,7 @@
  * That never happens during a change of membership, because the change may not be committed.
  *
  * A majority that runs another release is not more likely to be right. A node that has answered
- * clients from its own state objects to such a majority, because a repair would undo those answers.
+ * clients from its own state objects to such a majority, because a repair would undo those replies.
  * All nodes that hear the objection are then disputed, until an operator chooses.
  *
  * The note is {answer?, answers?, chosen?, diverged, hash, index, objects?, round, history?}:
@@ -104,7 +104,7 @@ static void ask(struct host *host)
     divergence->round_us = host->now_us;
 }
 
-/* ---- evaluating answers ---- */
+/* ---- evaluating responses ---- */
 
 struct tally {
     const struct host *host;
@@ -118,7 +118,7 @@ static bool has_tallied_hash(void *context, const struct raft_id *id)
     const struct member *member = member_find(tally->host, id->text);
     if (is_self(tally->host, id->text)) return tally->host->divergence->hash == tally->hash;
     return member != NULL && has_hash(tally->host, member) &&
-           member->comparison.answer == tally->hash;
+           member->comparison.answered_hash == tally->hash;
 }
 
 static bool majority_has(const struct host *host, uint64_t hash)
@@ -127,7 +127,7 @@ static bool majority_has(const struct host *host, uint64_t hash)
                            &(struct tally){host, hash});
 }
 
-/* Returns whether this voter has given its final answer to the open question. */
+/* Returns whether this voter has given its final response to the open question. */
 static bool has_answered(void *context, const struct raft_id *id)
 {
     const struct host *host = context;
@@ -149,14 +149,14 @@ static void accept_outvoted(struct host *host, const struct member *member)
     forget_differences(host);
 }
 
-/* Returns whether this node objects to the majority that has given this answer. */
+/* Returns whether this node objects to the majority that has given this response. */
 static bool must_object(const struct host *host, const struct state_comparison *majority)
 {
     const raft_index answered = host->recorded->unconfirmed;
     if (answered == 0 || (majority->exact && answered < majority->differs)) return false;
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *member = &host->members[i];
-        if (has_hash(host, member) && member->comparison.answer == majority->answer &&
+        if (has_hash(host, member) && member->comparison.answered_hash == majority->answered_hash &&
             member_runs_same_release(host, member))
             return false;
     }
@@ -209,7 +209,7 @@ static void evaluate(struct host *host)
         /* Nobody is outvoted during a change of membership, because the change may not be
          * committed. */
         if (settled && comparison->differs != 0 && has_hash(host, member) &&
-            majority_has(host, comparison->answer)) {
+            majority_has(host, comparison->answered_hash)) {
             if (!must_object(host, comparison)) {
                 accept_outvoted(host, member);
                 return;
@@ -315,8 +315,8 @@ void compare_states_on_note(struct host *host, struct member *member, struct sli
 
     if (divergence->round != 0 && note_number(note, "answers") == divergence->round) {
         comparison->answered = divergence->round;
-        comparison->knows = mp_get_u64(note, "answer", &comparison->answer);
-        if (comparison->knows && comparison->answer != divergence->hash)
+        comparison->knows = mp_get_u64(note, "answer", &comparison->answered_hash);
+        if (comparison->knows && comparison->answered_hash != divergence->hash)
             trace_back(host, comparison, note);
         else if (comparison->knows)
             comparison->differs = 0;

@@ -111,7 +111,7 @@ void divergence_outvoted(struct host *host, raft_index index, bool exact)
 {
     host->ports.store_consistency(host->ports.context, HOST_DIVERGED);
     leave_service(host, index, exact ? "at" : "at or before");
-    /* Without the exact entry, every response since the last agreement is in doubt. */
+    /* Without the exact entry, every reply since the last agreement is in doubt. */
     struct host_divergence *report = &host->divergence->report;
     undone_report(host, exact ? index : report->agreed + 1, exact, &report->undone);
 }

@@ -74,7 +74,7 @@ void restore_read(struct host *host, const struct host_snapshot_report *report);
 /* Returns whether the request is for a backup that includes the SQL tables. */
 bool backup_needs_rows(const struct host *host, const struct waiter *waiter);
 /* Answers a backup with the newest snapshot, or lets it wait for the SQL tables. */
-void backup_answer(struct host *host, struct waiter *waiter);
+void backup_answer_request(struct host *host, struct waiter *waiter);
 
 /* ---- space.c ---- */
 /* Requests a measurement if one is due. space_wakes_us returns when that will be, or 0. */

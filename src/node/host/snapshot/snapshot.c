@@ -65,7 +65,7 @@ void snapshot_ask(struct host *host, struct waiter *waiter)
 static void answer_snapshot(struct host *host, struct waiter *waiter)
 {
     if (is_admin_action(waiter, "backup", NULL)) {
-        backup_answer(host, waiter);
+        backup_answer_request(host, waiter);
         return;
     }
     struct mp_map map = scratch_map(host);

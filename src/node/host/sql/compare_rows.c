@@ -4,7 +4,7 @@
 #include "base/memory.h"
 #include "node/host/core/consistency.h"
 
-/* ---- the answers of the members ---- */
+/* ---- the responses of the members ---- */
 
 static struct row_witness *find_witness(const struct row_comparison *comparison, const char *id)
 {
@@ -25,22 +25,23 @@ static struct row_witness *add_witness(struct row_comparison *comparison, const 
 
 static void remove_witness(struct row_comparison *comparison, size_t at)
 {
-    buffer_deinit(&comparison->witnesses[at].answer);
+    buffer_deinit(&comparison->witnesses[at].response);
     buffer_deinit(&comparison->witnesses[at].cursor);
     comparison->witnesses[at] = comparison->witnesses[--comparison->witness_count];
 }
 
-struct slice compare_rows_answer(const struct host *host, const char *id)
+struct slice compare_rows_response(const struct host *host, const char *id)
 {
     const struct row_comparison *comparison = &host->sql->comparison;
     const struct row_witness *witness = find_witness(comparison, id);
-    const struct slice note = witness != NULL ? buffer_slice(&witness->answer) : (struct slice){0};
+    const struct slice note =
+        witness != NULL ? buffer_slice(&witness->response) : (struct slice){0};
     return note_number(note, "round") == comparison->round ? note : (struct slice){0};
 }
 
 bool compare_rows_range(const struct host *host, const char *id, struct slice *range)
 {
-    const struct slice note = compare_rows_answer(host, id);
+    const struct slice note = compare_rows_response(host, id);
     return note_number(note, "state") == host->sql->comparison.position.hash &&
            mp_map_get(note, "range", range);
 }
@@ -84,14 +85,14 @@ static void compare_with(struct host *host, struct row_witness *witness)
     }
 }
 
-/* Another member's answer may arrive before the question. */
-static void on_answer(struct host *host, const struct raft_id *from, struct slice note)
+/* Another member's response may arrive before the question. */
+static void on_response(struct host *host, const struct raft_id *from, struct slice note)
 {
     struct row_comparison *comparison = &host->sql->comparison;
     struct row_witness *witness = find_witness(comparison, from->text);
     if (witness == NULL) witness = add_witness(comparison, from);
-    buffer_clear(&witness->answer);
-    buffer_append_slice(&witness->answer, note);
+    buffer_clear(&witness->response);
+    buffer_append_slice(&witness->response, note);
     for (size_t i = 0; i < comparison->witness_count; i++)
         compare_with(host, &comparison->witnesses[i]);
 }
@@ -110,7 +111,7 @@ static const struct row_witness *pick_differing(struct host *host)
     return picked;
 }
 
-static void send_answer(struct host *host, struct slice range)
+static void send_response(struct host *host, struct slice range)
 {
     struct row_comparison *comparison = &host->sql->comparison;
     const struct row_witness *differing = pick_differing(host);
@@ -149,7 +150,7 @@ void compare_rows_on_note(struct host *host, const struct raft_id *from, struct 
     struct slice kind = {0};
     mp_get_string(note, "rows", &kind);
     if (slice_is(kind, "answer"))
-        on_answer(host, from, note);
+        on_response(host, from, note);
     else if (slice_is(kind, "question") && raft_id_equal(from, &host->leader))
         on_question(host, note);
 }
@@ -187,7 +188,7 @@ static void hash_when_written(struct host *host)
     const bool is_missed = file->position.index > index ||
                            (comparison->stage == RANGE_APPLYING && host->replica.applied >= index);
     if (is_missed || !tables.readable) {
-        send_answer(host, (struct slice){0});
+        send_response(host, (struct slice){0});
     } else if (tables.reached >= index && !file->busy && !comparison->has_job) {
         comparison->stage = RANGE_HASHING;
         comparison->has_job = true;
@@ -217,7 +218,7 @@ void compare_rows_reported(struct host *host, const struct sql_job *job,
     host->sql->comparison.has_job = false;
     if (host->sql->comparison.stage != RANGE_HASHING) return;
     const bool has_range = report->error.code == ERROR_OK;
-    send_answer(host, has_range ? buffer_slice(&report->bytes) : (struct slice){0});
+    send_response(host, has_range ? buffer_slice(&report->bytes) : (struct slice){0});
 }
 
 /* ---- status ---- */

@@ -27,7 +27,7 @@
 /* What this node knows about the rows of a member, which may be itself. */
 struct row_witness {
     struct raft_id id;
-    struct buffer answer;      /* its last one */
+    struct buffer response;    /* its last one */
     char table[ROWS_NAME_MAX]; /* in which its rows differ from this node's; "": none is known */
     struct buffer cursor;      /* of the range that differs */
 };
@@ -62,13 +62,13 @@ struct row_passes {
 };
 
 /* ---- compare_rows.c ---- */
-/* Takes a question or an answer from a member, or from this node itself. */
+/* Takes a question or a response from a member, or from this node itself. */
 void compare_rows_on_note(struct host *host, const struct raft_id *from, struct slice note);
 /* Sends a note to all members, including this node, and frees it. */
 void compare_rows_broadcast(struct host *host, struct buffer *note);
-/* Returns the member's answer to the newest question, or no bytes. Valid until the next note. */
-struct slice compare_rows_answer(const struct host *host, const char *id);
-/* Gets the range in that answer. Returns false if there is none, or if the member's state differs
+/* Returns the member's response to the newest question, or no bytes. Valid until the next note. */
+struct slice compare_rows_response(const struct host *host, const char *id);
+/* Gets the range in that response. Returns false if there is none, or if the member's state differs
  * from this node's, which snapshot/compare_states.c deals with. */
 bool compare_rows_range(const struct host *host, const char *id, struct slice *range);
 void compare_rows_applied(struct host *host); /* Call it after the file has taken an entry. */

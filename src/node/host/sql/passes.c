@@ -7,7 +7,7 @@
  */
 #include "node/host/sql/internal.h"
 
-#define ANSWER_TIMEOUTS 10 /* election timeouts for which a question waits for a slow member */
+#define RESPONSE_TIMEOUTS 10 /* election timeouts for which a question waits for a slow member */
 /* Rows that are inserted just ahead of the cursor could hold it in the middle of a table for ever.
  * So a pass hardly pauses once it has read this multiple of the size that the file had at first. */
 #define HURRY_FACTOR   2
@@ -25,15 +25,15 @@ static void ask(struct host *host, enum range_purpose purpose, struct slice curs
     mp_put_u64(&map, "round", ++host->request_id);
     mp_put_text(&map, "rows", "question");
     host->sql->passes.open = purpose;
-    host->sql->passes.deadline_us = host->now_us + timeouts_us(host, ANSWER_TIMEOUTS);
+    host->sql->passes.deadline_us = host->now_us + timeouts_us(host, RESPONSE_TIMEOUTS);
     compare_rows_broadcast(host, &note);
 }
 
-static bool awaits_answer(const struct host *host)
+static bool awaits_response(const struct host *host)
 {
     for (size_t i = 0; i < host->member_count; i++) {
         const struct member *member = &host->members[i];
-        if (!member->silent && compare_rows_answer(host, member->id.text).size == 0)
+        if (!member->silent && compare_rows_response(host, member->id.text).size == 0)
             return host->now_us < host->sql->passes.deadline_us;
     }
     return false;
@@ -62,7 +62,7 @@ static void pick_recheck(struct host *host)
     struct row_passes *passes = &host->sql->passes;
     struct slice cursor;
     for (size_t i = 0, seen = 0; i < host->member_count; i++) {
-        if (!mp_get_string(compare_rows_answer(host, host->members[i].id.text), "recheck",
+        if (!mp_get_string(compare_rows_response(host, host->members[i].id.text), "recheck",
                            &cursor) ||
             random_next(&host->random) % ++seen != 0)
             continue;
@@ -138,7 +138,7 @@ void passes_poll(struct host *host)
         passes->read_bytes = 0;
         return;
     }
-    if (passes->open != RANGE_NONE && !awaits_answer(host)) close_question(host);
+    if (passes->open != RANGE_NONE && !awaits_response(host)) close_question(host);
     if (passes->open != RANGE_NONE || host->now_us < passes->next_us ||
         !compare_rows_is_wanted(host))
         return;

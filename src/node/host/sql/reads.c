@@ -28,20 +28,20 @@
 #define STALLED_TIMEOUTS 30
 
 /* Runs on the thread of the machine's call. */
-static void look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+static void look_up(void *context, const struct row_lookup *lookup, struct lookup_result *found)
 {
     const struct host *host = context;
     struct row_reads *reads = &host->sql->reads;
     reads->progress++;
     if (atomic_load(&reads->allowed))
-        host->ports.look_up(host->ports.context, lookup, answer);
+        host->ports.look_up(host->ports.context, lookup, found);
     else
-        answer->error.code = ERROR_UNAVAILABLE;
+        found->error.code = ERROR_UNAVAILABLE;
     reads->progress++;
-    const enum error_code code = answer->error.code;
-    reads->found_index = code == ERROR_OK ? answer->index : 0;
+    const enum error_code code = found->error.code;
+    reads->found_index = code == ERROR_OK ? found->index : 0;
     if (code != ERROR_OK && code != ERROR_TIMEOUT && code != ERROR_UNAVAILABLE)
-        reads->error = answer->error;
+        reads->error = found->error;
 }
 
 void sql_follow(struct host *host)

@@ -44,7 +44,7 @@ enum stage { WAITING, READY, READING, DONE, FAILED };
 struct backup {
     struct node *node;
     LIST_ENTRY(backup) link;
-    backup_answer *answer;
+    backup_callback *on_reply;
     void *context;
     struct pending_list pending;
     enum stage stage;
@@ -60,7 +60,7 @@ struct backup {
     struct backup_writer tables;
     uint64_t tables_checksum; /* of the pages that have been read */
     struct buffer sql_head;
-    struct buffer description; /* the host's response, from which the heads are made */
+    struct buffer description; /* the host's reply, from which the heads are made */
     struct buffer bytes;       /* not yet sent to the client; begins with the head */
 };
 
@@ -94,7 +94,7 @@ static uint64_t begin_read(struct backup *backup)
 
 static void snapshot_taken(const struct pending *pending, const struct reply *reply);
 
-struct backup *backup_begin(void *owner, const struct request *options, backup_answer *answer,
+struct backup *backup_begin(void *owner, const struct request *options, backup_callback *on_reply,
                             void *context, struct error *error)
 {
     struct node *node = owner;
@@ -106,7 +106,7 @@ struct backup *backup_begin(void *owner, const struct request *options, backup_a
 
     struct backup *backup = memory_zero(1, sizeof *backup);
     *backup = (struct backup){
-        .node = node, .answer = answer, .context = context, .history = options == NULL};
+        .node = node, .on_reply = on_reply, .context = context, .history = options == NULL};
     LIST_INSERT_HEAD(&node->backups, backup, link);
 
     if (backup->history) {
@@ -182,7 +182,7 @@ static void open_backup(struct backup *backup, uint64_t tables_bytes)
     mp_put_hex(&map, "checksum", head.checksum);
     mp_put_u64(&map, "index", backup->index);
     set_stage(backup, READY);
-    backup->answer(backup->context, &(struct reply){ERROR_OK, .body = buffer_slice(&body)});
+    backup->on_reply(backup->context, &(struct reply){ERROR_OK, .body = buffer_slice(&body)});
     buffer_deinit(&body);
 }
 
@@ -203,7 +203,7 @@ static void snapshot_taken(const struct pending *pending, const struct reply *re
     struct backup *backup = pending->owner;
     if (reply->code != ERROR_OK) {
         set_stage(backup, FAILED);
-        backup->answer(backup->context, reply);
+        backup->on_reply(backup->context, reply);
         return;
     }
 
@@ -235,7 +235,7 @@ static void answer_bytes(struct backup *backup, enum stage next, enum error_code
         reply_write_error(&body, code, failure);
     buffer_deinit(&backup->bytes);
     set_stage(backup, next);
-    backup->answer(backup->context, &(struct reply){code, .body = buffer_slice(&body)});
+    backup->on_reply(backup->context, &(struct reply){code, .body = buffer_slice(&body)});
     buffer_deinit(&body);
 }
 
@@ -291,16 +291,16 @@ static void open_history(struct backup *backup, struct slice meta)
     mp_put_hex(&map, "state_hash", applied.state_hash);
 
     set_stage(backup, READY);
-    backup->answer(backup->context, &(struct reply){ERROR_OK, .body = buffer_slice(&body)});
+    backup->on_reply(backup->context, &(struct reply){ERROR_OK, .body = buffer_slice(&body)});
     buffer_deinit(&body);
 }
 
-struct backup *backup_log(void *owner, raft_index first, backup_answer *answer, void *context)
+struct backup *backup_log(void *owner, raft_index first, backup_callback *on_reply, void *context)
 {
     struct node *node = owner;
     struct backup *backup = memory_zero(1, sizeof *backup);
     raft_index last = host_committed(node->host);
-    *backup = (struct backup){.node = node, .answer = answer, .context = context, .log = true};
+    *backup = (struct backup){.node = node, .on_reply = on_reply, .context = context, .log = true};
     LIST_INSERT_HEAD(&node->backups, backup, link);
     if (first > last)
         answer_bytes(backup, DONE, ERROR_OK, NULL);

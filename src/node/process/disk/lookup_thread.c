@@ -25,7 +25,7 @@ struct lookup_thread {
     /* While `busy` is set, these belong to the thread, even if their caller has left. */
     struct row_lookup lookup;
     struct buffer bounds;
-    struct row_answer answer;
+    struct lookup_result found;
 };
 
 static void thread_main(void *context)
@@ -38,8 +38,8 @@ static void thread_main(void *context)
         const bool stopping = thread->stopping;
         uv_mutex_unlock(&thread->mutex);
         if (stopping) return;
-        buffer_clear(&thread->answer.bytes);
-        tables_writer_look_up(thread->tables, &thread->lookup, &thread->answer);
+        buffer_clear(&thread->found.bytes);
+        tables_writer_look_up(thread->tables, &thread->lookup, &thread->found);
         uv_mutex_lock(&thread->mutex);
         thread->busy = false;
         uv_mutex_unlock(&thread->mutex);
@@ -80,15 +80,15 @@ static void set_flag(struct lookup_thread *thread, bool *flag)
 }
 
 void lookup_thread_ask(struct lookup_thread *thread, const struct row_lookup *lookup,
-                       struct row_answer *answer)
+                       struct lookup_result *found)
 {
     if (lookup->may_block) {
-        tables_writer_look_up(thread->tables, lookup, answer);
+        tables_writer_look_up(thread->tables, lookup, found);
         return;
     }
-    if (tables_writer_look_up_cached(thread->tables, lookup, answer)) return;
+    if (tables_writer_look_up_cached(thread->tables, lookup, found)) return;
 
-    answer->error.code = ERROR_TIMEOUT;
+    found->error.code = ERROR_TIMEOUT;
     if (!await_idle(thread)) return;
 
     /* The bounds are copied, because the thread may still use them after the caller has left. */
@@ -102,9 +102,9 @@ void lookup_thread_ask(struct lookup_thread *thread, const struct row_lookup *lo
     set_flag(thread, &thread->busy);
     if (!await_idle(thread)) return;
 
-    const struct buffer spare = answer->bytes;
-    *answer = thread->answer;
-    thread->answer.bytes = spare;
+    const struct buffer spare = found->bytes;
+    *found = thread->found;
+    thread->found.bytes = spare;
 }
 
 void lookup_thread_free(struct lookup_thread *thread)
@@ -115,6 +115,6 @@ void lookup_thread_free(struct lookup_thread *thread)
     uv_cond_destroy(&thread->answered);
     uv_mutex_destroy(&thread->mutex);
     buffer_deinit(&thread->bounds);
-    buffer_deinit(&thread->answer.bytes);
+    buffer_deinit(&thread->found.bytes);
     memory_free(thread);
 }

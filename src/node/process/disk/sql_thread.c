@@ -123,9 +123,9 @@ void sql_thread_submit(void *context, const struct sql_job *job)
     uv_mutex_unlock(&thread->mutex);
 }
 
-void sql_thread_look_up(void *node, const struct row_lookup *lookup, struct row_answer *answer)
+void sql_thread_look_up(void *node, const struct row_lookup *lookup, struct lookup_result *found)
 {
-    lookup_thread_ask(((struct node *)node)->sql_thread->lookups, lookup, answer);
+    lookup_thread_ask(((struct node *)node)->sql_thread->lookups, lookup, found);
 }
 
 unsigned sql_thread_progress(void *node)

@@ -18,7 +18,7 @@
 #define TIMEOUT_MS 1000
 
 /* `method` is that of a row in node/server/operations.c. The other two name functions of
- * moonclave.node.monitor: `part` returns this node's part, and `merge` makes the response from
+ * moonclave.node.monitor: `part` returns this node's part, and `merge` makes the reply from
  * {"nodes": {ID: part}, "unanswered": [ID]}. `write_input` appends the argument of `part`, and may
  * be null. */
 static const struct {
@@ -97,7 +97,7 @@ static void free_parts(struct round *round)
     round->parts = NULL;
 }
 
-/* The round ends before its clients are answered, because a response may lead to the next one. */
+/* The round ends before its clients are answered, because a reply may lead to the next one. */
 static void end_round(uv_timer_t *timer)
 {
     struct round *round = timer->data;

@@ -44,7 +44,7 @@ bool failing_receive_note(struct node *node, const struct raft_id *from, struct 
  * timers. */
 void overview_open(struct node *node);
 void overview_close(struct node *node);
-void overview_begin(void *node, uint64_t request_id); /* the response follows later */
+void overview_begin(void *node, uint64_t request_id); /* the reply follows later */
 /* Frames from another node. Only a leader answers a request, and only the leader's reply is
  * used. */
 void overview_receive_request(struct node *node, const struct raft_id *from);

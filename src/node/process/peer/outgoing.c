@@ -14,9 +14,10 @@
 #include <stdio.h>
 #include <string.h>
 
-/* A node of 1.0.0 gives no sign of life except its answers to hellos, which wait behind the data on
- * a slow link. It is therefore sent a hello after every HELLO_EVERY_BYTES. No hello can interrupt
- * a frame, so the connection may be silent for longer while a larger frame is on its way. */
+/* A node of 1.0.0 gives no sign of life except its responses to hellos, which wait behind the data
+ * on a slow link. It is therefore sent a hello after every HELLO_EVERY_BYTES. No hello can
+ * interrupt a frame, so the connection may be silent for longer while a larger frame is on its way.
+ */
 #define HELLO_EVERY_BYTES 16384
 #define EXTRA_MS_PER_MIB  40000 /* for each MiB, or part of it, of the largest frame */
 #define MIB               1048576
@@ -63,7 +64,7 @@ static void ask_for_hello(struct outgoing *peer)
 }
 
 /* Once all hellos are answered, only the frames after the last one can still be on their way. */
-static void count_answer(struct outgoing *peer)
+static void count_response(struct outgoing *peer)
 {
     if (peer->hellos_unanswered > 0) peer->hellos_unanswered--;
     if (peer->hellos_unanswered == 0 && peer->largest_frame_bytes > peer->bytes_since_hello)
@@ -356,7 +357,7 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     if (peer->ready && wire_is_message(frame->type))
         return peers_receive(peer->node, &peer->from, frame, error);
     if (frame->type == WIRE_HELLO) {
-        count_answer(peer);
+        count_response(peer);
         hello_received(context, &frame->hello);
     } else if (frame->type == WIRE_HELLO_REJECTED) {
         rejected(context, frame);

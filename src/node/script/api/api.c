@@ -396,7 +396,7 @@ enum error_code api_load(struct api *api, struct slice bundle, struct slice conf
     return ERROR_OK;
 }
 
-/* For api.authenticate, a rejection is an answer like any other (node/server/users.h). */
+/* For api.authenticate, a rejection is a verdict like any other (node/server/users.h). */
 static void reject_malformed(struct api *api, struct exchange *exchange, const char *message)
 {
     if (exchange->route != api->vm->authenticate.list) {
@@ -406,9 +406,9 @@ static void reject_malformed(struct api *api, struct exchange *exchange, const c
     }
     struct buffer body = {0};
     reply_write_error(&body, ERROR_BAD_REQUEST, message);
-    const struct http_response answer = {
+    const struct http_response response = {
         .status = 200, .kind = HTTP_BODY_VALUE, .body = buffer_slice(&body)};
-    api->ports.respond(api->ports.context, abandon(api, exchange, false), &answer);
+    api->ports.respond(api->ports.context, abandon(api, exchange, false), &response);
     buffer_deinit(&body);
 }
 

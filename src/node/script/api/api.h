@@ -31,7 +31,7 @@ struct api_ports {
     void *context;
     /* Passes a request to the host, which answers later through api_reply with this request id. */
     void (*submit)(void *context, uint64_t request_id, const struct request *request);
-    /* Delivers the one answer to an exchange that api_serve began. The response is borrowed for the
+    /* Delivers the one response of an exchange that api_serve began. It is borrowed for the
      * call. */
     void (*respond)(void *context, uint64_t exchange, const struct http_response *response);
     /* Appends the node's "status", "members" or "config" as one msgpack value. For "secret/NAME" it
@@ -63,7 +63,7 @@ struct api_ports {
     /* Reports which handler or task runs from now on. `name` is its route, or "task NAME". 0 and ""
      * mean none. */
     void (*runs)(void *context, uint64_t exchange, const char *name);
-    /* Starts an HTTP request (node/worker/http_client.h). If it returns OK, the response comes
+    /* Starts an HTTP request (node/worker/http_client.h). If it returns OK, the reply comes
      * through api_reply. */
     enum error_code (*fetch)(void *context, uint64_t request_id, struct slice options,
                              struct error *error);
@@ -114,7 +114,7 @@ enum error_code api_load(struct api *api, struct slice bundle, struct slice conf
  * /metrics, which the node answers itself. */
 bool api_serve(struct api *api, uint64_t exchange, const struct http_request *request,
                size_t literals, bool *path_known);
-/* Runs api.authenticate like a handler. node/server/users.h describes its response. Returns false
+/* Runs api.authenticate like a handler. node/server/users.h describes its verdict. Returns false
  * if the app has none. */
 bool api_authenticate(struct api *api, uint64_t exchange, const struct http_request *request);
 /* Resumes the handler that waits for this request id. Does nothing if its exchange was

@@ -328,9 +328,10 @@ int cluster_error_status(lua_State *L, int index)
     enum error_code code;
     bool ours = !has_metatable(L, index, REJECTION_METATABLE) &&
                 error_from_name(name, size, &code) && code != ERROR_OK;
-    int answer = ours ? error_http_status(code) : request_rejection_status(slice_of(name, size));
+    int default_status =
+        ours ? error_http_status(code) : request_rejection_status(slice_of(name, size));
     lua_settop(L, top);
-    return request_is_error_status(status) ? (int)status : answer;
+    return request_is_error_status(status) ? (int)status : default_status;
 }
 
 /* http_status(err) -> the HTTP status for this error */

@@ -85,8 +85,8 @@ static int handled(lua_State *L, int status, lua_KContext context)
         lua_callk(L, 4, 3, 0, handled);
     }
 
-    lua_Integer answer = lua_isinteger(L, 1) ? lua_tointeger(L, 1) : 0;
-    if (answer < 200 || answer > 599) {
+    lua_Integer http_status = lua_isinteger(L, 1) ? lua_tointeger(L, 1) : 0;
+    if (http_status < 200 || http_status > 599) {
         return luaL_error(L,
                           "a handler returns status, body, headers: its status is a number from "
                           "200 to 599, not %s",

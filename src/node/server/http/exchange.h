@@ -1,9 +1,9 @@
 /*
  * How code outside server/ answers an HTTP request that the server has passed to it.
  *
- * A connection serves one request at a time, which gets exactly one answer. A response may free the
- * connection. Code that keeps the connection beyond the current call must use web_hold or web_wait,
- * because the client may leave.
+ * A connection serves one request at a time, which gets exactly one response. A response may free
+ * the connection. Code that keeps the connection beyond the current call must use web_hold or
+ * web_wait, because the client may leave.
  */
 #ifndef MOONCLAVE_NODE_SERVER_HTTP_EXCHANGE_H
 #define MOONCLAVE_NODE_SERVER_HTTP_EXCHANGE_H
@@ -38,7 +38,7 @@ void web_relay_live(struct web_connection *connection, const struct http_request
                     struct slice query);
 /* Begins or continues a handler's stream, and calls `wanted` when the piece's body has been sent.
  * The first piece gives the status and headers. A response of 200 without a body completes the
- * stream, and any other answer truncates it. With `is_events`, each piece consists of whole
+ * stream, and any other response truncates it. With `is_events`, each piece consists of whole
  * server-sent events, and an error is sent as the event `failed`. If this function fails, the
  * caller must answer with the error. It fails as web_still_valid does, with OVERLOADED if the user
  * has too many streams, or with BAD_REQUEST for raw bytes over HTTP/1.0. */
@@ -47,15 +47,15 @@ enum error_code web_write_stream(struct web_connection *connection,
                                  void (*wanted)(void *context), void *context, struct error *error);
 /* Fails with UNAUTHORIZED if the request's credentials have expired or were revoked. */
 enum error_code web_still_valid(struct web_connection *connection, struct error *error);
-/* Continues a request for which api.authenticate has given this response (node/server/users.h).
- * `current` is false if the response may come from an earlier version of the app. */
+/* Continues a request for which api.authenticate has given this verdict (node/server/users.h).
+ * `current` is false if the verdict may come from an earlier version of the app. */
 void web_authenticated(struct web_connection *connection, const struct http_request *http,
-                       struct slice answer, bool current);
+                       struct slice verdict, bool current);
 /* Returns a number that is equal for requests that one run of api.authenticate is likely to serve.
  * Returns 0 if the request needs a run of its own. */
 uint64_t web_sharing_key(struct web_connection *connection, const struct http_request *http);
 /* Records that the request has waited for the end of a run with this key. If that run has left no
- * answer that the request can use, it needs its own. */
+ * verdict that the request can use, it needs its own. */
 void web_note_shared_run(struct web_connection *connection, uint64_t key);
 /* Checks the client's role and routes its request, from the beginning. */
 void web_dispatch(struct web_connection *connection, const struct http_request *http);

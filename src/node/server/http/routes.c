@@ -507,7 +507,7 @@ static void authenticate(struct web_connection *connection, const struct http_re
     struct server *server = connection->base.server;
     if (!rate_deposit(connection, http, users_last_owner(server, http, false))) return;
     if (web_awaits_body(connection)) return; /* api.authenticate may read it */
-    /* This counts a call that ends without an answer, for example at its time limit. */
+    /* This counts a call that ends without a verdict, for example at its time limit. */
     count_for_route(connection, outline_authenticator(server->app.outline));
     server->api.serve(server->api.context, connection, http, 0, true);
 }
@@ -523,7 +523,7 @@ void web_note_shared_run(struct web_connection *connection, uint64_t key)
     connection->shared_run = key;
 }
 
-/* Counts an answer of api.authenticate. A bug also counts for `served`, which may be null. */
+/* Counts a verdict of api.authenticate. A bug also counts for `served`, which may be null. */
 static void count_authentication(struct web_connection *connection, struct outline_route *served,
                                  enum error_code code)
 {
@@ -536,9 +536,9 @@ static void count_authentication(struct web_connection *connection, struct outli
     count_for_route(connection, served);
 }
 
-/* `answer` is empty if api.authenticate has not run for this request. */
+/* `verdict` is empty if api.authenticate has not run for this request. */
 void web_authenticated(struct web_connection *connection, const struct http_request *request,
-                       struct slice answer, bool current)
+                       struct slice verdict, bool current)
 {
     struct principal *principal = &connection->base.principal;
     struct server *server = connection->base.server;
@@ -594,8 +594,8 @@ void web_authenticated(struct web_connection *connection, const struct http_requ
         !(server->caught_up && server->app.api_loading))
         code = check_app_known(server, &error);
 
-    if (code == ERROR_OK && may_be_user && answer.size > 0) {
-        code = users_take(server, principal, &http, answer, current, &error);
+    if (code == ERROR_OK && may_be_user && verdict.size > 0) {
+        code = users_take(server, principal, &http, verdict, current, &error);
         if (current) count_authentication(connection, served, code);
         connection->denied_by_app = code == ERROR_UNAUTHORIZED;
         if (connection->denied_by_app) web_deny(connection, &http);

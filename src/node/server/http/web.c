@@ -1,10 +1,10 @@
 /*
- * HTTP connections: one request at a time each, so that pipelined answers stay in order.
+ * HTTP connections: one request at a time each, so that pipelined responses stay in order.
  *
- * A client is bounded in three ways. Its next request is read only when at most ANSWERS_AHEAD bytes
- * of responses wait. Reading stops while more than INPUT_AHEAD bytes of requests wait. A connection
- * that completes no request, or takes no response, for http_idle_ms is closed by a sweep over all
- * connections. A large body is rejected if the memory for clients is used up
+ * A client is bounded in three ways. Its next request is read only when at most RESPONSES_AHEAD
+ * bytes of responses wait. Reading stops while more than INPUT_AHEAD bytes of requests wait. A
+ * connection that completes no request, or takes no response, for http_idle_ms is closed by a sweep
+ * over all connections. A large body is rejected if the memory for clients is used up
  * (node/server/client_memory.h).
  */
 #include "node/server/http/web.h"
@@ -19,9 +19,9 @@
 #include <assert.h>
 #include <inttypes.h>
 
-#define INPUT_AHEAD   (64 * 1024)
-#define ANSWERS_AHEAD (64 * 1024)
-#define BODY_AHEAD    (256 * 1024) /* unsent bytes of an endless body */
+#define INPUT_AHEAD     (64 * 1024)
+#define RESPONSES_AHEAD (64 * 1024)
+#define BODY_AHEAD      (256 * 1024) /* unsent bytes of an endless body */
 /* When an event loop iteration has served this many bytes of large bodies, further bodies wait. */
 #define ITERATION_BYTES (1024 * 1024)
 #define INFLATE_BYTES   (ITERATION_BYTES / 8) /* what a step of decompression counts as */
@@ -262,10 +262,10 @@ static bool inflate_body(struct web_connection *connection)
 static bool take_request(struct web_connection *connection)
 {
     struct net_stream *stream = connection->base.stream;
-    assert(connection->pumping); /* An answer must not free the connection here. */
+    assert(connection->pumping); /* A response must not free the connection here. */
     if (stream != NULL && connection->inflating) return inflate_body(connection);
     if (stream == NULL || connection->busy) return false;
-    if (net_stream_queued(stream) > ANSWERS_AHEAD) {
+    if (net_stream_queued(stream) > RESPONSES_AHEAD) {
         net_stream_want_drained(stream);
         return false;
     }
@@ -406,7 +406,7 @@ void web_accept(struct server *server, struct net_stream *stream, enum server_pr
     uv_timer_start(&server->sweep_timer, sweep, every_ms, every_ms);
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 /* Returns true if another request can follow this response. */
 static bool keeps_alive(const struct web_connection *connection)
@@ -558,16 +558,16 @@ void web_send(struct web_connection *connection, const struct http_response *res
         return;
     }
 
-    assert(connection->busy); /* A request gets exactly one answer. */
+    assert(connection->busy); /* A request gets exactly one response. */
     assert(connection->base.stream != NULL);
     bool keep_alive = keeps_alive(connection);
     const struct http_response sent = for_client(connection, response);
     bool head_only = http_head_only(connection->parser);
-    enum answer_format format = sent.kind == HTTP_BODY_VALUE ? ANSWER_JSON : ANSWER_BYTES;
+    enum body_format format = sent.kind == HTTP_BODY_VALUE ? SHARED_AS_JSON : SHARED_AS_BYTES;
     /* For HEAD, only the size of the encoded body is needed. */
     struct net_shared *body =
         sent.kind == HTTP_BODY_VALUE || (sent.kind == HTTP_BODY_BYTES && !head_only)
-            ? answers_share(connection->base.server, format, sent.body)
+            ? bodies_share(connection->base.server, format, sent.body)
             : NULL;
 
     struct buffer *out = net_stream_output(connection->base.stream);

@@ -11,7 +11,7 @@
 struct range {
     const struct sql_table *table; /* null: no table follows the cursor */
     struct buffer last, end;       /* the two keys of a cursor */
-    struct row_answer rows;
+    struct lookup_result rows;
     struct slice last_row; /* borrowed from `rows` */
     uint64_t count;
 };

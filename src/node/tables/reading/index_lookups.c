@@ -255,7 +255,7 @@ static int bind(sqlite3_stmt *statement, int at, const struct plan *plan, const 
 }
 
 static int read_segment(struct sql_connection *connection, const struct plan *plan,
-                        const struct segment *segment, uint32_t *left, struct row_answer *answer)
+                        const struct segment *segment, uint32_t *left, struct lookup_result *found)
 {
     struct sql_prepared *select =
         sql_find_prepared(connection, plan->table->name, shape_of(plan, segment));
@@ -268,12 +268,12 @@ static int read_segment(struct sql_connection *connection, const struct plan *pl
     }
     for (unsigned i = 0; result == SQLITE_OK && i < count; i++)
         result = bind(select->statement, (int)i + 1, plan, &tests[i]);
-    return result != SQLITE_OK ? result : sql_append_rows(select, left, answer);
+    return result != SQLITE_OK ? result : sql_append_rows(select, left, found);
 }
 
 int sql_select_by_index(struct sql_connection *connection, const struct row_lookup *lookup,
                         const struct key_parts *low, const struct key_parts *high,
-                        struct row_answer *answer)
+                        struct lookup_result *found)
 {
     struct plan plan;
     uint32_t left = lookup->limit;
@@ -281,9 +281,9 @@ int sql_select_by_index(struct sql_connection *connection, const struct row_look
     if (!make_plan(&plan, sql_parsed_tables(connection), low, high, lookup->reverse))
         return SQLITE_ERROR;
     plan.is_covered = lookup->keys_only && plan.index->where.size == 0;
-    for (unsigned i = 0; result == SQLITE_OK && !answer->has_more && i < plan.segment_count; i++) {
+    for (unsigned i = 0; result == SQLITE_OK && !found->has_more && i < plan.segment_count; i++) {
         const unsigned at = plan.reverse ? plan.segment_count - 1 - i : i;
-        result = read_segment(connection, &plan, &plan.segments[at], &left, answer);
+        result = read_segment(connection, &plan, &plan.segments[at], &left, found);
     }
     return result;
 }

@@ -41,23 +41,23 @@ static int ensure_transaction(struct sql_lookups *lookups, const char *name)
 
 /* The file's position and schema cannot change within a transaction, so they are read once. */
 static int look_up(struct sql_lookups *lookups, const struct row_lookup *lookup,
-                   struct row_answer *answer)
+                   struct lookup_result *found)
 {
     const bool wants_rows = lookup->base <= lookup->applied;
     if (wants_rows && lookups->index == lookup->base) {
-        answer->index = lookups->index;
-        answer->has_more = false;
-        return sql_select_rows(&lookups->connection, lookup, answer);
+        found->index = lookups->index;
+        found->has_more = false;
+        return sql_select_rows(&lookups->connection, lookup, found);
     }
-    const int result = sql_look_up(&lookups->connection, lookup, answer);
-    if (result == SQLITE_OK && wants_rows && answer->index == lookup->base)
-        lookups->index = answer->index;
+    const int result = sql_look_up(&lookups->connection, lookup, found);
+    if (result == SQLITE_OK && wants_rows && found->index == lookup->base)
+        lookups->index = found->index;
     return result;
 }
 
 /* A simulated file has only the writer's connection, and no other thread. */
 void tables_writer_look_up(void *context, const struct row_lookup *lookup,
-                           struct row_answer *answer)
+                           struct lookup_result *found)
 {
     struct tables_writer *tables = context;
     struct sql_lookups *lookups = &tables->lookups;
@@ -69,15 +69,15 @@ void tables_writer_look_up(void *context, const struct row_lookup *lookup,
     int result = lookups->are_admitted ? SQLITE_OK : SQLITE_BUSY;
     if (result == SQLITE_OK && !is_simulated) result = ensure_transaction(lookups, name);
     if (result == SQLITE_OK)
-        result = is_simulated ? sql_look_up(connection, lookup, answer)
-                              : look_up(lookups, lookup, answer);
+        result =
+            is_simulated ? sql_look_up(connection, lookup, found) : look_up(lookups, lookup, found);
 
     /* SQLite reports an I/O error if the file is deleted while it is being opened. If an existing
      * file cannot be opened, the process has no descriptor left for now. */
     if ((result == SQLITE_CANTOPEN || result == SQLITE_IOERR) && !sql_exists(tables, name))
         result = SQLITE_CORRUPT;
     if (result == SQLITE_CANTOPEN) result = SQLITE_BUSY;
-    answer->error.code = sql_error_of(name, connection->db, result, &answer->error);
+    found->error.code = sql_error_of(name, connection->db, result, &found->error);
     if (result != SQLITE_OK) sql_disconnect(&lookups->connection);
 
     end_if_expired(lookups);
@@ -85,20 +85,20 @@ void tables_writer_look_up(void *context, const struct row_lookup *lookup,
 }
 
 bool tables_writer_look_up_cached(struct tables_writer *tables, const struct row_lookup *lookup,
-                                  struct row_answer *answer)
+                                  struct lookup_result *found)
 {
     struct sql_lookups *lookups = &tables->lookups;
     if (sqlite3_mutex_try(lookups->mutex) != SQLITE_OK) return false;
     lookups->cached.is_on_loop = true;
     lookups->cached.would_block = false;
     const bool is_answered = !atomic_load(&lookups->is_expired) && has_transaction(lookups) &&
-                             look_up(lookups, lookup, answer) == SQLITE_OK &&
+                             look_up(lookups, lookup, found) == SQLITE_OK &&
                              !lookups->cached.would_block;
     lookups->cached.is_on_loop = false;
     sqlite3_mutex_leave(lookups->mutex);
     sql_take_damage(NULL); /* The thread finds the same damage, and reports it. */
-    answer->error.code = ERROR_OK;
-    if (!is_answered) buffer_clear(&answer->bytes);
+    found->error.code = ERROR_OK;
+    if (!is_answered) buffer_clear(&found->bytes);
     return is_answered;
 }
 

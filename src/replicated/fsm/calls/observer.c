@@ -39,7 +39,7 @@ static void count_charges(struct fsm_observer *observer)
 }
 
 /* Calls the handler with the event, the steps, and the values that were pushed after it. Returns
- * its response. */
+ * its result. */
 static bool report(struct fsm_observer *observer, const char *event)
 {
     lua_State *L = observer->L;
@@ -51,9 +51,9 @@ static bool report(struct fsm_observer *observer, const char *event)
     observer->steps = 0;
     observer->failed = lua_pcall(L, lua_gettop(L) - 2, 1, 0) != LUA_OK;
     if (observer->failed) return false;
-    const bool answer = lua_toboolean(L, -1);
+    const bool result = lua_toboolean(L, -1);
     lua_pop(L, 1);
-    return answer;
+    return result;
 }
 
 /* Returns the number of running functions. The search begins at a guess, because each probe walks

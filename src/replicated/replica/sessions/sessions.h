@@ -91,7 +91,7 @@ void sessions_advance(struct sessions *sessions, const struct settings *settings
 void sessions_extend(struct sessions *sessions, uint64_t by_ms);
 
 /* Returns true if the COMMAND may run: run it, then pass its reply to sessions_keep at once.
- * Otherwise *code and what was appended to `reply` are the response. A command without a session or
+ * Otherwise *code and what was appended to `reply` are the outcome. A command without a session or
  * a key may always run. */
 bool sessions_admit(struct sessions *sessions, const struct settings *settings,
                     const struct raft_entry *entry, enum error_code *code, struct buffer *reply);
@@ -107,7 +107,7 @@ bool sessions_is_used(struct sessions *sessions, const struct raft_entry *entry)
 bool sessions_is_key_check(const struct raft_entry *entry);
 
 /* Applies a SESSION entry, which opens, renews or closes a session (replicated/request/request.h),
- * and appends the response. Returns VERSION, and changes nothing, for an action that only a newer
+ * and appends the reply. Returns VERSION, and changes nothing, for an action that only a newer
  * program knows. */
 enum error_code sessions_apply(struct sessions *sessions, const struct settings *settings,
                                const struct raft_entry *entry, uint64_t id_offset,

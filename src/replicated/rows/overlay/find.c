@@ -140,11 +140,11 @@ static bool look_up(struct overlay *overlay, const struct row_read *read, struct
     lookup.high = with_names(&overlay->high, lookup.high, stored);
     read->expect(read->context, LOOKUP_STEPS + (uint64_t)lookup.limit * CHANGE_STEPS);
 
-    if (overlay->answer.bytes.capacity > KEPT_BYTES) buffer_deinit(&overlay->answer.bytes);
-    buffer_clear(&overlay->answer.bytes);
-    overlay->answer.error.code = ERROR_OK;
-    overlay->file.read(overlay->file.context, &lookup, &overlay->answer);
-    return overlay->answer.error.code == ERROR_OK && overlay->answer.index >= overlay->file.base;
+    if (overlay->found.bytes.capacity > KEPT_BYTES) buffer_deinit(&overlay->found.bytes);
+    buffer_clear(&overlay->found.bytes);
+    overlay->found.error.code = ERROR_OK;
+    overlay->file.read(overlay->file.context, &lookup, &overlay->found);
+    return overlay->found.error.code == ERROR_OK && overlay->found.index >= overlay->file.base;
 }
 
 /* Returns the `_index` below which the rows of the read's table have expired. */
@@ -189,7 +189,7 @@ static bool is_obsolete(const struct overlay *overlay, struct slice key, struct 
            state_get(overlay->map, state_key_string(key)).type == STATE_NIL;
 }
 
-/* Reads the next row of a lookup's answer. Returns false after the last row. */
+/* Reads the next row of a lookup's result. Returns false after the last row. */
 static bool next_stored(struct mp_reader *rows, struct slice *row)
 {
     if (!mp_skip(rows, row)) return false;
@@ -228,12 +228,12 @@ static void load_row(struct overlay *overlay, const struct row_read *read, struc
  * is added, which lets the scan move past the run, and remember it as a gap. */
 static void load_page(struct overlay *overlay, const struct row_read *read, struct stored stored)
 {
-    assert(overlay->answer.index == overlay->file.base);
+    assert(overlay->found.index == overlay->file.base);
     struct row_page *page = read->page;
     const bool filters = page->size >= FILTERED_ROWS_MIN &&
                          (overlay->deletions.size > 0 || overlay->expiries.size > 0);
     const uint64_t expired_below = filters ? find_expired_below(overlay, read) : 0;
-    struct mp_reader rows = mp_reader_of(buffer_slice(&overlay->answer.bytes));
+    struct mp_reader rows = mp_reader_of(buffer_slice(&overlay->found.bytes));
     struct slice obsolete = {0};
     struct bounds deleted = {0};
 
@@ -257,7 +257,7 @@ static void load_page(struct overlay *overlay, const struct row_read *read, stru
     }
     if (obsolete.size > 0) load_row(overlay, read, stored, obsolete);
 
-    if (!overlay->answer.has_more || page->size == 1) page->last = 0;
+    if (!overlay->found.has_more || page->size == 1) page->last = 0;
     if (page->size > 1 && page->size < PAGE_ROWS_MAX) page->size *= 2;
     page->generation = overlay->generation;
 }
@@ -267,7 +267,7 @@ static void load_page(struct overlay *overlay, const struct row_read *read, stru
  * deleted key, and whole rows are fetched again from the first other key on. */
 static void skip_page(struct overlay *overlay, const struct row_read *read, struct stored stored)
 {
-    struct mp_reader rows = mp_reader_of(buffer_slice(&overlay->answer.bytes));
+    struct mp_reader rows = mp_reader_of(buffer_slice(&overlay->found.bytes));
     struct slice last = {0};
     struct bounds deleted = {0};
     bool is_passed = true;
@@ -275,7 +275,7 @@ static void skip_page(struct overlay *overlay, const struct row_read *read, stru
         is_passed = is_deleted(overlay, read, key_of_stored(overlay, read, stored, row), &deleted);
         if (is_passed) last = row;
     }
-    read->page->was_deleted = is_passed && overlay->answer.has_more;
+    read->page->was_deleted = is_passed && overlay->found.has_more;
     if (last.size == 0) return;
     load_index_key(overlay, read, key_of_stored(overlay, read, stored, last), last);
     read->page->generation = overlay->generation;
@@ -291,9 +291,9 @@ static enum overlay_result fetch_page(struct overlay *overlay, const struct row_
     }
     if (overlay->file.read == NULL) return OVERLAY_NO_FILE;
     if (!look_up(overlay, read, stored)) return OVERLAY_RETRY;
-    if (overlay->answer.index > overlay->file.applied) return OVERLAY_FILE_AHEAD;
-    if (overlay->answer.index > overlay->file.base)
-        overlay_move_base(overlay, overlay->answer.index);
+    if (overlay->found.index > overlay->file.applied) return OVERLAY_FILE_AHEAD;
+    if (overlay->found.index > overlay->file.base)
+        overlay_move_base(overlay, overlay->found.index);
     else if (read->page->was_deleted)
         skip_page(overlay, read, stored);
     else

@@ -374,7 +374,7 @@ void overlay_deinit(struct overlay *overlay)
     overlay_clear_map(overlay);
 
     buffer_deinit(&overlay->changes);
-    buffer_deinit(&overlay->answer.bytes);
+    buffer_deinit(&overlay->found.bytes);
     buffer_deinit(&overlay->entries);
     buffer_deinit(&overlay->schemas);
     buffer_deinit(&overlay->key);

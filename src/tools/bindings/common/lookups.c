@@ -7,7 +7,7 @@
 #include "replicated/vm/values.h"
 
 /* The context is a thread whose stack has only the function. */
-static void look_up(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+static void look_up(void *context, const struct row_lookup *lookup, struct lookup_result *found)
 {
     lua_State *L = context;
     struct key_parts low;
@@ -25,11 +25,11 @@ static void look_up(void *context, const struct row_lookup *lookup, struct row_a
     set_slice(L, "table", low.table);
 
     if (lua_pcall(L, 1, 3, 0) == LUA_OK && lua_isstring(L, 3)) {
-        answer->index = (uint64_t)lua_tointeger(L, 2);
-        buffer_append_slice(&answer->bytes, value_text(L, 3));
-        answer->has_more = lua_toboolean(L, 4);
+        found->index = (uint64_t)lua_tointeger(L, 2);
+        buffer_append_slice(&found->bytes, value_text(L, 3));
+        found->has_more = lua_toboolean(L, 4);
     } else {
-        answer->error.code = ERROR_UNAVAILABLE;
+        found->error.code = ERROR_UNAVAILABLE;
     }
     lua_settop(L, 1);
 }

@@ -160,8 +160,8 @@ static void serve(void *front, struct web_connection *connection, const struct h
 
 /* ---- the ports of api.lua ---- */
 
-/* The server would cache a response of api.authenticate for some seconds of real time, so no
- * response is marked as current. */
+/* The server would cache a verdict of api.authenticate for some seconds of real time, so no
+ * verdict is marked as current. */
 static void respond(void *front, uint64_t exchange, const struct http_response *response)
 {
     struct job *job = job_take(front, exchange);
@@ -270,11 +270,11 @@ static enum error_code fetch(void *front, uint64_t request_id, struct slice opti
                              struct error *error)
 {
     (void)error;
-    struct buffer answer = {0};
-    uint64_t ms = tell(front, "fetch", 0, options, &answer);
-    if (answer.size > 0)
-        resume_after(front, ms, request_id, &(struct reply){.body = buffer_slice(&answer)});
-    buffer_deinit(&answer);
+    struct buffer body = {0};
+    uint64_t ms = tell(front, "fetch", 0, options, &body);
+    if (body.size > 0)
+        resume_after(front, ms, request_id, &(struct reply){.body = buffer_slice(&body)});
+    buffer_deinit(&body);
     return ERROR_OK;
 }
 

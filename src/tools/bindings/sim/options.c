@@ -190,14 +190,14 @@ static void on_deployed(void *context, uint64_t at_us, uint64_t index)
     end_call(context, 2, 0);
 }
 
-static void on_policy(void *context, unsigned node, struct slice view, struct buffer *answer)
+static void on_policy(void *context, unsigned node, struct slice view, struct buffer *decision)
 {
     lua_State *L = begin_call(context, "view");
     if (!L) return;
     push_u64(L, node);
     push_data(L, view);
     if (!end_call(context, 2, 1)) return;
-    buffer_append_slice(answer, value_text(L, -1));
+    buffer_append_slice(decision, value_text(L, -1));
     lua_pop(L, 1);
 }
 

@@ -56,8 +56,9 @@ bool judge_is_busy(const struct sim *sim, const struct reply *reply);
  */
 enum sim_outcome judge_failure(struct sim_node *node, const struct sim_op *op,
                                const struct reply *reply);
-/* Returns whether the reply is the state machine's response: a result, or the app's own error. */
-bool judge_is_answer(const struct sim *sim, const struct sim_op *op, const struct reply *reply);
+/* Returns whether the reply comes from the state machine: a result, or the app's own error. */
+bool judge_is_from_machine(const struct sim *sim, const struct sim_op *op,
+                           const struct reply *reply);
 /* Checks a reply. Returns the outcome that it reports, and sets *shown to the index that it shows.
  */
 enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t number,

@@ -96,8 +96,8 @@ static enum error_code checked_apply(void *context, const struct machine_entry *
 
     enum error_code code = machine->inner.apply(machine->inner.context, entry, body, reply);
     if (code == ERROR_INTERNAL || code == ERROR_TIMEOUT) return code;
-    struct slice answer = buffer_from(reply, before);
-    machine->rejected_busy = judge_is_busy(sim, &(struct reply){code, .body = answer});
+    struct slice written = buffer_from(reply, before);
+    machine->rejected_busy = judge_is_busy(sim, &(struct reply){code, .body = written});
 
     if (sim->options.front && number == 0 && entry->index > sim->history.applied) {
         const struct sim_operation operation = {
@@ -105,14 +105,14 @@ static enum error_code checked_apply(void *context, const struct machine_entry *
             .body = body,
             .outcome = machine->rejected_busy ? OUTCOME_DEFINITE : OUTCOME_ANSWERED,
             .code = code,
-            .reply = answer,
+            .reply = written,
             .returned_us = sim->world.now_us,
             .index = entry->index,
             .time_ms = entry->time_ms};
         sim->options.workload->ended(sim->options.workload->context, &operation);
     }
 
-    history_check_command(machine->node, entry, number, body, machine_reply_hash(code, answer),
+    history_check_command(machine->node, entry, number, body, machine_reply_hash(code, written),
                           checked_hash(machine));
     machine->applied = entry->index;
     machine->time_ms = entry->time_ms;
@@ -136,9 +136,9 @@ static enum error_code checked_query(void *context, struct slice body, struct bu
                          "a query changed the state");
     if (code == ERROR_TIMEOUT) return code;
 
-    struct slice answer = buffer_from(reply, size);
+    struct slice written = buffer_from(reply, size);
     if (!state_reading)
-        clients_queried(machine->node, number, machine_reply_hash(code, answer),
+        clients_queried(machine->node, number, machine_reply_hash(code, written),
                         machine->fsm && machine->inner.saw(machine->fsm, MACHINE_TIME));
     return code;
 }

@@ -4,7 +4,7 @@
  * The applied commands, in the order of their indexes, are the one history that a linearizable
  * service may show. history.c checks that all nodes apply the same commands with the same
  * replies and states, so no search is needed here. An answered command must be in that history with
- * that reply. A query's response must be what the machine returned on some node for that operation.
+ * that reply. A query's reply must be what the machine returned on some node for that operation.
  * Neither may lie before anything that an earlier finished request has shown (the `floor`). A
  * command that was definitely rejected must never be in the history.
  *
@@ -114,7 +114,8 @@ static void judge_command(struct sim_node *node, const struct sim_op *op, uint64
     *shown = op->applied;
 }
 
-bool judge_is_answer(const struct sim *sim, const struct sim_op *op, const struct reply *reply)
+bool judge_is_from_machine(const struct sim *sim, const struct sim_op *op,
+                           const struct reply *reply)
 {
     bool by_select = (reply->code == ERROR_TOO_LARGE || reply->code == ERROR_CURSOR_EXPIRED) &&
                      op->run_count > 0;
@@ -126,7 +127,7 @@ enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t 
                              const struct reply *reply, raft_index *shown)
 {
     struct sim *sim = node->sim;
-    if (!judge_is_answer(sim, op, reply)) {
+    if (!judge_is_from_machine(sim, op, reply)) {
         if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
             violation_report(sim, node, "reply_sound", "a sound request is answered %s",
                              error_name(reply->code));

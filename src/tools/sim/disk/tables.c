@@ -56,10 +56,10 @@ void sql_note(void *context, const struct sql_job *job)
         node->sim->sql_bytes = vfs_lossy_size(tables->vfs) + 1;
 }
 
-void sql_read_rows(void *context, const struct row_lookup *lookup, struct row_answer *answer)
+void sql_read_rows(void *context, const struct row_lookup *lookup, struct lookup_result *found)
 {
     const struct sim_node *node = context;
-    tables_writer_look_up(node->disk.tables.store, lookup, answer);
+    tables_writer_look_up(node->disk.tables.store, lookup, found);
 }
 
 static void work_free(struct sql_work *work)

@@ -23,7 +23,7 @@ static void write_log(void *context, const char *text)
 }
 
 enum error_code sim_policy_decide(struct sim *sim, unsigned number, struct slice view,
-                                  struct buffer *answer, struct buffer *log, struct error *error)
+                                  struct buffer *decision, struct buffer *log, struct error *error)
 {
     struct sim_node *node = &sim->nodes[number];
     node->policy.log = log;
@@ -34,7 +34,7 @@ enum error_code sim_policy_decide(struct sim *sim, unsigned number, struct slice
         /* If the policy does not load, the decision below reports the reason. */
         policy_vm_load(node->policy.vm, buffer_slice(&node->policy.bundle), NULL);
     }
-    enum error_code code = policy_vm_decide(node->policy.vm, view, answer, error);
+    enum error_code code = policy_vm_decide(node->policy.vm, view, decision, error);
     node->policy.log = NULL;
     return code;
 }
@@ -50,14 +50,14 @@ void sim_policy_on_view(struct sim *sim, struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
     struct blob *view = event->data;
-    struct buffer answer = {0};
+    struct buffer decision = {0};
     sim->options.policy(sim->options.context, node->number, slice_of(view->data, view->size),
-                        &answer);
+                        &decision);
     trace_event(sim, TRACE_POLICY, node->number, event->number,
-                hash_bytes(answer.data, answer.size));
+                hash_bytes(decision.data, decision.size));
     node_enter(node);
-    host_policy_decided(node->host, event->number, buffer_slice(&answer), NULL);
+    host_policy_decided(node->host, event->number, buffer_slice(&decision), NULL);
     node_leave(node);
-    buffer_deinit(&answer);
+    buffer_deinit(&decision);
     blob_unref(view);
 }

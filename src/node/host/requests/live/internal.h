@@ -3,7 +3,7 @@
  *
  *   live.c      the overview; observes the state, and polls the live results
  *   requests.c  admits and routes a request, and handles its deadline
- *   answers.c   answers a request, or lets it wait for a change
+ *   replies.c   answers a request, or lets it wait for a change
  *   results.c   the table of live results, and their memory
  *   stages.c    the queues and intervals that decide when a live result runs
  *   runs.c      runs a query, and separates the results of different users
@@ -174,7 +174,7 @@ uint64_t live_next_tick_us(const struct live *live);
  * true if the live result must run again after the next entry. */
 bool live_awaits_time(struct host *host, struct live_result *result, uint64_t min_ms);
 
-/* ---- answers.c ---- */
+/* ---- replies.c ---- */
 /* Returns the number by which this process recognizes the tags that it has issued. */
 uint32_t live_origin_of(const struct host *host);
 /* Returns the applied index as the app sees it in ctx.index, so that clients can compare it with

@@ -141,13 +141,13 @@ static void await_import(struct host *host, const struct live_result *result, st
                          (struct live_tag){index, waiter->live_hash, live_origin_of(host)});
 }
 
-void live_leave(struct host *host, struct waiter *waiter, bool answers)
+void live_leave(struct host *host, struct waiter *waiter, bool must_reply)
 {
     struct live_result *result =
         (struct live_result *)(void *)((char *)waiter->list -
                                        offsetof(struct live_result, waiters));
 
-    if (!answers) {
+    if (!must_reply) {
         waiter_free(&host->waiters, waiter);
     } else if (host->now_us < waiter->deadline_us) { /* Half of the request's timeout has passed. */
         result->needed = true;

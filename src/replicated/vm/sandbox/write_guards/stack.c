@@ -35,7 +35,7 @@ static bool is_shallow(lua_State *L)
 }
 
 /* Only the count of slots decides, but counting is slow. The free space on Lua's stack depends on
- * the VM's history, but by less than SLOTS_SLACK. So that space gives the response wherever it is
+ * the VM's history, but by less than SLOTS_SLACK. So that space gives the result wherever it is
  * far enough from the limit. */
 bool stack_is_too_deep(lua_State *L, bool had_large_block)
 {

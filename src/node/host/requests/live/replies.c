@@ -1,5 +1,5 @@
 /*
- * Answers live requests. An answer has a tag, which identifies the value and which the client sends
+ * Answers live requests. A reply has a tag, which identifies the value and which the client sends
  * with its next request. A request whose tag matches the current value waits for a change.
  */
 #include "node/host/requests/live/internal.h"
