@@ -19,10 +19,10 @@ function M.confirm(output, text)
   tty.discard_input()
   output:write(format.printable(text), "\ncontinue? [y/N] ")
   output:flush()
-  local answer = tty.stdin():read()
+  local line = tty.stdin():read()
   waited_s = waited_s + channel.clock() - began
-  if not answer then output:write "\n" end
-  return (answer or ""):find "^%s*[yY]" ~= nil
+  if not line then output:write "\n" end
+  return (line or ""):find "^%s*[yY]" ~= nil
 end
 
 return M

@@ -98,14 +98,14 @@ end
 return function(cluster)
   cluster.deadline = nil -- large tables take hours
   local members, lines = cluster:members(), {}
-  local response = { sound = true, tables = compare_tables(cluster, members) }
+  local report = { sound = true, tables = compare_tables(cluster, members) }
 
-  for _, found in ipairs(response.tables) do
+  for _, found in ipairs(report.tables) do
     lines[#lines + 1] = found.difference and found.table .. ": the first row that differs is"
       or ("%s: %d rows, the same on %d members"):format(found.table, found.same_rows, #members)
     for _, member in ipairs(found.difference and members or {}) do
       local row = found.difference[member.id]
-      response.sound = false
+      report.sound = false
       lines[#lines + 1] = ("  on %s: %s"):format(
         member.id,
         row and printer.json(row) or "missing"
@@ -114,6 +114,6 @@ return function(cluster)
   end
 
   cluster:wait_text(nil)
-  if not response.sound then lines[#lines + 1] = ADVICE end
-  return response, table.concat(lines, "\n"), response.sound and 0 or 70
+  if not report.sound then lines[#lines + 1] = ADVICE end
+  return report, table.concat(lines, "\n"), report.sound and 0 or 70
 end

@@ -49,10 +49,10 @@ end
 local function plan_of(self, leader)
   if self.status.paused then return nil, "is paused" end
   if not self.bundle then return nil, "waits for an app" end
-  local answer, _, why =
+  local decision, _, why =
     scripts.run_policy(self.bundle, channel.pack(leader.view), leader.default)
-  if not answer then return nil, ("fails (%s)"):format(why) end
-  return channel.unpack(answer)[1]
+  if not decision then return nil, ("fails (%s)"):format(why) end
+  return channel.unpack(decision)[1]
 end
 
 -- Applies the member's pin and drain to its planned role, as src/node/host/members/policy_steps.c

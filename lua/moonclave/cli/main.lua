@@ -76,12 +76,12 @@ local function connect(command, options)
   return command.connects and require "moonclave.cli.shell.terminal".connect(options) or nil
 end
 
-local function answer_of(command, options)
-  local response, text
+local function result_of(command, options)
+  local result, text
   if command.check then
-    response, text = command.check(options)
+    result, text = command.check(options)
   end
-  if response ~= nil then return response, text end
+  if result ~= nil then return result, text end
   local connected, cluster = pcall(connect, command, options)
   if connected then
     local _ <close> = cluster
@@ -105,11 +105,11 @@ local function run(name, command, words)
 
   local options = flags.parse(name, command, words)
   if options.secret_file then credentials.use(options.secret_file) end
-  local response, text, status, next = answer_of(command, options)
+  local result, text, status, next = result_of(command, options)
   if next and next.repl then return require "moonclave.cli.repl.main".main(next.repl) end
 
-  if options.json and response ~= nil then
-    write(require "moonclave.base.printer".json(response))
+  if options.json and result ~= nil then
+    write(require "moonclave.base.printer".json(result))
   elseif text and text ~= "" then
     write(command.colours and text or format.printable(text))
   end

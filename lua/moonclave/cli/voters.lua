@@ -31,20 +31,20 @@ end
 -- second result is true if they will have no quorum.
 local function describe_tolerance(voters, members)
   local silent = silent_among(voters, members) or {}
-  local response, needed = #voters - #silent, #voters // 2 + 1
+  local responsive, needed = #voters - #silent, #voters // 2 + 1
   if #silent == 0 then return survives(#voters), false end
   local who = ("%s do%s not respond"):format(
     table.concat(silent, ", "),
     #silent == 1 and "es" or ""
   )
-  if response < needed then
+  if responsive < needed then
     return ("%s, and %d of them are needed: the cluster will have no quorum"):format(
       who,
       needed
     ),
       true
   end
-  return ("%s, so %s"):format(who, survives(2 * (response - needed) + 1)), false
+  return ("%s, so %s"):format(who, survives(2 * (responsive - needed) + 1)), false
 end
 
 -- Warns of a zone with several of these voters, without which the others have no majority. It says

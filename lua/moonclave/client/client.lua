@@ -17,7 +17,7 @@ local surplus = require "moonclave.worker.surplus"
 -- How often the client refreshes the member list, along with other requests.
 local REFRESH_S = 5.0
 local REFRESH_LEADERLESS_S = 0.25 -- the refresh interval while no leader is known
-local LEADER_S = 1.0 -- how old a cached answer of leader() may be
+local LEADER_S = 1.0 -- how old a cached result of leader() may be
 local CLOSE_S = 0.5 -- how long close() waits for the session to be closed
 
 ---A client of a cluster, as returned by `moonclave.connect`. It finds the leader, and switches to

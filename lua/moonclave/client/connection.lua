@@ -208,7 +208,7 @@ end
 local KEEPS_NULLS =
   { command = true, query = true, live = true, state = true, console = true, log = true }
 
--- Removes nulls: in a node's own answers they stand for unknown values.
+-- Removes nulls: in a node's own responses they stand for unknown values.
 local function without_nulls(value)
   for key, inner in pairs(type(value) == "table" and value or {}) do
     if inner == channel.null then
@@ -227,7 +227,7 @@ local function is_from_another_cluster(err)
     and err.rejected == nil
 end
 
-local function deliver_answers(self)
+local function deliver_responses(self)
   local id, err, result = self.channel:next()
   while id do
     self.probed_at = nil
@@ -280,7 +280,7 @@ local function opened(self, candidate)
   end
 end
 
--- Polls the channel once: delivers answers, and detects that the channel has connected or closed.
+-- Polls the channel once: delivers responses, and detects that the channel has connected or closed.
 local function poll(self)
   if self.state == "connecting" then
     local candidate, left = first_open(self)
@@ -289,7 +289,7 @@ local function poll(self)
     opened(self, candidate)
   end
   local state, why = self.channel:state()
-  deliver_answers(self)
+  deliver_responses(self)
   if self.state ~= "closed" and state == "closed" then fail_all(self, why) end
 end
 

@@ -14,8 +14,8 @@ local AGAIN = {
 -- The request may or may not have been executed.
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
--- These codes are the state machine's response to the command itself, so every attempt would get
--- the same response.
+-- These codes are the state machine's reply to the command itself, so every attempt would get
+-- the same reply.
 local OUTCOME = {
   command_failed = true,
   no_such_command = true,
@@ -46,7 +46,7 @@ local function means_retry(err)
   return status == 408 or status == 429 or status > 500
 end
 
--- Classifies an error answer as one of:
+-- Classifies an error response as one of:
 --   "outcome"  the request's final result
 --   "again"    not executed; retry on another node, or later
 --   "unknown"  may have been executed

@@ -76,22 +76,25 @@ local function address_of(self)
   return address
 end
 
-local function take(self, address, answer)
+local function take(self, address, response)
   local cursor = self.cursors[address]
-  if answer.restarted or (answer.lost or 0) > 0 then
+  if response.restarted or (response.lost or 0) > 0 then
     add(
       self,
-      { type = "lost", data = { lost = answer.lost, restarted = answer.restarted or false } }
+      {
+        type = "lost",
+        data = { lost = response.lost, restarted = response.restarted or false },
+      }
     )
   elseif self.last_address and self.last_address ~= address then
     add(self, { type = "lost", data = { moved = address, restarted = false } })
   end
   self.last_address = address
-  for _, event in ipairs(answer.events) do
-    event.boot_id = answer.boot_id
+  for _, event in ipairs(response.events) do
+    event.boot_id = response.boot_id
     add(self, event)
   end
-  cursor.after, cursor.boot_id = answer.next, answer.boot_id
+  cursor.after, cursor.boot_id = response.next, response.boot_id
 end
 
 -- Makes one long poll. Returns true to continue, or nil and an error if a retry cannot succeed.
@@ -109,7 +112,7 @@ local function poll(self, address, deadline)
     types = options.types,
     wait_ms = math.floor(wait * 1000),
   }
-  local answer, err = retry.ask(client, {
+  local response, err = retry.ask(client, {
     name = "events",
     method = "events",
     safe = true,
@@ -119,9 +122,9 @@ local function poll(self, address, deadline)
     params = "\x91" .. channel.pack(channel.object(ask)),
   }, channel.clock() + wait + client.timeout)
 
-  if type(answer) == "table" and type(answer.events) == "table" then
+  if type(response) == "table" and type(response.events) == "table" then
     self.address, self.tried, self.pause = address, nil, PAUSE_S
-    take(self, address, answer)
+    take(self, address, response)
     return true
   end
 

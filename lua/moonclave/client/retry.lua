@@ -147,8 +147,8 @@ local function give_up(call)
   return nil, call.last or unavailable(call)
 end
 
--- Handles an error answer. Returns true and the error for the caller, or false if the request is to
--- be sent again.
+-- Handles an error response. Returns true and the error for the caller, or false if the request is
+-- to be sent again.
 local function handle_error(client, call, address, err)
   local meaning = meaning_of(err)
   if meaning == "outcome" then return true, err end
@@ -193,9 +193,9 @@ local function try(client, call, address, deadline)
   end
   client.address_book:answered(address)
   if request.err == nil then return true, request.result end
-  local answer = errors.of(request.err)
-  if answer.code == "unauthorized" and client:renew(request.connection) then return false end
-  local final, err = handle_error(client, call, address, answer)
+  local received = errors.of(request.err)
+  if received.code == "unauthorized" and client:renew(request.connection) then return false end
+  local final, err = handle_error(client, call, address, received)
   return final, nil, err
 end
 
@@ -277,12 +277,12 @@ function M.pipeline(client, method, list, seconds)
   return #requests
 end
 
--- Sends a read-only request to all these addresses at once, without retries. Returns one answer per
--- address, in the same order, as { result, err, seconds, other_cluster }. The last is the cluster
--- id of a node that is not in the client's cluster, all zeros if it is in none yet. `params` are
+-- Sends a read-only request to all these addresses at once, without retries. Returns one response
+-- per address, in the same order, as { result, err, seconds, other_cluster }. The last is the
+-- cluster id of a node outside the client's cluster, all zeros if it is in none yet. `params` are
 -- packed, or nil.
 function M.ask_each(client, addresses, method, deadline, params)
-  local requests, answers = {}, {}
+  local requests, responses = {}, {}
   for i, address in ipairs(addresses) do
     local connection, why = client:connection(address, deadline)
     requests[i] = {
@@ -307,14 +307,14 @@ function M.ask_each(client, addresses, method, deadline, params)
         errors.new(code, addresses[i] .. ": " .. (request.why or "it does not respond in time"))
     end
 
-    answers[i] = {
+    responses[i] = {
       result = request.result,
       err = err,
       seconds = request.took,
       other_cluster = request.other_cluster,
     }
   end
-  return answers
+  return responses
 end
 
 return M

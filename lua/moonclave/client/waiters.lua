@@ -28,7 +28,7 @@ function blocking:close() self.set:close() end
 -- The system's resolver has no deadline.
 function blocking.resolve(_, address) return channel.resolve(address) end
 
--- Waits up to `seconds` for the sockets. Callers that get answers may open and close connections,
+-- Waits up to `seconds` for the sockets. Callers that get responses may open and close connections,
 -- so the loop iterates over a copy of the list.
 function blocking:poll(seconds)
   self.set:wait(seconds)

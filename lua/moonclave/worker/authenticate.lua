@@ -1,9 +1,9 @@
--- Runs api.authenticate, validates its result, and builds the response that src/node/server/users.h
+-- Runs api.authenticate, validates its result, and builds the verdict that src/node/server/users.h
 -- describes.
 --
--- The node caches the response for requests with equal credentials, but only api.authenticate knows
+-- The node caches the verdict for requests with equal credentials, but only api.authenticate knows
 -- which parts of a request are credentials. It therefore gets a proxy of the request, which records
--- the headers that are read. If anything else is read, the response is not cached.
+-- the headers that are read. If anything else is read, the verdict is not cached.
 --
 -- pack(value) returns msgpack, and raises an error unless the value is plain data.
 local pack, log = ...
@@ -29,7 +29,7 @@ for _, code in ipairs {
   REJECTIONS[code] = "unavailable"
 end
 
--- All headers that any call has read. With one list for all calls, the node finds a cached answer
+-- All headers that any call has read. With one list for all calls, the node finds a cached verdict
 -- in a single lookup.
 local is_read, read_list = {}, ""
 
@@ -108,7 +108,7 @@ local function packed(user)
   return bytes
 end
 
-local function answer(authenticate, request, cache_ms)
+local function verdict_of(authenticate, request, cache_ms)
   local proxy, only_headers = watched(request)
   local user, err = authenticate(proxy)
   -- The function may pass on the results of a call that has failed, such as jwt.verify.
@@ -167,6 +167,6 @@ return function(authenticate, cache_ms)
     error("api.lua: api.authenticate_cache_ms is an integer from 0 to " .. CACHE_MS_MAX, 0)
   end
   return function(request)
-    return 200, (select(2, xpcall(answer, rejection, authenticate, request, cache_ms)))
+    return 200, (select(2, xpcall(verdict_of, rejection, authenticate, request, cache_ms)))
   end
 end

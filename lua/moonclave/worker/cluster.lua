@@ -56,7 +56,7 @@ registry["moonclave.action_request"] = function(send, deadline_ms, name, argumen
   end
 end
 
--- These reach the worker as rejections, but are not the app's answer.
+-- These reach the worker as rejections, but are not the app's reply.
 local NOT_READY = { importing = true, index_not_ready = true }
 
 -- Returns true for a rejection by the app or a module. Arguments that do not match their

@@ -139,7 +139,7 @@ function M.request(options, extra)
 
   local method = options.method or (options.body or options.json ~= nil) and "POST" or "GET"
   local bytes_max = math.floor(options.bytes_max or 8 << 20)
-  local answer, problem = fetch {
+  local reply, problem = fetch {
     url = options.url,
     method = method,
     headers = headers,
@@ -150,23 +150,23 @@ function M.request(options, extra)
     bytes_max = bytes_max,
     timeout_ms = math.ceil(options.timeout_ms or 10000),
   }
-  if not answer then return failure("http_failed", problem) end
+  if not reply then return failure("http_failed", problem) end
 
-  if answer.code == "bad_url" then
-    return failure("http_failed", answer.message, Mistake)
-  elseif answer.code == "http_too_large" then
+  if reply.code == "bad_url" then
+    return failure("http_failed", reply.message, Mistake)
+  elseif reply.code == "http_too_large" then
     local message = string.format(
       "the response has a body over %d bytes (bytes_max), or headers over 256 KiB",
       bytes_max
     )
-    return failure(answer.code, message, Mistake)
-  elseif answer.code == "http_not_public" then
-    answer.message = "the URL's host has no public address, so the request was not sent"
+    return failure(reply.code, message, Mistake)
+  elseif reply.code == "http_not_public" then
+    reply.message = "the URL's host has no public address, so the request was not sent"
   end
-  if answer.code then return failure(answer.code, answer.message) end
+  if reply.code then return failure(reply.code, reply.message) end
 
   return setmetatable(
-    { status = answer.status, headers = read_headers(answer.head), body = answer.body },
+    { status = reply.status, headers = read_headers(reply.head), body = reply.body },
     Response
   )
 end

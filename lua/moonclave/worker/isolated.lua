@@ -316,8 +316,8 @@ local function serve(message)
     return native.post({ id = message.stop }, SEND, PARENT, 0)
   end
   local outcome, value = call(message.name, message.argument)
-  local answer = { id = message.id, outcome = outcome, value = value }
-  local is_sent, problem = pcall(native.post, answer, SEND, PARENT, 0)
+  local response = { id = message.id, outcome = outcome, value = value }
+  local is_sent, problem = pcall(native.post, response, SEND, PARENT, 0)
   if is_sent then return end
   native.post({ id = message.id, outcome = "failed", value = problem }, SEND, PARENT, 0)
 end

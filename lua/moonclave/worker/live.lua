@@ -53,7 +53,7 @@ function cluster.live(name, arguments, options, extra)
     if wait_ms <= 0 then return INTERRUPTED end
 
     if tag then native.set_operation("", true) end -- Waiting for a change is not latency.
-    local is_answered, answer = pcall(
+    local is_answered, reply = pcall(
       native.poll,
       name,
       arguments,
@@ -64,11 +64,11 @@ function cluster.live(name, arguments, options, extra)
       interruptible,
       is_timed
     )
-    if is_answered then return answer end
+    if is_answered then return reply end
 
-    if type(answer) ~= "table" then error(answer, 3) end
-    if interruptible and answer.code == "shutting_down" then return INTERRUPTED end
-    return nil, answer
+    if type(reply) ~= "table" then error(reply, 3) end
+    if interruptible and reply.code == "shutting_down" then return INTERRUPTED end
+    return nil, reply
   end
 
   local results = iterator(ask, null, raise, timeout, leader_timeout)

@@ -23,10 +23,10 @@ local ROUND_S, ROUND_S_VIA = 0.5, 1.0
 local RESPONSE_S, READ_S = 0.5, 2.0
 -- How often to refresh the member list, and how long a problem must last before it is printed.
 local MEMBERS_S, QUIET_S = 5.0, 5.0
-local ANSWER_S_MAX, RETRY_S_MAX = 8.0, 60.0
+local RESPONSE_S_MAX, RETRY_S_MAX = 8.0, 60.0
 -- How long to wait for a node that does not respond, if the others no longer have the next entry.
 local GAP_WAIT_S = 60.0
-local SHORT_BYTES = 1 << 19 -- a shorter answer means that the node has no more entries
+local SHORT_BYTES = 1 << 19 -- a shorter response means that the node has no more entries
 local FILE_BYTES = 16 << 20
 -- A log file that is below both of these limits is rewritten with the new entries appended.
 local OPEN_BYTES, OPEN_S = 256 << 10, 60.0
@@ -246,19 +246,19 @@ function Archiver:report()
     self.client,
     addresses,
     "backup/archived",
-    channel.clock() + self.answer_s,
+    channel.clock() + self.response_s,
     params
   )
   self:check_cluster(responses)
 
   -- The timeout doubles on a slow network, and any quick response lowers it again.
-  self.answer_s = math.min(self.answer_s * 2, ANSWER_S_MAX)
+  self.response_s = math.min(self.response_s * 2, RESPONSE_S_MAX)
   for i, response in ipairs(responses) do
     local node = response.result
     reasons[#reasons + 1] = response.err and response.err.message
     if node then
       node.address = addresses[i]
-      self.answer_s = math.min(self.answer_s, math.max(RESPONSE_S, 4 * response.seconds))
+      self.response_s = math.min(self.response_s, math.max(RESPONSE_S, 4 * response.seconds))
       table.insert(nodes, node.leads and #nodes + 1 or 1, node)
       goal = node.leads and math.max(node.committed, goal or 0) or goal
     end
@@ -266,7 +266,7 @@ function Archiver:report()
 
   if nodes[1] and channel.clock() > self.members_at then
     self.members_at = channel.clock() + MEMBERS_S
-    self.client:members { address = nodes[#nodes].address, timeout = self.answer_s }
+    self.client:members { address = nodes[#nodes].address, timeout = self.response_s }
   end
   return nodes, goal, table.concat(reasons, "; ")
 end
@@ -327,7 +327,7 @@ function Archiver:ask_hash(nodes, index)
     local result = self.client:rpc(
       "backup/archived",
       { { hash_index = index } },
-      { address = nodes[i].address, timeout = self.answer_s }
+      { address = nodes[i].address, timeout = self.response_s }
     )
     if result and (result.hash_index or 0) > (best and best.index or 0) then
       best = { index = result.hash_index, hash = tonumber(result.state_hash, 16) }
@@ -536,7 +536,7 @@ return function(options)
     failures = 0,
     retry_at = 0,
     members_at = 0,
-    answer_s = RESPONSE_S,
+    response_s = RESPONSE_S,
     read_s = READ_S,
   }, Archiver)
 

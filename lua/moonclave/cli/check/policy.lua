@@ -51,8 +51,8 @@ local function situations(view)
 end
 
 local function decide(bundle, view, default)
-  local answer, _, why, is_misused = scripts.run_policy(bundle, channel.pack(view), default)
-  return answer and channel.unpack(answer)[1], why, is_misused
+  local decision, _, why, is_misused = scripts.run_policy(bundle, channel.pack(view), default)
+  return decision and channel.unpack(decision)[1], why, is_misused
 end
 
 local function made_up_view()
@@ -144,13 +144,13 @@ end
 function M.try(bundle, running, leader)
   local outcome, old_error
   for i, situation in ipairs(leader.view and situations(leader.view) or {}) do
-    local answer, why = decide(bundle, situation.view, leader.default)
-    if not answer then
+    local decision, why = decide(bundle, situation.view, leader.default)
+    if not decision then
       why = ("%s (%s)"):format(why, situation.when)
       if decide(running, situation.view, leader.default) then return { error = why } end
       old_error = old_error or why
     elseif i == 1 then
-      outcome = { plan = rows_of(answer, leader.view) }
+      outcome = { plan = rows_of(decision, leader.view) }
     end
   end
 

@@ -30,17 +30,17 @@ local function sandbox()
   )
   assert(code == "ok", text)
 
-  local responses = {}
+  local problems_by_path = {}
   return function(path)
-    if responses[path] == nil then
-      local _, response = machine:query("ask", path)
-      local problem_text = response.message and response.message:gsub("^.-:%d+: ", "")
-      if not problem_text and not response.is_there then
+    if problems_by_path[path] == nil then
+      local _, reply = machine:query("ask", path)
+      local problem_text = reply.message and reply.message:gsub("^.-:%d+: ", "")
+      if not problem_text and not reply.is_there then
         problem_text = path .. " does not exist in a state machine"
       end
-      responses[path] = problem_text or false
+      problems_by_path[path] = problem_text or false
     end
-    return responses[path] or nil
+    return problems_by_path[path] or nil
   end
 end
 

@@ -10,7 +10,7 @@ local tty = require "moonclave.tty"
 
 local CONNECT_S = 5
 local FILL_S = 10 -- writing the keys fails after this long without progress
-local DRAIN_S = 8 -- the wait for the last answers, which is longer than a node lets a request wait
+local DRAIN_S = 8 -- the wait for the last responses: longer than a node lets a request wait
 local SHOW_S, BAR = 0.2, 20
 -- The random digits of a value repeat only after this many bytes, so that it compresses badly.
 local PERIOD = 65536

@@ -25,7 +25,7 @@ local function line(event)
   return format.printable(table.concat(parts, " "))
 end
 
-local function print_answer(cursor, response, options)
+local function print_response(cursor, response, options)
   if cursor.boot_id and response.boot_id ~= cursor.boot_id then
     io.stderr:write(
       "moonclave: events: the node has restarted: the last events before that "
@@ -91,7 +91,7 @@ exec.
       cursor.wait_ms = (options.once or not cursor.after) and 0 or WAIT_S * 1000
       local response, err = cluster.client:rpc("events", { cursor }, cluster:where(WAIT_S + 5))
       if response then
-        print_answer(cursor, response, options)
+        print_response(cursor, response, options)
         if options.once and #response.events == 0 then return end
         reached, warned = true, false
       elseif not reached or options.once or not RETRYABLE[err.code] then

@@ -89,9 +89,9 @@ local function ask_members(cluster, report)
   return responses
 end
 
--- Adds the members' answers to the report. If the leader can reach a member that this program
+-- Adds the members' responses to the report. If the leader can reach a member that this program
 -- cannot, the fault is local, such as a tunnel or a resolver.
-local function add_answers(report, responses)
+local function add_responses(report, responses)
   local unasked = {}
   for _, response in ipairs(responses) do
     for _, problem in
@@ -140,7 +140,7 @@ local function examine(cluster)
   -- The leader is asked last: by then it has noticed a member that hangs.
   local report =
     ask_leader(cluster, cluster.client:rpc("health", nil, cluster:where(RESPONSE_S)) or first)
-  add_answers(report, responses)
+  add_responses(report, responses)
   health.evaluate(report, channel.null)
   return report
 end

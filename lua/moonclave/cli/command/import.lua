@@ -459,10 +459,9 @@ This needs the role `admin`.
     check_timers(plan, options, name)
 
     local lines = plural(plan.lines, "line")
-    local response =
-      { lines = plan.lines, plan = channel.array(review(plan, options, cluster)) }
+    local report = { lines = plan.lines, plan = channel.array(review(plan, options, cluster)) }
     if options.dry_run then
-      return response, ("dry run: nothing has changed; the import would write %s"):format(lines)
+      return report, ("dry run: nothing has changed; the import would write %s"):format(lines)
     end
 
     if not options.yes then cluster:confirm(("this writes %s into the state"):format(lines)) end
@@ -472,23 +471,23 @@ This needs the role `admin`.
     local job = new_job(cluster, options)
     local record = unfinished.record(plan, name, options.table)
     job.plan, job.name, job.progress = plan, name, progress
-    response.last_id = begin(job, plan, record)
+    report.last_id = begin(job, plan, record)
     check_gap(job, plan)
     send_all(job, plan)
     finish(job)
 
     local text = ("imported %s from %s"):format(lines, name)
     if job.skipped[1] then
-      response.lines, response.skipped = plan.lines - job.skipped_count, job.skipped
+      report.lines, report.skipped = plan.lines - job.skipped_count, job.skipped
       text = ("imported %d of %s from %s, and skipped the rest"):format(
-        response.lines,
+        report.lines,
         lines,
         name
       )
     end
     if plan.key_check.largest > 0 or plan.fence > 0 then
-      text = ("%s\nctx.new_id() continues above %d"):format(text, response.last_id)
+      text = ("%s\nctx.new_id() continues above %d"):format(text, report.last_id)
     end
-    return response, text, job.skipped[1] and 1 or 0
+    return report, text, job.skipped[1] and 1 or 0
   end,
 }

@@ -20,13 +20,13 @@
 --   connects            true if the command talks to a cluster, which adds the flags --addr, --json
 --                       and --timeout; or a function(options) that decides for each run
 --   check(options)      runs before connecting, and raises an error if the options are invalid. If
---                       it returns a response, `run` is not called.
+--                       it returns a report, `run` is not called.
 --   unreachable(err)    runs instead of `run` if no node responds
 --   run(options, cluster)
 --                       executes the command, and raises errors as { code, message }
 --
 -- `options` has the flags by name and the arguments by number. `cluster` (../cluster.lua) is given
--- if the command connects. `run` returns the response for --json, the readable text, the exit code
+-- if the command connects. `run` returns the report for --json, the readable text, the exit code
 -- (default 0), and what the program runs next: `{ start = the options of a node }`, which the C
 -- code runs after the Lua state is closed, or `{ repl = the options of the REPL }`.
 --

@@ -144,7 +144,7 @@ integer, the keys of some deleted rows remain. See `moonclave help guide/erasure
       lines[#lines + 1] = notes[2]
     end
 
-    local response = { index = index, complete = complete, nodes = nodes, notes = notes }
-    return response, table.concat(lines, "\n"), complete and 0 or 1
+    local report = { index = index, complete = complete, nodes = nodes, notes = notes }
+    return report, table.concat(lines, "\n"), complete and 0 or 1
   end,
 }

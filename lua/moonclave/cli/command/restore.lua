@@ -58,7 +58,7 @@ local function check_interrupt()
   if process.take_signal() then fail("unavailable", INTERRUPTED) end
 end
 
--- Sends one step until there is a final answer. Returns the response; or nil, err. An interrupt is
+-- Sends one step until there is a final response. Returns it; or nil, err. An interrupt is
 -- checked only between attempts, so a response that has arrived counts.
 local function ask(job, ...)
   while true do
@@ -796,7 +796,7 @@ The exit code is 70 if a file is damaged.
     local api = try_on_members(cluster, options, reader:system())
 
     local preview = print_preview(node or cluster, options, backup, status, api)
-    local response = {
+    local report = {
       from_index = about.index,
       items = about.items,
       settings = settings,
@@ -806,19 +806,19 @@ The exit code is 70 if a file is damaged.
       forced = forced,
       unchecked_entries = unchecked,
     }
-    if options.dry_run then return response, "dry run: nothing has changed" end
+    if options.dry_run then return report, "dry run: nothing has changed" end
 
     if not options.yes then cluster:confirm "this replaces all data of the cluster" end
     if about.tables and not job.without_rows then send_tables(job, cluster, path) end
     job.answered_at = channel.clock()
-    response.index = restore(job, cluster, path, reader).index
+    report.index = restore(job, cluster, path, reader).index
 
     -- A user who has pressed Ctrl-C during the commit does not want to wait.
-    local unconfirmed = process.take_signal() and {} or cluster:await_applied(response.index)
-    response.unconfirmed = unconfirmed[1] and unconfirmed
-    return response,
+    local unconfirmed = process.take_signal() and {} or cluster:await_applied(report.index)
+    report.unconfirmed = unconfirmed[1] and unconfirmed
+    return report,
       ("restored at index %d: %s, as of index %d of the backup"):format(
-        response.index,
+        report.index,
         format.plural(about.items, "item"),
         about.index
       ) .. reports.unconfirmed(unconfirmed)

@@ -212,7 +212,7 @@ levels and their releases of Moonclave, Lua and SQLite.
       and status.leader ~= status.id
       and (status.leader_address or "") ~= ""
     then
-      -- If the leader cannot be reached, the first node's own answer is used, which has less in it.
+      -- If the leader cannot be reached, the first node's own, shorter response is used.
       local there = { address = status.leader_address, timeout = LEADER_S }
       local richer = cluster.client:rpc("members", nil, there)
       members, leader = richer or members, richer and cluster.client:rpc("status", nil, there)

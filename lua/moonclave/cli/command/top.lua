@@ -8,20 +8,20 @@ local screens = require "moonclave.cli.top.screen"
 local terminal = require "moonclave.cli.shell.terminal"
 local tty = require "moonclave.tty"
 
-local ANSWER_S = 60 -- how long a question waits for its response
+local INPUT_S = 60 -- how long a question waits for the user
 
 -- ---- questions, in the last line ----
 
 -- Reads a line, or returns nil if the user cancels. The cluster is not polled meanwhile.
 local function ask_line(top, question)
-  local answer = ""
+  local line = ""
   while true do
-    top.screen:draw(top, question .. answer .. "_")
+    top.screen:draw(top, question .. line .. "_")
     local key, why = top.screen:key(1)
     if key == "\27" or why == "ended" then return nil end
-    if key == "\r" or key == "\n" then return answer ~= "" and answer or nil end
-    if key == "\127" or key == "\b" then answer = answer:sub(1, -2) end
-    if key and key:find "^[ -~]$" then answer = answer .. key end
+    if key == "\r" or key == "\n" then return line ~= "" and line or nil end
+    if key == "\127" or key == "\b" then line = line:sub(1, -2) end
+    if key and key:find "^[ -~]$" then line = line .. key end
   end
 end
 
@@ -29,7 +29,7 @@ local function ask_yes(top, question)
   local key, why
   repeat
     top.screen:draw(top, question)
-    key, why = top.screen:key(ANSWER_S)
+    key, why = top.screen:key(INPUT_S)
   until why ~= "resized"
   return key == "y" or key == "Y"
 end
@@ -59,16 +59,16 @@ end
 -- Describes the consequence of losing the selected member's vote. The text is empty if the member
 -- does not vote.
 local function describe_loss_of_vote(top)
-  local stay, answer, chosen = 0, 0, top.nodes[top.selected]
+  local stay, responsive, chosen = 0, 0, top.nodes[top.selected]
   if chosen.member.role ~= "voter" then return "" end
   for _, node in ipairs(top.nodes) do
     if node ~= chosen and node.member.role == "voter" then
-      stay, answer = stay + 1, answer + (node.status and 1 or 0)
+      stay, responsive = stay + 1, responsive + (node.status and 1 or 0)
     end
   end
   return ("%s, %s, %d must "):format(
     plural(stay, "voter stays", "voters stay"),
-    plural(answer, "answers", "answer"),
+    plural(responsive, "answers", "answer"),
     stay // 2 + 1
   )
 end
@@ -91,9 +91,9 @@ local function act_on_selected(top, doing, operation, meaning)
 end
 
 local function add(top)
-  local answer = ask_line(top, "add (ID HOST:PORT of a node started with --join): ")
-  if not answer then return end
-  local id, address = answer:match "^(%S+) (.+)$"
+  local line = ask_line(top, "add (ID HOST:PORT of a node started with --join): ")
+  if not line then return end
+  local id, address = line:match "^(%S+) (.+)$"
   if not id then
     return show_message(top, "not done: type ID HOST:PORT, as in n4 127.0.0.1:5004")
   end

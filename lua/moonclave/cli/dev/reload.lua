@@ -17,7 +17,7 @@ local PAUSE_S, SLOW_S = 0.1, 3
 local ENTRIES = 300 -- how many entries a check replays
 
 -- In a reloader, `bundle` is the app as last saved (nil if it cannot be read), and `running` is the
--- cluster's app. `deploy` takes the options of `moonclave deploy`, and returns its response.
+-- cluster's app. `deploy` takes the options of `moonclave deploy`, and returns its report.
 function reload.new(app, app_config, show, deploy)
   return setmetatable(
     { app = app, app_config = app_config, show = show, deploy = deploy, read_at = 0 },

@@ -59,7 +59,7 @@ local function inside(request, debug, state, ctx)
     end
     return made
   end
-  local function answer(...)
+  local function send_values(...)
     for i = 1, select("#", ...) do
       values[#values + 1] = copy((select(i, ...)), request.levels)
     end
@@ -68,9 +68,9 @@ local function inside(request, debug, state, ctx)
 
   if request.returned then
     for i = 1, info.ntransfer do
-      answer((select(2, debug.getlocal(level, info.ftransfer + i - 1))))
+      send_values((select(2, debug.getlocal(level, info.ftransfer + i - 1))))
     end
-    return answer()
+    return send_values()
   end
   for i = 1, math.huge do
     local name, value = debug.getupvalue(info.func, i)
@@ -89,7 +89,7 @@ local function inside(request, debug, state, ctx)
     if not name or name == "(temporary)" then break end
     if name ~= "(for state)" and not (is_exec and name == "_exec") then
       names[#names + 1], scope[name] = name, { value }
-      if not request.text then answer(value) end
+      if not request.text then send_values(value) end
     end
   end
   while not is_exec and debug.getlocal(level, -varargs.n - 1) do
@@ -97,9 +97,9 @@ local function inside(request, debug, state, ctx)
     varargs[varargs.n] = select(2, debug.getlocal(level, -varargs.n))
   end
   if not request.text then
-    if varargs.n == 0 then return answer() end
+    if varargs.n == 0 then return send_values() end
     names[#names + 1], varargs.n = "...", nil
-    return answer(varargs)
+    return send_values(varargs)
   end
 
   local chunk, problem = load(
@@ -126,7 +126,7 @@ local function inside(request, debug, state, ctx)
     return { problem = "this is not a command or an expression (see `help`): " .. problem }
   end
   local fine, result = pcall(
-    function() return answer(chunk(table.unpack(varargs, 1, varargs.n))) end
+    function() return send_values(chunk(table.unpack(varargs, 1, varargs.n))) end
   )
   return fine and result
     or { problem = tostring(type(result) == "table" and result.message or result) }
@@ -146,7 +146,7 @@ local function rebuilt(value)
   return t
 end
 
--- Returns the response's bytes, or nil and the reason. The child process is always ended, even
+-- Returns the result's bytes, or nil and the reason. The child process is always ended, even
 -- after an error.
 local function run_in_child(request)
   replayers.before_fork()
@@ -169,12 +169,12 @@ local function ask(frame, request)
   local waited, bytes, why = tty.interruptible(run_in_child, request)
   if not waited then fail("usage", "%s", bytes == tty.interrupted and "cancelled" or bytes) end
   if not bytes then fail("usage", "the expression has no value: %s", why) end
-  local answer = core.unpack(bytes)
-  if answer.problem then fail("usage", "%s", (answer.problem:gsub("expression:1: ", ""))) end
-  for i, value in ipairs(answer.values) do
-    answer.values[i] = rebuilt(value)
+  local result = core.unpack(bytes)
+  if result.problem then fail("usage", "%s", (result.problem:gsub("expression:1: ", ""))) end
+  for i, value in ipairs(result.values) do
+    result.values[i] = rebuilt(value)
   end
-  return answer.values, answer.names
+  return result.values, result.names
 end
 
 -- Returns the list of an expression's values.

@@ -7,7 +7,7 @@ local collections = require "moonclave.base.collections"
 local credentials = require "moonclave.client.credentials"
 
 local EVERY_S = 0.25 -- the pause between two polls
-local ANSWER_S = 1.0 -- how long to wait for a response before asking another node
+local RESPONSE_S = 1.0 -- how long to wait for a response before asking another node
 local GRACE_S = 0.5 -- how much longer the last status is shown if there is no response
 local AGAIN_S = 0.15 -- the pause between two attempts to connect
 local HINT_AGAIN_S = 1.0 -- the pause before following a hint to the same leader again
@@ -143,7 +143,7 @@ local function take(self, now)
     elseif not err and type(result) == "table" then
       self.status, self.seen_at, self.asked_at, self.next_at = result, now, nil, now + EVERY_S
       if result.role == "leader" then self.led = { status = result, at = now } end
-      self.answers = (self.answers or 0) + 1
+      self.responses = (self.responses or 0) + 1
       follow_hint(self, result, now)
       if not self.channel then return end
     else
@@ -167,7 +167,7 @@ function follower:tick()
   if not self.channel then return 0 end
 
   local state = self.channel:state()
-  local late = now - (self.asked_at or self.connected_at) > ANSWER_S
+  local late = now - (self.asked_at or self.connected_at) > RESPONSE_S
     and (self.asked_at or state ~= "open")
   if state == "closed" or late then
     self.failures[self.address] = (self.failures[self.address] or 0) + 1
@@ -181,7 +181,7 @@ function follower:tick()
     self.channel:flush()
   end
 
-  if self.asked_at or state ~= "open" then return ANSWER_S / 4 end
+  if self.asked_at or state ~= "open" then return RESPONSE_S / 4 end
   return math.max(self.next_at - now, 0)
 end
 
@@ -191,16 +191,16 @@ function follower:descriptor() return self.set:fd() end
 -- Waits up to `seconds` for a new status. It is called after a command, so that the prompt shows
 -- the command's effect.
 function follower:refresh(seconds)
-  local deadline, answers = channel.clock() + seconds, self.answers or 0
+  local deadline, responses = channel.clock() + seconds, self.responses or 0
   self.members_at = nil -- the members may have changed too
   if self.asked_at and self.channel then
-    -- the pending answer may be older than the command's effect
-    answers = answers + 1
+    -- the pending response may be older than the command's effect
+    responses = responses + 1
   end
   repeat
     if self.channel then self.next_at = 0 end
     local pause = self:tick()
-    if (self.answers or 0) > answers then return true end
+    if (self.responses or 0) > responses then return true end
     local left = deadline - channel.clock()
     if left > 0 then self.set:wait(math.max(math.min(pause, left), 0)) end
   until channel.clock() >= deadline
@@ -211,7 +211,7 @@ end
 -- node answers.
 function follower:view()
   local now, status = channel.clock(), self.status
-  if not status or now - self.seen_at > ANSWER_S + GRACE_S then return nil end
+  if not status or now - self.seen_at > RESPONSE_S + GRACE_S then return nil end
   if not self.target and not self.fixed and status.role ~= "leader" then
     local led = self.led
     if led and now - led.at < GRACE_S then

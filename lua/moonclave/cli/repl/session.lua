@@ -312,10 +312,10 @@ end
 -- Asks before something that cannot be undone; raises unless the user agrees.
 function session:confirm(what)
   if self.yes then return end
-  local answer
-  if self.ask_person then answer = self.ask_person(what) end
-  if answer then return end
-  if answer == nil then
+  local is_confirmed
+  if self.ask_person then is_confirmed = self.ask_person(what) end
+  if is_confirmed then return end
+  if is_confirmed == nil then
     raise {
       code = "unconfirmed",
       message = what .. ". Cannot ask without a terminal: add -y to confirm",

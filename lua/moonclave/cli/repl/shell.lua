@@ -42,7 +42,7 @@ local function implied_flags(session, command)
   }
 end
 
--- Returns the words of the command line, and whether the caller wants the response as a value.
+-- Returns the words of the command line, and whether the caller wants the report as a value.
 local function words_of(session, name, ...)
   local words, options, wants_value = {}, implied_flags(session, commands.load(name)), false
   local function add(value, prefix)

@@ -1,5 +1,5 @@
 -- Displays workflows in the REPL. The functions are those of the app's module, and return its
--- answers unchanged; this file only formats the answers. `app` is the answer of the RPC method
+-- results unchanged; this file only formats the results. `app` is the result of the RPC method
 -- `app`.
 local collections = require "moonclave.base.collections"
 local format = require "moonclave.base.format"
@@ -185,18 +185,18 @@ end
 
 -- ---- the functions ----
 
--- Replaces functions[name] by a function whose answer is shown as
--- `text(app, arguments, answer, style)`.
+-- Replaces functions[name] by a function whose result is shown as
+-- `text(app, arguments, result, style)`.
 local function show_as(session, functions, name, text)
   local call = functions[name]
   functions[name] = function(...)
-    local arguments, response = ..., call(...)
+    local arguments, result = ..., call(...)
     local app = session:ask_app { timeout = APP_S } -- a deploy may just have moved the lines
     session:hint(
-      response,
+      result,
       { text = function(value, style) return text(app, arguments or {}, value, style) end }
     )
-    return response
+    return result
   end
 end
 

@@ -32,11 +32,11 @@ local function run(path)
       error(path .. " runs for too long: is there an endless loop?", 0)
     end
   end, "", STEPS_PER_CALL)
-  local response = chunk()
-  if type(response) ~= "table" then
-    error(("%s must return a table, it returned %s"):format(path, type(response)), 0)
+  local result = chunk()
+  if type(result) ~= "table" then
+    error(("%s must return a table, it returned %s"):format(path, type(result)), 0)
   end
-  return response
+  return result
 end
 
 -- Returns the file's table. Errors name the file and the line.
@@ -45,18 +45,18 @@ function M.read(path)
   if not file then fail("not_found", "cannot read the config file %s", why) end
   local text = file:read "a" or ""
   file:close()
-  local done, response = pcall(run, path)
+  local done, result = pcall(run, path)
   debug.sethook()
   -- Lua's message may quote any part of the file.
   if not done and (credentials.contains_secret(text) or credentials.redact(text) ~= text) then
-    response = (
+    result = (
       "%s holds a secret, a token or a private key, so Lua's message is not shown: "
       .. "a config file returns a "
       .. "table, and names the secret's file in secret_file"
     ):format(path)
   end
-  if not done then fail("script_error", "the config file is not valid: %s", response) end
-  return response
+  if not done then fail("script_error", "the config file is not valid: %s", result) end
+  return result
 end
 
 -- The flag of the commands that load an app without a cluster.

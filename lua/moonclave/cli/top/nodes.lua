@@ -1,11 +1,11 @@
--- The data of `moonclave top`: the members, their last answers, and recent events.
+-- The data of `moonclave top`: the members, their last responses, and recent events.
 local channel = require "moonclave.channel"
 
 local M = {}
 M.__index = M
 
-local ANSWER_S = 0.7
--- After 3 timeouts a node is polled only every 5th time, because each timeout costs ANSWER_S.
+local RESPONSE_S = 0.7
+-- After 3 timeouts a node is polled only every 5th time, because each timeout costs RESPONSE_S.
 local TIMEOUTS_MAX, RETRY_EVERY = 3, 5
 local EVENTS = 16
 
@@ -58,12 +58,12 @@ local function take_rate(node, name, value, now)
   node[name] = last and value >= last.value and (value - last.value) / (now - last.at) or 0
 end
 
-local function take_answer(self, node, answer)
-  local status, now = answer.result, channel.clock()
+local function take_response(self, node, response)
+  local status, now = response.result, channel.clock()
   if status and node.silent > 0 then event(self, "%s answers again", node.id) end
   if not status and node.silent == 0 then event(self, "%s does not respond", node.id) end
   node.status, node.seconds, node.silent =
-    status, answer.seconds, status and 0 or node.silent + 1
+    status, response.seconds, status and 0 or node.silent + 1
   if not status then
     node.counters = {}
     return
@@ -83,8 +83,8 @@ local function ask_nodes(self)
       node.silent = node.silent + 1
     end
   end
-  for i, answer in ipairs(self.cluster.client:ask_each(addresses, "status", ANSWER_S)) do
-    take_answer(self, nodes[i], answer)
+  for i, response in ipairs(self.cluster.client:ask_each(addresses, "status", RESPONSE_S)) do
+    take_response(self, nodes[i], response)
   end
 end
 
@@ -134,8 +134,8 @@ local function ask_app(self)
     end
   end
   self.calls, self.tables = {}, {}
-  for i, answer in ipairs(self.cluster.client:ask_each(addresses, "app/stats", ANSWER_S)) do
-    if answer.result then take_stats(self, nodes[i], answer.result, by_name) end
+  for i, response in ipairs(self.cluster.client:ask_each(addresses, "app/stats", RESPONSE_S)) do
+    if response.result then take_stats(self, nodes[i], response.result, by_name) end
   end
   table.sort(self.calls, function(a, b)
     if a.busy ~= b.busy then return a.busy > b.busy end
@@ -167,7 +167,7 @@ end
 
 -- Polls all members once. Raises an error if the first member list cannot be fetched.
 function M:ask()
-  local members = self.nodes[1] and self.cluster.client:members { timeout = ANSWER_S }
+  local members = self.nodes[1] and self.cluster.client:members { timeout = RESPONSE_S }
   if not self.nodes[1] then members = self.cluster:members() end
   if members and members[1] then take_members(self, members) end
   ask_nodes(self)

@@ -186,8 +186,8 @@ end
 ---@param history moonclave.operation[]  in any order
 ---@param options? { initial?: table<string, string>, steps_max?: integer } the initial value of
 ---  each key, and the search limit for each key
----@return boolean|nil answer  nil: undecided within steps_max
----@return string? explanation  given if the response is false or nil
+---@return boolean|nil is_linearizable  nil: undecided within steps_max
+---@return string? explanation  given if is_linearizable is false or nil
 function M.check(history, options)
   names.check("check", options, { "initial", "steps_max" }, 2)
   options = options or {}
@@ -195,9 +195,9 @@ function M.check(history, options)
   for _, key in ipairs(keys) do
     local initial = options.initial and options.initial[key]
     local lists = by_key[key]
-    local answer, text =
+    local is_linearizable, text =
       search(key, lists.completed, lists.unknown, initial, options.steps_max or 10000000)
-    if not answer then return answer, text end
+    if not is_linearizable then return is_linearizable, text end
   end
   return true
 end

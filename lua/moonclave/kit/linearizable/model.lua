@@ -83,13 +83,13 @@ local function describe(model, op)
     text = text .. values.sender(op)
   end
 
-  local answer = op.unknown and "unknown"
+  local outcome = op.unknown and "unknown"
     or op.error ~= nil and "error " .. values.show(op.error, 60)
     or values.show(op.result, 60)
   local index_text = op.index and op.index > 0 and (", index %d"):format(op.index) or ""
   return ("%s -> %s  (client %s, %s to %s%s)"):format(
     text,
-    answer,
+    outcome,
     tostring(op.client or "?"),
     tostring(op.invoked),
     op.unknown and "" or tostring(op.returned),
@@ -364,8 +364,8 @@ end
 ---@param history moonclave.model.operation[]  in any order
 ---@param model moonclave.model
 ---@param options? { steps_max?: integer }  the search limit for each key; default 10,000,000 steps
----@return boolean|nil answer   nil: undecided within steps_max
----@return string? explanation  given if the response is false or nil
+---@return boolean|nil is_linearizable  nil: undecided within steps_max
+---@return string? explanation  given if is_linearizable is false or nil
 ---@return moonclave.model.operation? operation the operation that does not fit, if there are
 ---  indexes
 function M.check(history, model, options)
@@ -376,15 +376,16 @@ function M.check(history, model, options)
 
   local keys, by_key = partition(history, model)
   for _, key in ipairs(keys) do
-    local answer, text, misfit = in_order(model, key, by_key[key])
-    if not answer then
+    local is_linearizable, text, misfit = in_order(model, key, by_key[key])
+    if not is_linearizable then
       -- If the order of the indexes is wrong, another one is unlikely, so the search for it is
       -- short.
-      local effort = answer == false and math.min(steps_max, FALLBACK_STEPS) or steps_max
+      local effort = is_linearizable == false and math.min(steps_max, FALLBACK_STEPS)
+        or steps_max
       local found, explanation = search_all(model, key, by_key[key], effort)
       if not found then
         -- The first explanation is better: it follows the order of the indexes.
-        if answer == false then
+        if is_linearizable == false then
           explanation = text .. (found == nil and "\n(" .. explanation .. ")" or "")
         end
         return found, explanation, misfit

@@ -134,9 +134,9 @@ function M.run(completed, unknown, rules, steps_max)
     if guess > 0 then op = unknown[guess] end
     local dead = not op or (guess > 0 and op.invoked > at.time)
     if not dead then
-      local answer = attempt(op)
-      if answer ~= "taken" then
-        dead = answer == "again" and guess == 0 and rules.observes(op)
+      local outcome = attempt(op)
+      if outcome ~= "taken" then
+        dead = outcome == "again" and guess == 0 and rules.observes(op)
         if guess > 0 then
           guess = guess + 1
         else

@@ -13,13 +13,13 @@ local function linearizable(state, arguments)
   if not model then
     error("assert.linearizable needs a model: the app's sim.lua has none, and none is given", 3)
   end
-  local answer, text, misfit = model_checker.check(history, model)
+  local is_linearizable, text, misfit = model_checker.check(history, model)
   -- A false result would satisfy assert.not_linearizable.
-  if answer == nil and not misfit then
+  if is_linearizable == nil and not misfit then
     error(text .. ": use a shorter history, or give the model a partition", 3)
   end
   state.failure_message = text and "the history is not linearizable: " .. text
-  return answer == true
+  return is_linearizable == true
 end
 
 ---@param luassert table

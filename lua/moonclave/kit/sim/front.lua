@@ -26,7 +26,7 @@ local REQUEST = {
   node = "string",
   interrupt_after = "number",
 }
-local ANSWER = {
+local RESPONSE_FIELDS = {
   status = "number",
   headers = "table",
   body = "string",
@@ -396,9 +396,9 @@ end
 
 -- Returns the result of an HTTP call (see src/node/worker/http_client.h), and its delay in
 -- milliseconds.
-local function fetched(answer, options)
-  if answer.is_private and options.public_only then return { code = "http_not_public" }, 0 end
-  local ms = math.ceil((answer.seconds or 0.001) * 1000)
+local function fetched(response, options)
+  if response.is_private and options.public_only then return { code = "http_not_public" }, 0 end
+  local ms = math.ceil((response.seconds or 0.001) * 1000)
   if ms > options.timeout_ms then
     return {
       code = "http_timeout",
@@ -406,10 +406,10 @@ local function fetched(answer, options)
     },
       options.timeout_ms
   end
-  if answer.error then return { code = "http_failed", message = answer.error }, ms end
-  local head, body = encode(answer, {})
+  if response.error then return { code = "http_failed", message = response.error }, ms end
+  local head, body = encode(response, {})
   if #body > options.bytes_max then return { code = "http_too_large" }, ms end
-  return { status = answer.status or 200, head = head, body = body }, ms
+  return { status = response.status or 200, head = head, body = body }, ms
 end
 
 ---Answers an outgoing HTTP call with the spec's function `http`. `options` are those that
@@ -427,8 +427,8 @@ function M.fetch(http, options)
     Call
   )
 
-  local answer = http and http(call)
-  if not answer then
+  local response = http and http(call)
+  if not response then
     error(
       (
         "api.lua calls %s %s, and the spec gives no answer: sim.cluster { http = "
@@ -439,8 +439,8 @@ function M.fetch(http, options)
     )
   end
 
-  check_fields("the answer of the option http", answer, ANSWER, 0)
-  return fetched(answer, options)
+  check_fields("the answer of the option http", response, RESPONSE_FIELDS, 0)
+  return fetched(response, options)
 end
 
 function told:fetch(_, _, bytes)

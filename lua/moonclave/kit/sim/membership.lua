@@ -83,7 +83,7 @@ local function by_id(view)
   return members
 end
 
-local function observe(self, view, answer)
+local function observe(self, view, decision)
   local before, members = self.view or view, by_id(view)
   self.view = complete_view(view)
 
@@ -99,7 +99,7 @@ local function observe(self, view, answer)
     note_change(self, view.leader .. " becomes the leader")
   end
 
-  for _, id in ipairs(type(answer) == "table" and answer.remove or {}) do
+  for _, id in ipairs(type(decision) == "table" and decision.remove or {}) do
     local member = members[id]
     if not member.wiped and member.silent_ms < view.settings.dead_ms then
       local format = "the plan removes %s, which is not dead: it has been silent for %d ms, "
@@ -443,7 +443,7 @@ local function start(self, bundle, seed, random, record)
   collections.merge(options.settings, self.scenario.settings)
 
   self.cluster = clusters.create(fsm.bundle(policy_only(bundle)), #options.labels, options, {
-    view = function(view, answer) observe(self, view, answer) end,
+    view = function(view, decision) observe(self, view, decision) end,
     moment = record and function(...) record:moment(...) end,
   })
 

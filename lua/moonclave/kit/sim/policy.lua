@@ -1,5 +1,5 @@
 -- The membership policy of a cluster in the test kit. It takes each view from the leader's host,
--- has that node's policy VM decide, and returns the answer to the host.
+-- has that node's policy VM decide, and returns the decision to the host.
 --
 -- `cluster:run` skips idle time, in which members stay healthy or silent. This file keeps the skips
 -- short enough that the policy runs in between.
@@ -47,7 +47,7 @@ local policy = {}
 policy.__index = policy
 
 ---@param cluster moonclave.sim.cluster
----@param observe? fun(view: table, answer: any) gets each view, and the policy's answer to it
+---@param observe? fun(view: table, decision: any) gets each view, and the policy's decision
 function M.new(cluster, observe)
   return setmetatable({
     cluster = cluster,
@@ -55,7 +55,7 @@ function M.new(cluster, observe)
     suspended = false, -- true while the first members get their labels
     own = false, -- whether an app with a policy.lua has run
     failure = nil, -- the policy's first error, as a violation
-    shape = nil, -- the last term, members, health and answer, as a string
+    shape = nil, -- the last term, members, health and decision, as a string
     changed_us = 0, -- when the shape has last changed
     at_rest = true, -- whether the last view had only healthy voters without labels
     ran = false, -- whether the policy has run since the last skip
@@ -71,8 +71,8 @@ local function present_plan(view)
   return core.pack { voters = voters }
 end
 
-local function note_changes(self, view, answer)
-  local parts = { view.term, answer }
+local function note_changes(self, view, decision)
+  local parts = { view.term, decision }
   self.at_rest = true
   for _, member in ipairs(view.members) do
     parts[#parts + 1] = ("%s %s %s"):format(member.id, member.role, member.healthy)
@@ -86,22 +86,22 @@ local function note_changes(self, view, answer)
   end
 end
 
----Returns the packed answer for a view of the leader with this number.
+---Returns the packed decision for a view of the leader with this number.
 function policy:decide(node, view)
   if self.suspended or self.failure then return present_plan(view) end
   local box, front = self.cluster.box, self.cluster.front
   self.ran = true
-  local log, answer, _, why = box:decide(node, view)
+  local log, decision, _, why = box:decide(node, view)
   for line in (front and log or ""):gmatch "(.-)\n" do
     table.insert(front.lines, ("%s policy: %s"):format(view.leader, line))
   end
-  if not answer then
+  if not decision then
     self.failure = { invariant = "policy_runs", detail = why, time_us = box:now() }
-    answer = present_plan(view)
+    decision = present_plan(view)
   end
-  note_changes(self, view, answer)
-  if self.observe then self.observe(view, core.unpack(answer)) end
-  return answer
+  note_changes(self, view, decision)
+  if self.observe then self.observe(view, core.unpack(decision)) end
+  return decision
 end
 
 -- A policy's deadlines count from some change, so skips may grow with the time since the last

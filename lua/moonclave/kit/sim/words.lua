@@ -23,7 +23,7 @@ function M.time(us)
   return us < 3.6e9 and ("%.3f s"):format(us / 1e6) or ("%.3f h"):format(us / 3.6e9)
 end
 
-local function answer_of(ask)
+local function outcome_text(ask)
   if ask.outcome == "unknown" then return " -> no answer" end
   if ask.outcome == "failed" then
     return " -> not applied: " .. tostring(ask.error and ask.error.code)
@@ -42,7 +42,7 @@ local function describe(ask)
     stale,
     ask.client,
     at,
-    answer_of(ask)
+    outcome_text(ask)
   )
 end
 

@@ -138,15 +138,15 @@ function M:judge()
   local model = self.scenario.model
   if not model then return nil end
   local steps_max = self.scenario.settings.model_steps or MODEL_STEPS
-  local answer, text, operation =
+  local is_linearizable, text, operation =
     model_checker.check(self:history(), model, { steps_max = steps_max })
-  if answer then return nil end
-  if answer == nil and not operation then
+  if is_linearizable then return nil end
+  if is_linearizable == nil and not operation then
     text = text
       .. ": raise model_steps in the settings of sim.lua, or give the model a partition"
   end
   return {
-    invariant = (answer == false or operation) and "model" or "model_undecided",
+    invariant = (is_linearizable == false or operation) and "model" or "model_undecided",
     detail = text,
     time_us = operation and operation.returned_us or 0,
     step = 0,

@@ -1,4 +1,4 @@
--- Runs an app's policy: checks what policy.lua returns, and turns a view into its answer.
+-- Runs an app's policy: checks what policy.lua returns, and turns a view into its decision.
 -- The policy VM (src/node/script/policy.c) loads this before any file of the app. defined_at(f)
 -- says where a function is defined, and complete_view is view.lua. note_misuse() makes
 -- policy_vm_is_misused true.
@@ -55,7 +55,7 @@ local function load(make_default, own, source)
   end
 end
 
--- ---- from a view to an answer ----
+-- ---- from a view to a decision ----
 
 local function show(value)
   if type(value) == "string" then return '"' .. value .. '"' end

@@ -517,7 +517,7 @@ function Run:migrate(index)
   self:print_transition("migrate", index, copy:update())
 end
 
--- Compares the responses, the rows, and the values that either app has changed.
+-- Compares the replies, the rows, and the values that either app has changed.
 function Run:compare(entry, outcome, changes, other)
   local differences = {}
   for _, list in ipairs { changes, self.next_copy:update(other.written) } do

@@ -483,7 +483,7 @@ local function text_of(case, meaning, steps)
   return table.concat(lines, "\n")
 end
 
-local function answer_of(case, meaning, steps)
+local function report_of(case, meaning, steps)
   local about, peers = case.about, {}
   local members = collections.pluck(about.servers, "id")
   for i, peer in ipairs(case.peers) do
@@ -579,6 +579,6 @@ for an invalid command line.
     if sound and not options.peers then case.peers = {} end
     local meaning, steps = explain(case), advise(case)
     local status = sound and 0 or case.other_release and not case.damaged and 1 or 70
-    return answer_of(case, meaning, steps), text_of(case, meaning, steps), status
+    return report_of(case, meaning, steps), text_of(case, meaning, steps), status
   end,
 }

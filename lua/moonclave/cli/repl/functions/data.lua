@@ -28,12 +28,12 @@ local EXEC_OPTIONS = {
 
 local BACKUP_S = 60 -- how long a node may take to begin, as in the command `backup`
 
--- Runs a command and prints its text; with options.json, returns its response instead.
+-- Runs a command and prints its text; with options.json, returns its report instead.
 local function run_command(session, name, options)
   local command = require("moonclave.cli.command." .. name)
   command.check(options)
-  local response, text = command.run(options, session)
-  if options.json then return response end
+  local report, text = command.run(options, session)
+  if options.json then return report end
   if text then session:print(text) end
 end
 
@@ -196,7 +196,7 @@ return {
       end
 
       local json = session.style.format == "json" and (dry or session.yes)
-      local response = run_command(session, "deploy", {
+      local report = run_command(session, "deploy", {
         app,
         dry_run = dry,
         force = options and options.force,
@@ -207,7 +207,7 @@ return {
       })
 
       if not dry then session:ask_app { timeout = 2.0 } end
-      if response then return response end
+      if report then return report end
     end,
   },
   {
