@@ -44,8 +44,6 @@ local PORTS = {
   "9093",
   "5004",
   "9094",
-  "2379",
-  "2380",
 }
 local READ_ONLY = { health = true, status = true, events = true }
 local UNITS = { us = "", ms = "", s = "", bytes = "", kB = "", MB = "" }
@@ -135,9 +133,6 @@ function reader:shell(command)
     or command:gsub("moonclave (%l+)( ?[%l-]*)", with_address)
   if line:find "^busted" or line:find "^lua5" then -- they load modules that may need the sanitizers
     line = ("LD_PRELOAD='%s' %s"):format(os.getenv "LD_PRELOAD" or "", line)
-  end
-  if line:find "etcdctl" then
-    line = "export ETCDCTL_API=3 ETCDCTL_ENDPOINTS=127.0.0.1:2379; " .. line
   end
   return {
     "-c",
@@ -235,8 +230,6 @@ function reader:type(command, shown, varies)
   local only_reads = READ_ONLY[command:gsub("^sudo ", ""):match "^moonclave (%l+)"]
     or command:find "^moonclave member list"
     or command:find "^moonclave inspect replay"
-    or command:find "^etcdctl endpoint"
-    or command:find "^tail "
     or command:find "^curl %S+/v1/state " -- a POST that reads a node's own state, which may lag
   if only_reads or command:find "^curl" and not command:find " %-[dX] " then
     return cluster.eventually(shown, prints_it)
