@@ -79,13 +79,10 @@ end
 local function take(self, address, response)
   local cursor = self.cursors[address]
   if response.restarted or (response.lost or 0) > 0 then
-    add(
-      self,
-      {
-        type = "lost",
-        data = { lost = response.lost, restarted = response.restarted or false },
-      }
-    )
+    add(self, {
+      type = "lost",
+      data = { lost = response.lost, restarted = response.restarted or false },
+    })
   elseif self.last_address and self.last_address ~= address then
     add(self, { type = "lost", data = { moved = address, restarted = false } })
   end
