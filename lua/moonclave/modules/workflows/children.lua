@@ -26,6 +26,7 @@
 --   blocks                      the parent is compensating, and waits until the group is deleted
 --   awaits                      the next child's id, while a group with `for_held` still uses it
 --   is_awaited                  another group waits for such an id, until this group is deleted
+--   follows_compensation        see abandoned.lua
 --   timer                       the pending timer of supervisor.lua
 --
 -- A group that does not deliver its result is compensated at once, even if the parent continues.
@@ -53,6 +54,7 @@ local function group_of(state, run, step)
   local group_key = prefix_of(run) .. key(step.place)
   return state.groups[group_key], group_key
 end
+M.group_of = group_of
 
 ---Has supervisor.lua look at a group soon.
 function M.schedule(world, group_key, group)

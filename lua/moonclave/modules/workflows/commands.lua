@@ -283,10 +283,13 @@ local function is_only_overtaken(run) return run.overtaken and not kept.is_stuck
 
 local UNREVERSED = "outcome unknown: ask the other service whether an attempt has had its effect, "
   .. "or add the code to fsm.expected_errors if it rules that out or the app handles it: "
+local ABANDONED = "earlier steps were compensated, but a call has no compensation: check its "
+  .. "effect with the other service, correct the app's data, and then dismiss this: "
 
 local function describe_given_up(run)
   local bug, unreversed, parts = kept.given_up_bug(run), kept.unreversed(run), {}
-  parts[#parts + 1] = unreversed and UNREVERSED .. unreversed
+  parts[#parts + 1] = unreversed
+    and (run.has_no_rejection and ABANDONED or UNREVERSED) .. unreversed
   parts[#parts + 1] = bug and "given up after a bug: " .. bug
   return table.concat(parts, ". Also ")
 end
@@ -322,7 +325,7 @@ function listed.retry(world, id)
   if is_only_overtaken(run) and kept.unreversed(run) then
     reject(
       "conflict",
-      "the workflow %s has gone on after a rejected call that may have had its effect: settle that "
+      "the workflow %s has a rejected or abandoned call that may have had its effect: settle that "
         .. "call with the other service, and dismiss it",
       id
     )
@@ -379,7 +382,7 @@ end
 function listed.dismiss(world, id)
   local run = runs.get(world.state, id)
   if run.ended or is_only_overtaken(run) then
-    run.overtaken, run.unreversed = nil, nil
+    run.overtaken, run.unreversed, run.has_no_rejection = nil, nil, nil
     kept.remove(world.state, run)
     if run.ended then runs.expire(world, run) end
     return

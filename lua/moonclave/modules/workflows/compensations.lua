@@ -16,6 +16,7 @@ local M = {}
 
 -- The place, in a child's history, of the compensation that its parent has declared.
 local OF_PARENT = "+0"
+M.OF_PARENT = OF_PARENT
 -- A worker that has an action takes its first call within this time.
 local TAKEN_WITHIN_MS = 250
 

@@ -5,13 +5,15 @@
 -- an action that no worker has ever served.
 --
 -- A call is *unreversed* if it was rejected, may have had its effect, and was not compensated when
--- its workflow ended or restarted. That workflow is kept from then on, even while it is open.
+-- its workflow ended or restarted. That workflow is kept from then on, even while it is open. The
+-- calls that abandoned.lua finds are unreversed too.
 --
 --   state.kept[id]     the time at which a kept workflow has ended, or started if it is open
 --   state.listed[id]   true for each listed workflow
 --   run.retries_bug    true from a bug in an attempt until the workflow has no failing call
 --   run.overtaken      the text of the first bug whose work was given up, until it is dismissed
 --   run.unreversed     a text that names the unreversed calls, if `overtaken` is set too
+--   run.has_no_rejection  true if all of those calls were abandoned, and none was rejected
 --   run.is_unattended  true while a cancel from a timer or from a step of a workflow is under way
 --
 -- Both tables are created when the first workflow is listed.
@@ -86,8 +88,9 @@ end
 ---Forgets the bug whose work a workflow has given up, but not its unreversed calls.
 function M.forget_bug(run) run.overtaken = M.unreversed(run) and ONLY_UNREVERSED end
 
-local function add_unreversed(state, run, text)
+local function add_unreversed(state, run, text, has_no_rejection)
   local earlier = M.unreversed(run)
+  run.has_no_rejection = has_no_rejection and (not earlier or run.has_no_rejection) or nil
   run.unreversed = values.cut(earlier and earlier .. "; " .. text or text)
   run.overtaken = run.overtaken or ONLY_UNREVERSED
   M.add(state, run)
@@ -128,12 +131,20 @@ function M.note_unreversed(world, run, steps)
   end
 end
 
+---Keeps a workflow for an abandoned call, which `text` describes, and logs that call.
+function M.note_abandoned(state, run, text)
+  log(("warning: the workflow %s was compensated, except for a call: %s"):format(run.id, text))
+  add_unreversed(state, run, "the abandoned call " .. text, true)
+end
+
 ---Lists a parent in the place of its child, whose record is about to be replaced.
 function M.pass_to_parent(state, child, parent)
   local bug, unreversed = M.given_up_bug(child), M.unreversed(child)
   local prefix = ("child %s: "):format(child.id)
   if bug then M.note_overtaken(state, parent, prefix .. bug) end
-  if unreversed then add_unreversed(state, parent, prefix .. unreversed) end
+  if unreversed then
+    add_unreversed(state, parent, prefix .. unreversed, child.has_no_rejection)
+  end
 end
 
 ---Takes a workflow off the list.

@@ -13,6 +13,7 @@
 --
 -- A *pass* is one run of the function. A *dry* pass changes nothing. A pass or a branch that
 -- *drains* has been cancelled: it ends at the first new step that would wait or have an effect.
+local abandoned = require "moonclave.workflows.abandoned"
 local calls = require "moonclave.workflows.calls"
 local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
@@ -345,6 +346,7 @@ end
 ---being cancelled. The timers in a flow:first around such a call are kept too, or a call that keeps
 ---failing would lose its timeout. Returns true if any step was kept.
 function M.drop(world, run, steps, prefix, force)
+  abandoned.note(world, run, steps, prefix)
   local kept, races = false, force and {} or races_with_calls(world, run, steps, prefix)
   for _, step in ipairs(steps) do
     if can_be_dropped(step) and step.place:sub(1, #prefix) == prefix then

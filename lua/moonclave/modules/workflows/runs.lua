@@ -23,6 +23,7 @@
 -- find that the workflow still waits. After such a pass the workflow collects a *batch*: up to
 -- `batch_size` events that come before `batch_until`. One dry pass then shows whether the events
 -- cause anything. If they do not, their order is irrelevant, and they are delivered together.
+local abandoned = require "moonclave.workflows.abandoned"
 local calls = require "moonclave.workflows.calls"
 local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
@@ -488,6 +489,7 @@ local function end_run(world, run, steps, status, result)
   local state, ctx, hook = world.state, world.ctx, world.options.on_end
   run = move(state, run, status)
   kept_runs.note_unreversed(world, run, steps)
+  if status ~= "done" then abandoned.list(world, run, steps) end
   local is_listed = kept_runs.needs_operator(run)
   run.ended, run.cancel, run.is_interrupted, run.app = ctx.time, nil, nil, nil
   run.result = result
@@ -697,6 +699,8 @@ local function advance(world, run)
 
   local may_end, bug = run_compensations(world, run, steps)
   if may_end and pass.restart then
+    -- Without kept compensations, no later failure can reverse the steps before an abandoned call.
+    if run.abandoned and not pass.restart.steps[1] then run.abandoned = nil end
     kept_runs.note_unreversed(world, run, steps)
     run = M.begin_again(world, run, pass.restart.input)
     M.save(run, pass.restart.steps)

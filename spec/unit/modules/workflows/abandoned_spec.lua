@@ -1,0 +1,175 @@
+-- A call without a compensation, such as a payout, whose work is abandoned after it has begun.
+local workflows = require "support.units.workflows"
+
+local SOURCE = [[
+  fsm.expected_errors = { "declined" }
+  function fsm.commands.debit(state) table.insert(state.notes, "debit") end
+  function fsm.commands.credit(state) table.insert(state.notes, "credit") end
+  function fsm.commands.record() end
+  local function debit(flow) flow:command("debit", nil, { compensation = "credit" }) end
+  function flows.define.debit(flow) debit(flow) end
+  function flows.define.pay(flow) flow:call "pay" end
+  function flows.define.payout(flow, options)
+    debit(flow)
+    flow:call("pay", nil, options)
+  end
+  function flows.define.registering(flow)
+    debit(flow)
+    flow:call "pay"
+    flow:add_compensation "record"
+  end
+  function flows.define.nested(flow)
+    debit(flow)
+    flow:child "pay"
+  end
+  function flows.define.racing(flow)
+    flow:first { function() debit(flow) flow:call "pay" end, function() flow:sleep(5000) end }
+  end
+  function flows.define.main(flow, input)
+    local function timed(work) flow:first { work, function() flow:sleep(5000) end } end
+    local function timed_child(...)
+      local name, input, options = ...
+      timed(function() flow:child(name, input, options) end)
+    end
+    local function payout() debit(flow) flow:call "pay" end
+    local function fail() error { code = "declined" } end
+    %s
+  end]]
+
+local PAID = { result = true }
+local app
+
+-- Starts the workflow "w" with this body.
+local function start(body)
+  app = workflows.new(SOURCE:format(body))
+  app:start "w"
+  app:pass(10)
+  app:pass(10)
+end
+
+local function time_out()
+  app:pass(5000)
+  app:pass(10)
+end
+
+local function cancel(force)
+  app:must("flows.cancel", { id = "w", force = force })
+  app:pass(10)
+end
+
+-- Lets the call begin, abandons its work, and then answers it. Returns the call.
+local function interrupt(body, abandon, answer)
+  start(body)
+  local call = assert(app:take "pay"[1])
+  abandon()
+  app:answer(call, answer or PAID)
+  app:pass(10)
+  app:pass(10)
+  return call
+end
+
+local function listed() return app:query("$failures", { kind = "flows" }).items end
+
+local function assert_is_listed(call)
+  local items = listed()
+  assert.same({ "debit credit", 1 }, { app:notes(), #items })
+  assert.matches(("pay (key %s)"):format(call.key), items[1].error, 1, true)
+  assert.not_matches("expected_errors", items[1].error)
+  return items[1]
+end
+
+describe("a call without a compensation, whose earlier steps are compensated,", function()
+  for _, row in ipairs {
+    { "a timeout around its child", 'timed_child "payout"', time_out },
+    { "a timeout around the parent of its child", 'timed_child "nested"', time_out },
+    {
+      "a race that its child loses",
+      'flow:first { function() flow:child "payout" end, function() flow:wait "stop" end }',
+      function() app:signal("w", "stop") end,
+    },
+    { "a cancel", "payout()", cancel },
+    { "a cancel with force", "payout()", function() cancel(true) end },
+    { "a cancel of its parent", 'flow:child "payout"', cancel },
+    {
+      "a cancel that compensates an earlier child",
+      'flow:child "debit" flow:call "pay"',
+      cancel,
+    },
+    { "a timeout around its branch, and a failure", "timed(payout) fail()", time_out },
+    {
+      "a timeout around its branch, and the parent's failure",
+      'flow:child "racing" fail()',
+      time_out,
+    },
+    {
+      "a timeout around its branch, a restart, and a failure",
+      'if input then fail() end timed(payout) flow:restart(true, { compensations = "keep" })',
+      time_out,
+    },
+  } do
+    it("is listed after " .. row[1], function() assert_is_listed(interrupt(row[2], row[3])) end)
+  end
+
+  it("is listed as successful if it has succeeded during the cancel", function()
+    local call = interrupt('timed_child "payout"', time_out)
+    assert.matches("has succeeded", assert_is_listed(call).error)
+  end)
+
+  it("is listed if its last attempt ends without an answer", function()
+    local body = 'timed_child("payout", { attempts = 1 })'
+    local call = interrupt(body, time_out, { failure = "no response" })
+    assert.matches("outcome is unknown", assert_is_listed(call).error)
+  end)
+
+  it("is not repeated by a retry of all failures, and stays until it is dismissed", function()
+    local call = interrupt('timed_child "payout"', time_out)
+    assert.equal(0, app:must("$failures.retry", { kind = "flows", all = true }).count)
+    app:pass(2 * 86400000)
+    app:assert_no_calls()
+    assert_is_listed(call)
+
+    app:must("$failures.dismiss", { kind = "flows", all = true })
+    assert.same({}, listed())
+  end)
+
+  it("is not listed if it had not begun", function()
+    -- An action that no worker has ever taken would be listed as a misspelling.
+    start 'flow:call "pay" timed_child "payout"'
+    app:answer(app:take "pay"[1], PAID)
+    app:pass(10)
+    time_out()
+    assert.same({ "debit credit", {} }, { app:notes(), listed() })
+  end)
+
+  it("is not listed if the action rejects its first attempt", function()
+    interrupt('timed_child "payout"', time_out, { error = { code = "no_such_account" } })
+    assert.same({ "debit credit", {} }, { app:notes(), listed() })
+  end)
+end)
+
+describe("an abandoned call is not listed", function()
+  for _, row in ipairs {
+    { "if it declares a compensation", 'timed_child("payout", { compensation = "record" })' },
+    { "if flow:add_compensation follows it", 'timed_child "registering"' },
+    {
+      "if its parent compensates it",
+      'timed_child("payout", nil, { compensation = "record" })',
+    },
+    { "if its child has no other steps", 'timed_child "pay"' },
+    {
+      "if the timeout is around it alone",
+      'debit(flow) timed(function() flow:call "pay" end) fail()',
+    },
+    { "if the earlier steps of its branch stay in effect", "timed(payout)" },
+    {
+      "if a restart has made the earlier steps final",
+      'if input then fail() end timed(payout) flow:restart(true, { compensations = "drop" })',
+    },
+  } do
+    it(row[1], function()
+      interrupt(row[2], time_out)
+      assert.is_number(app:get "w".ended)
+      assert.same({}, listed())
+    end)
+  end
+end)
