@@ -109,7 +109,8 @@ function showRun([run, children]) {
       h("div.row", {}, h("h2", {}, run.id), statusOf(run), commands.map(name =>
         h("a", { href: link("app", "command", `${module}.${name}`) }, name[0].toUpperCase(), name.slice(1), "…"))),
       run.ended && commands.includes("retry") && h("p", {}, "A retry starts this workflow again with new ",
-        "idempotency keys, so it repeats any effect that was not compensated."),
+        "idempotency keys, so it repeats any effect that was not compensated. ",
+        "Signals that it has received must be sent again."),
       h("dl", {}, facts({ Workflow: run.name, Version: run.version, Started: time(run.started),
         ...run.ended && { Ended: time(run.ended) }, ...run.unread && { "Unread signals": run.unread } })),
       run.parent && part("Parent", h("div", {}, linkTo(run.parent))),

@@ -161,13 +161,16 @@ local function describe_retry(cluster, options)
 end
 
 local function change(cluster, action, options)
+  -- A warning may ask for something to be done after the retry, so it is also shown with --yes.
+  local warnings = action == "retry" and retry_warnings(cluster, options) or {}
   if action == "dismiss" and not options.yes then
     cluster:confirm_unchanged(function() return describe_dismissal(cluster, options) end)
-  elseif not options.yes and retry_warnings(cluster, options)[1] then
+  elseif warnings[1] then
     cluster:confirm_unchanged(function() return describe_retry(cluster, options) end)
   end
 
   local total = change_chosen(cluster, action, options)
+  total.warnings = distinct(collections.append(warnings, total.warnings))
   local lines = { ("%s: %d"):format(DONE[action], total.count) }
   if action == "retry" and total.count > 0 then
     lines[1] = lines[1] .. ". Work that fails again returns to the list."

@@ -327,6 +327,8 @@ function failed_runs.describe(state, name, ctx)
   end
 
   local warning = workflows.module_of(task.command, ctx) and RESTARTS
+  local signals = warning and workflows.lost_signals(name, task, failed.last, ctx)
+  if signals then warning = warning .. "; " .. signals end
   if not state.schedules[name] then warning = DELETED .. (warning and "; " .. warning or "") end
   return {
     arguments = { command = task.command, arguments = task.arguments },
