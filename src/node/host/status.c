@@ -281,6 +281,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_u64(&map, "applied_index", host->replica.applied);
     mp_put_u64(&map, "apply_lag_us", backlog_lag_us(host));
     mp_put_u64(&map, "apply_pending", host->committed - host->replica.applied);
+    bootstrap_write_awaited(host, mp_put(&map, "awaited_peers"));
     mp_put_boolean(&map, "backpressure",
                    throttled_us != 0 && elapsed_us(host, throttled_us) < timeouts_us(host, 1));
     mp_put_hex(&map, "chain", host->replica.system.chain);

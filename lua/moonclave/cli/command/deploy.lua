@@ -18,6 +18,7 @@ local collections = require "moonclave.base.collections"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.base.errors".fail
 local findings = require "moonclave.cli.deploy.findings"
+local first = require "moonclave.cli.deploy.first"
 local flags = require "moonclave.cli.shell.flags"
 local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
@@ -593,6 +594,7 @@ is never applied twice.
     if code ~= "ok" then fail(code, "%s", text) end
   end,
   run = function(options, cluster)
+    if options.first then first.await_leader(cluster) end
     local found, node = begin_report(options, cluster)
     if options.first then return deploy_first(options, cluster, found) end
     level.check(found.bundle, found.status)

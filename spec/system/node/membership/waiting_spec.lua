@@ -1,6 +1,7 @@
 -- Nodes that are started without an app wait for `deploy --first` or `restore`.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local json = require "moonclave.json"
 local moonclave = require "moonclave"
 local readers = require "moonclave.cli.backups.reader"
 local screens = require "support.clients.screen"
@@ -193,6 +194,40 @@ describe("a cluster without an app", function()
     expect.exit(0, cluster.execute("env", words))
     cluster.eventually("n1 is ready", function() return c:ready "n1" end)
     assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
+  end)
+
+  cluster.it("names the peers that keep `deploy --first` waiting", function()
+    local c <close> = cluster.new { app = false, flags = FAST }
+    c:launch "n1"
+    cluster.eventually("n1 responds", function() return c:status "n1" end)
+    local missing = ("n2 at %s cannot be reached"):format(c:address "n2")
+    local text = run(c, 1, "deploy", "examples/kv", "--first", "--yes", "--timeout=1")
+    local failure = assert(text:match "nothing was sent: .*", text)
+    assert.matches(missing, failure, 1, true)
+    assert.matches(("n3 at %s cannot be reached"):format(c:address "n3"), failure, 1, true)
+
+    local log, output = c.folder .. "/deploy.log", c.folder .. "/deploy.json"
+    local script = 'exec "$0" deploy examples/kv --first --yes --json --addr "$1" >"$2"'
+    local words = { "-c", script, cluster.program, c:address "n1", output }
+    local deploy = cluster.process("sh", words, { log = log })
+    cluster.eventually(
+      "the deploy names n2",
+      function() return cluster.read_file(log):find(missing, 1, true) end
+    )
+    c:launch("n2", "n3")
+    assert.equal(0, (cluster.wait(deploy)), cluster.read_file(log))
+    assert.is_true(json.decode(cluster.read_file(output)).deployed)
+
+    local formed <close> = cluster.new { nodes = 2, app = false, flags = FAST }
+    formed:launch()
+    await_waiting(formed)
+    formed:kill "n2"
+    cluster.eventually(
+      "n1 has no leader",
+      function() return formed:status("n1"):find '"leader":""' end
+    )
+    text = run(formed, 1, "deploy", "examples/kv", "--first", "--yes", "--timeout=1")
+    assert.matches("nothing was sent: .*n2 at [%d.:]+ cannot be reached", text)
   end)
 
   cluster.it("admits nodes, and a restore says that its policy changes the voters", function()

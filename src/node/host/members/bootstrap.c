@@ -504,6 +504,25 @@ static void store_when_complete(struct host *host)
     store(host);
 }
 
+void bootstrap_write_awaited(const struct host *host, struct buffer *out)
+{
+    const struct bootstrap *bootstrap = host->bootstrap;
+    const bool gathers = bootstrap->stage == BOOTSTRAP_GATHERING && !host->wiped;
+    const size_t founder_count = gathers ? bootstrap->founder_count : 0;
+    uint32_t count = 0;
+    for (size_t i = 0; i < founder_count; i++)
+        count += raft_id_none(&bootstrap->candidates[i].id);
+
+    mp_write_array(out, count);
+    for (size_t i = 0; i < founder_count; i++) {
+        const struct candidate *candidate = &bootstrap->candidates[i];
+        if (!raft_id_none(&candidate->id)) continue;
+        struct mp_map map = mp_map_begin(out);
+        mp_put_text(&map, "address", candidate->address);
+        if (!raft_id_none(&candidate->expected)) mp_put_text(&map, "id", candidate->expected.text);
+    }
+}
+
 void bootstrap_timer(struct host *host)
 {
     struct bootstrap *bootstrap = host->bootstrap;

@@ -243,6 +243,8 @@ void bootstrap_stored(struct host *host);
 void core_start(struct host *host, const struct raft_durable *durable);
 /* Proposes INIT on the leader of a new cluster, or notes that the cluster waits for an app. */
 void bootstrap_app(struct host *host);
+/* Appends a list of {address, id?}: the nodes of --peers for whose hello this node still waits. */
+void bootstrap_write_awaited(const struct host *host, struct buffer *out);
 void bootstrap_timer(struct host *host);
 /* Returns when bootstrap needs its next iteration. */
 uint64_t bootstrap_wakes_us(const struct host *host);

@@ -1,0 +1,67 @@
+-- The members of a cluster that is to get its first app, for `moonclave deploy --first`.
+local channel = require "moonclave.channel"
+local collections = require "moonclave.base.collections"
+local fail = require "moonclave.base.errors".fail
+local format = require "moonclave.base.format"
+
+local M = {}
+
+local POLL_S = 0.2
+local RESPONSE_S = 0.5
+
+-- Returns a list of { id, address } with the nodes of --peers that a node still waits for, or the
+-- voters to which it has no connection. --peers need not give the ids.
+local function absent_peers(status)
+  local peers = collections.append({}, status.awaited_peers or {})
+  for _, server in ipairs(status.configuration) do
+    if server.votes and server.id ~= status.id and not status.connected[server.id] then
+      peers[#peers + 1] = { id = server.id, address = server.current_address }
+    end
+  end
+  return peers
+end
+
+-- Returns a text that names the absent peers, or nil if there are none. A peer that responds to
+-- this program may have been started with other --peers, or a firewall may separate the nodes.
+local function describe_absent(cluster, status)
+  local peers, parts = absent_peers(status), {}
+  local addresses = collections.pluck(peers, "address")
+  for i, response in ipairs(cluster.client:ask_each(addresses, "status", RESPONSE_S)) do
+    local what = response.result and "responds, but is not in contact with " .. status.id
+      or "cannot be reached"
+    parts[i] = ("%s at %s %s"):format(peers[i].id or "the node", peers[i].address, what)
+  end
+  return parts[1] and table.concat(parts, ", and ")
+end
+
+-- Returns true if a node has no leader and no app, and is not merely asking to join a cluster.
+local function needs_peers(status)
+  if status.leader ~= "" or not status.app.hash:find "^0*$" then return false end
+  return status.role ~= "uninitialized" or (status.awaited_peers or {})[1] ~= nil
+end
+
+---Waits until a new cluster has a leader, and meanwhile names the absent peers on standard error.
+---Raises an error that names them if the command's time runs out.
+function M.await_leader(cluster)
+  local deadline, shown = channel.clock() + cluster:left(), nil
+  local status = cluster:rpc "status"
+  while needs_peers(status) do
+    local absent = describe_absent(cluster, status)
+    if channel.clock() >= deadline then
+      local advice = absent
+          and absent .. ". Start the nodes that are down, and check their addresses"
+        or "see `moonclave health`"
+      local text = "nothing was sent: the cluster has no leader: %s. The log of %s may say more"
+      fail("unavailable", text, advice, status.id)
+    end
+
+    if absent and absent ~= shown then
+      io.stderr:write(format.printable("waiting for the cluster's nodes: " .. absent), "\n")
+      shown = absent
+    end
+    cluster.sleep(POLL_S)
+    status = cluster:rpc "status"
+  end
+end
+
+return M
