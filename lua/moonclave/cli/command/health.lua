@@ -1,12 +1,22 @@
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local health = require "moonclave.node.monitor.health"
+local program = require "moonclave.program"
 local remedies = require "moonclave.node.monitor.remedies"
 local view = require "moonclave.cli.shell.view"
 
 local RESPONSE_S = 2.0
 local HELP = "`moonclave help troubleshoot`"
 local STATUS = { healthy = 0, degraded = 1, unavailable = 3, app_degraded = 4 }
+-- The node settings with which the same request can succeed on one node, and be too large for
+-- another. Limits that depend on the load or on the machine may well differ.
+local REQUEST_LIMITS = {
+  "entry_bytes_max",
+  "frame_bytes_max",
+  "http_body_bytes_max",
+  "http_header_bytes_max",
+  "user_body_bytes_max",
+}
 
 local function ask(cluster, address)
   return cluster.client:rpc("health", nil, { address = address, timeout = RESPONSE_S })
@@ -128,6 +138,55 @@ local function add_responses(report, responses)
   })
 end
 
+-- Returns the settings of the nodes that have responded, by their ids.
+local function ask_settings(cluster, responses)
+  local has_responded, addresses = {}, {}
+  for i = 2, #responses do
+    has_responded[responses[i].id] = responses[i].result ~= nil
+  end
+  for _, server in ipairs(responses[1].result.servers) do
+    if has_responded[server.id] then addresses[#addresses + 1] = server.address end
+  end
+  if not addresses[1] then return {} end
+
+  local configs, by_id = cluster.client:ask_each(addresses, "config", RESPONSE_S), {}
+  local own = cluster.client:rpc("config", nil, cluster:where(RESPONSE_S))
+  for _, response in ipairs(collections.append(configs, { { result = own } })) do
+    if response.result then by_id[response.result.id] = response.result.settings end
+  end
+  return by_id
+end
+
+-- Returns a text with each value of a setting and the nodes that have it, or nil if all agree.
+local function describe_values(name, settings_by_id)
+  local ids_by_value, parts = {}, {}
+  for _, id in ipairs(collections.keys(settings_by_id)) do
+    local value = (settings_by_id[id][name] or {}).value
+    if value then
+      ids_by_value[value] = collections.append(ids_by_value[value] or {}, { id })
+    end
+  end
+  for i, value in ipairs(collections.keys(ids_by_value)) do
+    parts[i] = program.format(name, value) .. " on " .. table.concat(ids_by_value[value], ", ")
+  end
+  return parts[2] and name .. " is " .. table.concat(parts, " and ")
+end
+
+local function add_different_limits(report, settings_by_id)
+  local differences = {}
+  for _, name in ipairs(REQUEST_LIMITS) do
+    differences[#differences + 1] = describe_values(name, settings_by_id)
+  end
+  if not differences[1] then return end
+  add(report, {
+    code = "limits_differ",
+    id = "",
+    note = true,
+    text = "a request may be too large for some nodes only, because their limits differ: "
+      .. table.concat(differences, "; "),
+  })
+end
+
 local function describe_remedy(name, help)
   local advice = remedies.advice(name)
   return ("remedy: %s. %sSee %s."):format(name, advice and advice .. " " or "", help)
@@ -137,10 +196,12 @@ end
 local function examine(cluster)
   local first = cluster:rpc "health"
   local responses = ask_members(cluster, first)
+  local settings_by_id = ask_settings(cluster, responses)
   -- The leader is asked last: by then it has noticed a member that hangs.
   local report =
     ask_leader(cluster, cluster.client:rpc("health", nil, cluster:where(RESPONSE_S)) or first)
   add_responses(report, responses)
+  add_different_limits(report, settings_by_id)
   health.evaluate(report, channel.null)
   return report
 end

@@ -31,8 +31,8 @@ M.LIST = {
   {
     name = "change_setting",
     advice = "Change the setting, credential or release that the problem names.",
-    codes = [[certificate credentials drained exposed insecure lua no_workers paused rejected_token
-      rejected_user select sqlite sqlite_icu token upgrade version volatile zone
+    codes = [[certificate credentials drained exposed insecure limits_differ lua no_workers paused
+      rejected_token rejected_user select sqlite sqlite_icu token upgrade version volatile zone
       client_memory connections idempotency_keys live_results session_replies sessions state
       uncommitted waiting_requests worker_memory]],
   },

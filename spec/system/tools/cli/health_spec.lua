@@ -18,6 +18,23 @@ end
 local function others(c, leader) return table.unpack(c:others(leader)) end
 
 describe("moonclave health", function()
+  cluster.it("notes that the nodes have different limits on the size of a request", function()
+    local c <close> = cluster.started()
+    local function set(name, setting)
+      expect.exit(0, moonclave("config", "set", setting, "--addr", c:address(name)))
+    end
+    set("n2", "disk_reserve_bytes=32MiB")
+    assert.not_matches("differ", (expect.exit(0, health(c, "n1"))))
+
+    set("n2", "entry_bytes_max=4MiB")
+    local text = expect.exit(0, health(c, "n1"))
+    assert.matches("^healthy: .*entry_bytes_max is 2MiB on n1, n3 and 4MiB on n2", text)
+
+    c:kill "n2"
+    c:leader "n2"
+    assert.not_matches("entry_bytes_max", (select(2, health(c, "n1"))))
+  end)
+
   cluster.it(
     "says whether the cluster can lose a server, and why not, through any node",
     function()
