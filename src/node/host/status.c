@@ -315,6 +315,7 @@ struct mp_map host_status(const struct host *host, struct buffer *out)
     mp_put_boolean(&map, "joint",
                    status.configuration != NULL && raft_configuration_joint(status.configuration));
     orders_write_kept_pins(status.configuration, mp_put(&map, "kept_pins"));
+    mp_put_boolean(&map, "labels_pending", host->bootstrap->labels.size > 0);
     write_last_contact(host, mp_put(&map, "last_contact_ms"));
     mp_put_u64(&map, "last_index", status.last_index);
     mp_put_u64(&map, "last_term", status.last_term);

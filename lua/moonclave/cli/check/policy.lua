@@ -7,6 +7,22 @@ local scripts = require "moonclave.scripts"
 
 local M = {}
 
+local UNADMITTED = "the %s %s at %s stays a member, although the app's `admit` %s (%s). If it does "
+  .. "not belong to the cluster, run `moonclave member remove %s`"
+-- The fields that a view has for every node that asks to join.
+local NEWCOMER = {
+  role = "learner",
+  leader = false,
+  drained = false,
+  fitness = "fit",
+  healthy = false,
+  lag = 0,
+  load = 0,
+  silent_ms = 0,
+  stable_ms = 0,
+  unhealthy_ms = 0,
+}
+
 local function with(original, changes)
   return collections.merge(collections.merge({}, original), changes)
 end
@@ -165,6 +181,41 @@ function M.try(bundle, running, leader)
     return nil, "the policy was not tried on the real members: the leader cannot be reached"
   end
   return outcome
+end
+
+-- Returns the view in which member `at` asks to join. If it leads, another member takes its place.
+local function asking_to_join(view, at)
+  local member, others = view.members[at], with_member(view, at)
+  if member.leader then
+    others.members[1] = with(others.members[1], { leader = true, role = "voter" })
+    others.leader = others.members[1].id
+  end
+  local candidate = { id = member.id, address = member.address, labels = member.labels }
+  return with(others, { candidate = with(NEWCOMER, candidate) })
+end
+
+---Returns a warning for each member that a bundle's `admit` would not accept now. A cluster that
+---waits for its first app has admitted its members without that function.
+---@param bundle string
+---@param leader { view: table, default: string? }  the response to `policy/view`
+---@return string[]
+function M.unadmitted(bundle, leader)
+  local warnings, members = {}, leader.view.members
+  if #members == 1 or not scripts.check_policy(bundle) then return warnings end
+  for at, member in ipairs(members) do
+    local decision, why = decide(bundle, asking_to_join(leader.view, at), leader.default)
+    if decision ~= true then
+      warnings[#warnings + 1] = UNADMITTED:format(
+        member.role,
+        member.id,
+        member.address,
+        decision and "would reject it" or "fails for it",
+        decision or why,
+        member.id
+      )
+    end
+  end
+  return warnings
 end
 
 ---Returns the voters that a bundle's policy will choose, once the healthy members count as stable.

@@ -481,6 +481,7 @@ local function deploy_first(options, cluster, found)
   if code ~= "ok" then fail(code, "the app does not load, nothing was sent: %s", text) end
   check_selects(found, machine)
   check_source(options, cluster, found, machine)
+  first.check_members(cluster, found)
   review(options, found)
   if options.dry_run or not options.yes then try_on_members(options, cluster, found) end
   if options.dry_run then return report, "dry run: nothing has changed" end

@@ -361,12 +361,16 @@ local function print_preview(cluster, options, backup, status, api)
 end
 
 -- The backup's app brings its membership policy. Prints and returns the change of the voters that
--- this policy will make, as { from, to }, or returns nil.
-local function print_voters(cluster, app)
+-- this policy will make, as { from, to }, or returns nil. If the cluster `is_waiting` for its first
+-- app, also names the members that the policy would not have admitted.
+local function print_voters(cluster, app, is_waiting)
   local answered, leader = pcall(cluster.ask_leader, cluster, "policy/view", true)
   if not (answered and leader.view) then
     cluster:print "warning:  the backup's membership policy was not tried: no leader has answered"
     return nil
+  end
+  for _, warning in ipairs(is_waiting and policy.unadmitted(app.bundle, leader) or {}) do
+    cluster:print("warning:  " .. warning)
   end
   local change, why = policy.change_of_voters(app.bundle, leader)
   if why then cluster:print("warning:  the backup's membership policy fails: " .. why) end
@@ -801,7 +805,7 @@ The exit code is 70 if a file is damaged.
       items = about.items,
       settings = settings,
       preview = preview,
-      voters = print_voters(cluster, reader:system()),
+      voters = print_voters(cluster, reader:system(), not has_app(status)),
       level = try_level(cluster, options, status, path, backup_level),
       forced = forced,
       unchecked_entries = unchecked,

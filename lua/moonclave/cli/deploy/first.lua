@@ -3,11 +3,13 @@ local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
+local policy = require "moonclave.cli.check.policy"
 
 local M = {}
 
 local POLL_S = 0.2
 local RESPONSE_S = 0.5
+local LABELS_S = 10.0 -- how long to wait for labels, which a drain can hold up indefinitely
 
 -- Returns a list of { id, address } with the nodes of --peers that a node still waits for, or the
 -- voters to which it has no connection. --peers need not give the ids.
@@ -62,6 +64,30 @@ function M.await_leader(cluster)
     cluster.sleep(POLL_S)
     status = cluster:rpc "status"
   end
+end
+
+-- The founders send their labels only after the first election, and `admit` may read them.
+local function await_labels(cluster)
+  local addresses = collections.pluck(cluster:rpc "status".configuration, "current_address")
+  local deadline = channel.clock() + LABELS_S
+  while channel.clock() < deadline do
+    local is_pending = false
+    for _, response in ipairs(cluster.client:ask_each(addresses, "status", RESPONSE_S)) do
+      is_pending = is_pending or response.result and response.result.labels_pending
+    end
+    if not is_pending then return end
+    cluster.sleep(POLL_S)
+  end
+end
+
+---Adds a warning to found.report for each member that the app's `admit` would not accept.
+function M.check_members(cluster, found)
+  if not found.contents["policy.lua"] then return end
+  await_labels(cluster)
+  local leader = cluster:ask_leader("policy/view", true)
+  local warnings = leader.view and policy.unadmitted(found.bundle, leader)
+    or { "the app's `admit` was not tried on the members: the leader cannot be reached" }
+  collections.append(found.report.warnings, warnings)
 end
 
 return M

@@ -230,12 +230,51 @@ describe("a cluster without an app", function()
     assert.matches("nothing was sent: .*n2 at [%d.:]+ cannot be reached", text)
   end)
 
+  cluster.it("names the members that the first app's `admit` would not accept", function()
+    local c <close> = cluster.new { nodes = 1, app = false, flags = FAST }
+    c:launch()
+    await_waiting(c)
+    c:join("n2", "n1")
+    c:wait_for_members("n1", "n1 voter, n2 learner")
+    local app = c.folder .. "/app"
+    local function deploy(admit, flag)
+      shell.write_files(app, {
+        ["fsm.lua"] = 'return require "moonclave.fsm" { version = 1 }',
+        ["policy.lua"] = ("return { admit = function(member) %s end }"):format(admit),
+      })
+      return run(c, 0, "deploy", app, "--first", flag, "--json")
+    end
+    assert.same({}, json.decode(deploy("return true", "--dry-run")).warnings)
+    local warnings = json.decode(deploy('error "a typo"', "--dry-run")).warnings
+    assert.matches("^the voter n1 .*`admit` fails .*a typo", warnings[1])
+    assert.matches("^the learner n2 .*`admit` fails .*a typo", warnings[2])
+
+    c:join("n3", "n1")
+    c:wait_for_members("n1", "n1 voter, n2 voter, n3 voter")
+    local admit = 'if member.id == "n3" then return nil, "it is a stranger" end return true'
+    warnings = json.decode(deploy(admit, "--yes")).warnings
+    assert.equal(1, #warnings)
+    assert.matches("the voter n3 at " .. c:address "n3", warnings[1], 1, true)
+    assert.matches("it is a stranger.*`moonclave member remove n3`", warnings[1])
+    assert.equal("n1 voter, n2 voter, n3 voter", c:members "n1")
+  end)
+
+  cluster.it("gives `admit` the labels of founders that have only just started", function()
+    local c <close> = cluster.new { app = false, flags = { "--label=zone=a" } }
+    c:launch()
+    cluster.eventually("n1 responds", function() return c:status "n1" end)
+    assert.not_matches("admit", run(c, 0, "deploy", "examples/zones", "--first", "--dry-run"))
+  end)
+
   cluster.it("admits nodes, and a restore says that its policy changes the voters", function()
     local old <close> = cluster.new { nodes = 1, flags = FAST }
     old.app = old.folder .. "/app"
     shell.write_files(old.app, {
       ["fsm.lua"] = 'return require "moonclave.fsm" { version = 1 }',
-      ["policy.lua"] = 'return require "moonclave.policy" { voters = 3 }',
+      ["policy.lua"] = [[
+        local policy = require "moonclave.policy" { voters = 3 }
+        function policy.admit(member) return member.id ~= "n5" or nil, "it is a stranger" end
+        return policy]],
     })
     local backup = old.folder .. "/backup"
     run(old:start(), 0, "backup", backup)
@@ -250,6 +289,7 @@ describe("a cluster without an app", function()
     local rejected = run(c, 1, "restore", backup, "--settings=cluster", "--yes")
     assert.matches("no settings to keep", rejected)
     local text = run(c, 0, "restore", backup, "--yes")
+    assert.matches("warning: +the voter n5 .*it is a stranger", text)
     assert.matches("voters: .* from n1, n2, n3, n4, n5 to n%d, n%d, n%d\n", text)
     cluster.eventually(
       "three voters are left",
