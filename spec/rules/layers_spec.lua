@@ -286,7 +286,7 @@ end
 local LIBC = {}
 for name in
   (
-    "memcpy memmove memset memcmp memchr strlen strcmp strncmp strchr strrchr strnlen "
+    "memcpy memmove memset memcmp bcmp memchr strlen strcmp strncmp strchr strrchr strnlen "
     .. "qsort snprintf "
     .. "vsnprintf abort __assert_fail __assert_rtn __stack_chk_fail __memcpy_chk "
     .. "__memmove_chk __memset_chk "
