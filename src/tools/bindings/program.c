@@ -30,6 +30,9 @@
  *                                    path.
  *   open_private(path, mode) -> file    Opens a file with the mode "w" or "a". Only its owner may
  *                                       read a new file.
+ *   open_locked(path) -> file        Opens a file for writing, locks it, makes it private and
+ *                                    empties it. A link is not followed. errno is `EWOULDBLOCK` if
+ *                                    another process has the lock, and the file is then unchanged.
  *   sync(file) -> true               Makes the bytes of a file durable.
  *   lock(file) -> true               Locks a file until it is closed. Fails if another process has
  *                                    the lock.
@@ -197,6 +200,34 @@ static int open_private(lua_State *L)
     return push_file(L, open(luaL_checkstring(L, 1), O_WRONLY | O_CREAT | O_CLOEXEC | mode, 0600));
 }
 
+/* Returns false if another process has the lock. That process may also have renamed or removed the
+ * file since it was opened here. A file system that has no locks is no obstacle. */
+static bool lock_by_name(int descriptor, const char *path)
+{
+    struct stat opened, named;
+    if (flock(descriptor, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK) return false;
+    return fstat(descriptor, &opened) == 0 && stat(path, &named) == 0 &&
+           opened.st_ino == named.st_ino;
+}
+
+static int open_locked(lua_State *L)
+{
+    const char *path = luaL_checkstring(L, 1);
+    int descriptor = open(path, O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600);
+    if (descriptor < 0) return luaL_fileresult(L, false, NULL);
+
+    bool is_locked = lock_by_name(descriptor, path);
+    if (is_locked && ftruncate(descriptor, 0) == 0) {
+        (void)fchmod(descriptor, 0600); /* Some file systems, such as FAT, have no permissions. */
+        return push_file(L, descriptor);
+    }
+
+    int number = is_locked ? errno : EWOULDBLOCK;
+    close(descriptor);
+    errno = number;
+    return luaL_fileresult(L, false, NULL);
+}
+
 /* Returns the stream of an argument, which must be an open file of Lua's `io` library. */
 static FILE *check_file(lua_State *L, int argument)
 {
@@ -287,6 +318,7 @@ int luaopen_moonclave_program(lua_State *L)
         {"setenv", set_variable},
         {"temporary_folder", temporary_folder},
         {"open_private", open_private},
+        {"open_locked", open_locked},
         {"sync", sync_file},
         {"lock", lock_file},
         {"sync_parent", sync_parent},
@@ -297,5 +329,7 @@ int luaopen_moonclave_program(lua_State *L)
 
     luaL_newlib(L, functions);
     set_u64(L, "EEXIST", EEXIST);
+    set_u64(L, "ELOOP", ELOOP);
+    set_u64(L, "EWOULDBLOCK", EWOULDBLOCK);
     return 1;
 }

@@ -76,6 +76,21 @@ function M.temporary_paths(folder)
   return { folder .. "/backup", tables, tables .. "-wal", tables .. "-shm", folder }
 end
 
+-- Two commands that shared a partial file would damage it, and one of them would report success.
+local function open_partial(partial)
+  local file, why, number = program.open_locked(partial)
+  if number == program.EWOULDBLOCK then
+    fail(
+      "conflict",
+      "another command is writing %s: wait for it, or choose another name",
+      partial
+    )
+  elseif number == program.ELOOP then
+    fail("io_error", "%s is a symbolic link: remove it, or choose another name", partial)
+  end
+  return file, why, number
+end
+
 -- Opens a backup file for writing; "-" is standard output. The file is called PATH.partial until
 -- keep() has made it durable. It is removed if it is closed before that, or if a signal ends the
 -- program. Until then, a signal also removes the optional list of paths `others`.
@@ -96,7 +111,7 @@ function M.create(path, others)
     )
   end
 
-  if partial then file = check(partial, program.open_private(partial, "w")) end
+  if partial then file = check(partial, open_partial(partial)) end
   program.protect_output(partial, table.unpack(others or {}))
   file:setvbuf "no"
 
@@ -113,8 +128,8 @@ function M.create(path, others)
   local function discard()
     if not partial then return end
     program.protect_output(nil)
+    os.remove(partial) -- Once the file is closed, the name may belong to another command.
     file:close()
-    os.remove(partial)
   end
 
   return setmetatable(

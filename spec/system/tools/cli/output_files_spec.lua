@@ -90,6 +90,33 @@ describe("the output file of a command", function()
     assert.equal(DATABASE, shell.read(path "database"))
   end)
 
+  cluster.it("is left alone while another command writes it", function()
+    local bytes = new_backup()
+    for _, command in ipairs { "backup", "export" } do
+      shell.write(path "busy.partial", bytes)
+      local words = { path "busy.partial", cluster.program, command, path "busy" }
+      table.insert(words, "--addr=" .. c:address "n1")
+      assert.matches(
+        "another command is writing",
+        expect.exit(1, cluster.execute("flock", words))
+      )
+      assert.equal(bytes, shell.read(path "busy.partial"))
+    end
+  end)
+
+  cluster.it("takes neither its permissions nor its place from an old partial file", function()
+    shell.write(path "stale.partial", ("x"):rep(100000))
+    shell.must("chmod 644 '%s'", path "stale.partial")
+    expect.exit(0, writers.backup(path "stale"))
+    expect.exit(0, cluster.moonclave("restore", "--verify", path "stale"))
+    assert.matches("^600", shell.must("stat -c %%a '%s'", path "stale"))
+
+    shell.write(path "target", DATABASE)
+    shell.must("cd '%s' && ln -s target linked.partial", folder.path)
+    assert.matches("is a symbolic link", expect.exit(74, writers.backup(path "linked")))
+    assert.equal(DATABASE, shell.read(path "target"))
+  end)
+
   cluster.it("is not read if it is a pipe or a device", function()
     shell.must("mkfifo '%s'", path "pipe")
     assert.matches("give %- to write to stdout", expect.exit(2, writers.backup(path "pipe")))
