@@ -578,6 +578,20 @@ end
 
 -- ---- the flags ----
 
+-- SQLite would apply a journal that an earlier database of this name has left to the new file.
+local function check_tables_path(path)
+  backups.check_is_new("tables", path)
+  for _, journal in ipairs { path .. "-wal", path .. "-journal" } do
+    local file <close> = path ~= "-" and io.open(journal, "rb") or nil
+    if file and file:read(0) then
+      flags.usage(
+        "--tables: %s exists, and SQLite would apply it to the new database: choose another name",
+        journal
+      )
+    end
+  end
+end
+
 local function check_output(options)
   if options.output == "-" then flags.usage "--output needs the name of a file" end
   if options.verify then flags.usage "--output cannot be used with --verify" end
@@ -719,7 +733,7 @@ The exit code is 70 if a file is damaged.
     if options.tables and (is_archive or not options.verify) then
       flags.usage "--tables goes with --verify and the FILE of a backup"
     end
-    if options.tables then backups.check_is_new("tables", options.tables) end
+    if options.tables then check_tables_path(options.tables) end
     if not is_archive then return check_backup(options, path) end
     if options.verify and options.without_rows then
       flags.usage "--verify checks all of an archive, so it takes no --without-rows"

@@ -117,6 +117,17 @@ describe("the output file of a command", function()
     assert.equal(DATABASE, shell.read(path "target"))
   end)
 
+  cluster.it("of `restore --tables` is not put beside another database's journal", function()
+    new_backup()
+    for _, suffix in ipairs { "-wal", "-journal" } do
+      local database = path("beside" .. suffix .. ".db")
+      shell.write(database .. suffix, "left by a crash")
+      local code, text =
+        cluster.moonclave("restore", "--verify", path "backup", "--tables", database)
+      assert.matches(database .. suffix .. " exists", expect.exit(2, code, text), 1, true)
+    end
+  end)
+
   cluster.it("is not read if it is a pipe or a device", function()
     shell.must("mkfifo '%s'", path "pipe")
     assert.matches("give %- to write to stdout", expect.exit(2, writers.backup(path "pipe")))
