@@ -1,9 +1,11 @@
 -- Prepares the queries of fsm.sql with this program's SQLite. The state machine cannot do that,
 -- because nodes with different releases of SQLite could disagree about whether the app loads.
+local collections = require "moonclave.base.collections"
 local dependencies = require "moonclave.node.dependencies"
 local names = require "moonclave.base.names"
 local scans = require "moonclave.cli.check.scans"
 local schema = require "moonclave.sandbox.schema"
+local tokens_of = require "moonclave.sandbox.sql_tokens"
 
 local M = {}
 
@@ -16,6 +18,12 @@ local READS_CLOCK = "it reads the clock, but a live query does not run again as 
   .. "pass the time as an argument"
 local UNITES_STAR = "it combines SELECT * with UNION ALL, and so can fail after a deploy or a "
   .. "rollback has changed the columns of a table: name the columns"
+local ORDERS_BY_VALUE = "it sorts or groups by %s, which is the same value in every row, and does "
+  .. "not name a column: write one query for each column, or choose the column with CASE"
+
+local ENDS_LIST = collections.set { "limit", "having", "window", "select" }
+local ENDS_TERM =
+  collections.set { ",", ")", ";", "asc", "desc", "collate", "nulls", "limit", "having" }
 
 local function searches_raw_text(statement)
   local text = statement:lower()
@@ -26,6 +34,23 @@ local function unites_star(statement)
   local text = statement:lower():gsub("%b''", " ")
   local has_star = text:find "%f[%w_]select%s*%*" or text:find "[,.]%s*%*"
   return has_star and text:find "%f[%w_]union%s+all%f[^%w_]"
+end
+
+-- Returns the first parameter that is a whole term of an ORDER BY or a GROUP BY, or nil.
+local function ordering_parameter(statement)
+  local tokens, depth, is_in_list = tokens_of(statement), 0, {} -- by the depth of parentheses
+  local function word(i) return tokens[i] and tokens[i].source:lower() end
+  for i, token in ipairs(tokens) do
+    if token.kind == "(" or token.kind == ")" then
+      is_in_list[depth + 1] = nil
+      depth = depth + (token.kind == "(" and 1 or -1)
+    elseif word(i) == "by" or ENDS_LIST[word(i)] then
+      is_in_list[depth] = word(i) == "by"
+    elseif token.kind == "P" and is_in_list[depth] then
+      local begins_term = word(i - 1) == "by" or word(i - 1) == ","
+      if begins_term and ENDS_TERM[word(i + 1) or ";"] then return token.source end
+    end
+  end
 end
 
 -- Returns the first table that a statement names, if it orders or filters by `_index`, and none of
@@ -83,8 +108,8 @@ local function scanned(plan, statement)
 end
 
 ---Returns a finding for each query that is not valid, and a note for each that scans a whole table,
----lacks the index on `_index`, passes a parameter to FTS5 as it is, reads the clock, or combines
----`SELECT *` with UNION ALL.
+---lacks the index on `_index`, passes a parameter to FTS5 as it is, reads the clock, combines
+---`SELECT *` with UNION ALL, or sorts by a parameter.
 ---@param machine table  one of moonclave.fsmcore that has loaded the app
 ---@param files table<string, string>
 ---@return { file: string, line: integer, rule: string, text: string, note?: true }[]
@@ -116,6 +141,8 @@ function M.check(machine, files)
     if searches_raw_text(queries[name]) then add("search", RAW_SEARCH) end
     if dependencies.reads_clock(queries[name]) then add("clock", READS_CLOCK) end
     if unites_star(queries[name]) then add("union", UNITES_STAR) end
+    local parameter = ordering_parameter(queries[name])
+    if parameter then add("sort", ORDERS_BY_VALUE:format(parameter)) end
   end
   return findings
 end

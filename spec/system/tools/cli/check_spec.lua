@@ -609,6 +609,27 @@ describe("moonclave check", function()
     for _, statement in ipairs { "SELECT unixepoch()", "SELECT date('now', '-1 day')" } do
       assert.matches("note: sql.queries.q: it reads the clock", select(2, findings(statement)))
     end
+    for _, clause in ipairs {
+      "ORDER BY :keys",
+      "order by :keys desc limit 1",
+      "ORDER BY max(at, 1) DESC, :keys COLLATE NOCASE",
+      "GROUP BY :keys HAVING count(*) > 1",
+      "AND v IN (SELECT v FROM t WHERE k = 2 ORDER BY :keys)",
+    } do
+      local statement = "SELECT v FROM t WHERE k = 1 " .. clause
+      local _, line = findings(statement, arguments_of(statement))
+      assert.matches("note: sql.queries.q: it sorts or groups by :keys", line)
+    end
+    for _, clause in ipairs {
+      "ORDER BY :keys = v DESC, v = :keys",
+      "ORDER BY CASE :keys WHEN 'v' THEN v END",
+      "ORDER BY coalesce(v, :keys, 1)",
+      "ORDER BY v LIMIT 1, :number",
+      "GROUP BY v UNION SELECT max(1, :number)",
+    } do
+      local statement = "SELECT v FROM t WHERE k = 1 " .. clause
+      assert.same({ 0 }, { findings(statement, arguments_of(statement)) }, statement)
+    end
     local UNITED = "SELECT %s FROM t WHERE k = 1 UNION ALL SELECT %s FROM t WHERE k = 2"
     assert.same({ 0 }, { findings(UNITED:format("k", "count(*)")) })
     local _, line = findings(UNITED:format("*", "t.*"))
