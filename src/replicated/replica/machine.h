@@ -204,8 +204,9 @@ struct machine {
      * `timers_from_ms`.
      *
      * fire runs one expiry before `entry` is applied, or the first timer if no expiry is due, and
-     * replies like apply. With `skip`, a timer's command fails without running. saw returns
-     * whether the last query read the given field of ctx. */
+     * replies like apply. With `skip`, a timer's command fails without running. After
+     * ERROR_TIMEOUT, the next call continues with the same `timer`, which must be unchanged. saw
+     * returns whether the last query read the given field of ctx. */
     uint64_t (*advance)(void *context, uint64_t time_ms, uint64_t downtime_ms,
                         uint64_t timers_from_ms);
     enum error_code (*fire)(void *context, const struct machine_entry *entry, bool skip,

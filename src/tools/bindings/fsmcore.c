@@ -154,18 +154,18 @@ static int machine_advance(lua_State *L)
     lua_newtable(L);
     while (entry.time_ms != MACHINE_NEVER &&
            self->machine.advance(self->fsm, entry.time_ms, entry.downtime_ms, 0) <= entry.time_ms) {
-        struct machine_timer timer;
+        struct machine_timer *timer = &self->timer;
         struct buffer reply = {0};
-        enum error_code code = self->machine.fire(self->fsm, &entry, false, &timer, &reply);
-        if (timer.id == 0) continue;
+        enum error_code code = self->machine.fire(self->fsm, &entry, false, timer, &reply);
+        if (timer->id == 0) continue;
         if (code == ERROR_TIMEOUT) { /* It has no reply. */
             buffer_deinit(&reply);
             return 0;
         }
 
         lua_createtable(L, 0, 4);
-        set_slice(L, "command", timer.command);
-        set_data(L, "body", timer.body);
+        set_slice(L, "command", timer->command);
+        set_data(L, "body", timer->body);
         set_text(L, "code", error_name(code));
         struct buffer advised = {0};
         set_data(L, "reply",

@@ -16,7 +16,8 @@
 struct machine_object {
     struct fsm *fsm;
     struct machine machine;
-    struct buffer logged; /* lines that `logged` has not returned yet */
+    struct buffer logged;       /* lines that `logged` has not returned yet */
+    struct machine_timer timer; /* the last one that was fired, which may have to run again */
 };
 
 extern const struct field machine_entry_fields[];
