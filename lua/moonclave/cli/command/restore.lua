@@ -5,6 +5,7 @@ local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
+local first = require "moonclave.cli.deploy.first"
 local flags = require "moonclave.cli.shell.flags"
 local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
@@ -364,6 +365,7 @@ end
 -- this policy will make, as { from, to }, or returns nil. If the cluster `is_waiting` for its first
 -- app, also names the members that the policy would not have admitted.
 local function print_voters(cluster, app, is_waiting)
+  if is_waiting then first.await_labels(cluster) end
   local answered, leader = pcall(cluster.ask_leader, cluster, "policy/view", true)
   if not (answered and leader.view) then
     cluster:print "warning:  the backup's membership policy was not tried: no leader has answered"

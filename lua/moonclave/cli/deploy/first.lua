@@ -1,4 +1,4 @@
--- The members of a cluster that is to get its first app, for `moonclave deploy --first`.
+-- The members of a cluster that is to get its first app, for `deploy --first` and `restore`.
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
@@ -66,8 +66,9 @@ function M.await_leader(cluster)
   end
 end
 
--- The founders send their labels only after the first election, and `admit` may read them.
-local function await_labels(cluster)
+---Waits until the leader has the founders' labels, which they send only after the first election.
+---The app's `admit` may read them.
+function M.await_labels(cluster)
   local addresses = collections.pluck(cluster:rpc "status".configuration, "current_address")
   local deadline = channel.clock() + LABELS_S
   while channel.clock() < deadline do
@@ -83,7 +84,7 @@ end
 ---Adds a warning to found.report for each member that the app's `admit` would not accept.
 function M.check_members(cluster, found)
   if not found.contents["policy.lua"] then return end
-  await_labels(cluster)
+  M.await_labels(cluster)
   local leader = cluster:ask_leader("policy/view", true)
   local warnings = leader.view and policy.unadmitted(found.bundle, leader)
     or { "the app's `admit` was not tried on the members: the leader cannot be reached" }

@@ -266,6 +266,20 @@ describe("a cluster without an app", function()
     assert.not_matches("admit", run(c, 0, "deploy", "examples/zones", "--first", "--dry-run"))
   end)
 
+  cluster.it(
+    "gives a backup's `admit` the labels of founders that have just started",
+    function()
+      local flags = { "--label=zone=a" }
+      local old <close> = cluster.started { nodes = 1, app = "examples/zones", flags = flags }
+      run(old, 0, "backup", old.folder .. "/backup")
+
+      local c <close> = cluster.new { app = false, flags = flags }
+      c:launch()
+      cluster.eventually("n1 responds", function() return c:status "n1" end)
+      assert.not_matches("admit", run(c, 0, "restore", old.folder .. "/backup", "--dry-run"))
+    end
+  )
+
   cluster.it("admits nodes, and a restore says that its policy changes the voters", function()
     local old <close> = cluster.new { nodes = 1, flags = FAST }
     old.app = old.folder .. "/app"
