@@ -354,14 +354,17 @@ local function find_deploy(cluster, preview, index, seconds)
   return errors.new("app_changed", text .. ". Check that the code suits the new app")
 end
 
-local APP_HAS_CHANGED = "%s at index %d has come after the start of the run (%s). Code that uses a "
-  .. "renamed column or field may skip rows without an error. Check that the code suits the "
-  .. "present app, and then add --accept-deploy %d (in the REPL, { accept_deploy = %d })"
+local APP_HAS_CHANGED = "since the start of the run (%s), %s at index %d. Code that uses a renamed "
+  .. "column or field may skip rows without an error. Check that the code suits the present app, "
+  .. "and then add --accept-deploy %d (in the REPL, { accept_deploy = %d })"
+local NEW_APP = "a deploy or a rollback has come"
+local NEW_EPOCH =
+  "a restore, an import or `repair recover` has come, and the present app is the one"
 
 -- Returns a message if the app has been replaced since the unfinished run began, unless the user
 -- has accepted exactly that deploy. The start of the run counts, rather than its last batch,
--- because one batch may be applied after a deploy. A restore counts too, because its backup may
--- have been made after a deploy. `now` is the report of any dry run.
+-- because one batch may be applied after a deploy. A new epoch counts too, because the index of
+-- the app cannot then be compared with that of the run. `now` is the report of any dry run.
 local function unaccepted_deploy(cluster, now, options, seconds)
   local index, progress =
     app_index(cluster, now.index, seconds), require_unfinished(now.progress)
@@ -375,8 +378,8 @@ local function unaccepted_deploy(cluster, now, options, seconds)
   -- The id of a run is the ctx.index of its start, which includes the epoch of that time.
   local start = progress.run - now.epoch
   if index < start or index == options.accept_deploy then return nil end
-  local what = start < 0 and "a restore or a deploy" or "a deploy or a rollback"
-  return APP_HAS_CHANGED:format(what, index, describe(progress), index, index)
+  local what = start < 0 and NEW_EPOCH or NEW_APP
+  return APP_HAS_CHANGED:format(describe(progress), what, index, index, index)
 end
 
 -- Names a batch with its rows or items, which follow the path `after` and end with `last`.

@@ -331,16 +331,16 @@ describe("moonclave exec --each", function()
       'rank = "integer" },%s*indexes = { by_rank = { "rank" }',
       'place = { type = "integer", renamed_from = "rank" } }, indexes = { by_rank = { "place" }'
     )
-    local flag = rejected "a deploy or a rollback"
+    local flag = rejected "a deploy or a rollback has come"
     assert.equal(flag, flag_in(expect.exit(0, exec(UPDATE, "--resume", "--dry-run"))))
     has(expect.exit(2, exec(UPDATE, "--each=orders", flag)), "--accept-deploy needs --resume")
 
     must("rollback", "--yes", "--force")
-    flag = rejected("a deploy or a rollback", flag)
+    flag = rejected("a deploy or a rollback has come", flag)
 
     must("backup", path "backup")
     must("restore", path "backup", "--yes")
-    flag = rejected("a restore or a deploy", flag)
+    flag = rejected("`repair recover` has come, and the present app is the one", flag)
 
     local input = ("exec(%q, { resume = true, accept_deploy = %s })"):format(
       UPDATE,
@@ -352,6 +352,19 @@ describe("moonclave exec --each", function()
     -- A run that begins after those changes needs no flag.
     expect.exit(1, exec(UPDATE .. "assert(row.id < 3)", "--each=orders", "--batch-size=2"))
     expect.exit(0, exec(UPDATE, "--resume"))
+  end)
+
+  cluster.it("does not blame the first deploy if --resume follows `repair recover`", function()
+    start(2, 5)
+    expect.exit(1, exec(UPDATE .. "assert(row.id < 3)", "--each=orders", "--batch-size=2"))
+    c:kill("n1", "n2")
+    expect.exit(0, cluster.moonclave("repair", "recover", c.nodes.n1.data, "--yes"))
+    c:start "n1"
+
+    local text = expect.exit(1, exec(UPDATE, "--resume"))
+    has(text, "a restore, an import or `repair recover` has come")
+    expect.exit(0, exec(UPDATE, "--resume", flag_in(text)))
+    assert_each_changed_once(5)
   end)
 
   cluster.it("does not advise --resume after its table has been renamed", function()
