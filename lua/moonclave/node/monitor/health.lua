@@ -187,11 +187,14 @@ local function describe_voters(report)
 end
 
 local function describe_problems(report, reason)
-  if not reason then
-    return report.survives == 0 and ": that takes at least three voters" or ""
-  end
+  local too_few = report.survives == 0 and ": that takes at least three voters"
+  if not reason then return too_few or "" end
+
+  -- A note must not look like the reason why no failure can be survived.
+  local is_aside = too_few and reason.note and report.voters < 3
   local others = #report.problems - 1
-  return (": %s%s%s"):format(
+  return ("%s: %s%s%s"):format(
+    is_aside and too_few .. "; also" or "",
     reason.id ~= "" and reason.id .. " " or "",
     reason.text,
     others > 0 and (" (and %d more)"):format(others) or ""

@@ -47,6 +47,8 @@ describe("a health report", function()
       { report "vvv", SILENT, LAG },
     ["degraded: 2 of 2 voters, no failure can be survived: that takes at least three voters"] =
       { report "vv" },
+    ["degraded: 2 of 2 voters, no failure can be survived: that takes at least three voters; "
+      .. "also: changing"] = { report "vv", NOTE },
     ["app degraded: 3 of 3 voters, survives the loss of 1: flows: stuck (and 1 more)"] =
       { report "vvv", NOTE, STUCK },
     ["degraded: 3 of 3 voters, survives the loss of 1: n1 is slow (and 2 more)"] =
