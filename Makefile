@@ -18,7 +18,6 @@ LIST     ?= $(PREFIX)/share/moonclave/installed.list
 SANITIZE ?=
 RELEASE  ?=
 MUTANTS  ?=
-COVERAGE ?=
 PROGRESS ?=
 SOURCE   ?= src
 OPTIMIZE ?= $(if $(RELEASE),-O3,-O2)
@@ -26,7 +25,7 @@ VERSION  ?= 1.0.0
 COMMIT   ?= $(shell scripts/package/commit)
 
 # Unlike gcc's counters, those of clang can be kept in a mapped file, where they survive kill -9.
-ifneq ($(COVERAGE),)
+ifneq ($(MOONCLAVE_COVERAGE),)
 CC := clang
 endif
 
@@ -100,8 +99,9 @@ ifneq ($(shell lua5.4 scripts/verify/mutants/generate.lua --named $(BUILD) && ec
 $(error the mutants do not fit src: see above)
 endif
 endif
-# COVERAGE=1 builds a copy that records the lines of C and Lua that run (scripts/verify/coverage).
-ifneq ($(COVERAGE),)
+# MOONCLAVE_COVERAGE=1 builds a copy that records the lines of C and Lua that run
+# (scripts/verify/coverage). The name has a prefix because many CI jobs export COVERAGE.
+ifneq ($(MOONCLAVE_COVERAGE),)
 RECORDS := $(abspath $(BUILD))/records
 PROFILE := -fprofile-instr-generate=$(RECORDS)/%c%m.profraw
 override CFLAGS += $(PROFILE) -fcoverage-mapping -mllvm -runtime-counter-relocation
@@ -246,7 +246,7 @@ $(BUILD)/%.o: $(SOURCE)/%.cpp | needs
 	@mkdir -p $(@D)
 	$(CC) $(CXX_FLAGS) -MMD -MP -c -o $@ $<
 
-ifneq ($(COVERAGE),)
+ifneq ($(MOONCLAVE_COVERAGE),)
 $(BUILD)/moonclave $(ARCHIVE) $(BUILD)/spec/fuzz: | $(BUILD)/coverage.o
 $(BUILD)/coverage.o: scripts/verify/coverage/lines.c | needs
 	@mkdir -p $(@D)

@@ -1,8 +1,8 @@
 /*
  * Records which lines of Moonclave's own Lua run, in every Lua state of every process. Only the
- * build with COVERAGE=1 has this file, and there the linker redirects three of Lua's functions to
- * it. luacov cannot do this job, because a thread has only one hook, which the VMs need for their
- * limits.
+ * build of `make coverage` has this file, and there the linker redirects three of Lua's functions
+ * to it. luacov cannot do this job, because a thread has only one hook, which the VMs need for
+ * their limits.
  *
  * Each chunk has a file in COVERAGE_FOLDER with one byte for each line. All processes map the same
  * files, so kill -9 loses nothing.

@@ -105,6 +105,12 @@ describe("the check of the dependencies", function()
     end)
   end
 
+  it("keeps the compiler if the environment has COVERAGE, as many CI jobs do", function()
+    local command = "env -u MAKEFLAGS -u MOONCLAVE_COVERAGE COVERAGE=true CC=cc "
+      .. "make -n BUILD=%s %s/main.o"
+    assert.not_matches("fcoverage", shell.must(command, folder, folder))
+  end)
+
   it("blames no library if the compiler is missing", function()
     local text = expect.exit(1, shell.run "CC=no-such-cc scripts/needs")
     assert.same({ "a C compiler, but no-such-cc cannot build a program." }, problems(text))
