@@ -26,7 +26,7 @@
 --   blocks                      the parent is compensating, and waits until the group is deleted
 --   awaits                      the next child's id, while a group with `for_held` still uses it
 --   is_awaited                  another group waits for such an id, until this group is deleted
---   follows_compensation        see abandoned.lua
+--   owner                       see abandoned.lua
 --   timer                       the pending timer of supervisor.lua
 --
 -- A group that does not deliver its result is compensated at once, even if the parent continues.

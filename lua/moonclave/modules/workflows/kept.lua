@@ -131,10 +131,14 @@ function M.note_unreversed(world, run, steps)
   end
 end
 
----Keeps a workflow for an abandoned call, which `text` describes, and logs that call.
-function M.note_abandoned(state, run, text)
-  log(("warning: the workflow %s was compensated, except for a call: %s"):format(run.id, text))
-  add_unreversed(state, run, "the abandoned call " .. text, true)
+---Keeps a workflow for the abandoned calls that `texts` describe, and logs each of them.
+function M.note_abandoned(state, run, texts)
+  for _, text in ipairs(texts) do
+    log(
+      ("warning: the workflow %s was compensated, except for a call: %s"):format(run.id, text)
+    )
+  end
+  add_unreversed(state, run, "the abandoned call " .. table.concat(texts, "; "), true)
 end
 
 ---Lists a parent in the place of its child, whose record is about to be replaced.

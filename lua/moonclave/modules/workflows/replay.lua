@@ -313,7 +313,8 @@ local function is_under_way(world, call_key)
 end
 
 local function can_be_dropped(step)
-  return history.is_pending(step) and not step.stopping and step.kind ~= "compensation"
+  if step.done or step.dropped or step.kind == "compensation" then return false end
+  return history.is_pending(step) and not step.stopping
 end
 
 -- Returns the set of the places of the flow:first steps that are pending, begin with `prefix`, and
@@ -346,11 +347,17 @@ end
 ---being cancelled. The timers in a flow:first around such a call are kept too, or a call that keeps
 ---failing would lose its timeout. Returns true if any step was kept.
 function M.drop(world, run, steps, prefix, force)
-  abandoned.note(world, run, steps, prefix)
   local kept, races = false, force and {} or races_with_calls(world, run, steps, prefix)
+  local at_risk = {}
   for _, step in ipairs(steps) do
     if can_be_dropped(step) and step.place:sub(1, #prefix) == prefix then
       local call_key = step.kind == "call" and calls.key(run, step)
+      if
+        children.is_step(step) or call_key and abandoned.may_count(world, run, step, call_key)
+      then
+        at_risk[#at_risk + 1] = step
+      end
+
       if children.is_step(step) then
         children.cancel(world, run, step, force)
         step.dropped, kept = force or nil, kept or not force
@@ -365,6 +372,7 @@ function M.drop(world, run, steps, prefix, force)
     end
   end
 
+  if at_risk[1] then abandoned.note(world.state, run, steps, prefix, at_risk) end
   return kept
 end
 

@@ -489,7 +489,8 @@ local function end_run(world, run, steps, status, result)
   local state, ctx, hook = world.state, world.ctx, world.options.on_end
   run = move(state, run, status)
   kept_runs.note_unreversed(world, run, steps)
-  if status ~= "done" then abandoned.list(world, run, steps) end
+  abandoned.settle(run, steps)
+  if status ~= "done" then abandoned.list(state, run, M.find) end
   local is_listed = kept_runs.needs_operator(run)
   run.ended, run.cancel, run.is_interrupted, run.app = ctx.time, nil, nil, nil
   run.result = result
@@ -701,6 +702,7 @@ local function advance(world, run)
   if may_end and pass.restart then
     -- Without kept compensations, no later failure can reverse the steps before an abandoned call.
     if run.abandoned and not pass.restart.steps[1] then run.abandoned = nil end
+    abandoned.settle(run, steps)
     kept_runs.note_unreversed(world, run, steps)
     run = M.begin_again(world, run, pass.restart.input)
     M.save(run, pass.restart.steps)

@@ -22,6 +22,7 @@ local SOURCE = [[
     debit(flow)
     flow:child "pay"
   end
+  function flows.define.forwarding(flow) flow:child "pay" end
   function flows.define.racing(flow)
     flow:first { function() debit(flow) flow:call "pay" end, function() flow:sleep(5000) end }
   end
@@ -32,6 +33,10 @@ local SOURCE = [[
       timed(function() flow:child(name, input, options) end)
     end
     local function payout() debit(flow) flow:call "pay" end
+    local function payout_in(name) return function() debit(flow) flow:child(name) end end
+    local function beside_failure(work)
+      moonclave.try(flow.all, flow, { work, function() flow:sleep(5000) error { code = "no" } end })
+    end
     local function fail() error { code = "declined" } end
     %s
   end]]
@@ -106,9 +111,84 @@ describe("a call without a compensation, whose earlier steps are compensated,", 
       'if input then fail() end timed(payout) flow:restart(true, { compensations = "keep" })',
       time_out,
     },
+    {
+      "a cancel of a parallel debit",
+      'flow:all { function() flow:call "pay" end, function() debit(flow) end }',
+      cancel,
+    },
+    {
+      "a timeout around a race, and a failure",
+      [[local function pay() flow:call "pay" end
+      timed(function() debit(flow) flow:first { pay, function() flow:wait "stop" end } end)
+      fail()]],
+      time_out,
+    },
+    {
+      "a timeout around a debit and its child, and a failure",
+      'timed(payout_in "pay") fail()',
+      time_out,
+    },
   } do
     it("is listed after " .. row[1], function() assert_is_listed(interrupt(row[2], row[3])) end)
   end
+
+  for _, child in ipairs { "pay", "forwarding" } do
+    it(
+      ("is listed when the lost branch that has started %q is compensated"):format(child),
+      function()
+        local body = ('timed(payout_in %q) flow:wait "go" fail()'):format(child)
+        local call = interrupt(body, time_out)
+        assert.same({ "debit", {} }, { app:notes(), listed() })
+
+        app:pass(2 * 86400000) -- The children expire.
+        app:signal("w", "go")
+        assert.matches("has succeeded", assert_is_listed(call).error)
+      end
+    )
+  end
+
+  it("is listed for each child of a map that was paying", function()
+    start 'timed(function() flow:map("payout", { {}, {}, {} }, { concurrency = 2 }) end)'
+    local calls = app:take "pay"
+    time_out()
+    for _, call in ipairs(calls) do
+      app:answer(call, PAID)
+    end
+    assert.same({ "debit debit credit credit", 2 }, { app:notes(), #listed() })
+  end)
+
+  it("keeps its outcome across a restart", function()
+    local body = [[if input then fail() end
+      beside_failure(payout)
+      flow:restart(true, { compensations = "keep" })]]
+    assert.matches("has succeeded", assert_is_listed(interrupt(body, time_out)).error)
+
+    interrupt(body, time_out, { error = { code = "no_such_account" } })
+    assert.same({ "debit credit", {} }, { app:notes(), listed() })
+  end)
+
+  -- The attempt may have paid before it met the bug, and only the dismissal runs the credit.
+  it("is listed once more if it has suspended a workflow that is then dismissed", function()
+    local call = interrupt("payout()", function() end, { failure = "a bug", final = true })
+    assert.equal("suspended", app:get "w".status)
+    app:must("$failures.dismiss", { kind = "flows", all = true })
+    app:pass(10)
+    assert.matches("outcome is unknown", assert_is_listed(call).error)
+
+    app:must("$failures.dismiss", { kind = "flows", all = true })
+    assert.same({}, listed())
+  end)
+
+  it("stays listed after flows.retry and flows.delete", function()
+    local call = interrupt("payout()", cancel)
+    app:must("flows.retry", { id = "w" })
+    app:answer(app:take "pay"[1], PAID)
+    assert.is_false(app:must("flows.delete", { id = "w" }))
+    assert.matches(call.key, listed()[1].error)
+
+    app:must("$failures.dismiss", { kind = "flows", all = true })
+    assert.is_nil(app:query("flows.get", { id = "w" }))
+  end)
 
   it("is listed as successful if it has succeeded during the cancel", function()
     local call = interrupt('timed_child "payout"', time_out)
@@ -161,6 +241,7 @@ describe("an abandoned call is not listed", function()
       'debit(flow) timed(function() flow:call "pay" end) fail()',
     },
     { "if the earlier steps of its branch stay in effect", "timed(payout)" },
+    { "if the earlier steps before its child stay in effect", 'timed(payout_in "pay")' },
     {
       "if a restart has made the earlier steps final",
       'if input then fail() end timed(payout) flow:restart(true, { compensations = "drop" })',
