@@ -99,34 +99,6 @@ function M.wrong_results(name, result, err)
   return ("%s returned %s and a %s: %s"):format(name, result, type(err), advice)
 end
 
-local SIGNALS_NAMED_MAX = 10
-
----Returns the warning that the retry of an ended workflow does not get the signals of its last run,
----or nil if there were none. `steps` and `unread` are the workflow's. Only the number of the unread
----signals is known.
-function M.lost_signals(steps, unread)
-  local names, is_named = {}, {}
-  for _, step in ipairs(steps) do
-    if step.kind == "wait" and step.result ~= nil and not is_named[step.name] then
-      names[#names + 1], is_named[step.name] = ("'%s'"):format(step.name), true
-    end
-  end
-  if not (names[1] or unread) then return nil end
-
-  table.sort(names)
-  local parts, is_one = {}, #names + (unread or 0) == 1
-  if names[1] then
-    local shown = table.concat(names, ", ", 1, math.min(#names, SIGNALS_NAMED_MAX))
-    local rest = #names > SIGNALS_NAMED_MAX and ", ..." or ""
-    parts[1] = (names[2] and "the signals " or "the signal ") .. shown .. rest
-  end
-  if unread then
-    parts[#parts + 1] = ("%d unread signal%s"):format(unread, unread == 1 and "" or "s")
-  end
-  local text = "the new run does not get %s, so send %s again after the retry"
-  return text:format(table.concat(parts, " and "), is_one and "it" or "them")
-end
-
 ---The text that replaces that of a failure if `are_hidden` is true.
 M.HIDDEN = "the app has failed: an operator can see why"
 

@@ -12,7 +12,8 @@ local commands, queries = {}, {}
 
 local NOT_ENDED = "the command has not ended"
 local RESTARTS = "a retry starts the workflow again with new idempotency keys, "
-  .. "so it repeats even the effects that were not compensated"
+  .. "so it repeats even the effects that were not compensated. "
+  .. "Any signals that it or its children had received must be sent again after the retry"
 local DELETED =
   "the schedule has been deleted, but a retry still does the work of its failed run"
 local EXCESS_PERCENT = 5
@@ -327,8 +328,6 @@ function failed_runs.describe(state, name, ctx)
   end
 
   local warning = workflows.module_of(task.command, ctx) and RESTARTS
-  local signals = warning and workflows.lost_signals(name, task, failed.last, ctx)
-  if signals then warning = warning .. "; " .. signals end
   if not state.schedules[name] then warning = DELETED .. (warning and "; " .. warning or "") end
   return {
     arguments = { command = task.command, arguments = task.arguments },

@@ -1,8 +1,6 @@
 -- Schedules whose command starts a workflow. Each run gets its own id, and the time for which it
 -- is due. `schedule.workflow` is { module, id, started } for the workflow of the last run. It
 -- also has `replaced` if overlap = "replace" has cancelled the runs before it: their number.
-local failures = require "moonclave.failures"
-
 local M = {}
 
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
@@ -154,17 +152,6 @@ function M.objection_to_retry(name, task, due_ms, ctx)
   local id = M.arguments_of(name, task, due_ms).id
   if find_outcome({ module = module, id = id }, ctx) then return nil end
   return GONE:format(id, module, task.command, due_ms)
-end
-
----Returns the warning about the signals that the workflow of a failed run has received, or nil if
----there were none, or a retry would not start that workflow again.
-function M.lost_signals(name, task, due_ms, ctx)
-  local query = M.module_of(task.command, ctx) .. ".get"
-  if task.is_unstarted or not ctx.has(query) then return nil end
-  local id = M.arguments_of(name, task, due_ms).id
-  local is_found, shown = moonclave.try(ctx.query, query, { id = id })
-  if not is_found or not shown.ended or shown.status == "done" then return nil end
-  return failures.lost_signals(shown.steps, shown.unread)
 end
 
 ---Repeats a run that has failed: begins its workflow again, or starts it if the run never has. The

@@ -3,7 +3,6 @@
 local calls = require "moonclave.workflows.calls"
 local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
-local failures = require "moonclave.failures"
 local history = require "moonclave.workflows.history"
 local is_pending = require("moonclave.runner.timers").is_pending
 local kept = require "moonclave.workflows.kept"
@@ -338,14 +337,13 @@ function listed.retry(world, id)
       id
     )
   elseif run.ended then
-    local signals = failures.lost_signals(history.decode(run.steps), run.unread)
     reject(
       "conflict",
       "the workflow %s was compensated: dismiss it, or start it again with %s.retry and its id. "
-        .. "That uses new idempotency keys, so it repeats any effect that was not compensated%s",
+        .. "That uses new idempotency keys, so it repeats any effect that was not compensated. "
+        .. "Any signals that it or its children had received must be sent again after the retry",
       id,
-      world.ctx.name,
-      signals and ". Also, " .. signals or ""
+      world.ctx.name
     )
   end
 

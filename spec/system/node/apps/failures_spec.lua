@@ -157,7 +157,7 @@ describe("background work that fails", function()
     has(run(c, "failures", "cron", "a", "--retry", "--yes"), "retried: 1")
   end)
 
-  cluster.it("names the signals that a restarted workflow does not receive again", function()
+  cluster.it("warns that a restarted workflow does not receive its signals again", function()
     local folder <close> = shell.folder()
     shell.write(
       folder.path .. "/fsm.lua",
@@ -166,29 +166,28 @@ describe("background work that fails", function()
       local flows = fsm.use("flows", require "moonclave.workflows")
       fsm.use("cron", require "moonclave.scheduler", { commands = { "flows.start" } })
       function flows.define.order(flow, order)
-        if order.pays then flow:command("flows.signal", { id = flow.id, name = "paid" }) end
+        flow:command("flows.signal", { id = flow.id, name = "paid" })
         flow:wait("paid", 100)
         flow:child("order", order, { id = flow.id }) -- This fails, because the id is in use.
       end
       return fsm]]
     )
     local c <close> = cluster.started { nodes = 1, app = folder.path }
-    for name, pays in pairs { a = true, b = true, unpaid = false } do
+    for _, name in ipairs { "a", "b" } do
       local schedule = ('{"name":"%s","cron":"* * * * * *","command":"flows.start",'):format(
         name
-      ) .. ('"arguments":{"name":"order","input":{"pays":%s}}}'):format(pays)
+      ) .. '"arguments":{"name":"order","input":{}}}'
       assert.equal(200, c:http("n1", "POST", "/v1/command/cron.set", schedule).status)
     end
     cluster.eventually(
       "each schedule has a failed run",
-      function() return run(c, "failures", "cron"):find "3 of 3 shown" end
+      function() return run(c, "failures", "cron"):find "2 of 2 shown" end
     )
 
-    local warning = "the signal 'paid', so send it again"
+    local warning = "signals that it or its children had received must be sent again"
     local question = run(c, "failures", "cron", "--all", "--retry")
     has(question, "add --yes")
     assert.equal(1, select(2, question:gsub(warning, "")))
-    assert.not_matches("signal", (run(c, "failures", "cron", "unpaid", "--retry")))
     has(run(c, "failures", "flows", "--all", "--retry"), warning)
 
     has(run(c, "failures", "cron", "a", "--retry", "--yes"), warning)

@@ -256,3 +256,17 @@ describe("cancel compensates a workflow that is suspended by", function()
     end)
   end
 end)
+
+describe("a retry of all failures", function()
+  it("rejects compensated workflows without reading their histories", function()
+    begin [[for _ = 1, 900 do flow:now() end
+      flow:call("charge", nil, { attempts = 1 })]]
+    start()
+    app:answer(app:take "charge"[1], { failure = "down", status = 503 })
+
+    app.machine:steps()
+    local rejected = app:must("$failures.retry", { kind = "flows", all = true }).rejected
+    assert.matches("signals .* must be sent again", rejected[1].message)
+    assert.is_true(app.machine:steps() < 10000)
+  end)
+end)
