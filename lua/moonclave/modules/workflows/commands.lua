@@ -284,7 +284,8 @@ local function is_only_overtaken(run) return run.overtaken and not kept.is_stuck
 local UNREVERSED = "outcome unknown: ask the other service whether an attempt has had its effect, "
   .. "or add the code to fsm.expected_errors if it rules that out or the app handles it: "
 local ABANDONED = "earlier steps were compensated, but a call has no compensation: check its "
-  .. "effect with the other service, correct the app's data, and then dismiss this: "
+  .. "effect with the other service, correct the app's data, and then dismiss this. If the "
+  .. "effect is harmless, give the call a compensation that does nothing: "
 
 local function describe_given_up(run)
   local bug, unreversed, parts = kept.given_up_bug(run), kept.unreversed(run), {}
