@@ -167,6 +167,16 @@ function Reader:feed(bytes, take_rows)
   return nil, "corrupt", "its SQL tables do not match their list of pages"
 end
 
+-- Returns the id of the cluster that a backup file names in its head, without verifying it. Returns
+-- nil if the file cannot be read, or has no such head.
+function M.cluster_of(path)
+  local file <close> = io.open(path, "rb")
+  local fixed = file and file:read(HEAD:packsize())
+  if not fixed or #fixed < HEAD:packsize() then return nil end
+  local magic, _, _, _, cluster = HEAD:unpack(fixed)
+  return magic == HEAD_MAGIC and hex(cluster) or nil
+end
+
 -- Returns the bytes that go between a backup and its history.
 function M.history_head(bytes) return HISTORY_HEAD:pack(HISTORY_MAGIC, archive.checksum(bytes)) end
 

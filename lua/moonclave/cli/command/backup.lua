@@ -52,6 +52,20 @@ local function unfollow(cluster)
   return { nodes = #members }, "no node keeps entries for an archiver now"
 end
 
+-- After the loss of a cluster, its last backup may be the only copy of the data. A nightly job must
+-- not replace that with a backup of the new cluster, which is still empty.
+local function check_same_cluster(path, cluster)
+  local previous = path ~= "-" and not program.is_special(path) and readers.cluster_of(path)
+  if not previous or previous == cluster then return end
+  fail(
+    "conflict",
+    "%s is a backup of cluster %s, and this is cluster %s: choose another name, or move the file",
+    path,
+    previous,
+    cluster
+  )
+end
+
 -- Writes a backup of one node. After an error, `attempt.is_final` says that another node would not
 -- help, because the file cannot be written, or a part of the backup has gone to standard output.
 local function back_up(options, cluster, attempt)
@@ -85,6 +99,7 @@ local function back_up(options, cluster, attempt)
   end
 
   attempt.is_final = true
+  check_same_cluster(path, about.cluster)
   file:keep()
   backups.warn_of_import(reader)
 
@@ -138,7 +153,7 @@ state, the SQL tables, the app with its config, the settings and the sessions, a
 index. Any node can supply it, and keeps serving meanwhile. The data is verified as it arrives, and
 the file is named FILE.partial until it is complete and on disk. If FILE is `-`, the backup goes to
 standard output. If a node cannot supply the backup, the other addresses in --addr are tried. An
-existing FILE is replaced only if it is a backup, or empty.
+existing FILE is replaced only if it is a backup of the same cluster, or empty.
 
 With --follow, the command keeps running, and copies snapshots and every committed entry to an
 archive. `moonclave restore DIR --to TIME` can then restore any moment. Give the archiver the

@@ -57,6 +57,16 @@ describe("the output file of a command", function()
     folder.remove()
   end)
 
+  cluster.it("of `backup` does not replace the backup of another cluster", function()
+    local other <close> = cluster.started { nodes = 1, app = path "app.lua" }
+    local bytes = new_backup()
+    local text =
+      expect.exit(1, cluster.moonclave("backup", path "backup", "--addr", other:address "n1"))
+    assert.matches("backup is a backup of cluster %x+, and this is cluster %x+: choose", text)
+    assert.equal(bytes, shell.read(path "backup"))
+    assert.is_nil(io.open(path "backup.partial"))
+  end)
+
   for name, write in pairs(writers) do
     cluster.it(("of `%s` replaces only an empty file or its own kind"):format(name), function()
       shell.write(path "own", "")

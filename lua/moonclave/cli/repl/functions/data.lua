@@ -214,8 +214,8 @@ return {
     "backup",
     'backup "FILE"',
     "write the cluster's state to a file",
-    details = 'This replaces an existing backup. Without a leader, add { consistency = "stale" } '
-      .. "to get what one node has. See `moonclave help backup`.",
+    details = "This replaces a backup of the same cluster. Without a leader, add "
+      .. '{ consistency = "stale" } to get what one node has. See `moonclave help backup`.',
     examples = { 'backup "kv.backup"', 'backup("kv.backup", { history = true })' },
     arguments_max = 2,
     run = function(session, file, options)
