@@ -307,7 +307,7 @@ local function print_what_is_replaced(cluster, status, about)
       about.app == app and " (the same)" or "",
       format.plural(about.items, "item"),
       format.bytes(about.bytes)
-    )
+    ) .. (about.tables and ", and SQL tables of " .. format.bytes(about.tables) or "")
   )
 end
 

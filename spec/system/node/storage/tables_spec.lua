@@ -236,6 +236,8 @@ describe("the SQL tables of a cluster", function()
     )
     cluster.write_file(path, assert(c:http("n2", "GET", "/v1/backup")).body)
     assert.matches("and SQL tables of", run("restore", "--verify", path))
+    local preview = run("restore", "--dry-run", path, "--addr", c:address "n1")
+    assert.matches("\nwith: [^\n]*, and SQL tables of", preview)
   end)
 
   cluster.it(
