@@ -84,7 +84,6 @@ names it and changes nothing, until you add --accept-deploy with its index.
       "with --resume: the code suits the app that was deployed or restored at this index",
       value = "INDEX",
       min = 1,
-      unstable = true,
     },
     { "restart", "start --each from the beginning again; nothing is undone" },
     { "abandon", "instead of code: end the unfinished run; nothing is undone" },
