@@ -13,7 +13,8 @@ local commands, queries = {}, {}
 local NOT_ENDED = "the command has not ended"
 local RESTARTS = "a retry starts the workflow again with new idempotency keys, "
   .. "so it repeats even the effects that were not compensated. "
-  .. "Any signals that it or its children had received must be sent again after the retry"
+  .. "Any signals that it or its children had received must be sent again after the retry, "
+  .. "with new idempotency keys"
 local DELETED =
   "the schedule has been deleted, but a retry still does the work of its failed run"
 local EXCESS_PERCENT = 5

@@ -342,7 +342,8 @@ function listed.retry(world, id)
       "conflict",
       "the workflow %s was compensated: dismiss it, or start it again with %s.retry and its id. "
         .. "That uses new idempotency keys, so it repeats any effect that was not compensated. "
-        .. "Any signals that it or its children had received must be sent again after the retry",
+        .. "Any signals that it or its children had received must be sent again after the retry, "
+        .. "with new idempotency keys",
       id,
       world.ctx.name
     )
