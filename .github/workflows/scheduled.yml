@@ -22,6 +22,8 @@ jobs:
             command: MOONCLAVE_DEPTH=deep .ci/run
           - name: sanitizers
             command: make asan
+          - name: coverage
+            command: make coverage
           - name: fuzz
             command: make fuzz MINUTES=60
           - name: seeds

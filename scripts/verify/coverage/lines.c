@@ -27,12 +27,22 @@ struct chunk {
     volatile char *lines; /* null if the chunk is not Moonclave's */
 };
 
-/* Maps the file of a chunk such as "@lua/moonclave/sim.lua", which is "moonclave+sim.lua". */
+/* Returns the end of a chunk's name, from "moonclave" on, or null if the chunk is not Moonclave's.
+ * The chunk comes from the program, from the source tree, or from the modules in an app. */
+static const char *own_name(const char *source)
+{
+    static const char *const starts[] = {"lua_modules/moonclave", "lua/moonclave", "@moonclave"};
+    for (size_t i = 0; i < sizeof starts / sizeof *starts; i++) {
+        const char *start = strstr(source, starts[i]);
+        if (start != NULL) return strstr(start, "moonclave");
+    }
+    return NULL;
+}
+
+/* Maps the file of a chunk. For "@lua/moonclave/sim.lua", that file is "moonclave+sim.lua". */
 static char *map_lines(const char *source)
 {
-    const char *name = strncmp(source, "@moonclave", 10) == 0 ? source + 1 : NULL;
-    for (const char *at = source; (at = strstr(at, "lua/moonclave")) != NULL; at++)
-        name = at + strlen("lua/");
+    const char *name = own_name(source);
     if (name == NULL) return NULL;
 
     char path[PATH_MAX];

@@ -4,6 +4,13 @@ local records, lcov_path = ...
 
 local LEAST_COVERED = 10
 local LINES_MIN = 20 -- A smaller file is not listed among the least covered.
+-- Commands run these files without their line numbers, so they cannot be measured.
+local WITHOUT_LINES = {
+  ["lua/moonclave/node/failures.lua"] = true,
+  ["lua/moonclave/sandbox/error_kinds.lua"] = true,
+  ["lua/moonclave/sandbox/exec.lua"] = true,
+  ["lua/moonclave/sandbox/failures.lua"] = true,
+}
 
 local function lines_of(command) return assert(io.popen(command)):lines() end
 
@@ -40,12 +47,14 @@ local function append_lua()
   local lcov <close> = assert(io.open(lcov_path, "a"))
   -- The files named meta only have annotations for editors.
   for path in lines_of "find lua -name '*.lua' ! -name meta.lua ! -path '*/meta/*' | sort" do
-    local run = lines_run(path)
-    lcov:write("SF:", path, "\n")
-    for _, line in ipairs(code_lines(path)) do
-      lcov:write(("DA:%d,%d\n"):format(line, run[line] and 1 or 0))
+    if not WITHOUT_LINES[path] then
+      local run = lines_run(path)
+      lcov:write("SF:", path, "\n")
+      for _, line in ipairs(code_lines(path)) do
+        lcov:write(("DA:%d,%d\n"):format(line, run[line] and 1 or 0))
+      end
+      lcov:write "end_of_record\n"
     end
-    lcov:write "end_of_record\n"
   end
 end
 
@@ -59,7 +68,9 @@ local function read_lcov()
     local path, count = row:match "^SF:(.*)", row:match "^DA:%d+,(%d+)"
     if path then
       path = path:sub(1, #top) == top and path:sub(#top + 1) or path
-      local name = path:match "^src/%l+/" or path:match "^lua/moonclave/%l+/" or "other files"
+      local name = path:match "^src/%l+/"
+        or path:match "^lua/moonclave/%l+/"
+        or path:match "^lua/[%l_]+/"
       if not parts[name] then
         parts[name] = { name = name, lines = 0, covered = 0 }
         parts[#parts + 1] = parts[name]

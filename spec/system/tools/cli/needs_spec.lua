@@ -97,7 +97,7 @@ describe("the check of the dependencies", function()
     ["little-endian"] = "__BYTE_ORDER__=__ORDER_BIG_ENDIAN__",
   } do
     it("stops make before it compiles for a system that is not " .. property, function()
-      local command = "make -s CC=cc CFLAGS=-D%s BUILD=%s %s/main.o"
+      local command = "make -s CC=cc MOONCLAVE_COVERAGE= CFLAGS=-D%s BUILD=%s %s/main.o"
       local text = expect.exit(2, shell.run(command, macro, folder, folder))
       local reason = "a 64-bit little-endian system, but the target of cc is not %s."
       assert.same({ reason:format(property) }, problems(text))
