@@ -365,7 +365,7 @@ end
 -- this policy will make, as { from, to }, or returns nil. If the cluster `is_waiting` for its first
 -- app, also names the members that the policy would not have admitted.
 local function print_voters(cluster, app, is_waiting)
-  if is_waiting then first.await_labels(cluster) end
+  if is_waiting and fsm.files(app.bundle)["policy.lua"] then first.await_labels(cluster) end
   local answered, leader = pcall(cluster.ask_leader, cluster, "policy/view", true)
   if not (answered and leader.view) then
     cluster:print "warning:  the backup's membership policy was not tried: no leader has answered"
