@@ -558,11 +558,9 @@ describe("an archive of one node #extra", function()
       )
       assert.same(before, shell.tree(place))
       local foreign = copy "foreign"
-      must(
-        "backup",
-        foreign .. "/" .. table.remove(names "backup"),
-        "--addr=" .. other:address "n1"
-      )
+      local replaced = foreign .. "/" .. table.remove(names "backup")
+      assert(os.remove(replaced))
+      must("backup", replaced, "--addr=" .. other:address "n1")
       assert.matches(
         "is of another cluster",
         expect.exit(70, cluster.moonclave("restore", "--verify", foreign))
