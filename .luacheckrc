@@ -48,6 +48,7 @@ files["spec/system/clients/fsm.lua"] = { std = "fsm" }
 files["spec/support/compatibility/kept/scenario/app/fsm.lua"] = { std = "fsm" }
 files["spec/support/apps/ledger"] = { std = "fsm" }
 files["spec/support/compatibility/upgrades/app/fsm.lua"] = { std = "fsm" }
+files["spec/support/compatibility/upgrades/handlers/api.lua"] = { read_globals = { "moonclave" } }
 files["spec/unit/tools/kit/idle/fsm.lua"] = { std = "fsm" }
 files["spec/search/sim/operator/fsm.lua"] = { std = "fsm" }
 files["spec/search/sim/timed/fsm.lua"] = { std = "fsm" }

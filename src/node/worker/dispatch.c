@@ -11,7 +11,8 @@
  * A request that needs api.authenticate waits if that is already running for the same credentials.
  * When the run ends, however it ends, the request is routed again. It then finds the verdict in the
  * server's cache, or gets a run of its own. So it never gets a verdict that the cache would not
- * have given it.
+ * have given it. The wait also ends when the run sends an HTTP request: that request may be for
+ * this node, and would then wait for the run that is waiting for it.
  *
  * Routing a request may decode its body, which takes milliseconds. So a request that has waited is
  * routed in a turn of its connection (node/net/net.h).
@@ -444,6 +445,12 @@ void dispatch_operation(struct worker *worker, const struct link_head *head, str
     if (job == NULL || job->connection == NULL || job->authenticates) return;
     web_set_operation(job->connection, name);
     if (head->number != 0) web_mark_long_poll(job->connection);
+}
+
+void dispatch_fetch(struct worker *worker, uint64_t exchange)
+{
+    struct job *job = job_of(worker, exchange);
+    if (job != NULL) run_end(job, false);
 }
 
 /* ---- a handler's stream ---- */

@@ -168,6 +168,8 @@ void dispatch_fail_all(struct worker *worker); /* answers all jobs of the worker
 void dispatch_tick(struct worker *worker, unsigned ticks_max);
 /* Handles a worker's LINK_OPERATION. */
 void dispatch_operation(struct worker *worker, const struct link_head *head, struct slice name);
+/* Handles a worker's LINK_FETCH. */
+void dispatch_fetch(struct worker *worker, uint64_t exchange);
 /* Handles a worker's LINK_WRITE. Returns false if the message is not valid. */
 bool dispatch_write(struct worker *worker, const struct link_head *head, struct slice body);
 /* Handles a worker's LINK_RESPOND. Returns false if the message is not valid. */

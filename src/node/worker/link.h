@@ -46,6 +46,7 @@ enum link_type {
     LINK_LOG,   /* level        text and request id as msgpack strings; perhaps a map of fields */
     LINK_ALERT, /* level        the same, for a warning or error that a tokenless client caused */
     LINK_OPERATION, /* 1: long poll the name of the exchange's operation, or nothing */
+    LINK_FETCH,     /*              none. The exchange has begun a request of moonclave.http */
     LINK_TASKS,     /*              one value: `tasks` of the status */
     /*              what has happened, with a traceback. The node then kills the worker */
     LINK_FAULT,

@@ -251,6 +251,7 @@ static enum error_code fetch(void *context, uint64_t request_id, struct slice op
 {
     (void)context;
     struct http_client_callbacks callbacks = {.done = resume, .progress = note_progress};
+    send_message(LINK_FETCH, 0, NOTHING, NOTHING);
     return http_client_start(&self.loop, callbacks, request_id, options, error);
 }
 

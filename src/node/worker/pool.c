@@ -306,6 +306,7 @@ static bool receive(struct worker *worker, const struct link_head *head, struct 
     case LINK_RELAY: return dispatch_request(worker, head, body);
     case LINK_WRITE: return dispatch_write(worker, head, body);
     case LINK_OPERATION: dispatch_operation(worker, head, body); return true;
+    case LINK_FETCH: dispatch_fetch(worker, head->exchange); return true;
     case LINK_GET: return worker_answer_get(worker, body);
     case LINK_ERROR: return worker_note_error(worker, body);
     case LINK_FAULT: return receive_fault(worker, body);
