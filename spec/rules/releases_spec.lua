@@ -47,6 +47,32 @@ describe("the releases", function()
       )
     end
   end)
+
+  it("have the same level if their versions differ only in the last number", function()
+    local levels = {}
+    for _, release in ipairs(releases.kept()) do
+      local series = release.version:match "^(%d+%.%d+)%.%d+$"
+      if series then
+        levels[series] = levels[series] or release.level
+        assert.equal(levels[series], release.level, "a patch release adds no level: " .. series)
+      end
+    end
+  end)
+
+  it("are listed by version, even if a patch release was recorded later", function()
+    local folder <close> = shell.folder()
+    local lines, versions = {}, {}
+    for version in ("1.0.0 1.1.0-rc1 1.1.0 1.10.0 1.0.1 1.2.0 1.0.1-rc1"):gmatch "%S+" do
+      lines[#lines + 1] = ("%s 5 %s\n"):format(version, ("a"):rep(40))
+    end
+    shell.write(folder.path .. "/COMMITS", table.concat(lines))
+
+    for i, release in ipairs(releases.list(true, folder.path .. "/COMMITS")) do
+      versions[i] = release.version
+    end
+    local expected = "1.0.0 1.0.1-rc1 1.0.1 1.1.0-rc1 1.1.0 1.2.0 1.10.0"
+    assert.equal(expected, table.concat(versions, " "))
+  end)
 end)
 
 describe("scripts/package/keep", function()

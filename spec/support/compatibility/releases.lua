@@ -18,11 +18,19 @@ function M.version() return shell.read "Makefile":match "\nVERSION +%?= (%S+)" e
 ---Returns true for 1.0.0-rc1, after which level 5 still changed. Only its backups are promised.
 function M.is_rc1(release) return release.version == "1.0.0-rc1" end
 
----Returns the releases whose commit is recorded, oldest first: { version, level, commit, path }.
+-- Returns a text that sorts like the version. A candidate precedes its release.
+local function sort_key(version)
+  local major, minor, patch, candidate = version:match "^(%d+)%.(%d+)%.(%d+)%D*(%d*)$"
+  return ("%06d%06d%06d%06d"):format(major, minor, patch, tonumber(candidate) or 999999)
+end
+
+---Returns the releases whose commit is recorded: { version, level, commit, path }. They are in the
+---order of their versions, although a patch release may be recorded after a higher version.
 ---1.0.0-rc1 shares no cluster with this program, and is left out unless `with_rc1` is true.
-function M.list(with_rc1)
+---`commits` is a file to read instead of COMMITS.
+function M.list(with_rc1, commits)
   local list = {}
-  for _, line in ipairs(M.read_lines(M.FOLDER .. "/COMMITS")) do
+  for _, line in ipairs(M.read_lines(commits or M.FOLDER .. "/COMMITS")) do
     local version, level, commit = line:match "^(%d+%.%d+%.%d%S*) (%d+) (%x+)$"
     assert(
       commit and #commit >= 40,
@@ -32,6 +40,7 @@ function M.list(with_rc1)
     local release = { version = version, level = tonumber(level), commit = commit, path = path }
     if with_rc1 or not M.is_rc1(release) then list[#list + 1] = release end
   end
+  table.sort(list, function(a, b) return sort_key(a.version) < sort_key(b.version) end)
   return list
 end
 
