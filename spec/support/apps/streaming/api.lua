@@ -4,11 +4,23 @@ local cluster = require "moonclave.cluster"
 
 local api = { routes = {}, access = { ["GET /*"] = "public" } }
 
+local is_released = false
+api.routes["GET /release"] = function()
+  is_released = true
+  return 204
+end
+
 local endings = {
   bug = function() error "private words" end,
   rejection = function() error { code = "sold_out" } end,
   table = function(write) write {} end,
   never = function() sleep(1e9) end,
+  released = function(write)
+    repeat
+      sleep(10)
+    until is_released
+    write "rest"
+  end,
 }
 
 api.routes["GET /raw"] = function(request)

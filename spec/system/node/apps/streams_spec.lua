@@ -33,6 +33,26 @@ describe("a handler's stream", function()
     assert.matches("needs HTTP/1.1", (select(2, curl("--http1.0", url "/raw"))))
   end)
 
+  cluster.it("is complete if its client has closed its sending side", function()
+    local stream <close> = streams.open(c, "n1", "/raw?ending=released")
+    stream:sees "\255"
+    cluster.await(function(done) stream.socket:shutdown(done) end)
+    c:http("n1", "GET", "/release")
+    cluster.eventually("the connection ends", function() return stream.text:find "<end>" end)
+    assert.matches("\r\nrest\r\n0\r\n\r\n<end>$", stream.text)
+  end)
+
+  cluster.it(
+    "is truncated if it stays silent after its client has closed its side #extra",
+    function()
+      local stream <close> = streams.open(c, "n1", "/raw?ending=never")
+      stream:sees "\255"
+      stream.socket:shutdown()
+      stream:sees "<end>"
+      assert.not_matches("\r\n0\r\n", stream.text)
+    end
+  )
+
   cluster.it("can be a live query with headers", function()
     local stream <close> = streams.open(c, "n1", "/live?x-own=1")
     stream:sees "^HTTP/1.1 200.*\r\nx%-own: 1\r\n.*data: 1"

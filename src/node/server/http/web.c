@@ -29,6 +29,8 @@
 #define RESERVED_MS  1000
 #define SWEEP_MS_MIN 20
 #define SWEEP_MS_MAX 1000
+/* how long a raw stream may be silent after its client has closed its sending side */
+#define HALF_CLOSED_MS 5000
 
 static const struct connection_type web_type;
 
@@ -61,14 +63,24 @@ void web_close(void *context)
     release_memory(connection);
 }
 
+/* Returns true if the client of a stream is taken to have left. A client that sends no more may
+ * still be reading, and only a write reveals whether it is. Raw bytes are usually a download, so
+ * they continue for as long as the handler keeps writing. */
+static bool is_abandoned(const struct web_connection *connection, uint64_t now_ms)
+{
+    const struct net_stream *stream = connection->base.stream;
+    if (!connection->live || !connection->base.ended) return false;
+    if (connection->streaming != STREAMING_BYTES) return true;
+    return net_stream_queued(stream) == 0 && now_ms - net_stream_active_ms(stream) > HALF_CLOSED_MS;
+}
+
 static bool is_overdue(const struct web_connection *connection, uint64_t now_ms)
 {
     uint64_t idle_ms = connection->base.server->settings->http_idle_ms;
     bool wastes_reserve = connection->base.reserved && !connection->busy;
     if (wastes_reserve && now_ms - net_stream_active_ms(connection->base.stream) > RESERVED_MS)
         return true;
-    /* the client left before its stream began */
-    if (connection->live && connection->base.ended) return true;
+    if (is_abandoned(connection, now_ms)) return true;
     if (net_stream_queued(connection->base.stream) > 0)
         return now_ms - net_stream_active_ms(connection->base.stream) > idle_ms;
     if (connection->startup == STARTUP_WAITS) return false;
@@ -345,11 +357,12 @@ static void pump(void *context)
 static void ended(void *context)
 {
     struct web_connection *connection = context;
+    const uint64_t now_ms = net_loop_ms(connection->base.server->net);
     connection->base.ended = true;
     pending_client_ended(connection->base.server, &connection->base.pending);
     if (!connection->busy && net_stream_input(connection->base.stream).size > 0)
         connection_wake(connection); /* the rest of its input may complete a request */
-    else if (!connection->busy || connection->live)
+    else if (!connection->busy || is_abandoned(connection, now_ms))
         connection_finish(&connection->base);
 }
 

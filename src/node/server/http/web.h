@@ -39,7 +39,7 @@ struct web_connection {
     struct http_connection *parser;
     web_handler *handler;
     bool busy;      /* a request is being answered */
-    bool live;      /* that request is a live query, which ends when the client sends no more */
+    bool live;      /* that request is a live query or a stream: see is_abandoned in web.c */
     bool endless;   /* its response is a stream of the node's events, so no other request follows */
     bool on_route;  /* the path of that request is the app's, and its response has not begun */
     bool pumping;   /* input is being served, so the connection must not be freed yet */
