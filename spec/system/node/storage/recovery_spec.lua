@@ -282,7 +282,7 @@ describe("an entry that crashes every process", function()
       "moonclave repair skip",
       function(line) return line:gsub("%d+", { ["4711"] = 4, ["5001"] = c.nodes.n1.port }) end
     )
-    assert.are.same({ 0, "entry 4 is skipped\n" }, { code, text })
+    assert.are.same({ 0, "entry 4 is skipped" }, { code, text:match "[^\n]*" })
     cluster.eventually("it is ready", function() return c:ready "n1" end)
     assert.are.equal("2", count())
     c:kill "n1"

@@ -44,10 +44,10 @@ describe("an entry that does not end #extra", function()
     assert.matches("no member has halted before", expect.exit(1, b:skip(index + 1, "--force")))
     assert.same({}, b.exits)
 
-    assert.equal(("entry %d is skipped\n"):format(index), expect.exit(0, b:skip(index)))
+    assert.matches(("^entry %d is skipped\n"):format(index), expect.exit(0, b:skip(index)))
     assert.is_false(b:await_agreement "a")
     assert.same({ 1, 1, 1 }, b.exits)
-    assert.equal(("entry %d is skipped\n"):format(index), expect.exit(0, b:skip(index)))
+    assert.matches(("^entry %d is skipped\n"):format(index), expect.exit(0, b:skip(index)))
   end)
 
   cluster.it("is named, and one `repair skip` ends it, if it is a timer", function()
@@ -55,8 +55,13 @@ describe("an entry that does not end #extra", function()
     b:supervise()
     b:close_gate "a"
     b:send("schedule", "a")
-    expect.exit(0, b:skip(assert_named(b, "the timer put_later")))
+    local text = expect.exit(0, b:skip(assert_named(b, "the timer put_later")))
+    assert.matches("Timers that were due.*locks and jobs.*`moonclave failures`", text)
     assert.is_false(b:await_agreement "a")
+    cluster.eventually("health names the timer", function()
+      local _, health = b:run "health"
+      return health:find("`moonclave failures timer:put_later`", 1, true), health
+    end)
     assert.matches("put_later", select(2, b:run "failures"))
   end)
 

@@ -17,6 +17,10 @@ local TEMPORARY =
 
 local FORCE_LOSES = "If a member has applied the entry, its client may have been told that it "
   .. "succeeded. That write is then lost, and later commands may have other results than they had"
+-- The nodes may still be replaying their logs when this command ends, so it cannot list the timers.
+local TIMERS_WAIT = "Timers that were due at that entry have not run, including any that end the "
+  .. "leases of locks and jobs.\nTheir work waits until you retry them: "
+  .. "`moonclave failures` lists them."
 
 -- ---- asking the members ----
 
@@ -219,7 +223,7 @@ local function run(options, cluster)
     halt_and_skip(cluster, status, index, forced)
   end
 
-  return { skipped = index }, ("entry %d is skipped"):format(index)
+  return { skipped = index }, ("entry %d is skipped\n%s"):format(index, TIMERS_WAIT)
 end
 
 return {
