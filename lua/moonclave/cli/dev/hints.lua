@@ -5,11 +5,13 @@ local find_calls = require "moonclave.cli.dev.calls"
 local fsm = require "moonclave.fsmcore"
 local moonclave = require "moonclave"
 local printer = require "moonclave.base.printer"
+local process = require "moonclave.process"
 local shell_word = require "moonclave.base.format".shell_word
 local sleep = require "moonclave.cli.cluster".sleep
 
 local ROUTES_SHOWN = 4
 local ASK_S, POLL_S = 3.0, 0.02
+local SEARCH_S = 5.0 -- how long the app's functions are tried
 
 -- Returns what clients may call, or nil if the node does not say in time. A node knows that when it
 -- has loaded api.lua, shortly after it is ready.
@@ -29,6 +31,26 @@ local function request_of(call, port)
   local url = ("http://127.0.0.1:%d/v1/%s/%s"):format(port, call.kind, call.name)
   if call.kind == "query" and not next(call.arguments) then return url end
   return ("-d '%s' %s"):format(printer.json(call.arguments):gsub("'", [['\'']]), url)
+end
+
+-- Returns curl's arguments for the example calls, or an empty list if they are not found in time. A
+-- child process tries the calls, because the app's functions may run for minutes.
+local function find_requests(app, bundle, app_config, settings, port)
+  local child = process.start(function(send)
+    for _, call in ipairs(find_calls(app, bundle, app_config, settings)) do
+      send(request_of(call, port))
+    end
+  end)
+
+  local requests, deadline = {}, channel.clock() + SEARCH_S
+  repeat
+    process.wait({ child }, POLL_S)
+    for request in child.take, child do
+      requests[#requests + 1] = request
+    end
+  until child:ended() or channel.clock() > deadline
+  child:kill()
+  return requests
 end
 
 -- Routes are only named, because trying one could have any effect.
@@ -69,8 +91,9 @@ return function(bundle, app_config, options, address, http_ports)
     add("  %s -X PUT --data-binary hello http://127.0.0.1:%d/kv/greeting", curl, http_ports[1])
     add("  %s http://127.0.0.1:%d/kv/greeting", curl, http_ports[#http_ports])
   elseif app then
-    for _, call in ipairs(find_calls(app, bundle, app_config, options.settings)) do
-      add("  %s %s", curl, request_of(call, http_ports[1]))
+    local requests = find_requests(app, bundle, app_config, options.settings, http_ports[1])
+    for _, request in ipairs(requests) do
+      add("  %s %s", curl, request)
     end
   end
 

@@ -50,6 +50,27 @@ describe("moonclave dev --no-repl", function()
     )
   end
 
+  cluster.it(
+    "becomes ready although a command that it tries as an example does not end #extra",
+    function()
+      cluster.in_folder(function(folder)
+        local app = folder .. "/slow.lua"
+        cluster.write_file(
+          app,
+          "return { commands = { spin = function() while true do end end } }"
+        )
+        local steps = "--command-steps-max=100000000000"
+        local screen <close> = screens.open(
+          { cluster.program, "dev", "--no-open", app, "--no-repl", "--nodes=1", steps },
+          { columns = 200, rows = 100, environment = { TMPDIR = folder } }
+        )
+        screen:expect("Ctrl%-C to stop%.", 60000)
+        screen:type "\3"
+        assert.equal(0, screen:ended())
+      end)
+    end
+  )
+
   cluster.it("quotes the paths in the commands that it suggests", function()
     cluster.in_folder(function(folder)
       local secret, config = folder .. "/Ann's secret", folder .. "/Ann's node.lua"
