@@ -4,6 +4,14 @@ import { ask, follow, lacks, parse, sleep, token } from "./http.js";
 
 const SHOWN = 200000; // characters of a result
 const typed = new Map(); // what is in the fields, kept for the next visit to the form
+let hasLeader = true;
+let showWatched = null; // shows the outcome of the watched query again, while its stream is open
+
+// A live query's stream stays open without a leader, so only the overview shows that one is missing.
+export function update({ leader, node }) {
+  hasLeader = (leader ?? node).health.leads;
+  showWatched?.();
+}
 
 export async function open([kind, name], signal) {
   show($("call"));
@@ -98,7 +106,7 @@ function form(app, kind, name, signal) {
   function stop() {
     if (stream) show($("outcome"), "Stopped");
     stream?.abort();
-    stream = null;
+    stream = showWatched = null;
     show(watch, "Watch");
   }
 
@@ -108,9 +116,15 @@ function form(app, kind, name, signal) {
     report("Connecting…");
     follow(`${path}?live`, body, stream.signal, {
       headers: userHeader(user.read()),
-      heard: (type, value) => report([`${clock(Date.now())} `,
-        type === "failed" ? badge("bad", "Live: error") : badge("good", "Live")], value),
+      heard(type, value) {
+        const time = clock(Date.now());
+        const outcome = () => [`${time} `, !hasLeader ? badge("warn", "No leader: the result may be outdated")
+          : type === "failed" ? badge("bad", "Live: error") : badge("good", "Live")];
+        showWatched = () => show($("outcome"), outcome());
+        report(outcome(), value);
+      },
       broken(error, final) {
+        showWatched = null;
         this.id = null; // so the next stream begins with a result, even an equal one
         if (!final) return show($("outcome"), badge("warn", "Reconnecting…"));
         stop();

@@ -41,6 +41,7 @@ async function refresh() {
     ...token && { Token: `${holder} (${role})` },
   }));
   overview.update(now, views, detailed);
+  app.update(views);
   stats.updateTables(figures.tables, views.sql_tables, now.tables_file.bytes);
   if (!before) events.listen();
   if (!before || before.app.hash !== now.app.hash) route();

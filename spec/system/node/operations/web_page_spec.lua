@@ -542,6 +542,26 @@ describe("the dashboard #extra", function()
     end, app)
   end)
 
+  cluster.it("does not call a watched query live while there is no leader", function()
+    with_cluster(2, function(c, token)
+      local url = ("http://127.0.0.1:%d/#/app/query/get"):format(c.nodes.n1.http_port)
+      local page <close> = browser.open(c.folder, url)
+      page:sees("#login", "needs a token")
+      page:type(token "read")
+      page:press "Enter"
+      page:sees("#call", "Watch")
+      page:reach "key"
+      page:type "k001"
+      page:choose "Watch"
+      page:sees("#outcome", "Live$")
+
+      c:kill "n2"
+      page:sees("#outcome", "No leader: the result may be outdated$")
+      c:launch "n2"
+      page:sees("#outcome", "Live$")
+    end)
+  end)
+
   cluster.it("adds, demotes, promotes and unpins a node", function()
     local c <close> = cluster.started { nodes = 1 }
     c.nodes.nobody = { port = cluster.free_port(c.claims) }
