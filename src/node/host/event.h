@@ -15,7 +15,7 @@
     /* name, text, what its data has */ \
     X(STARTED,             "started",             "the process has started: {address, id, lua, version}") \
     X(READY,               "ready",               "the node has become ready for requests, or is no longer ready: {ready}") \
-    X(DENIED,              "denied",              "a request was rejected because its client lacks a role: {address, asked, identity}") \
+    X(DENIED,              "denied",              "a request was rejected because its client lacks a role: {address, asked, identity, user?}") \
     X(AUDIT,               "audit",               "a request of the role operate or admin was accepted: {address, asked, identity}") \
     X(EXEC,                "exec",                "a one-off transaction was accepted: {address, identity, reason}") \
     X(STOPPING,            "stopping",            "a graceful stop has begun: {}") \

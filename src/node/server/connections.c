@@ -353,7 +353,11 @@ void connection_broken(void *context, const char *why)
 static void audit(const struct connection *connection, enum event_type type, const char *name,
                   struct slice asked)
 {
-    events_audit(connection->server, type, name, asked, net_stream_name(connection->stream));
+    const struct access *access = &connection->principal.access;
+    struct slice user_id = {0};
+    if (access->role == ROLE_USER) (void)mp_get_string(access->user, "id", &user_id);
+    events_audit(connection->server, type, name, user_id, asked,
+                 net_stream_name(connection->stream));
 }
 
 /* Dry runs, exports, imports and the app's clients repeat one request many times. Its audit event

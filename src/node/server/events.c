@@ -55,7 +55,7 @@ bool server_may_log_failure(struct server *server)
 }
 
 void events_audit(struct server *server, enum event_type type, const char *identity,
-                  struct slice asked, const char *address)
+                  struct slice user_id, struct slice asked, const char *address)
 {
     struct buffer data = {0};
     if (type == EVENT_DENIED && is_flood(&server->events, net_loop_ms(server->net))) return;
@@ -71,6 +71,8 @@ void events_audit(struct server *server, enum event_type type, const char *ident
     mp_put_text(&map, "address", address);
     mp_put_text(&map, "asked", shown);
     mp_put_text(&map, "identity", identity);
+    if (user_id.size > 0)
+        mp_write_string(mp_put(&map, "user"), utf8_for_message(user_id, ASKED_MAX));
     events_note(server, type, buffer_slice(&data));
     buffer_deinit(&data);
 }

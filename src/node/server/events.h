@@ -11,10 +11,10 @@
 /* Records an event. `data` is a msgpack map, which is copied. May be called from within the
  * host. */
 void events_note(struct server *server, enum event_type type, struct slice data);
-/* Records a DENIED or AUDIT event. `identity` is "" for an anonymous client, and `asked` names its
- * request. */
+/* Records a DENIED or AUDIT event. `identity` is "" for a client without a token, `user_id` is
+ * empty unless the client is a signed-in user, and `asked` names its request. */
 void events_audit(struct server *server, enum event_type type, const char *identity,
-                  struct slice asked, const char *address);
+                  struct slice user_id, struct slice asked, const char *address);
 /* Returns true if this identity has asked for the same from the same host within a minute of an
  * earlier call that returned false. The arguments are those of events_audit. */
 bool events_continues_series(struct server *server, const char *identity, struct slice asked,

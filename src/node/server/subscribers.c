@@ -28,7 +28,7 @@
 static const char *const private_keys[EVENT_TYPES] = {
     [EVENT_EXEC] = "address, identity, reason",
     [EVENT_AUDIT] = "address, asked, identity",
-    [EVENT_DENIED] = "address, asked, identity",
+    [EVENT_DENIED] = "address, asked, identity, user",
     [EVENT_TIMER_FAILED] = "message",
 };
 

@@ -159,6 +159,18 @@ describe("an app with users", function()
     end
   end)
 
+  cluster.it("names a rejected user in the event `denied`, but only to operators", function()
+    local reader = assert(secret.token(folder .. "/secret", "read", "reader", 4102444800))
+    local shown <close> = open(admin, "/v1/events?after=0&types=denied")
+    local hidden <close> = open(reader, "/v1/events?after=0&types=denied")
+    -- A node records only a few of these events per second.
+    cluster.eventually("the event names the user", function()
+      rejected(403, "not open to users", "bob", "POST", "/v1/command/set", "{}")
+      return shown.text:find('"identity":"","user":"bob"', 1, true), shown.text:sub(-500)
+    end)
+    hidden:sees '"user":"%(needs the role operate%)"'
+  end)
+
   cluster.it("tells caches that a user's answer is private", function()
     local client = c:client(follower)
     for _, path in ipairs { "/who", "/v1/query/me" } do

@@ -40,7 +40,7 @@ struct listeners {
 static void report_closed(struct node *node, const struct net_stream *stream, const char *why)
 {
     if (auth_required(node->server))
-        events_audit(node->server, EVENT_DENIED, "", slice_text("connect"),
+        events_audit(node->server, EVENT_DENIED, "", (struct slice){0}, slice_text("connect"),
                      net_stream_name(stream));
     if (net_may_log(node->net, &node->listeners->log_gate, NULL))
         log_write(LOG_LEVEL_WARN, "net", "closed a connection from %s: %s", net_stream_name(stream),
