@@ -73,8 +73,11 @@ local function note_lease_failure(self, err)
 end
 
 -- Returns a list of the lease and of those that are renewed with it: they have a similar length,
--- and are half due. A lease leaves `group.wanted` at each renewal, and returns when its holder or
--- its thread next looks at it. So the other leases cannot keep an abandoned lease alive.
+-- and are half due. A lease leaves `group.wanted` when it is sent with another, and returns when
+-- its holder or its thread next looks at it. So the others cannot keep an abandoned lease alive.
+--
+-- A lease whose single renewal is under way is included too. With slow responses that is nearly
+-- always the case, and leases that are once renewed at different times would never meet again.
 local function batch_of(self)
   local batch, group = { self }, self.group
   if not group or group.singly and group.singly() < SINGLY_S then return batch end
@@ -82,7 +85,8 @@ local function batch_of(self)
     local is_similar = other.ttl <= self.ttl * 2 and other.ttl >= self.ttl / 2
     if other ~= self and is_similar and #batch < RENEWALS_MAX then
       local is_half_due = other.age() >= other.ttl * clock.RENEW_SHARE / 2
-      if is_half_due and not other.is_sent() then batch[#batch + 1] = other end
+      local is_in_batch = other.is_sent() and not other.is_sent_alone
+      if is_half_due and not is_in_batch then batch[#batch + 1] = other end
     end
   end
   return batch
@@ -110,6 +114,8 @@ local function send(batch, timeout_s)
   for i, one in ipairs(batch) do
     is_late(one, timeout_s)
     ids[i], one.is_sent, one.tried = one.id, is_sent, elapsed
+    one.is_sent_alone = not batch[2]
+    if i > 1 then one.group.wanted[one] = nil end
   end
   local arguments = batch[2] and { ids = ids } or first.renewal.arguments
   local reply, err = ask(first.client, first.renewal.name, arguments, timeout_s)
@@ -147,10 +153,10 @@ local function renew_if_due(self)
     if lost[one.name] then
       is_late(one, timeout_s)
       one.loss = lost[one.name]
+      one.group.wanted[one] = nil
     else
       one.age, one.rejected, one.failed, one.late_s = age, nil, nil, nil
     end
-    if one.group then one.group.wanted[one] = nil end
   end
 
   if not is_held then return end

@@ -682,6 +682,18 @@ describe("every client library #extra", function()
     end
   )
 
+  scenario(
+    "renews leases together even if each renewal takes longer than their interval #threads",
+    function(t)
+      local proxy <close> = lease_proxy(function(_, forward)
+        cluster.sleep(300)
+        return forward()
+      end)
+      local holder = t.start("leases", t.name, { 0.6, 0.6, 0.7 }, nil, proxy.url)
+      await_renewals(proxy, true, holder:await "ids")
+    end
+  )
+
   scenario("renews leases singly if a batch exceeds a limit #threads", function(t)
     local is_limited = false
     local proxy <close> = lease_proxy(
