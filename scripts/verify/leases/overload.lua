@@ -2,6 +2,10 @@
 -- Meanwhile an agent on each node holds a lease, a lock and a job, each for 5 s at a time, and the
 -- cluster runs a job of its own. None of these may end. A fourth agent is killed half-way, and its
 -- lease, lock and job must end while the overload lasts.
+--
+-- Run this on an idle machine. A renewal waits for the few commands that are already in the log,
+-- and a lock is given up after a wait of 3 s. The command is calibrated only at the start, so locks
+-- are rightly lost if other programs later make it several times slower.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local secret = require "moonclave.secret"
@@ -88,6 +92,12 @@ end
 
 -- ---- the overload ----
 
+local function note_applied(load)
+  load.interval_ms_max =
+    math.max(load.interval_ms_max, now_ms() - (load.applied_ms or now_ms()))
+  load.applied_ms = now_ms()
+end
+
 -- Returns a client for cluster.all that keeps one command waiting until `load.is_over`.
 local function visitor(c, number, load)
   local headers = {
@@ -101,6 +111,7 @@ local function visitor(c, number, load)
         client:request("POST", "/v1/command/compute", load.arguments, { headers = headers })
       local status = response and response.status or 0
       load.statuses[status] = (load.statuses[status] or 0) + 1
+      if status == 200 and not load.is_over then note_applied(load) end
     end
     client:close()
   end
@@ -136,7 +147,7 @@ cluster.run(function()
   }
   c.headers = { authorization = "Bearer " .. token(c, "admin", "verify") }
   c:start()
-  local load = { arguments = calibrate(c), statuses = {} }
+  local load = { arguments = calibrate(c), statuses = {}, interval_ms_max = 0 }
 
   local agents <close> = setmetatable({}, { __close = kill_agents })
   call(c, "command/chores.push")
@@ -165,13 +176,16 @@ cluster.run(function()
 
   local applied, rejected = load.statuses[200] or 0, load.statuses[429] or 0
   print(("public commands: %d applied, %d rejected as overloaded"):format(applied, rejected))
+  local pace = "they were calibrated to %d ms, and were answered at most %d ms apart"
+  print(pace:format(COMMAND_MS, load.interval_ms_max))
   report(("%d s of overload"):format(SECONDS // 2), before)
   report(("%d s, and one agent killed"):format(SECONDS), after)
   print(("the live agents reported %d losses"):format(lost))
   assert(applied > 0 and rejected > 0, "the public commands have not overloaded the cluster")
   assert(
     before.leases + before.locks + before.jobs + after.chores + lost == 0,
-    "leases were lost: MOONCLAVE_KEEP=1 keeps the logs"
+    "leases were lost: if the commands were answered seconds apart, repeat this on an idle "
+      .. "machine. MOONCLAVE_KEEP=1 keeps the logs"
   )
   assert(
     took_ms and after.leases == 1 and after.locks == 1 and after.jobs == 1,
