@@ -240,6 +240,29 @@ describe("the SQL tables of a cluster", function()
     assert.matches("\nwith: [^\n]*, and SQL tables of", preview)
   end)
 
+  -- This cluster keeps its log, so the two nodes apply the restore instead of getting a snapshot.
+  cluster.it("are fetched without an alarm by nodes that have missed their upload", function()
+    local other <close> = cluster.started { app = c.app, flags = { FLAGS[1], FLAGS[2] } }
+    local path = c.folder .. "/missed"
+    run("backup", path, "--addr", c:address "n1")
+    other:catch_up "n3"
+    other:kill "n3"
+    local partial = cluster.read_file(file "n1"):sub(1, 8192)
+    cluster.write_file(other.nodes.n3.data .. "/tables.restore", partial)
+    other:leader()
+    run("restore", path, "--yes", "--addr", other:address "n1")
+    other:start "n3"
+    other:join("n4", "n1")
+    for _, name in ipairs { "n3", "n4" } do
+      cluster.eventually(
+        name .. " has a copy",
+        function() return other:log(name):find "has a copy of the SQL tables", other:log(name) end
+      )
+      assert.not_matches("malformed", other:log(name))
+      assert.not_matches("tables_damage", other:status(name))
+    end
+  end)
+
   cluster.it(
     "can be restored into a cluster of another app, "
       .. "and a backup without tables removes them #extra",

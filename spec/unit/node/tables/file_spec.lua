@@ -337,8 +337,19 @@ describe("the SQL file", function()
       assert_status { state = "behind" }
     end)
 
+    for what, index in pairs { ["is incomplete"] = 0, ["is of another backup"] = 2 } do
+      it("is behind, and not damaged, if the uploaded file " .. what, function()
+        step("upload", { is_used = true, index = index })
+        step("restore", { index = 3 })
+        apply "schema"
+        assert.is_false(fail(expect "restore", "corrupt").found_damage)
+        finish(expect "open", 10)
+        assert_status { state = "behind" }
+      end)
+    end
+
     it("needs a copy if the file of a restored backup is damaged", function()
-      step("upload", { is_used = true })
+      step("upload", { is_used = true, index = 3 })
       step("restore", { index = 3 })
       apply "schema"
       fail(expect "restore", "corrupt")

@@ -79,7 +79,11 @@ void upload_reported(struct host *host, const struct sql_job *job, const struct 
         (job->kind == SQL_CHECK && report->error.code == ERROR_OK && report->position.index == 0))
         error_set(&upload->error, ERROR_BAD_REQUEST,
                   "the SQL tables of the backup are damaged: %.400s", report->error.text);
-    if (upload->error.code != ERROR_OK) set_used(host, false);
+    if (upload->error.code != ERROR_OK)
+        set_used(host, false);
+    else if (job->kind == SQL_CHECK)
+        sql_step(host, (struct rows_event){ROWS_EVENT_UPLOAD, .is_used = true,
+                                           .position = upload->checked});
 }
 
 /* A node that is behind keeps the file, because its log may still hold the restore that needs

@@ -80,6 +80,7 @@ struct rows_file {
         struct sql_position backup, position; /* of the file before and after the restore */
         struct buffer changes; /* these create the app's tables, in case the backup has no file */
     } restore;
+    struct sql_position upload; /* of SQL_OF_BACKUP; index 0: it is not known to be complete */
 
     /* why the last job must be repeated: DISK_FULL, or UNAVAILABLE for a lock; otherwise OK */
     enum error_code obstacle;
@@ -133,7 +134,9 @@ enum rows_event_type {
     ROWS_EVENT_EVICT,  /* sets the file aside to make space for a copy. It must not be busy */
     ROWS_EVENT_FREEZE, /* freezes the file as `copy`. Requires rows_file_may_freeze */
     ROWS_EVENT_PURGE,  /* starts the work for owner.purging, if nothing prevents it now */
-    ROWS_EVENT_UPLOAD, /* says whether SQL_OF_BACKUP `is_used`. It is deleted once it is not */
+    /* says whether SQL_OF_BACKUP `is_used`, and at which `position` a check has found it complete;
+     * index 0: none has. It is deleted once it is not used */
+    ROWS_EVENT_UPLOAD,
     /* ends a batch at owner.applied, so that the file has exactly those rows for a moment. A copy
      * or a long write may prevent that */
     ROWS_EVENT_CUT,

@@ -246,6 +246,7 @@ static void on_evict(const struct rows_step *step)
 
 static void on_upload(const struct rows_step *step)
 {
+    step->file->upload = step->event->position;
     tidy(step, SQL_OF_BACKUP, step->event->is_used);
 }
 
@@ -303,6 +304,13 @@ static void on_opened(const struct rows_step *step)
     rows_become(file, is_wrong ? ROWS_FILE_WRONG : open_state(file, is_verified));
 }
 
+/* Returns true if this process has received all of the backup's file that the job restores. */
+static bool has_upload_for(const struct rows_file *file, const struct sql_job *job)
+{
+    return file->exists[SQL_OF_BACKUP] && file->upload.index == job->from.index &&
+           file->upload.hash == job->from.hash;
+}
+
 /* Handles the failure of a job that changes the file, or appends to the queue. */
 static void on_failed(const struct rows_step *step)
 {
@@ -311,9 +319,10 @@ static void on_failed(const struct rows_step *step)
     const struct error *error = &step->event->report->error;
     if (error->code == ERROR_CORRUPT && kind != SQL_DISCARD) {
         /* A node that was down during a restore, or has joined since, was not sent the backup's
-         * file. Its own file is intact, but behind, so the node fetches a copy. */
+         * file. It may have only a part, or the file of an earlier attempt. Its own file is intact,
+         * but behind, so the node fetches a copy. */
         const bool lacks_upload =
-            sql_takes_upload(step->event->job) && !file->exists[SQL_OF_BACKUP];
+            sql_takes_upload(step->event->job) && !has_upload_for(file, step->event->job);
         if (kind == SQL_RESTORE) file->restore.is_pending = false;
         if (!lacks_upload) note_damage(step, error->text);
     } else if (is_obstacle(error->code)) {
