@@ -260,6 +260,7 @@ describe("the SQL tables of a cluster", function()
       )
       assert.not_matches("malformed", other:log(name))
       assert.not_matches("tables_damage", other:status(name))
+      assert.not_matches("repair salvage", other:log(name))
     end
   end)
 

@@ -36,7 +36,15 @@ static void note_lack(struct host *host)
         host_log(
             host, LOG_LEVEL_WARN,
             "a read from tables.db does not return: this node declines leadership until it does");
-    if (is_behind)
+
+    /* This is the normal course for a node that was down during a restore, or has joined since. */
+    const bool has_missed_upload =
+        file->base == file->restore.position.index && file->damage.code == ERROR_OK;
+    if (is_behind && has_missed_upload)
+        host_log(host, LOG_LEVEL_INFO,
+                 "needs the SQL tables of the restored backup, and asks the other members for a "
+                 "copy. If none arrives, see `moonclave health`");
+    else if (is_behind)
         host_log(
             host, LOG_LEVEL_WARN,
             "the SQL tables have the rows up to index %" PRIu64
