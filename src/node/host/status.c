@@ -234,6 +234,7 @@ static void write_snapshot(const struct host *host, const struct raft_status *st
     mp_put_u64(&map, "installing", status->installing_index);
     mp_put_boolean(&map, "lacks_space", snapshots->lacks_space || cannot_receive);
     mp_put_u64(&map, "log_bytes", host->log_usage->new_bytes);
+    mp_put_u64(&map, "restore_index", host->replica.staged.id);
     mp_put_boolean(&map, "restoring", host->replica.is_loading);
     mp_put_u64(&map, "size", snapshots->size);
     mp_put_u64(&map, "staged", host->replica.staged.offset);

@@ -127,6 +127,12 @@ local function add_warnings(lines, status)
     " is upgrading the app (entry %d): requests wait until it is done",
     status.deploying_at
   )
+  warn(
+    ((status.snapshot or {}).restore_index or 0) > 0,
+    ": a restore is under way, so backups, snapshots and deploys are rejected "
+      .. "(`%s restore --abort` cancels it)",
+    arg[0]
+  )
 
   warn(
     (policy.problem or "") ~= "",

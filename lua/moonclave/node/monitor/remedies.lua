@@ -12,7 +12,7 @@ M.LIST = {
     name = "wait",
     advice = "This should pass by itself, so act only if it lasts.",
     codes = [[archive_gap behind deploying fill_running health_delayed importing index_building
-      installing joint lag moved purge restoring snapshot stopping]],
+      installing joint lag moved purge restore restoring snapshot stopping]],
     module_codes = "slow waiting",
   },
   {

@@ -342,12 +342,17 @@ return {
     return when((s.app.error or "") ~= "", "the app does not load: %s", s.app.error)
   end },
   { "no_app", "cluster", "degrades", function(s)
-    if s.app.waiting and s.snapshot.staged > 0 then
+    if s.app.waiting and s.snapshot.restore_index > 0 then
       return ("a restore has begun, and has sent %d bytes. If its command no longer runs, run "
         .. "`moonclave restore --abort`, and restore again"):format(s.snapshot.staged)
     end
     return s.app.waiting and "the cluster is waiting for `moonclave restore`, or for `moonclave "
       .. "deploy --first` if the service is new"
+  end },
+  { "restore", "cluster", "note", function(s)
+    return s.snapshot.restore_index > 0 and not s.app.waiting
+      and "a restore is under way, so backups, snapshots and deploys are rejected. If its command "
+      .. "no longer runs, wait two minutes, or run `moonclave restore --abort`"
   end },
   { "no_api", "node", "degrades", function(s)
     return when(lacks_api(s), "cannot load api.lua: %s. It keeps trying: remove the cause, or "

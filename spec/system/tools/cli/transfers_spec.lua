@@ -242,6 +242,11 @@ describe("a restore with several pieces under way", function()
       return cluster.moonclave("restore", "--addr", c:address "n1", ...)
     end
 
+    for _, command in ipairs { "health", "status" } do
+      local _, text = cluster.moonclave(command, "--addr", c:address "n1")
+      assert.matches("a restore is under way[^\n]* restore %-%-abort`", text)
+    end
+
     -- The rows and the state take different ways to the nodes.
     for _, flags in ipairs { { "--yes" }, { "--yes", "--without-rows" } } do
       local text = expect.exit(1, restore(backup, table.unpack(flags)))

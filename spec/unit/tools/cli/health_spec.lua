@@ -137,7 +137,7 @@ describe("the health rules", function()
       deploying_at = 0, lost_index = 0, dropped_index = 0, disk_waits_us = 0,
       state_bytes = 0, memory_bytes = 0, app = {}, limits = {}, tasks = {}, timers = {},
       policy = { problem = "", oscillations = 0, stuck_ms = 0, stable_ms = 10000, voters_min = 3 },
-      snapshot = { installing = 0 }, state_bytes_max = 0,
+      snapshot = { installing = 0, restore_index = 0 }, state_bytes_max = 0,
       workers = { serving = 1, wanted = 1 }, process = { log_lines_unreported = 0 },
       divergence = { key = "", repairs = 0 }, sessions = { bytes = 0, key_bytes = 0 },
       purge_index = 0, purged_index = 0, time_ms = 0, app_health = { time_ms = 0 },
@@ -402,6 +402,14 @@ describe("the health rules", function()
     assert.matches("lacks rows of the SQL tables", problems(status))
     status.disk_free_bytes = 40 << 20
     assert.matches("needs 61 MiB of free disk space .* has 40", problems(status))
+  end)
+
+  it("report an unfinished restore as a note, even before its first piece", function()
+    local status = healthy()
+    status.snapshot.restore_index, status.snapshot.staged = 7, 0
+    assert.matches("^restore%? : a restore is under way[^\n]*$", problems(status))
+    status.app.waiting = true
+    assert.matches("^no_app : a restore has begun[^\n]*$", problems(status))
   end)
 
   it("report a leader that cannot validate a new index", function()
