@@ -162,6 +162,31 @@ local function send_rows(job, upload, member, offset, bytes)
     or send_rows(job, upload, member, offset + half, bytes:sub(half + 1))
 end
 
+-- Raises an error unless a majority of the voters has taken all rows so far. A member that has
+-- failed has the field `err`. The message names each reason once, with the voters that gave it.
+local function check_majority(members)
+  local lead, code, messages, ids = 0, nil, {}, {}
+  for _, member in ipairs(members) do
+    local err = member.role ~= "learner" and member.err
+    if member.role ~= "learner" then lead = lead + (err and -1 or 1) end
+    if err then
+      if not ids[err.message] then messages[#messages + 1] = err.message end
+      ids[err.message] = (ids[err.message] and ids[err.message] .. ", " or "") .. member.id
+      code = err.code
+    end
+  end
+  if lead > 0 then return end
+
+  for i, message in ipairs(messages) do
+    messages[i] = ids[message] .. ": " .. message
+  end
+  fail(
+    code,
+    "no majority of the voters has taken the SQL tables, so nothing has changed; %s",
+    table.concat(messages, "; ")
+  )
+end
+
 -- The rows go to each node's disk, and not through the log. A majority of the voters must have
 -- them. A node may reorder the requests that wait for its disk, so a window is a single request.
 local function send_tables(job, cluster, path)
@@ -179,6 +204,7 @@ local function send_tables(job, cluster, path)
     for _, member in ipairs(members) do
       member.err = member.err or send_rows(job, upload, member, offset, bytes)
     end
+    check_majority(members)
     upload.window:adapt(channel.clock() - began)
     unsent, offset = unsent:sub(#bytes + 1), offset + #bytes
   end
@@ -195,11 +221,8 @@ local function send_tables(job, cluster, path)
   if unsent ~= "" then send_next() end
   send_next() -- An empty piece ends the file.
 
-  local lead, failed = 0, nil
   for _, member in ipairs(members) do
-    if member.role ~= "learner" then lead = lead + (member.err and -1 or 1) end
     if member.err then
-      failed = member
       cluster:print(
         ("%s did not take the SQL tables, and will need a copy: %s"):format(
           member.id,
@@ -208,14 +231,6 @@ local function send_tables(job, cluster, path)
       )
     end
   end
-
-  if lead > 0 then return end
-  fail(
-    failed.err.code,
-    "no majority of the voters has taken the SQL tables, so nothing has changed; %s: %s",
-    failed.id,
-    failed.err.message
-  )
 end
 
 local function commit(job)

@@ -112,9 +112,16 @@ end)
 describe("a restore", function()
   -- Restores the backup into a node that accepts pieces only in order. `fault(offset, offsets)` may
   -- return an error for the first attempt of a piece; `offsets` is the set of those received so
-  -- far. Returns the exit code, the output, and { data, rows = the sizes of their requests }.
-  local function restore_into_fake(fault)
-    local nodes <close> = fake_nodes.nodes(1)
+  -- far. `rejections` is an optional list of errors, each of which adds a voter that answers the
+  -- SQL tables with it. Returns the exit code, the output, and { data, rows = the sizes of their
+  -- requests }.
+  local function restore_into_fake(fault, rejections)
+    local nodes <close> = fake_nodes.nodes(1 + #(rejections or {}))
+    for i, err in ipairs(rejections or {}) do
+      nodes[i + 1].fault = function(request)
+        return request.method == "admin/tables" and { err = err } or nodes[1].fault(request)
+      end
+    end
     local got, offsets = { data = "", rows = {} }, {}
     local answers = {
       ["live/$failures"] = {},
@@ -184,6 +191,18 @@ describe("a restore", function()
     assert.matches("it does not fit", text)
   end)
 
+  cluster.it("stops sending the SQL tables once no majority can take them", function()
+    local text, got = expect.exit(
+      1,
+      restore_into_fake(function() end, {
+        { code = "disk_full", message = "it is full" },
+        { code = "conflict", message = "it has restarted" },
+      })
+    )
+    assert.equal(1, #got.rows, text)
+    assert.matches("no majority .*; n2: it is full; n3: it has restarted", text)
+  end)
+
   cluster.it("fits its requests to the small limits of each node", function()
     local c <close> = started {}
     local function restore_with(names, settings)
@@ -250,6 +269,7 @@ describe("a restore with several pieces under way", function()
     -- The rows and the state take different ways to the nodes.
     for _, flags in ipairs { { "--yes" }, { "--yes", "--without-rows" } } do
       local text = expect.exit(1, restore(backup, table.unpack(flags)))
+      assert.not_matches("will need a copy", text)
       assert.matches(
         "may still be running.* `moonclave restore %-%-abort`",
         text:match "[^\n]*\n$"
