@@ -1,6 +1,7 @@
 -- The file of the SQL tables on real nodes. The specs read it as users do, with the sqlite3
 -- program.
 local cluster = require "support.cluster"
+local connect = require "moonclave".connect
 local pages = require "support.faults.pages"
 local shim = require "support.faults.shim"
 local strace = require "support.measure.strace"
@@ -262,6 +263,20 @@ describe("the SQL tables of a cluster", function()
       assert.not_matches("tables_damage", other:status(name))
       assert.not_matches("repair salvage", other:log(name))
     end
+  end)
+
+  cluster.it("are named as the reason why a second backup cannot begin", function()
+    local address = c:address "n1"
+    local client <close> = assert(connect { addresses = { address }, timeout = 20 })
+    cluster.eventually(
+      "a backup is open",
+      function() return client:rpc("backup/open", { { tables = true } }, { address = address }) end
+    )
+    add("n1", 1)
+    c:catch_up "n1"
+    local second = c:http("n1", "GET", "/v1/backup?consistency=stale&timeout=1")
+    assert.matches("SQL tables are in use by .*a backup", second.body)
+    assert.equal(503, second.status)
   end)
 
   cluster.it(

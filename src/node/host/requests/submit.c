@@ -404,7 +404,6 @@ static const char *why_late(const struct host *host, const struct waiter *waiter
             return "other long queries have kept this node busy: try again, or ask another node";
         return "the query ran until the request's timeout: let it read less, or raise the timeout "
                "(request_timeout_ms)";
-    case WAITER_SNAPSHOT: return "the snapshot is not complete yet: it is being taken";
     default: return NULL;
     }
 }
@@ -426,6 +425,8 @@ static void expire(struct host *host, struct waiter *waiter)
         selects_expire(host, waiter);
     else if (state == WAITER_TRIAL)
         trial_expire(host, waiter);
+    else if (state == WAITER_SNAPSHOT)
+        snapshot_expire(host, waiter);
     else if (state == WAITER_SUSPENDED)
         answer_error(host, waiter, waiter->code, waiter->message);
     else

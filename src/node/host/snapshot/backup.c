@@ -55,15 +55,31 @@ static void route_stale(struct host *host, struct waiter *waiter)
         answer_suspend(host, waiter, retry_at(host));
 }
 
+static void reject_tables_in_use(struct host *host, struct waiter *waiter)
+{
+    answer_error(host, waiter, ERROR_UNAVAILABLE,
+                 "the SQL tables are in use by a long SELECT, a transaction of another "
+                 "program, a backup or another node: try again, or back up another node");
+}
+
 static void wait_for_copy(struct host *host, struct waiter *waiter)
 {
     if (waiter->deadline_us > host->now_us + FREEZE_US ||
         host->now_us < waiter->arrived_us + FREEZE_US / 8)
         answer_suspend(host, waiter, retry_at(host));
     else
-        answer_error(host, waiter, ERROR_UNAVAILABLE,
-                     "the SQL tables are in use by a long SELECT, a transaction of another "
-                     "program, a backup or another node: try again, or back up another node");
+        reject_tables_in_use(host, waiter);
+}
+
+/* There is one frozen copy of the SQL tables at a time. While it is being read, the snapshot for
+ * another backup does not begin. */
+void snapshot_expire(struct host *host, struct waiter *waiter)
+{
+    if (waiter->number == 0 && backup_needs_rows(host, waiter) && sql_is_copy_in_use(host))
+        reject_tables_in_use(host, waiter);
+    else
+        answer_error(host, waiter, ERROR_TIMEOUT,
+                     "the snapshot is not complete yet: it is being taken");
 }
 
 /* Without a leader a linearizable backup waits, like a query. While the SQL tables cannot be

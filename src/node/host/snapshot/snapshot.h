@@ -23,6 +23,8 @@ void restore_begin(struct host *host, const struct raft_snapshot_meta *meta);
 bool snapshot_is_asked(const struct waiter *waiter);
 /* Returns false if the request needs a read round, after which it goes to snapshot_ask. */
 bool snapshot_route(struct host *host, struct waiter *waiter);
+/* Answers a request that still waits for a snapshot at its deadline. */
+void snapshot_expire(struct host *host, struct waiter *waiter);
 
 /* ---- space.c ---- */
 /* Returns the use of the limit `disk`. It exceeds the maximum below the threshold. */

@@ -88,6 +88,8 @@ bool sql_purge(struct host *host);
 bool sql_is_purged(const struct host *host, raft_index index);
 /* Returns whether the file can be frozen now at the applied index. */
 bool sql_may_back_up(const struct host *host);
+/* Returns true if there is a frozen copy that a newer one cannot replace now. */
+bool sql_is_copy_in_use(const struct host *host);
 /* Returns true if the last attempt to freeze the file has failed, and then schedules another. */
 bool sql_retry_freeze(struct host *host);
 /* Returns the number of the copy that is frozen at exactly this index, or 0 if there is none. */

@@ -213,6 +213,11 @@ bool sql_may_back_up(const struct host *host)
     return may_freeze(host) && host->sql->file.state == ROWS_FILE_VERIFIED;
 }
 
+bool sql_is_copy_in_use(const struct host *host)
+{
+    return host->sql->file.frozen.copy != 0 && !may_freeze(host);
+}
+
 bool sql_retry_freeze(struct host *host)
 {
     if (!host->sql->file.freeze_failed) return false;
