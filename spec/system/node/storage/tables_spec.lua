@@ -279,6 +279,31 @@ describe("the SQL tables of a cluster", function()
     assert.equal(503, second.status)
   end)
 
+  cluster.it("do not delay a snapshot while a second backup waits for them", function()
+    local address = c:address "n1"
+    local client <close> = assert(connect { addresses = { address }, timeout = 20 })
+    cluster.eventually(
+      "a backup is open",
+      function() return client:rpc("backup/open", { { tables = true } }, { address = address }) end
+    )
+    add("n1", 1)
+    c:catch_up "n1"
+
+    -- A node makes two backups at most, so one of these is rejected, and the other waits.
+    local ended = 0
+    for _ = 1, 2 do
+      cluster.spawn(function()
+        c:http("n1", "GET", "/v1/backup?consistency=stale&timeout=60")
+        ended = ended + 1
+      end)
+    end
+    cluster.eventually("a backup is rejected", function() return ended > 0 end)
+    local snapshot = c:http("n1", "POST", "/v1/admin/snapshot?timeout=15", "{}")
+    client:close()
+    cluster.eventually("the waiting backup ends", function() return ended == 2 end)
+    assert.equal(200, snapshot.status, snapshot.body)
+  end)
+
   cluster.it(
     "can be restored into a cluster of another app, "
       .. "and a backup without tables removes them #extra",

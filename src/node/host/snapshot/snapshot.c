@@ -148,16 +148,23 @@ static bool rows_are_asked(const struct host *host)
 }
 
 /* A backup needs the SQL rows at exactly the index of its snapshot, so the snapshot and the copy of
- * the rows begin together. */
+ * the rows begin together. Other requests do not wait for that. */
+static bool can_serve_request(const struct host *host)
+{
+    for (const struct waiter *waiter = host->waiters.lists[WAITER_SNAPSHOT].first; waiter != NULL;
+         waiter = waiter->next) {
+        if (!backup_needs_rows(host, waiter) || sql_may_back_up(host)) return true;
+    }
+    return false;
+}
+
 static bool is_due(const struct host *host, bool idle)
 {
     const struct snapshots *snapshots = host->snapshots;
-    bool asked = host->waiters.lists[WAITER_SNAPSHOT].count > 0 &&
-                 (!rows_are_asked(host) || sql_may_back_up(host));
     /* The state may turn out to be wrong. Only a node that cannot finish its replay goes ahead. */
     const bool is_unchecked = replay_is_unchecked(host);
     if (is_unchecked && !lacks_rows(host) && !host->disk_full) return false;
-    if (asked) return true;
+    if (can_serve_request(host)) return true;
 
     if (host->now_us < snapshots->again_us) return false;
     if (serves_repair(host)) return false;
