@@ -261,8 +261,14 @@ end
 -- `take_rows` is nil, or is called with each piece of the SQL tables. With `without_rows`, the file
 -- need not have them. With `checksums_only`, the state is not decoded (reader.lua).
 function M.read(cluster, path, take_rows, without_rows, checksums_only)
-  local reader, about = readers.new(checksums_only), nil
+  local reader, about, is_first = readers.new(checksums_only), nil, true
   M.each_piece(cluster, "checking", path, function(bytes)
+    if is_first and bytes and readers.is_other_file(bytes) then
+      local text = "%s: this is not a backup of Moonclave, or its beginning was overwritten: "
+        .. "check the name of the file"
+      fail("corrupt", text, path == "-" and "stdin" or path)
+    end
+    is_first = false
     if bytes then return reader:feed(bytes, take_rows) end
     local code, text
     about, code, text = reader:finish(without_rows or reader:ends_before_rows())

@@ -177,6 +177,16 @@ function M.cluster_of(path)
   return magic == HEAD_MAGIC and hex(cluster) or nil
 end
 
+-- Returns true if the first bytes of a file show that it is no backup at all. One wrong byte in the
+-- magic number is more likely to be damage.
+function M.is_other_file(bytes)
+  local wrong = 0
+  for i = 1, math.min(#bytes, #HEAD_MAGIC) do
+    if bytes:byte(i) ~= HEAD_MAGIC:byte(i) then wrong = wrong + 1 end
+  end
+  return wrong > 1
+end
+
 -- Returns the bytes that go between a backup and its history.
 function M.history_head(bytes) return HISTORY_HEAD:pack(HISTORY_MAGIC, archive.checksum(bytes)) end
 

@@ -224,11 +224,14 @@ describe("a backup file", function()
     end
     local text = expect.exit(70, verify(GOLDEN .. "\0"))
     assert.matches("there are bytes after its end", text)
-    text = expect.exit(
-      70,
-      verify("-- this is no backup, it is a Lua file that somebody has named by mistake\n")
-    )
-    assert.matches("at byte 0: this is not a backup of Moonclave", text)
+  end)
+
+  it("that is a file of another kind is not reported as damaged", function()
+    for _, bytes in ipairs { "return {}\n", ("-- a Lua file, named by mistake\n"):rep(3) } do
+      local text = expect.exit(70, verify(bytes))
+      assert.matches("this is not a backup of Moonclave", text)
+      assert.not_matches("damaged", text)
+    end
   end)
 
   it("with valid checksums but other tree hashes is attributed to another release", function()
