@@ -95,7 +95,8 @@ local function add_warnings(lines, status)
   local app, policy = status.app or {}, status.policy or {}
   warn(
     status.role == "uninitialized",
-    " waits until every node of its --peers has answered, or one of --join lets it in: start them"
+    " waits until every node of its --peers has answered, or one of --join lets it in: start them, "
+      .. "all with the same --peers"
   )
   warn(app.waiting, " is waiting for the cluster's first app (`%s health`)", arg[0])
   warn((app.error or "") ~= "", " cannot run the app: %s", app.error)

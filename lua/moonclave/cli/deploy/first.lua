@@ -23,17 +23,33 @@ local function absent_peers(status)
   return peers
 end
 
--- Returns a text that names the absent peers, or nil if there are none. A peer that responds to
--- this program may have been started with other --peers, or a firewall may separate the nodes.
+-- Returns what to do about the absent peers. A peer that responds to this program may have been
+-- started with other --peers, or a firewall may separate the nodes.
+local function advice_for(status, responding, absent)
+  local parts = {}
+  if responding < absent then
+    parts[1] = "Start the nodes that are down, and check their addresses"
+  end
+  if responding > 0 then
+    parts[#parts + 1] = status.role == "uninitialized"
+        and "Check that all nodes were started with the same --peers, and can reach each other"
+      or "Check that the nodes can reach each other"
+  end
+  return table.concat(parts, ". ")
+end
+
+-- Returns a text that names the absent peers, and the advice for them; or nil if there are none.
 local function describe_absent(cluster, status)
-  local peers, parts = absent_peers(status), {}
+  local peers, parts, responding = absent_peers(status), {}, 0
   local addresses = collections.pluck(peers, "address")
   for i, response in ipairs(cluster.client:ask_each(addresses, "status", RESPONSE_S)) do
     local what = response.result and "responds, but is not in contact with " .. status.id
       or "cannot be reached"
     parts[i] = ("%s at %s %s"):format(peers[i].id or "the node", peers[i].address, what)
+    if response.result then responding = responding + 1 end
   end
-  return parts[1] and table.concat(parts, ", and ")
+  if not parts[1] then return nil end
+  return table.concat(parts, ", and "), advice_for(status, responding, #peers)
 end
 
 -- Returns true if a node has no leader and no app, and is not merely asking to join a cluster.
@@ -48,13 +64,11 @@ function M.await_leader(cluster)
   local deadline, shown = channel.clock() + cluster:left(), nil
   local status = cluster:rpc "status"
   while needs_peers(status) do
-    local absent = describe_absent(cluster, status)
+    local absent, advice = describe_absent(cluster, status)
     if channel.clock() >= deadline then
-      local advice = absent
-          and absent .. ". Start the nodes that are down, and check their addresses"
-        or "see `moonclave health`"
+      local details = absent and absent .. ". " .. advice or "see `moonclave health`"
       local text = "nothing was sent: the cluster has no leader: %s. The log of %s may say more"
-      fail("unavailable", text, advice, status.id)
+      fail("unavailable", text, details, status.id)
     end
 
     if absent and absent ~= shown then

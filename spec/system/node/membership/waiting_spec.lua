@@ -230,6 +230,22 @@ describe("a cluster without an app", function()
     assert.matches("nothing was sent: .*n2 at [%d.:]+ cannot be reached", text)
   end)
 
+  cluster.it("makes `deploy --first` suspect --peers if all nodes respond", function()
+    local c <close> = cluster.new { nodes = 2, app = false, flags = FAST }
+    c:launch "n1"
+    c.flags = { "--peers=127.0.0.1:1", table.unpack(FAST) }
+    c:launch "n2"
+    for _, name in ipairs(c.names) do
+      cluster.eventually(name .. " responds", function() return c:status(name) end)
+    end
+    local text = cluster.eventually("n2 responds to the deploy in time", function()
+      local output = run(c, 1, "deploy", "examples/kv", "--first", "--yes", "--timeout=1")
+      return output:match "nothing was sent: .* responds, but .*", output
+    end)
+    assert.matches("the same %-%-peers", text)
+    assert.not_matches("nodes that are down", text)
+  end)
+
   cluster.it("names the members that the first app's `admit` would not accept", function()
     local c <close> = cluster.new { nodes = 1, app = false, flags = FAST }
     c:launch()
