@@ -90,6 +90,16 @@ describe("the output file of a command", function()
     end
   end)
 
+  cluster.it("of `repair salvage` does not replace an earlier list of lost rows", function()
+    shell.write(path "salvaged.lost", "earlier")
+    local text = expect.exit(
+      2,
+      cluster.moonclave("repair", "salvage", folder.path, "--output", path "salvaged")
+    )
+    assert.matches("salvaged.lost exists already", text)
+    assert.equal("earlier", shell.read(path "salvaged.lost"))
+  end)
+
   cluster.it("is judged by the target of a symbolic link, and in the REPL too", function()
     shell.write(path "database", DATABASE)
     shell.must("cd '%s' && ln -s database link", folder.path)

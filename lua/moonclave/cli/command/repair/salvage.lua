@@ -253,6 +253,19 @@ local function write_backup(plan, replica, tables, path, scratch)
   }
 end
 
+-- An earlier list of lost rows may be the only record of them. Even if this run loses nothing, that
+-- list would seem to describe the new backup.
+local function check_output(path)
+  if path == "-" then flags.usage "--output needs the name of a file" end
+  backups.check_is_new("output", path)
+  if not program.path(path .. ".lost") then return end
+  flags.usage(
+    "%s.lost exists already, and --output writes the keys of lost rows there: choose another "
+      .. "name, or remove it",
+    path
+  )
+end
+
 local function check_folder(path)
   local folder <close> = folders.open(path)
   local tables = view.tables(folder)
@@ -488,8 +501,7 @@ For an archive, make a backup first: `moonclave restore DIR --to latest --output
   run = function(options)
     local terminal, paths, notes = terminals.alone(options), { options[1] }, {}
     terminal.yes = options.yes
-    if options.output == "-" then flags.usage "--output needs the name of a file" end
-    if options.output then backups.check_is_new("output", options.output) end
+    if options.output then check_output(options.output) end
 
     for path in (options.from or ""):gmatch "[^,]+" do
       if files.is_archive(path) then
