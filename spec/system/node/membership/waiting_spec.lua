@@ -247,7 +247,8 @@ describe("a cluster without an app", function()
   end)
 
   cluster.it("names the members that the first app's `admit` would not accept", function()
-    local c <close> = cluster.new { nodes = 1, app = false, flags = FAST }
+    local flags = { "--policy-stable-ms=3600000", table.unpack(FAST) } -- Learners stay learners.
+    local c <close> = cluster.new { nodes = 1, app = false, flags = flags }
     c:launch()
     await_waiting(c)
     c:join("n2", "n1")
@@ -266,13 +267,13 @@ describe("a cluster without an app", function()
     assert.matches("^the learner n2 .*`admit` fails .*a typo", warnings[2])
 
     c:join("n3", "n1")
-    c:wait_for_members("n1", "n1 voter, n2 voter, n3 voter")
+    c:wait_for_members("n1", "n1 voter, n2 learner, n3 learner")
     local admit = 'if member.id == "n3" then return nil, "it is a stranger" end return true'
     warnings = json.decode(deploy(admit, "--yes")).warnings
     assert.equal(1, #warnings)
-    assert.matches("the voter n3 at " .. c:address "n3", warnings[1], 1, true)
+    assert.matches("the learner n3 at " .. c:address "n3", warnings[1], 1, true)
     assert.matches("it is a stranger.*`moonclave member remove n3`", warnings[1])
-    assert.equal("n1 voter, n2 voter, n3 voter", c:members "n1")
+    assert.equal("n1 voter, n2 learner, n3 learner", c:members "n1")
   end)
 
   cluster.it("gives `admit` the labels of founders that have only just started", function()
