@@ -71,8 +71,8 @@ end
 
 -- Builds further targets, which are separated by spaces.
 function Tree:make(targets)
-  local flags = self.optimized and OPTIMIZED or UNOPTIMIZED
-  shell.must("%s %s -C %s %s %s", MAKE, flags, shell.quote(self.path), self.variables, targets)
+  local path = shell.quote(self.path)
+  shell.must("%s %s -C %s %s %s", MAKE, UNOPTIMIZED, path, self.variables, targets)
 end
 
 -- Runs busted in the tree. Modules that it has not built come from the build under test. Returns
@@ -96,24 +96,34 @@ function M.has_commit(commit) return shell.run("git cat-file -e '%s^{commit}'", 
 -- What is kept of a commit's build: the program, and the modules that run its state machine.
 local PRODUCTS = { "moonclave", "lua/moonclave/fsmcore.so", "spec/native/machine.so" }
 
+-- Spec files run in parallel. The second one that needs a commit waits for the first one's lock,
+-- and then finds the products. The system releases the lock if its holder is killed.
+local BUILD_COMMIT = [[
+( set -e
+  commit=%s folder=%s needed=%s products=%s
+  exec 9>"$folder/lock"
+  flock 9
+  if [ -e "$folder/$needed" ]; then exit; fi
+
+  tree=$(mktemp -d "$folder/XXXXXX")
+  trap 'rm -rf "$tree"' EXIT
+  git archive "$commit" | tar -xm -C "$tree"
+  %s -C "$tree" SANITIZE= $(printf 'build/%%s ' $products)
+  for product in $products; do
+    mkdir -p "$(dirname "$folder/$product")"
+    mv "$tree/build/$product" "$folder/$product"
+  done )]]
+
 -- Returns the folder of a commit's PRODUCTS, and builds them unless it has the one named `needed`.
 local function products_of(commit, needed)
   local folder = shell.build .. "/commits/" .. commit .. "-optimized"
   if uv.fs_stat(folder .. "/" .. needed) then return folder end
-  shell.make_folders(folder)
-  local path = assert(uv.fs_mkdtemp(folder .. "/XXXXXX"))
-  local tree <close> =
-    setmetatable({ path = path, variables = "SANITIZE=", optimized = true }, Tree)
-  shell.must("git archive %s | tar -xm -C %s", commit, shell.quote(path))
+  shell.must("mkdir -p %s", shell.quote(folder))
 
   -- The modules usually cost little beside the program, but with RELEASE each link takes a minute.
   local products = needed == "moonclave" and os.getenv "RELEASE" and { needed } or PRODUCTS
-  tree:make("build/" .. table.concat(products, " build/"))
-  for _, product in ipairs(products) do
-    local kept = folder .. "/" .. product
-    shell.make_folders(kept:match "^(.*)/")
-    assert(os.rename(path .. "/build/" .. product, kept))
-  end
+  local list, make = shell.quote(table.concat(products, " ")), MAKE .. " " .. OPTIMIZED
+  shell.must(BUILD_COMMIT, commit, shell.quote(folder), needed, list, make)
   return folder
 end
 
