@@ -497,26 +497,10 @@ local function check_level(status, about)
   )
 end
 
--- Returns the level that the cluster has after a restore. A cluster without an app chooses it as
--- level_initial does (src/node/host/entries/level.c).
-local function level_afterwards(cluster, status)
-  if status.level > 0 then return status.level end
-  local leader = cluster:ask_leader("status", true)
-  local wanted = cluster:ask_leader("config", true).settings.initial_level.value
-  local min, max =
-    leader.level_min, wanted > 0 and math.min(wanted, leader.level_max) or leader.level_max
-  for _, member in ipairs(leader.configuration) do
-    if type(member.level_max) == "number" then
-      min, max = math.max(min, member.level_min), math.min(max, member.level_max)
-    end
-  end
-  return math.max(min, max)
-end
-
 -- Says that a backup of the level `from` will run at a higher level, and tries its app there.
 -- Returns { from, to }, or nil if the level is not higher.
 local function try_level(cluster, options, status, path, from)
-  local level = level_afterwards(cluster, status)
+  local level = levels.of_next_app(cluster, status)
   if level <= from then return nil end
   local text = "level:    the cluster %s level %d: it does not go back to the backup's level %d"
   cluster:print(text:format(status.level > 0 and "keeps" or "gets", level, from))

@@ -3,6 +3,7 @@
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
+local levels = require "moonclave.cli.deploy.level"
 local missing = require "moonclave.cli.check.missing"
 local misspellings = require "moonclave.cli.check.misspellings"
 local names = require "moonclave.base.names"
@@ -12,9 +13,9 @@ local unused_arguments = require "moonclave.cli.check.unused"
 
 local M = {}
 
--- The source rules know the names of the newest level. `level` is 0 if the cluster has no app.
+-- The source rules know the names of the newest level.
 local function check_level(files, level, findings)
-  if level == 0 or level >= channel.level_max then return end
+  if level >= channel.level_max then return end
   for _, use in ipairs(missing.select(missing.uses(files), level)) do
     local text = missing.level_needed(use, level)
     if text then
@@ -85,8 +86,9 @@ function M.check(found, cluster, machine)
   -- If an external worker runs a compensation, only the running version shows that it is an action.
   local api, known, actions = found.api or {}, running_findings(found, cluster)
   collections.append(actions, api.actions)
+  local level = levels.of_next_app(cluster, found.status)
   local fine, findings =
-    pcall(findings_of, found.contents, found.status.level, served, api.route_types, actions)
+    pcall(findings_of, found.contents, level, served, api.route_types, actions)
   if not fine then
     return table.insert(report.warnings, "the source cannot be checked: " .. tostring(findings))
   end

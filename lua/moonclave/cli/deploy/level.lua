@@ -15,6 +15,22 @@ function M.needs_newest(bundle, level)
     and loads(bundle, channel.level_max)
 end
 
+--- Returns the level at which a deployed or restored app will run. A cluster without an app chooses
+--- it as level_initial does (src/node/host/entries/level.c).
+function M.of_next_app(cluster, status)
+  if status.level > 0 then return status.level end
+  local leader = cluster:ask_leader("status", true)
+  local wanted = cluster:ask_leader("config", true).settings.initial_level.value
+  local min, max =
+    leader.level_min, wanted > 0 and math.min(wanted, leader.level_max) or leader.level_max
+  for _, member in ipairs(leader.configuration) do
+    if type(member.level_max) == "number" then
+      min, max = math.max(min, member.level_min), math.min(max, member.level_max)
+    end
+  end
+  return math.max(min, max)
+end
+
 --- Raises an error if the node with this `status` runs 1.0.0-rc1. Its level has the same number as
 --- this program's, but behaves differently.
 function M.check_release(status)

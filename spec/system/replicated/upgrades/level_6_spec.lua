@@ -77,6 +77,17 @@ describe("a cluster that begins at level 5", function()
     assert.matches("warning: +" .. use, run(0, "upgrade", "check"))
   end)
 
+  cluster.it("is told to finalize by a first deploy that needs level 6", function()
+    c = cluster.new { nodes = 1, app = false, flags = { "--initial-level=5" } }
+    c:launch()
+    c.app = c.folder .. "/fsm.lua"
+    cluster.eventually("n1 responds", function() return c:status "n1" end)
+
+    local use = "nothing was sent: fsm.lua:%d+: uses [^\n]*decode_plain, which level 5 lacks"
+    assert.matches(use, run(1, "deploy", app(DECODES), "--first", "--yes"))
+    run(0, "deploy", c.app, "--first", "--yes", "--force")
+  end)
+
   cluster.it("has backups that take an app of level 6 only after it is finalized", function()
     local function convert(name)
       local backup = c.folder .. "/" .. name
