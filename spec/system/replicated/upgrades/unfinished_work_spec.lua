@@ -104,6 +104,17 @@ describe("finalize during a restore", function()
     c:finalize()
     expect_finalized(c, 10)
   end)
+
+  from_1_0.it("names --abort if the tool of the restore was killed", function()
+    local c <close>, backup = with_backup()
+    c:kill_before({ "admin/restore", 2 }, c.old, "restore", backup, "--yes")
+    local text = expect.exit(1, c:run(c.new, "upgrade", "finalize", "--yes"))
+    assert.matches("a backup is being restored.*`moonclave restore %-%-abort`", text)
+
+    c:must(c.new, "restore", "--abort")
+    c:finalize()
+    expect_finalized(c, 20)
+  end)
 end)
 
 describe("finalize during an import", function()

@@ -151,7 +151,8 @@ static enum error_code check_raise(struct host *host, const struct waiter *waite
 {
     if (restore_is_staged(host))
         return error_set(error, ERROR_CONFLICT,
-                         "a backup is being restored: finalize the upgrade when that is done");
+                         "a backup is being restored: finalize the upgrade when that is done, or "
+                         "give it up with `moonclave restore --abort`");
 
     const char *silent = find_silent(host, waiter->arrived_us);
     if (silent != NULL) {
