@@ -633,6 +633,7 @@ is never applied twice.
     if changes then effect = effect .. ", and upgrading again would change " .. changes end
     if not options.yes then cluster:confirm(effect) end
 
+    level.check_unchanged(cluster, found.status)
     local response = send(options, cluster, found)
     local unconfirmed, statuses = cluster:await_applied(response.index)
     local report, text = describe_result(options, found, response, unconfirmed)

@@ -81,4 +81,19 @@ function M.check(bundle, status)
   )
 end
 
+--- Raises an error if the cluster has been finalized since it had this `status`, because the app
+--- would then run at a level at which it was not tried.
+function M.check_unchanged(cluster, status)
+  if status.level >= channel.level_max then return end
+  local level = cluster:current_status().level
+  if level <= status.level then return end
+  fail(
+    "conflict",
+    "nothing was sent: the app was tried at level %d, and the cluster has since been finalized to "
+      .. "level %d: repeat the command",
+    status.level,
+    level
+  )
+end
+
 return M

@@ -247,3 +247,26 @@ function fsm.commands.put(_, row, ctx) ctx.sql.put("t", row) end]]
     expect_built(c)
   end)
 end)
+
+describe("finalize during a deploy", function()
+  for _, command in ipairs { "deploy", "rollback" } do
+    from_1_0.it("makes `" .. command .. "` repeat its dry run at the new level", function()
+      local c <close> = started(10)
+      shell.write(c.app, APP:format "-- the second app")
+      c:must(c.old, "deploy", c.app, "--yes")
+      shell.write(c.app, APP:format "-- the third app")
+      c:restart_with(c.new)
+
+      local before = c:facts().app.hash
+      local words = { command, "--yes", command == "deploy" and c.app or nil }
+      local finalized, code, text =
+        c:finalize_before({ "log/commands", 1 }, c.new, table.unpack(words))
+      assert.matches(RAISED, finalized)
+      assert.matches("nothing was sent: .*level 5.*level 6.*repeat", expect.exit(1, code, text))
+      assert.equal(before, c:facts().app.hash)
+
+      c:must(c.new, table.unpack(words))
+      assert.not_equal(before, c:facts().app.hash)
+    end)
+  end
+end)
