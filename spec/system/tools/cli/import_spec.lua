@@ -306,7 +306,7 @@ describe("an import", function()
       end
       local header = "since = " .. expect.exit(0, send "fence = 0, since = 1 << 40")
       for _, id in ipairs { "n1", "n2" } do
-        expect.exit(0, cluster.moonclave("backup", path "backup", "--addr", pair:address(id)))
+        expect.exit(0, cluster.moonclave("backup", path "pair", "--addr", pair:address(id)))
       end
       pair:kill("n1", "n2")
       pair:start()

@@ -458,6 +458,7 @@ describe("moonclave inspect replay", function()
         -- The node measures its disk at intervals that are counted in heartbeats.
         start({ 10 }, "--heartbeat-ms=100", "--election-timeout-ms=1000")
         local _ <close> = node
+        os.remove(folder .. "/early") -- the backup of the previous cluster
         expect.exit(0, ask("backup", folder .. "/early"))
         add(10)
         local newest = tonumber(expect.exit(0, ask "snapshot"):match "at index (%d+)")
