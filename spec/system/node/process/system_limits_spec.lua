@@ -27,12 +27,20 @@ describe("a stack limit", function()
     cluster.write_file(
       c.app,
       [[
+      local json = require "moonclave.json"
       local function nest() return (("a"):gsub(".", nest)) end
-      return { commands = { nest = nest } }]]
+      local function encode(_, calls) -- It encodes a deep value within that many calls of gsub.
+        if calls > 0 then return (("a"):gsub(".", function() return encode(nil, calls - 1) end)) end
+        local deep = {}
+        for _ = 2, 128 do deep = { k = deep } end
+        return #json.encode(deep)
+      end
+      return { commands = { nest = nest, encode = encode } }]]
     )
     c:start()
     local answer = assert(c:http("n1", "POST", "/v1/command/nest", "{}"))
     assert.matches("stack", answer.body)
+    assert.equal(200, assert(c:http("n1", "POST", "/v1/command/encode", "190")).status)
     c:stop "n1"
   end)
 end)

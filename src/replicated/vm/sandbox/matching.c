@@ -97,11 +97,7 @@ static int find_or_match(lua_State *L, bool find)
     struct pattern pattern;
     pattern_init(&pattern, L, is_sandboxed, subject, text);
     bool anchored = text.size > 0 && text.data[0] == '^';
-    const uint8_t *at = subject.data + start, *end = NULL;
-    for (;; at++) {
-        end = pattern_match(&pattern, at, text.data + anchored);
-        if (end || anchored || at == pattern.subject_end) break;
-    }
+    const uint8_t *at = subject.data + start, *end = pattern_search(&pattern, &at, anchored, NULL);
     pattern_finish(&pattern);
 
     if (!end) return push_nil(L);
@@ -134,17 +130,15 @@ static int gmatch_next(lua_State *L, bool is_sandboxed)
 
     struct pattern pattern;
     pattern_init(&pattern, L, is_sandboxed, subject, text);
-    for (; at <= pattern.subject_end; at++) {
-        const uint8_t *end = pattern_match(&pattern, at, text.data);
-        if (!end || end == last) continue;
-        pattern_finish(&pattern);
+    const uint8_t *end = pattern_search(&pattern, &at, false, last);
+    pattern_finish(&pattern);
+    if (end) {
         lua_pushinteger(L, end - subject.data);
         lua_copy(L, -1, lua_upvalueindex(3));
         lua_copy(L, -1, lua_upvalueindex(4));
         return pattern_push_captures(&pattern, at, end, true);
     }
 
-    pattern_finish(&pattern);
     lua_pushinteger(L, (lua_Integer)subject.size + 1);
     lua_copy(L, -1, lua_upvalueindex(3));
     return 0;
@@ -268,16 +262,12 @@ static int string_gsub(lua_State *L)
     bool is_changed = false;
 
     while (done < count_max) {
-        const uint8_t *end = pattern_match(&pattern, at, text.data + anchored);
-        if (end && end != last) {
-            done++;
-            is_changed |= (expanded ? add_expanded : add_computed)(&pattern, &out, at, end);
-            at = last = end;
-        } else if (at < pattern.subject_end) {
-            luaL_addchar(&out, (char)*at++);
-        } else {
-            break;
-        }
+        const uint8_t *start = at, *end = pattern_search(&pattern, &start, anchored, last);
+        if (!end) break;
+        done++;
+        luaL_addlstring(&out, (const char *)at, (size_t)(start - at));
+        is_changed |= (expanded ? add_expanded : add_computed)(&pattern, &out, start, end);
+        at = last = end;
         if (anchored) break;
     }
 

@@ -39,18 +39,32 @@ void pattern_init(struct pattern *pattern, lua_State *L, bool is_sandboxed, stru
     pattern->pattern_end = text.data + text.size;
     pattern->steps = 0;
     pattern->count = 0;
-
-    pattern->has_spans =
-        text.size <= PATTERN_SHORT_MAX && (!is_sandboxed || budget_of(L)->level >= LEVEL_1_1);
-    if (pattern->has_spans)
-        memset(pattern->failed, 0, (text.size / 2 + 1) * sizeof *pattern->failed);
 }
 
-const uint8_t *pattern_match(struct pattern *pattern, const uint8_t *at, const uint8_t *text)
+/* The spans must stay in this frame, and out of that of gsub. A script can nest almost 200 calls of
+ * gsub, and all their spans would take half of the smallest stack that the program accepts. */
+__attribute__((noinline)) const uint8_t *pattern_search(struct pattern *pattern,
+                                                        const uint8_t **start, bool is_anchored,
+                                                        const uint8_t *last_end)
 {
-    pattern->count = 0;
-    pattern->depth = DEPTH_MAX;
-    return match(pattern, at, text);
+    struct pattern_span failed[PATTERN_SHORT_MAX / 2 + 1];
+    const size_t size = (size_t)(pattern->pattern_end - pattern->pattern_start);
+    const bool has_spans = size <= PATTERN_SHORT_MAX &&
+                           (!pattern->is_sandboxed || budget_of(pattern->L)->level >= LEVEL_1_1);
+    if (has_spans) memset(failed, 0, (size / 2 + 1) * sizeof *failed);
+    pattern->failed = has_spans ? failed : NULL;
+
+    const uint8_t *last_start = is_anchored ? *start : pattern->subject_end, *found = NULL;
+    for (const uint8_t *at = *start; !found && at <= last_start; at++) {
+        pattern->count = 0;
+        pattern->depth = DEPTH_MAX;
+        const uint8_t *end = match(pattern, at, pattern->pattern_start + is_anchored);
+        if (!end || end == last_end) continue;
+        *start = at;
+        found = end;
+    }
+    pattern->failed = NULL;
+    return found;
 }
 
 void pattern_finish(struct pattern *pattern)
@@ -234,7 +248,7 @@ static const uint8_t *match_frontier(struct pattern *p, const uint8_t *s, const 
 static const uint8_t *match_back(struct pattern *p, const uint8_t *s, int digit)
 {
     int i = digit - '1';
-    p->has_spans = false;
+    p->failed = NULL;
     if (i < 0 || i >= p->count || p->captures[i].size == CAPTURE_OPEN)
         luaL_error(p->L, "invalid capture index %%%d", i + 1);
     ptrdiff_t size = p->captures[i].size;
@@ -249,7 +263,7 @@ static const uint8_t *match_back(struct pattern *p, const uint8_t *s, int digit)
 
 static struct pattern_span failed_span(const struct pattern *p, const uint8_t *end)
 {
-    return p->has_spans ? p->failed[(end - p->pattern_start) / 2] : (struct pattern_span){0};
+    return p->failed ? p->failed[(end - p->pattern_start) / 2] : (struct pattern_span){0};
 }
 
 static bool is_within(struct pattern_span span, const uint8_t *s)
@@ -261,7 +275,7 @@ static bool is_within(struct pattern_span span, const uint8_t *s)
 static const uint8_t *fail_span(struct pattern *p, const uint8_t *end, const uint8_t *first,
                                 const uint8_t *last)
 {
-    if (p->has_spans) p->failed[(end - p->pattern_start) / 2] = (struct pattern_span){first, last};
+    if (p->failed) p->failed[(end - p->pattern_start) / 2] = (struct pattern_span){first, last};
     return NULL;
 }
 

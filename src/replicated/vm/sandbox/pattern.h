@@ -30,7 +30,6 @@ struct pattern {
     const uint8_t *subject, *subject_end;
     const uint8_t *pattern_start, *pattern_end;
     bool is_sandboxed; /* Otherwise the Lua state has no budget, and nothing is charged. */
-    bool has_spans;    /* `failed` is in use. */
     uint64_t steps;    /* These steps have not been charged yet. */
     int depth;         /* the levels of recursion that are left */
     int count;         /* The number of captures that have begun. */
@@ -38,18 +37,21 @@ struct pattern {
         const uint8_t *start;
         ptrdiff_t size; /* A length, CAPTURE_OPEN or CAPTURE_POSITION. */
     } captures[PATTERN_CAPTURES_MAX];
-    /* Where each repetition has failed (pattern.c). The index is half its quantifier's offset. */
-    struct pattern_span failed[PATTERN_SHORT_MAX / 2 + 1];
+    /* Where each repetition has failed in the running search (pattern.c), or null if nothing may be
+     * skipped. The index is half the offset of the repetition's quantifier. */
+    struct pattern_span *failed;
 };
 #define CAPTURE_OPEN     (-1)
 #define CAPTURE_POSITION (-2)
 
 void pattern_init(struct pattern *pattern, lua_State *L, bool is_sandboxed, struct slice subject,
                   struct slice text);
-/* Matches the pattern from `text` on (a pointer into the pattern given to pattern_init, after its
- * '^') at `at`. Returns the end of the match, or null. Raises for a malformed pattern and for a
- * spent budget. */
-const uint8_t *pattern_match(struct pattern *pattern, const uint8_t *at, const uint8_t *text);
+/* Finds the first match that begins at or after *start, and does not end at `last_end`, which may
+ * be null. If `is_anchored`, the pattern begins with '^', and only *start is tried. Returns the end
+ * of the match and moves *start to its beginning, or returns null. Raises for a malformed pattern
+ * and for a spent budget. */
+const uint8_t *pattern_search(struct pattern *pattern, const uint8_t **start, bool is_anchored,
+                              const uint8_t *last_end);
 /* Charges the steps that have been counted so far. Call it after the last match. */
 void pattern_finish(struct pattern *pattern);
 /* Pushes capture i (from 0) of the match [start, end); a pattern without captures has the whole
