@@ -158,7 +158,8 @@ static bool print_value(struct mp_reader *reader, struct buffer *out, int depth)
             append_bytes(out, "{\"$bytes\":\"", item.string, "\"}");
         return true;
     case MP_ARRAY:
-    case MP_MAP: return depth < VALUE_DEPTH_MAX && print_container(reader, &item, out, depth + 1);
+    case MP_MAP: /* A response may have an envelope around a value of the greatest depth. */
+        return depth < MP_SCAN_DEPTH_MAX && print_container(reader, &item, out, depth + 1);
     }
     return false;
 }

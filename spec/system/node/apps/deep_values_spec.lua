@@ -17,6 +17,7 @@ local flows = fsm.use("flows", require "moonclave.workflows")
 local function innermost(t) return type(t.k or t[1]) == "table" and innermost(t.k or t[1]) or t end
 function fsm.init() return { docs = {} } end
 function fsm.commands.put(state, args) state.docs[args.key] = args.value return args.value end
+function fsm.commands.reject(_, args) error { code = "no", value = args.value } end
 function fsm.commands.later(_, args, ctx) ctx.after(1, "put", args) end
 function fsm.commands.push(state, args) table.insert(innermost(state.docs[args.key]), 2) end
 function fsm.commands.brief(state, args, ctx)
@@ -205,6 +206,12 @@ describe("at level 6", function()
     end
     local start = ('{"id":"a","name":"pass","input":%s}'):format(lists(125))
     assert_rejected("128", c:http("n1", "POST", "/v1/command/flows.start", start))
+  end)
+
+  cluster.it("a rejection at the limit reaches the client inside its envelope", function()
+    local response = c:http("n1", "POST", "/v1/command/reject", arguments("a", lists(127)))
+    assert.equal(409, response.status, response.body)
+    assert.matches(lists(127), response.body, 1, true)
   end)
 
   it("the test kit passes documents, and follows changes at their greatest depth", function()

@@ -344,7 +344,7 @@ describe("the JSON codec", function()
       "\xa5abc",
       "\x01\x01",
       "\x81\xc0\x01",
-      ("\x91"):rep(129) .. "\x01",
+      ("\x91"):rep(137) .. "\x01",
     } do
       expect.failure("bad_request", http.json_from_value(bytes))
     end
