@@ -1,7 +1,8 @@
--- The app with a further table, column and module, which become dormant when the folder `app` is
+-- The app with another table, module and two columns, which become dormant when the folder `app` is
 -- deployed again. That deploy also retires this version of by_code, adds by_n, computes `multiple`
 -- again, and leaves a timer without its command.
 local fsm = require "base"
+local types = require "moonclave.types"
 
 local DAY_MS = 86400000
 
@@ -15,6 +16,7 @@ tables.labels = {
   },
   key = { "name" },
 }
+tables.codes.columns.counts = types.optional(types.list(types.map "integer"))
 tables.stock.large_rows = true -- The table keeps this layout afterwards.
 function tables.notes.columns.multiple.computed(row) return 3 * #row.text end
 tables.codes.indexes = { by_code = { "code", unique = true } }
@@ -29,7 +31,7 @@ function fsm.commands.widen(_, args, ctx)
     ctx.sql.put("codes", { id = id, code = "c" .. id, n = id <= 10 and id or nil })
   end
   -- The fill could not compute this value again.
-  ctx.sql.update("codes", { id = 1 }, { upper = "Own" })
+  ctx.sql.update("codes", { id = 1 }, { upper = "Own", counts = { { A = 2.0 } } })
   ctx.sql.insert("labels", { name = "Kept" })
   ctx.sql.insert("labels", { name = "Deleted with its code", code = args.codes })
   spare.push { body = "Job" }
@@ -44,6 +46,7 @@ function fsm.queries.widened(_, _, ctx)
     ctx.sql.get("codes", { id = 2 }).upper,
     ctx.sql.range("labels", "all")().name,
     spare.counts().ready,
+    ctx.sql.get("codes", { id = 1 }).counts,
   }
 end
 

@@ -78,7 +78,18 @@ fsm.sql = {
         by_n = { "n", unique = true },
       },
     },
-    pages = { columns = { id = "integer", body = types.map "any" }, key = { "id" } },
+    pages = { -- Its document gives it the layout for large rows.
+      columns = {
+        path = "string",
+        body = types.map "any",
+        plain = {
+          type = "string",
+          computed = function(row) return json.encode_plain(row.body) end,
+        },
+      },
+      key = { "path" },
+      indexes = { by_plain = { "plain" } },
+    },
     stock = { columns = { item = "string" }, key = { "item" } },
   },
   queries = {
@@ -87,11 +98,14 @@ fsm.sql = {
     found = "SELECT id FROM notes_search(prefixes('SÉC'))",
     sizes = "SELECT id, size FROM notes WHERE id <= 10 AND size NOT NULL ORDER BY id",
     outdated = "SELECT id FROM notes WHERE multiple IS NOT 2 * length(text)",
-    pages = "SELECT body, body ->> 'title' AS title FROM pages",
+    pages = "SELECT body, body ->> 'title' AS title, body -> 'n' AS n FROM pages "
+      .. "WHERE path = '/'",
     visits = "SELECT page FROM visits",
   },
 }
 
+fsm.declare.pages =
+  { result = types.list { body = types.map "any", title = "string", n = types.list "number" } }
 fsm.declare.compute = { access = "user" }
 fsm.declare.nest = { arguments = { wide = "integer" }, result = types.list "integer" }
 fsm.declare.tags = { arguments = { note = "integer?" } }
@@ -168,8 +182,10 @@ function commands.compute(state, args, ctx)
   -- At level 5, each of these would exceed the step limit.
   local spaced = args.text .. (" "):rep(20000) .. "."
   assert(spaced:match "^%s*(.-)%s*$" == spaced)
+  local ended = spaced .. "\0"
   for i = 1, 5000 do
-    assert(spaced:byte(-i))
+    assert(spaced:byte(-i) and spaced:find(" ", i, true) and string.unpack("z", ended, -2))
+    assert(utf8.len(spaced, i, i) and utf8.codepoint(spaced, i) and utf8.offset(spaced, 2, i))
   end
   state.values[args.text] = {
     words = json.decode(json.encode(words)),
@@ -254,10 +270,13 @@ end
 function commands.imported(state) return state.imported.Bolt end
 
 function commands.revise(_, args, ctx)
-  local page = ctx.sql.get("pages", { id = 1 })
-    or { id = 1, body = json.decode_plain '{"n":[]}' }
+  local page = ctx.sql.get("pages", { path = "/" })
+    or { path = "/", body = json.decode_plain '{"n":[]}' }
   page.body.title, page.body.n[#page.body.n + 1] = args.title, 0.5
+  page.plain = nil
   ctx.sql.put("pages", page)
+  local plain = json.encode_plain(page.body)
+  return ctx.sql.range("pages.by_plain", { plain = plain })().body.title
 end
 
 function commands.put_note(_, row, ctx) ctx.sql.put("notes", row) end
