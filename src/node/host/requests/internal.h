@@ -142,6 +142,8 @@ void limits_poll(struct host *host);
 /* ---- reads.c ---- */
 /* Adds a query, or a backup, to the next read round. A stale query runs without one. */
 void reads_add(struct host *host, struct waiter *waiter);
+/* Returns true if this node can expect to get the index of a read round, and to reach it soon. */
+bool reads_can_follow(const struct host *host);
 /* Returns true if this follower should run the query itself, instead of forwarding it. */
 bool reads_suit_follower(const struct host *host, const struct waiter *waiter);
 /* Returns the time at which the query is forwarded unless it has begun. For a query that must run
@@ -282,6 +284,9 @@ void validation_stop(struct host *host); /* Cancels the work, and frees its memo
  * local client. */
 void submit_admit(struct host *host, uint64_t request_id, const struct request *request,
                   const struct raft_id *from);
+/* Continues a request that was too deep, after its read round: rejects it, or routes it again if
+ * the level has risen. */
+void submit_check_depth(struct host *host, struct waiter *waiter);
 /* Ends the requests whose deadline has passed, and routes the new ones. Then proposes all commands
  * in one batch, and starts one read round for all queries. */
 void submit_route(struct host *host);

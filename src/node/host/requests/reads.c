@@ -110,7 +110,7 @@ static bool is_ad_hoc(const struct host *host, const struct waiter *waiter)
 static bool may_forward(const struct host *host, const struct waiter *waiter)
 {
     return host->role != RAFT_LEADER && waiter->kind == REQUEST_QUERY && !waiter->remote &&
-           !waiter->live && waiter->consistency != CONSISTENCY_STALE;
+           !waiter->live && !waiter->too_deep && waiter->consistency != CONSISTENCY_STALE;
 }
 
 /* At least half of the query's remaining time is left for the leader. */
@@ -122,11 +122,15 @@ uint64_t reads_begin_by_us(const struct host *host, const struct waiter *waiter)
                   (waiter->confirmed_us + waiter->deadline_us) / 2);
 }
 
+bool reads_can_follow(const struct host *host)
+{
+    return host->replica.app_loaded && !raft_id_none(&host->leader) && host_runs(host) &&
+           !host->halted && !disk_blocked(host) && !host->far_behind && !host->log_lags;
+}
+
 bool reads_suit_follower(const struct host *host, const struct waiter *waiter)
 {
-    if (!host->replica.app_loaded || raft_id_none(&host->leader) || !host_runs(host) ||
-        host->halted || disk_blocked(host) || host->far_behind || host->log_lags)
-        return false;
+    if (!reads_can_follow(host)) return false;
     if (is_ad_hoc(host, waiter)) return true;
     return host->settings.follower_reads != 0 &&
            host->now_us >= host->requests->reads.forward_until_us &&
@@ -232,9 +236,10 @@ bool reads_admit(struct host *host, struct waiter *waiter, uint64_t min_ms)
     /* An operator must be able to look at a disputed state before `repair choose`. */
     if (waiter->inspects) return true;
 
-    /* This is a backup, and this node has applied everything that it must contain. */
-    if (snapshot_is_asked(waiter))
-        snapshot_ask(host, waiter);
+    if (waiter->too_deep)
+        submit_check_depth(host, waiter);
+    else if (snapshot_is_asked(waiter))
+        snapshot_ask(host, waiter); /* This node has applied all that the backup must contain. */
     else if (!state_trusted(host) || (!host->replica.app_loaded && may_forward(host, waiter)))
         arrive_again(host, waiter); /* Another node may be able to answer the query. */
     else if (!host->replica.app_loaded)

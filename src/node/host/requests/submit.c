@@ -121,13 +121,13 @@ static const char *malformed(const struct request *request, bool is_forwarded)
 
 /* A node of an older release closes the connection over which it gets a value that is too deep for
  * the cluster's level. So the node that receives a call from a client checks it. */
-static bool is_too_deep(const struct host *host, const struct request *request)
+static bool is_too_deep(const struct host *host, struct slice body)
 {
     /* The arguments are in an array, and each level takes at least a byte. */
     const unsigned depth = value_depth_at(host->replica.system.level) + 1;
-    if (request->body.size <= depth) return false;
+    if (body.size <= depth) return false;
     const struct mp_limits limits = {.depth = depth, .elements = UINT64_MAX, .bytes = SIZE_MAX};
-    return mp_check(request->body, &limits, NULL) == ERROR_TOO_LARGE;
+    return mp_check(body, &limits, NULL) == ERROR_TOO_LARGE;
 }
 
 static void answer_too_deep(struct host *host, struct waiter *waiter)
@@ -142,6 +142,23 @@ static void answer_too_deep(struct host *host, struct waiter *waiter)
     else
         answer_later(host, waiter, ERROR_BAD_REQUEST,
                      "the arguments are nested too deep: a value has at most 128 levels of tables");
+}
+
+/* The cluster may have a higher level than this node knows, and may even have applied an earlier
+ * attempt of this very command. A rejection must then wait for a read round, as a query does. */
+static bool level_may_be_stale(const struct host *host, const struct waiter *waiter)
+{
+    return host->replica.system.initialised && host->replica.system.level < LEVEL_1_1 &&
+           waiter->consistency != CONSISTENCY_STALE;
+}
+
+void submit_check_depth(struct host *host, struct waiter *waiter)
+{
+    waiter->too_deep = is_too_deep(host, waiter->body.bytes);
+    if (waiter->too_deep)
+        answer_too_deep(host, waiter);
+    else
+        arrive_again(host, waiter);
 }
 
 static void accept_request(struct host *host, struct waiter *waiter, const struct request *request)
@@ -191,6 +208,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
         waiter_index_add(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, waiter);
     }
 
+    waiter->too_deep = !waiter->remote && is_too_deep(host, request->body);
     const char *wrong = malformed(request, waiter->remote), *share = exceeded_share(host, request);
     if (host->stop.stage != STOP_NONE)
         answer_later(host, waiter, ERROR_SHUTTING_DOWN, NULL);
@@ -202,7 +220,7 @@ void submit_admit(struct host *host, uint64_t request_id, const struct request *
         answer_later(host, waiter, ERROR_OVERLOADED, share);
     else if (wrong != NULL)
         answer_later(host, waiter, ERROR_BAD_REQUEST, wrong);
-    else if (!waiter->remote && is_too_deep(host, request))
+    else if (waiter->too_deep && !level_may_be_stale(host, waiter))
         answer_too_deep(host, waiter);
     else
         accept_request(host, waiter, request);
@@ -236,6 +254,15 @@ static void route_stale(struct host *host, struct waiter *waiter)
     } else {
         answer_suspend(host, waiter, waiter->deadline_us);
     }
+}
+
+/* Such a request is never forwarded or proposed. It continues in submit_check_depth. */
+static void route_too_deep(struct host *host, struct waiter *waiter)
+{
+    if (state_trusted(host) && reads_can_follow(host))
+        reads_add(host, waiter);
+    else
+        answer_suspend(host, waiter, retry_at(host));
 }
 
 static void route_leading(struct host *host, struct waiter *waiter)
@@ -322,6 +349,8 @@ static void route(struct host *host, struct waiter *waiter)
                      "this node does not lead in the request's term: it was not applied");
     } else if (host_awaits_app(host) && waiter->kind != REQUEST_ADMIN && !waiter->inspects) {
         answer_later(host, waiter, ERROR_UNAVAILABLE, HOST_AWAITS_APP);
+    } else if (waiter->too_deep) {
+        route_too_deep(host, waiter);
     } else if (waiter->live) {
         live_route(host, waiter);
     } else if (waiter->uncertain && !may_ask_again(host, waiter)) {
@@ -414,7 +443,7 @@ static void expire(struct host *host, struct waiter *waiter)
     enum waiter_state state = waiter->state;
     if (state == WAITER_FORWARDED && forward_expire(host, waiter)) return;
 
-    bool not_begun = state == WAITER_ARRIVED || state == WAITER_COMMAND ||
+    bool not_begun = state == WAITER_ARRIVED || state == WAITER_COMMAND || waiter->too_deep ||
                      (state == WAITER_READING && waiter->consistency == CONSISTENCY_STALE) ||
                      (state == WAITER_LONG && waiter->kind == REQUEST_ADMIN);
     if (state == WAITER_COMMAND && propose_awaits_commits(host))

@@ -89,6 +89,49 @@ describe("a new cluster", function()
   end)
 end)
 
+describe("a call with arguments that only level 6 allows", function()
+  -- These are the MessagePack bytes of 40 nested arrays.
+  local DEEP = ("\x91"):rep(40) .. "\x01"
+
+  it("is rejected by each node at level 5, and does not reach the log", function()
+    local w <close> = cluster({ NEW, NEW, OLD }, FIRST)
+    local last = w.n1.host:status().last_index
+    for _, node in ipairs { w.n1, w.n2 } do
+      local command, query = node:submit(DEEP), node:query(DEEP)
+      w:advance(200)
+      assert.same(
+        { "bad_request", "bad_request" },
+        { node:answer(command), node:answer(query) }
+      )
+    end
+    assert.same({ last, 0 }, { w.n1.host:status().last_index, w.n2:counters().forwards })
+  end)
+
+  it("is not rejected by a follower that has missed the change of the level", function()
+    local w <close> = cluster({ NEW, NEW, NEW }, FIRST)
+    local last = w.n1.host:status().last_index
+    w.n1:admin "finalize"
+    while w.n1.host:status().last_index == last do
+      w:pass(10)
+      w.n1:fire_timer()
+      w.n1:iterate()
+      if w.n1.host:status().last_index == last then w:settle() end
+    end
+    w:isolate "n3"
+    w:advance(200)
+    assert.same({ 6, 6, 5 }, levels(w))
+
+    local hasty = w.n3:submit(DEEP, { timeout_ms = 100 })
+    local command, query = w.n3:submit(DEEP), w.n3:query(DEEP)
+    w:advance(200)
+    assert.equal("unavailable", w.n3:answer(hasty))
+    w:heal "n3"
+    w:advance(3000)
+    assert.equal("ok done 1 " .. DEEP, w.n3:answer(command))
+    assert.matches("^ok answer", w.n3:answer(query))
+  end)
+end)
+
 describe("finalize", function()
   it("reloads the app and takes a snapshot on every node, and may be repeated", function()
     local w <close> = cluster({ NEW, NEW, NEW }, FIRST)
