@@ -2,6 +2,8 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
+local programs = require "support.compatibility.upgrades.programs"
+local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 
 local APP = [[
@@ -105,5 +107,32 @@ describe("a cluster that begins at level 5", function()
     assert.matches("decode_plain, which level 5 lacks", expect.exit(1, convert "old"))
     run(0, "upgrade", "finalize", "--yes")
     expect.exit(0, convert "new")
+  end)
+end)
+
+describe("upgrade finalize stops before its dry run", function()
+  local old = releases.list()[2]
+  local it_with_release = programs.has_commit(old.commit) and cluster.it or pending
+
+  local function finalize(c, name)
+    local address = "--addr=" .. c:address(name)
+    return expect.exit(1, cluster.moonclave("upgrade", "finalize", "--yes", address))
+  end
+
+  it_with_release("if a follower runs 1.0.0, even if that follower is asked", function()
+    assert.equal("1.0.0", old.version)
+    local program_of = { n1 = cluster.program, n2 = programs.of_commit(old.commit) }
+    local c <close> = cluster.started {
+      nodes = 2,
+      wrap = function(_, name, _, words) return program_of[name], words end,
+    }
+    cluster.eventually("n1 leads", function()
+      c:http("n1", "POST", "/v1/admin/transfer", '{"id":"n1"}')
+      return c:leader() == "n1"
+    end)
+
+    for _, name in ipairs(c.names) do
+      assert.matches("^moonclave: upgrade finalize: n2 runs a release that", finalize(c, name))
+    end
   end)
 end)

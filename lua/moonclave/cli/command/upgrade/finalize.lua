@@ -9,6 +9,16 @@ local NO_WAY_BACK = "the cluster's compatibility level will rise from %d to %d, 
   .. "lack the new level cannot run this cluster afterwards"
 local CURE = "Remove the cause, which may need a deploy, or skip this dry run with --force"
 
+-- The leader checks this too, but only after the dry run and the question. Besides, the request may
+-- pass through a node of the old release, which would only complain of an unknown argument.
+local function check_members(status)
+  for _, member in ipairs(status.configuration) do
+    if member.level_max == status.level then
+      fail("conflict", NOT_UPGRADED, member.id, status.level)
+    end
+  end
+end
+
 -- Raises an error unless the app works at the next level. The time is not taken from --timeout.
 local function dry_run(options, cluster, status)
   local began = channel.clock()
@@ -48,6 +58,7 @@ not run api.lua.
     if level == 0 then cluster.fail_unconfirmed() end
 
     if status.level_max > level then
+      check_members(status)
       if not options.force then dry_run(options, cluster, status) end
       tried_index = status.app.index
       cluster:confirm(NO_WAY_BACK:format(level, level + 1))
