@@ -135,4 +135,10 @@ describe("upgrade finalize stops before its dry run", function()
       assert.matches("^moonclave: upgrade finalize: n2 runs a release that", finalize(c, name))
     end
   end)
+
+  cluster.it("if the node that is asked has lost the majority", function()
+    local c <close> = cluster.started { nodes = 2, flags = { "--initial-level=5" } }
+    c:kill "n2"
+    assert.matches("nothing was changed: no node can confirm", finalize(c, "n1"))
+  end)
 end)

@@ -22,6 +22,9 @@ end
 -- Raises an error unless the app works at the next level. The time is not taken from --timeout.
 local function dry_run(options, cluster, status)
   local began = channel.clock()
+  local _, current_node = cluster:current_status()
+  if not current_node then cluster.fail_unconfirmed() end
+
   local result = trial.of_cluster(cluster, status.level, options.timeout)
   trial.must_pass(cluster, result, "the level is unchanged", CURE)
   cluster:print(
