@@ -81,24 +81,61 @@ local function resume(archive, release, moment)
   end
 end
 
----Stops the archiver. Raises an error unless the archive has no gap, and a release restores each
----marked moment with the hash, the state and the rows of its backup.
----Returns the number of snapshots in the archive.
-function Archive:check(release)
-  self:__close()
-  local contents = verify(release, self.path)
-  assert.equal(1, #contents.ranges, "the archive has a gap")
+-- Restores the archive up to an index into a file. Returns the description of that backup.
+local function restore(archive, release, index)
+  local path = archive.path .. "-restored.backup"
+  os.remove(path)
+  run(release, "restore", archive.path, "--to=" .. index, "--output", path)
+  local restored = verify(release, path)
+  restored.backup = path
+  return restored
+end
 
-  local restored = self.path .. "-restored.backup"
-  for _, moment in ipairs(self.moments) do
-    local complaint = "the archive differs from the backup at index " .. moment.index
-    run(release, "restore", self.path, "--to=" .. moment.index, "--output", restored)
-    assert.equal(moment.state_hash, verify(release, restored).state_hash, complaint)
-    assert(export(release, moment.backup) == export(release, restored), complaint)
-    os.remove(restored)
+---Stops the archiver. Raises an error unless the archive has no gap, and a release restores each
+---marked moment of a level with the hash, the state and the rows of its backup.
+---Returns the number of those moments.
+function Archive:check(release, level)
+  self:__close()
+  -- A release cannot verify the snapshots of a level that it lacks.
+  if release.level_max >= self.moments[#self.moments].level then
+    assert.equal(1, #verify(release, self.path).ranges, "the archive has a gap")
   end
-  resume(self, release, self.moments[#self.moments])
-  return contents.snapshots
+
+  local moments = {}
+  for _, moment in ipairs(self.moments) do
+    if moment.level == level then table.insert(moments, moment) end
+  end
+  for _, moment in ipairs(moments) do
+    local complaint = "the archive differs from the backup at index " .. moment.index
+    local restored = restore(self, release, moment.index)
+    assert.equal(moment.state_hash, restored.state_hash, complaint)
+    assert(export(release, moment.backup) == export(release, restored.backup), complaint)
+  end
+  resume(self, release, moments[#moments])
+  return #moments
+end
+
+---Finds the entry that has raised the level by bisection, and returns its index. Raises an error
+---unless the release `new` restores the moments on both sides of it, and `old` only the first.
+function Archive:check_change(old, new)
+  local before, after = self.moments[1].index, self.moments[#self.moments].index
+  while after - before > 1 do
+    local middle = (before + after) // 2
+    if restore(self, new, middle).level > old.level_max then
+      after = middle
+    else
+      before = middle
+    end
+  end
+
+  assert.equal(restore(self, new, before).state_hash, restore(self, old, before).state_hash)
+  local output = "--output=" .. self.path .. "-rejected.backup"
+  local arguments = { "restore", self.path, "--to=" .. after, output }
+  assert.matches(
+    "level " .. new.level_max,
+    expect.exit(1, cluster.execute(old.program, arguments))
+  )
+  return after
 end
 
 return M

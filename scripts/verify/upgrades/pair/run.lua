@@ -1,15 +1,18 @@
 -- Upgrades five nodes from the previous release to this program, and takes them back, in random
--- order. The cluster keeps its level; ../chain.lua tests a change of the level. Each node
--- changes its program during a fault, while clients use SQL tables, timers, workflows and live
--- queries, and an archiver follows the log.
+-- order. If this program has a higher level, they are then upgraded again, and finalized. Each node
+-- changes its program during a fault, and so does the level. Meanwhile, clients use SQL tables,
+-- timers, workflows, live queries and the features of the new level (features.lua), and an archiver
+-- follows the log.
 --
 -- Usage: scripts/verify/upgrades/pair/run [--seed=N] [PROGRAM]
 -- PROGRAM is the previous release, by default built from spec/rules/releases/COMMITS. The seed
 -- repeats the order of the nodes and faults, but not the timing. MOONCLAVE_KEEP=1 keeps the logs.
+-- The programs need different versions, so before the release's commit use `make VERSION=X.Y.Z`.
 local archives = require "scripts.verify.upgrades.pair.archive"
 local assert = require "luassert"
 local check_tools = require "scripts.verify.upgrades.pair.tools"
 local cluster = require "support.cluster"
+local features = require "scripts.verify.upgrades.pair.features"
 local generator = require "support.generator"
 local loads = require "support.compatibility.upgrades.load"
 local networks = require "support.faults.network"
@@ -17,6 +20,7 @@ local programs = require "support.compatibility.upgrades.programs"
 local releases = require "support.compatibility.releases"
 local services = require "support.compatibility.upgrades.service"
 local shell = require "support.shell"
+local stages = require "support.compatibility.upgrades.stages"
 local streams = require "support.clients.streams"
 
 local PAUSE_MS = 80
@@ -62,6 +66,7 @@ end
 local NEW = release_of(cluster.program)
 local OLD = release_of(old_program or build_previous(NEW.version))
 assert(OLD.version ~= NEW.version, "both programs are release " .. NEW.version)
+local RAISES_LEVEL = NEW.level_max > OLD.level_max
 local random, began = generator(seed), os.time()
 
 local function say(format, ...)
@@ -125,6 +130,28 @@ local FAULTS = {
   end,
 }
 
+-- Each of these faults interrupts a `finalize`, and returns a description. `other` is a follower.
+local INTERRUPTIONS = {
+  function(t, leader, other)
+    t.network:cut(other, other)
+    t.c:kill(leader)
+    return ("the leader %s was killed, and %s was cut off"):format(leader, other)
+  end,
+  function(t, leader, other)
+    t.network:cut(leader, other)
+    return ("the leader %s was cut off, together with %s"):format(leader, other)
+  end,
+  function(t, _, other)
+    t.network:cut(other, other)
+    return ("the follower %s was cut off"):format(other)
+  end,
+  function(t)
+    t.c:kill(table.unpack(t.c.names))
+    t.c:launch()
+    return "all nodes were killed"
+  end,
+}
+
 -- ---- checks ----
 
 -- Makes `receiver` install a snapshot that `sender` has written. An attempt counts only if the
@@ -146,7 +173,10 @@ local function send_snapshot(t, sender, receiver)
     local after = service:status(receiver)
     if before.role ~= "leader" or after.term ~= before.term then return false end
     assert(after.node_counters.snapshots_installed > 0, "no snapshot was installed")
-    assert.not_equal(before.version, after.version)
+    assert(
+      before.version ~= after.version or after.level > OLD.level_max,
+      "the releases are equal"
+    )
     say(
       "%s (%s) has installed a snapshot of %s (%s)",
       receiver,
@@ -183,6 +213,7 @@ end
 
 local function check_nodes(t)
   t.load:progress()
+  if t.features then t.features:progress() end
   local changes = t.service:call("query/state").counts.changes
   for _, name in ipairs(t.c.names) do
     cluster.eventually(name .. " is ready", function() return t.c:ready(name) end)
@@ -198,7 +229,9 @@ local function check_hashes(t)
     cluster.eventually(name .. " agrees with the others at index " .. index, function()
       local log = t.c:log(name)
       assert(not log:find "diverged", log)
-      return t.service:status(name).divergence.agreed_index >= index
+      local status = t.service:status(name)
+      assert.same({}, status.tables_comparison.differing)
+      return status.divergence.agreed_index >= index
     end)
   end
 end
@@ -219,6 +252,15 @@ local function roll(t, from, to)
     check_hashes(t)
     assert.equal(to.version, t.service:status(name).version)
     say("%s runs %s: %s", name, to.version, description)
+    if RAISES_LEVEL and (to == OLD or step < #names) then
+      t.service:must_fail(
+        "runs a release that supports",
+        NEW.program,
+        "upgrade",
+        "finalize",
+        "--yes"
+      )
+    end
 
     if step == archiver_step then t.archive:follow(to) end
     if step == snapshot_step then
@@ -232,6 +274,95 @@ local function roll(t, from, to)
   t.archive:mark(from, t.load.waiting)
 end
 
+-- Runs `finalize`, and causes a fault `delay_ms` after its dry run. Returns true if the level has
+-- risen, which the command must not contradict.
+local function interrupt_finalize(t, interrupt, delay_ms)
+  local c, leader = t.c, t.c:leader()
+  local arguments = t.service:arguments("upgrade", "finalize", "--yes")
+  local log = ("%s/finalize-%d.log"):format(c.folder, delay_ms)
+  local process = cluster.process(NEW.program, arguments, { log = log })
+  while not process.exited and not shell.read(log):find "will rise" do
+    cluster.sleep(1)
+  end
+  cluster.sleep(delay_ms)
+
+  local description = interrupt(t, leader, shuffled(c:others(leader))[1])
+  t.load:progress()
+  t.load:progress()
+  t.network:heal()
+  if c.nodes[leader].process.exited then c:start(leader) end
+  local code, text = cluster.wait(process, 120000), shell.read(log)
+
+  t.load:progress()
+  c:catch_up(leader)
+  local has_risen = t.service:status(leader).level == NEW.level_max
+  assert(has_risen or code ~= 0, text)
+  assert(not (has_risen and text:find "unchanged"), text)
+  say("%d ms into finalize, %s: %s", delay_ms, description, text:match "([^\n]*)\n*$")
+  return has_risen
+end
+
+-- The fault comes a little later in each attempt, so that the last one is close to the change.
+local function finalize(t)
+  local absent = shuffled(t.c:others "n1")[1] -- The command asks n1.
+  t.service:lead(shuffled(t.c:others(absent))[1])
+  t.network:cut(absent, absent)
+  t.service:must_fail("does not respond", NEW.program, "upgrade", "finalize", "--yes")
+  t.network:heal()
+  say("finalize is rejected while %s is cut off", absent)
+  check_nodes(t)
+  t.archive:mark(NEW, t.load.waiting)
+
+  if t.features then t.features.may_rise = true end
+  local interrupt, delay_ms = shuffled(INTERRUPTIONS)[1], random(10)
+  while not interrupt_finalize(t, interrupt, delay_ms) do
+    assert(delay_ms < 10000, "finalize never succeeds")
+    delay_ms = delay_ms + delay_ms // 2 + random(20)
+    check_hashes(t)
+  end
+  if t.features then t.features.has_risen = true end
+  t.archive:mark(NEW, t.load.waiting)
+
+  stages.wait_for_level(t.service, NEW.level_max)
+  check_nodes(t)
+  check_hashes(t)
+  say("all nodes run level %d", NEW.level_max)
+end
+
+-- Repeats all faults at the new level, where the data now needs that level.
+local function disturb(t)
+  local names = shuffled(t.c.names)
+  for step, fault in ipairs(shuffled(FAULTS)) do
+    local description = fault(t, names[step], shuffled(t.c:others(names[step]))[1])
+    check_nodes(t)
+    check_hashes(t)
+    say("%s runs level %d: %s", names[step], NEW.level_max, description)
+  end
+  send_snapshot(t, names[1], names[2])
+  check_nodes(t)
+  t.archive:mark(NEW, t.load.waiting)
+end
+
+local function upgrade(t)
+  t.load:progress()
+  t.archive:mark(NEW, t.load.waiting)
+  roll(t, OLD, NEW)
+  roll(t, NEW, OLD)
+  if not RAISES_LEVEL then return end
+
+  roll(t, OLD, NEW)
+  finalize(t)
+  disturb(t)
+end
+
+local function audit_features(t)
+  t.features:audit()
+  for _, kind in ipairs { "values", "deploys" } do
+    local line = "%d %s of level %d were rejected without effect, and then %d were accepted"
+    say(line, t.features.rejected[kind], kind, features.LEVEL, t.features.accepted[kind])
+  end
+end
+
 local function run()
   local service <close> = services.new(OLD.program, { nodes = 5, flags = FLAGS })
   local archive <close> = archives.new(service)
@@ -239,16 +370,18 @@ local function run()
   local t =
     { service = service, c = c, archive = archive, network = networks.new(c), streams = {} }
   say("%s and %s with --seed=%d in %s", OLD.version, NEW.version, seed, c.folder)
+  if RAISES_LEVEL and features.LEVEL == NEW.level_max then
+    t.features = features.new(service, OLD.program, NEW.program)
+  end
   c:start()
   archive:follow(OLD)
 
   loads.during(service, function(load)
     t.load = load
-    load:progress()
-    archive:mark(NEW, load.waiting)
-    roll(t, OLD, NEW)
-    roll(t, NEW, OLD)
+    if not t.features then return upgrade(t) end
+    t.features:during(function() upgrade(t) end)
   end, PAUSE_MS)
+  if t.features then audit_features(t) end
   say("%d operations are linearizable", #t.load.history)
   say(
     "%d writes and timers, and %d workflows, took effect once",
@@ -258,9 +391,14 @@ local function run()
   say("all nodes have the hash %s, and none has diverged", service:status("n1").state_hash)
 
   for _, release in ipairs { OLD, NEW } do
-    local snapshots = archive:check(release)
-    local line = "%s restores %d moments exactly, from an archive with %d snapshot(s)"
-    say(line, release.version, #archive.moments, snapshots)
+    for level = OLD.level_max, release.level_max do
+      local count = archive:check(release, level)
+      say("%s restores %d moments of level %d exactly", release.version, count, level)
+    end
+  end
+  if RAISES_LEVEL then
+    local line = "the moments just before and after the change, at index %d, restore too"
+    say(line, archive:check_change(OLD, NEW))
   end
 end
 

@@ -2,6 +2,7 @@
 local assert = require "luassert"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local features = require "scripts.verify.upgrades.pair.features"
 local shell = require "support.shell"
 
 -- The arguments of each command, and a pattern for its output.
@@ -10,13 +11,11 @@ local function commands(folder, nodes)
   shell.write(lines, '{"path":["encoded"],"value":41}\n')
   return {
     { "status", prints = nodes.version:gsub("%p", "%%%0") },
-    { "health", prints = "5 of 5 voters" },
     { "member", "list", prints = "n5" },
     { "member", "transfer", "n3", prints = "n3" },
     { "config", "set", "sessions_max=777", prints = "777" },
     { "config", "list", "--changed", prints = "sessions_max +777" },
     { "events", "--once", prints = "leader" },
-    { "errors", prints = "No errors" },
     { "failures", prints = "no " },
     { "dormant", prints = "no" },
     { "sql", "SELECT min(id) FROM changes", prints = "%d;" },
@@ -28,16 +27,31 @@ local function commands(folder, nodes)
   }
 end
 
+-- Only the command that features.lua lets fail may have errors, or make the app degraded.
+local function health(service, tools)
+  local failing = "command " .. features.FAILING_COMMAND
+  cluster.eventually("the cluster is healthy", function()
+    local code, text = service:run(tools.program, "health")
+    local is_expected = code == 0 or code == 4 and text:find(failing .. " keeps failing")
+    return is_expected and text:find "5 of 5 voters", text
+  end)
+
+  local text = service:must(tools.program, "errors")
+  local rest, count = text:gsub("%S+ in " .. failing .. "\n.-\n\n", "")
+  assert.matches(count == 0 and "No errors" or "^A node forgets", rest)
+end
+
 -- If the shipped modules differ, only the nodes' release may deploy, but the other can roll back.
 -- The new app stays deployed, so that the other release's nodes will have to run its modules.
 local function deploy(service, tools, nodes)
   local c = service.cluster
   local function deployed() return service:status(c:leader()).app.hash end
   local before, app = deployed(), c.folder .. "/app"
-  shell.write_files(app, {
-    ["api.lua"] = shell.read(c.app .. "/api.lua"),
-    ["fsm.lua"] = shell.read(c.app .. "/fsm.lua") .. "-- replaces " .. before .. "\n",
-  })
+  shell.must("cp -RT %s %s", shell.quote(c.app), shell.quote(app))
+  shell.write(
+    app .. "/fsm.lua",
+    shell.read(c.app .. "/fsm.lua") .. "-- replaces " .. before .. "\n"
+  )
 
   local advice = "deploy with the program that the nodes run"
   local verdict = cluster.eventually("deploy works, or says what to do", function()
@@ -78,6 +92,7 @@ end
 ---Raises an error unless each command of the release `tools` works, or says which program to use.
 ---Returns a text that says what its `deploy` has done.
 return function(service, tools, nodes)
+  health(service, tools)
   for _, command in ipairs(commands(service.cluster.folder, nodes)) do
     local text = service:must(tools.program, table.unpack(command))
     assert.matches(command.prints, text)
