@@ -9,13 +9,27 @@ local M = {}
 local Network = {}
 Network.__index = Network
 
+-- Returns the system's table of TCP sockets, as read after `link` was accepted. With thousands of
+-- sockets, reading it for each link would stall the relays until all nodes connect again, for ever.
+local function socket_table(network, link)
+  if network.read_ns < link.accepted_ns then
+    network.read_ns = uv.hrtime()
+    network.socket_table = shell.read "/proc/net/tcp"
+  end
+  return network.socket_table
+end
+
 -- Returns the name of the node that has opened a connection, or false for any other process.
 -- This blocks all relays, so it reads /proc itself: `ss -p` is too slow on a busy machine.
-local function owner(c, link)
+local function owner(network, link)
   local established = (":%04X 0100007F:%04X 01"):format(link.peer.port, link.relay_port)
-  local inode = shell.read("/proc/net/tcp"):match(established .. (" +%S+"):rep(5) .. " +(%d+)")
+  local text = socket_table(network, link)
+  local _, last = text:find(established, 1, true)
+  local inode = last and text:match("^" .. (" +%S+"):rep(5) .. " +(%d+)", last + 1)
+  if not inode then return false end
+
   local socket = ("socket:[%s]"):format(inode)
-  for name, node in pairs(c.nodes) do
+  for name, node in pairs(network.c.nodes) do
     local folder = ("/proc/%d/fd/"):format(node.process.pid)
     local scan = uv.fs_scandir(folder)
     if scan then
@@ -29,7 +43,7 @@ end
 
 local function is_cut(network, link)
   if not network.minority then return false end
-  if link.from == nil then link.from = link.peer and owner(network.c, link) end
+  if link.from == nil then link.from = link.peer and owner(network, link) end
   return link.from and network.minority[link.from] ~= network.minority[link.to]
 end
 
@@ -55,7 +69,7 @@ local function accept(network, server, name)
   local caller, node = uv.new_tcp(), uv.new_tcp()
   network.sockets[caller], network.sockets[node] = true, true
   server:accept(caller)
-  local link = { to = name, peer = caller:getpeername() }
+  local link = { to = name, peer = caller:getpeername(), accepted_ns = uv.hrtime() }
   link.relay_port = server:getsockname().port
   node:connect("127.0.0.1", network.c.nodes[name].port, function(problem)
     if problem then return close(caller), close(node) end
@@ -68,7 +82,7 @@ end
 ---closes the relays.
 function M.new(c)
   local network, addresses, peers =
-    setmetatable({ c = c, held = {}, sockets = {} }, Network), {}, {}
+    setmetatable({ c = c, held = {}, sockets = {}, read_ns = 0 }, Network), {}, {}
   for i, name in ipairs(c.names) do
     local server, port = uv.new_tcp(), cluster.free_port(c.claims)
     network.sockets[server] = true
