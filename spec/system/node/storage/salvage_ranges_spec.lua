@@ -234,6 +234,7 @@ describe("repair salvage without an index of the keys", function()
       cluster.write_file(data .. "/tables.db", cluster.read_file(c.folder .. "/before-read.db"))
       damage(page_with(name, n))
       os.remove(c.folder .. "/salvaged")
+      os.remove(c.folder .. "/salvaged.lost")
       return salvage(1, "--output", c.folder .. "/salvaged")
     end
     assert.not_matches("reads rows", report_without("single", 500))
