@@ -71,6 +71,7 @@ local function read_lcov()
       local name = path:match "^src/%l+/"
         or path:match "^lua/moonclave/%l+/"
         or path:match "^lua/[%l_]+/"
+        or path
       if not parts[name] then
         parts[name] = { name = name, lines = 0, covered = 0 }
         parts[#parts + 1] = parts[name]
