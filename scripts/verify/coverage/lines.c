@@ -31,7 +31,7 @@ struct chunk {
  * The chunk comes from the program, from the source tree, or from the modules in an app. */
 static const char *own_name(const char *source)
 {
-    static const char *const starts[] = {"lua_modules/moonclave", "lua/moonclave", "@moonclave"};
+    static const char *const starts[] = {"lua/5.4/moonclave", "lua/moonclave", "@moonclave"};
     for (size_t i = 0; i < sizeof starts / sizeof *starts; i++) {
         const char *start = strstr(source, starts[i]);
         if (start != NULL) return strstr(start, "moonclave");
