@@ -225,7 +225,7 @@ describe("a stranger's memory in the kernel", function()
       )
       cluster.sleep(2500) -- A connection lingers for two seconds after its last response.
 
-      -- The kernel may pass more output to the clients at any time, so each attempt measures again.
+      -- While other sockets come and go, the kernel can list a socket twice, so measure repeatedly.
       cluster.eventually("the output in the kernel is counted", function()
         local in_kernel, counted = kernel_output(self), self:used()
         return in_kernel > 12 * 32 * KIB and counted >= in_kernel,
