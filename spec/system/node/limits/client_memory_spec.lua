@@ -298,15 +298,22 @@ describe("the client memory limit", function()
         )
         return answer.status, answer.body
       end
-      for i = 1, 24 do
-        local request = get(("text?size=%d&last=%d"):format(MIB, i), "authorization: ann\r\n")
-        crowd:open(self.http, request):read_until "\r\n\r\n"
+      local function stall()
+        local path = ("text?size=%d&last=%d"):format(MIB, #crowd + 1)
+        local one = crowd:open(self.http, get(path, "authorization: ann\r\n"))
+        return one:read_until "\r\n\r\n"
       end
+
+      -- The kernel may pass some output on at any time, which brings the user below the limit
+      -- again. So each attempt stalls one more connection.
+      cluster.eventually("both a large and a small result are rejected", function()
+        assert(#crowd < 24, "the user holds 24 MiB, and is still served")
+        return stall():find "^HTTP/1.1 429" and status "ann" == 429
+      end)
       assert.matches(
-        "^HTTP/1.1 429.*user or address hold more than a quarter",
-        (crowd[24]:read_until "}}")
+        "user or address hold more than a quarter",
+        (crowd[#crowd]:read_until "}}")
       )
-      assert.equal(429, (status "ann"))
       assert.equal(200, (status "bob"))
       crowd:close()
       cluster.eventually("the user is served again", function() return status "ann" == 200 end)
