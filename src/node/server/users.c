@@ -97,6 +97,12 @@ static struct slice credentials_of(struct server *server, const struct http_requ
     return buffer_slice(out);
 }
 
+/* Returns true if a result of credentials_of has more than the list of header names. */
+static bool has_known_header(const struct users *users, struct slice credentials)
+{
+    return credentials.size > strlen(users->headers) + 1;
+}
+
 /* Returns the slot that has this hash, or else the one to replace. */
 static struct remembered_verdict *slot_of(struct users *users, uint64_t hash)
 {
@@ -134,11 +140,27 @@ uint64_t users_last_owner(struct server *server, const struct http_request *http
     return verdict->owner;
 }
 
+static uint64_t hash_all_headers(const struct http_request *http)
+{
+    uint64_t hash = 0;
+    for (const struct http_header *at = http->headers; at < http->headers + http->header_count;
+         at++) {
+        hash = hash_seeded(at->name.data, at->name.size, hash);
+        hash = hash_seeded(at->value.data, at->value.size, hash);
+    }
+    return hash;
+}
+
+/* A request without the known headers may have its credentials in any other, so all of them count.
+ * Otherwise the app's request for its own keys would wait for the run that needs those keys. */
 uint64_t users_sharing_key(struct server *server, const struct http_request *http)
 {
     if (server->users->has_unreusable && !server->users->has_reusable) return 0;
     struct slice credentials = credentials_of(server, http);
-    return hash_pair(hash_bytes(credentials.data, credentials.size), server->app.outlines) | 1;
+    const uint64_t hash = has_known_header(server->users, credentials)
+                              ? hash_bytes(credentials.data, credentials.size)
+                              : hash_all_headers(http);
+    return hash_pair(hash, server->app.outlines) | 1;
 }
 
 /* Credentials that were not accepted are not remembered, because they may become valid at any
@@ -148,8 +170,7 @@ static void remember(struct server *server, const struct http_request *http, str
 {
     struct users *users = server->users;
     struct slice credentials = credentials_of(server, http);
-    if (users->bytes > REMEMBER_BYTES_MAX ||
-        (user == NULL && credentials.size > strlen(users->headers) + 1))
+    if (users->bytes > REMEMBER_BYTES_MAX || (user == NULL && has_known_header(users, credentials)))
         return;
     uint64_t hash = hash_bytes(credentials.data, credentials.size);
     struct remembered_verdict *verdict = slot_of(users, hash);

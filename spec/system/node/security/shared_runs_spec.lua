@@ -7,9 +7,14 @@ local streams = require "support.clients.streams"
 local API = [[
 local api, runs, is_open = { routes = {}, authenticate_cache_ms = CACHE_MS }, 0, false
 function api.authenticate(request)
-  local name = request.headers["x-key"]
+  local name = request.headers["x-key"] or "nobody"
   runs = runs + 1
   local number = runs
+  if name:find "^http:" then
+    local headers = { authorization = request.headers.authorization, ["x-key"] = "ann" }
+    local response = require "moonclave.http".request { url = name, headers = headers }
+    return { id = assert(response).body:match "%a+" }
+  end
   repeat sleep(5) until is_open and (name ~= "stuck" or number > 1)
   if name == "wrong" then error { code = "unauthorized" } end
   return { id = name == "by-path" and request.path or name }
@@ -93,6 +98,24 @@ describe("concurrent requests that need api.authenticate", function()
       assert.equal(2, runs())
     end
   )
+
+  -- The run may be waiting for that very request, as when moonclave.jwt fetches the app's own keys.
+  cluster.it("do not make a request without credentials wait for a user's run", function()
+    start(PATIENT)
+    local ann = send(1, "ann")
+    cluster.eventually("the run begins", function() return runs() == 1 end)
+    local _ <close> = streams.open(c, "n1", "/me/1")
+    cluster.eventually("a second run begins", function() return runs() == 2 end)
+    let_runs_end()
+    expect(ann, "<ann in VERSION>")
+  end)
+
+  cluster.it("do not wait for a run that has sent their credentials to the node", function()
+    start(PATIENT)
+    let_runs_end()
+    local url = ("http://127.0.0.1:%d/me/1"):format(c.nodes.n1.http_port)
+    expect(send(1, url .. "\r\nauthorization: Key ann"), "<ann in VERSION>")
+  end)
 
   cluster.it("share the next run if the client of the first one disconnects", function()
     start(PATIENT)
