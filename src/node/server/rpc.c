@@ -10,7 +10,8 @@
  *   live/NAME        a live query (replicated/request/request.h); its options also have "after": a
  *                    tag, and "wait": seconds
  *   backup/open      opens a backup of this node's state, one per connection: {"bytes", "checksum",
- *                    "index"}. The argument {"tables": false} leaves out the rows of SQL tables
+ *                    "index"}. The argument {"tables": false} leaves out the rows of SQL tables.
+ *                    "level_max" is the highest level that the client can read
  *   backup/history   opens the node's history instead: {"chain", "index", "last", "meta", "size",
  *                    "state_hash"}
  *   backup/read      the next bytes of either; the empty string at the end. The argument

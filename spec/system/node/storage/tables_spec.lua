@@ -270,7 +270,7 @@ describe("the SQL tables of a cluster", function()
     local client <close> = assert(connect { addresses = { address }, timeout = 20 })
     cluster.eventually(
       "a backup is open",
-      function() return client:rpc("backup/open", { { tables = true } }, { address = address }) end
+      function() return client:rpc("backup/open", nil, { address = address }) end
     )
     add("n1", 1)
     c:catch_up "n1"
@@ -284,7 +284,7 @@ describe("the SQL tables of a cluster", function()
     local client <close> = assert(connect { addresses = { address }, timeout = 20 })
     cluster.eventually(
       "a backup is open",
-      function() return client:rpc("backup/open", { { tables = true } }, { address = address }) end
+      function() return client:rpc("backup/open", nil, { address = address }) end
     )
     add("n1", 1)
     c:catch_up "n1"

@@ -178,6 +178,26 @@ describe("a backup", function()
   )
 end)
 
+-- That export would have each document as a string. 1.0.0's import takes such a file for valid, so
+-- it would empty the table before the cluster rejects the first document.
+from_1_0.it("1.0.0 cannot export a cluster of level 6, whose documents it misreads", function()
+  local c <close> = started()
+  local path = c:path "export.jsonl"
+  c:must(c.new, "export", path)
+  c:restart_with(c.new)
+  c:must(c.old, "export", path)
+  local before = shell.read(path)
+
+  c:finalize()
+  use_level_6(c)
+  expect_rejection(c:run(c.old, "export", path))
+  assert.equal(before, shell.read(path))
+
+  c:must(c.new, "export", path)
+  assert.matches('"tags":["1","2"]', shell.read(path), 1, true)
+  assert.equal(200, c:http("n1", "GET", "/v1/backup").status)
+end)
+
 describe("an archive that 1.0.0 has begun", function()
   -- Starts the archiver of `program`. Closing the result stops it.
   local function follow(c, program)

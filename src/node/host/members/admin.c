@@ -477,7 +477,7 @@ static const struct action {
      "rollback, shorten_retention, trial_only"},
     /* The node that receives one of these carries it out (requests/submit.c). */
     {"snapshot", NULL, NULL, NULL, false, ""},
-    {"backup", NULL, NULL, NULL, false, "tables"},
+    {"backup", NULL, NULL, NULL, false, "level_max, tables"},
     {"halt", NULL, NULL, NULL, false, "index, cancel, dry_run, force"},
     {"tables", NULL, NULL, NULL, false, "id, bytes, offset"},
 };
@@ -517,6 +517,7 @@ static const char *wrong_argument(struct task *task, const struct action *action
         {"inexact", MP_STRING, MP_NIL, "`inexact` is a string of bytes"},
         {"keep_data", MP_BOOLEAN, MP_NIL, "`keep_data` is true or false"},
         {"learner", MP_BOOLEAN, MP_NIL, "`learner` is true or false"},
+        {"level_max", MP_INTEGER, MP_NIL, "`level_max` is a compatibility level: a number"},
         {"rollback", MP_BOOLEAN, MP_NIL, "`rollback` is true or false"},
         {"shorten_retention", MP_BOOLEAN, MP_NIL, "`shorten_retention` is true or false"},
         {"tables", MP_BOOLEAN, MP_NIL, "`tables` is true or false"},

@@ -82,10 +82,35 @@ void snapshot_expire(struct host *host, struct waiter *waiter)
                      "the snapshot is not complete yet: it is being taken");
 }
 
+/* Rejects the request, and returns false, if the tool that asks does not run the cluster's level.
+ * An export streams the backup without seeing its level, and would misread the data. The tools of
+ * 1.0.0 send only `tables`. A download over HTTP has no arguments, and just copies the bytes. */
+static bool check_tool_level(struct host *host, struct waiter *waiter)
+{
+    struct slice arguments, tables;
+    uint64_t level_max;
+    if (!is_admin_action(waiter, "backup", &arguments)) return true;
+    if (!mp_get_u64(arguments, "level_max", &level_max)) {
+        if (!admin_argument(arguments, "tables", &tables)) return true;
+        level_max = LEVEL_1_0;
+    }
+    if (host->replica.system.level <= level_max) return true;
+
+    char text[ERROR_TEXT_MAX];
+    snprintf(text, sizeof text,
+             "the cluster runs level %" PRIu64 ", but this program supports no level above %" PRIu64
+             ", so it cannot read the data: use the release that the nodes run",
+             host->replica.system.level, level_max);
+    answer_error(host, waiter, ERROR_VERSION, text);
+    return false;
+}
+
 /* Without a leader a linearizable backup waits, like a query. While the SQL tables cannot be
  * frozen, a backup takes no snapshot, because it could not use it. */
 bool snapshot_route(struct host *host, struct waiter *waiter)
 {
+    if (!check_tool_level(host, waiter)) return true;
+
     bool stale = waiter->consistency == CONSISTENCY_STALE;
     if (backup_needs_rows(host, waiter) && sql_retry_freeze(host)) {
         wait_for_copy(host, waiter);

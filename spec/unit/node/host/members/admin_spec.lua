@@ -391,6 +391,7 @@ describe("an admin request", function()
       { "snapshot", { dry_run = true }, "no argument `dry_run`: there is only expected" },
       { "snapshot", { id = "n3" }, "no argument `id`" },
       { "backup", { tables = "false" }, "`tables` is true or false" },
+      { "backup", { level_max = "6" }, "`level_max` is a compatibility level" },
       { "tables", { id = 1, offset = 0, bytes = "", last = true }, "no argument `last`" },
       { "purge", { id = "n3" }, "no argument `id`" },
       { "finalize", { id = "n3" }, "no argument `id`" },
