@@ -391,13 +391,13 @@ static bool push_item(lua_State *L, struct mp_reader *reader, const struct mp_it
     return false;
 }
 
-/* Maps keep their nulls if they are within at least `nulls_from` containers. */
-static bool push(lua_State *L, struct mp_reader *reader, int nulls_from)
+/* The value itself has this `depth`. Maps keep their nulls from the depth `nulls_from` on. */
+static bool push(lua_State *L, struct mp_reader *reader, int depth, int nulls_from)
 {
     int top = lua_gettop(L);
     struct mp_item item;
     if (lua_checkstack(L, 4) && mp_read(reader, &item) &&
-        push_item(L, reader, &item, 0, nulls_from))
+        push_item(L, reader, &item, depth, nulls_from))
         return true;
     lua_settop(L, top);
     return false;
@@ -405,7 +405,7 @@ static bool push(lua_State *L, struct mp_reader *reader, int nulls_from)
 
 bool value_push(lua_State *L, struct mp_reader *reader)
 {
-    return push(L, reader, VALUE_DEPTH_MAX);
+    return push(L, reader, 0, VALUE_DEPTH_MAX);
 }
 
 bool value_push_bytes(lua_State *L, struct slice bytes)
@@ -418,12 +418,18 @@ bool value_push_bytes(lua_State *L, struct slice bytes)
 
 bool value_push_data(lua_State *L, struct mp_reader *reader)
 {
-    return push(L, reader, 0);
+    return push(L, reader, 0, 0);
+}
+
+bool value_push_reply(lua_State *L, struct mp_reader *reader)
+{
+    const int depth = VALUE_DEPTH_MAX - MP_SCAN_DEPTH_MAX;
+    return push(L, reader, depth, depth);
 }
 
 bool value_push_arguments(lua_State *L, struct mp_reader *reader)
 {
-    return push(L, reader, 1);
+    return push(L, reader, 0, 1);
 }
 
 /* ---- Lua to bytes ---- */

@@ -58,6 +58,9 @@ bool value_push(lua_State *L, struct mp_reader *reader); /* omits nulls: for rep
 bool value_push_data(lua_State *L, struct mp_reader *reader);
 /* omits them in the outermost map only */
 bool value_push_arguments(lua_State *L, struct mp_reader *reader);
+/* Works like value_push_data, but allows for the envelope that a node's reply may have around a
+ * value of the greatest depth, as that of a live query has. */
+bool value_push_reply(lua_State *L, struct mp_reader *reader);
 /* Works like value_push on the first value of the bytes, but pushes nil if it fails or the bytes
  * are empty. */
 bool value_push_bytes(lua_State *L, struct slice bytes);

@@ -500,6 +500,7 @@ static int next_response(lua_State *L)
     struct error error;
     size_t size;
     limits.elements = ELEMENTS_MAX;
+    limits.depth = MP_SCAN_DEPTH_MAX; /* A result may have an envelope around a value. */
 
     lua_settop(L, 1);
     enum error_code code = rpc_next(&channel->parser, bytes, &limits, &message, &size, &error);
@@ -509,7 +510,7 @@ static int next_response(lua_State *L)
         struct mp_reader reason = mp_reader_of(message.error),
                          result = mp_reader_of(message.result);
         lua_pushinteger(L, message.id);
-        if (value_push(L, &reason) && value_push_data(L, &result)) {
+        if (value_push(L, &reason) && value_push_reply(L, &result)) {
             channel->input_taken += size;
             return 3;
         }

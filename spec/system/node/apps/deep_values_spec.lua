@@ -24,6 +24,7 @@ function fsm.commands.brief(state, args, ctx)
   expire(innermost(state.docs[args.key]), 2, ctx.time + 1)
 end
 function fsm.queries.get(state, args) return state.docs[args.key] end
+function fsm.queries.wrapped(state, args) return { { state.docs[args.key] } } end
 function fsm.queries.echo(_, args) return args.value end
 function flows.define.pass(flow, value)
   return flow:query("echo", { value = flow:call("echo", value) })
@@ -38,6 +39,9 @@ function api.actions.make(n) return json.decode(("["):rep(n) .. ("]"):rep(n)) en
 api.routes["PUT /docs/:key"] = function(request)
   local value = assert(request:json())
   return 200, cluster.command("put", { key = request.params.key, value = value })
+end
+api.routes["GET /live/:key"] = function(request)
+  return 200, cluster.live("wrapped", { key = request.params.key })()
 end
 return api]],
 }
@@ -212,6 +216,28 @@ describe("at level 6", function()
     local response = c:http("n1", "POST", "/v1/command/reject", arguments("a", lists(127)))
     assert.equal(409, response.status, response.body)
     assert.matches(lists(127), response.body, 1, true)
+  end)
+
+  cluster.it("a live result at the limit reaches a handler inside its envelope", function()
+    post(c, "n1", "command/put", arguments("limit", lists(126)))
+    assert.equal(lists(128), c:http("n1", "GET", "/live/limit").body)
+  end)
+
+  cluster.it("a live result and a page of the state at the limit reach the REPL", function()
+    post(c, "n1", "command/put", arguments("limit", lists(126)))
+    local function repl(code)
+      local printed = expect.exit(0, tool(c, "repl", "--json", "-e", code))
+      return json.encode(json.decode(printed))
+    end
+    local live = 'require("moonclave").connect { addresses = { %q } }:live("wrapped", %s)()[1]'
+    assert.equal(lists(127), repl(live:format(c:address "n1", '{ key = "limit" }')))
+    assert.equal(lists(126), repl "state.docs.limit")
+  end)
+
+  it("a live result at the limit reaches a test of the kit", function()
+    local simulated = sim.cluster { app = app.path, nodes = 1, seed = 1 }
+    simulated:command("put", { key = "a", value = json.decode(lists(126)) })
+    assert.equal(lists(128), json.encode((simulated:live("wrapped", { key = "a" })())))
   end)
 
   it("the test kit passes documents, and follows changes at their greatest depth", function()

@@ -272,7 +272,7 @@ int cluster_push_reply(lua_State *L, const struct reply *reply)
 {
     int top = lua_gettop(L);
     struct mp_reader reader = mp_reader_of(reply->body);
-    if (reply->code == ERROR_OK && value_push_data(L, &reader)) return 1;
+    if (reply->code == ERROR_OK && value_push_reply(L, &reader)) return 1;
     enum error_code code = reply->code ? reply->code : ERROR_INTERNAL;
     lua_pushnil(L);
     if (reply->code && value_push(L, &reader) && lua_istable(L, -1)) {

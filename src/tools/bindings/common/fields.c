@@ -68,7 +68,7 @@ int push_hex(lua_State *L, uint64_t value)
 int push_data(lua_State *L, struct slice bytes)
 {
     struct mp_reader reader = mp_reader_of(bytes);
-    return value_push_data(L, &reader) ? 1 : luaL_error(L, "these bytes are not a value");
+    return value_push_reply(L, &reader) ? 1 : luaL_error(L, "these bytes are not a value");
 }
 
 struct slice push_encoded(lua_State *L, int at)
