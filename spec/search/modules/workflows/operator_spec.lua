@@ -47,6 +47,12 @@ local MISTAKES = {
     "run = parent and runs.find(state, parent)",
     "run = nil",
   },
+  ["a dismissal forgets the action that it abandons"] = {
+    "an action may have had its effect, and is not listed",
+    "workflows/abandoned",
+    "if texts[1] then kept.note_abandoned(state, run, texts) end",
+    "",
+  },
   ["a timeout forgets a child's bug"] = {
     "a child's bug is not listed",
     "workflows/runs",
@@ -287,9 +293,10 @@ local function play_round(run)
 end
 
 -- With correct code, retries and dismissals must empty the list, except of work that repeats.
+-- A dismissal that abandons an action needs a second one.
 local function clear_failures(run)
   deploy(run, { bugs = {}, audits = true })
-  for _, resolve in ipairs { retry, dismiss } do
+  for _, resolve in ipairs { retry, dismiss, dismiss } do
     await_work(run)
     for _, failure in ipairs(list_failures(run)) do
       resolve(run, failure)
@@ -336,6 +343,7 @@ describe("an operator who deploys bugs, corrects them, retries and dismisses", f
       "a rollback",
       "give_up: done",
       "job: expected",
+      "mail: abandoned",
       "mail: bug",
       "mail: outage",
       "on_end: bug",

@@ -6,6 +6,8 @@
 --   * A compensation needs a rejection, a timeout, an outage, or a dismissal that has named it.
 --   * A child does not go on after its timeout, and its bug stays listed.
 --   * Only an operator repeats an action that has no attempts left.
+--   * An action without a compensation is listed if it may have had its effect, and a dismissal or
+--     a later rejection compensates the steps before it.
 --
 -- An *item* is a timer, a job, a schedule or a workflow. A workflow's `family` lists the workflow
 -- that was accepted, which is its `root`, and that workflow's children.
@@ -122,6 +124,7 @@ local function attempt_action(self, item, seen)
   if seen.outcome == "outage" and item.attempts == 0 then
     item.has_reason, item.has_outage = true, true
   end
+  if seen.outcome == "rejection" and item.outcomes.mail then item.has_unreversed_mail = true end
 end
 
 local function give_up(item)
@@ -173,6 +176,7 @@ local function may_be_listed(self, item)
   if item.has_bug or item.keeps_bug or item.has_stuck_end or item.has_outage then
     return true
   end
+  if item.has_unreversed_mail then return true end
   if item ~= item.root then return item.had_bug and may_compensate(item) end
   if item.kind ~= "order" or item.status then return false end
   return item.input.weak and (bugs.line_1 or bugs.line_2)
@@ -204,6 +208,8 @@ local function workflow_difference(self, item, listed)
     return "a child's bug is not listed after its timeout"
   elseif not failure and item.has_outage then
     return "work is lost: an outage has ended it, and it is not listed"
+  elseif not failure and item.has_unreversed_mail then
+    return "an action may have had its effect, and is not listed"
   end
   for _, member in ipairs(item.family) do
     if listed[member.label] and (not member.status or member.has_stuck_end) then return nil end
@@ -255,6 +261,15 @@ function M:dismiss(label, named)
   end
   item.root.has_dismissal = true
   item.has_bug, item.keeps_bug, item.has_outage = false, false, false
+
+  local mail = item.outcomes.mail
+  if item.status then
+    item.has_unreversed_mail = false
+  elseif mail and mail ~= "rejection" then
+    item.has_unreversed_mail = true
+    self.count "mail: abandoned"
+  end
+
   for _, other in ipairs(named) do
     self.items[other].is_named = true
   end
