@@ -453,7 +453,7 @@ static int machine_check_select(lua_State *L)
 {
     struct slice schema = fsm_schema(check_machine(L, 1)->fsm), sql = check_slice(L, 2);
     struct buffer out = {0};
-    struct error error;
+    struct error error = {0};
     enum error_code code = sql_check_select(schema, sql, &out, &error);
     push_buffer(L, &out);
     return code == ERROR_OK ? push_data(L, check_slice(L, -1)) : push_failure(L, &error);

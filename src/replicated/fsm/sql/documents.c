@@ -27,7 +27,7 @@ static void charge_printing(lua_State *L, struct slice value)
 static struct slice push_text(lua_State *L, const struct sql_column *column, struct slice value)
 {
     struct buffer *text = &fsm_of(L)->sql->document;
-    struct error error;
+    struct error error = {0};
     luaL_checkstack(L, LUA_MINSTACK, NULL);
     charge_printing(L, value);
 

@@ -164,9 +164,11 @@ static uint64_t find_expired_below(const struct overlay *overlay, const struct r
 static bool is_deleted(struct overlay *overlay, const struct row_read *read, struct slice key,
                        struct bounds *last)
 {
-    return key_is_between(key, bytes_of(overlay, last->low), bytes_of(overlay, last->high)) ||
-           deletions_find(overlay, read, key, &(size_t){0}, COUNT(overlay->deletions, deletion),
-                          last);
+    if (key_is_between(key, bytes_of(overlay, last->low), bytes_of(overlay, last->high)))
+        return true;
+
+    size_t first = 0;
+    return deletions_find(overlay, read, key, &first, COUNT(overlay->deletions, deletion), last);
 }
 
 /* Writes the primary key of a row of the file to overlay.key, and returns it. */
