@@ -198,7 +198,7 @@ function fsm.commands.put(_, row, ctx) ctx.sql.put("t", row) end]]
     shell.write(c.app, NEXT_APP)
     expect_rows(c, ROWS)
     shim.set(c, "n1", { sql_write_ms = STALLED_MS })
-    c:must(c.old, "deploy", c.app, "--yes", "--skip-dry-run")
+    c:must(c.new, "deploy", c.app, "--yes", "--skip-dry-run")
     assert.matches(RAISED, c:must(c.new, "upgrade", "finalize", "--yes", "--force"))
     assert.equal(1, c:facts().tables_indexes.building)
   end
