@@ -480,7 +480,21 @@ local function check_unconfirmed(status)
   )
 end
 
--- A cluster without an app has no level yet, and its leader decides.
+-- A cluster without an app has no level yet, and gets one with the restore.
+local function check_first_level(cluster, status, about)
+  local level = levels.of_next_app(cluster, status)
+  if about.level <= level then return end
+  fail(
+    "bad_request",
+    "nothing was sent: the backup needs level %d, the cluster would begin at level %d: start all "
+      .. "nodes with a release that runs level %d, and without a lower --initial-level",
+    about.level,
+    level,
+    about.level
+  )
+end
+
+-- Checks the level of a cluster that has an app.
 local function check_level(status, about)
   if status.level > 0 and status.level < channel.level_min then
     local text =
@@ -778,6 +792,7 @@ The exit code is 70 if a file is damaged.
     else
       check_unconfirmed(status) -- The first step checks the level.
     end
+    if status.level == 0 then check_first_level(cluster, status, backup.about) end
 
     local backup_level = backup.about.level
     if options.app then

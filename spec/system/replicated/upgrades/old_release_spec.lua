@@ -48,6 +48,10 @@ local function use_level_6(c)
   add(c, "d", { "1", "2" })
 end
 
+local function await_leader(c)
+  cluster.eventually("n1 leads", function() return c:facts().role == "leader" end)
+end
+
 local function checksums(path)
   return shell.must("find %s -type f -exec sha256sum {} + | sort -k 2", shell.quote(path))
 end
@@ -176,6 +180,27 @@ describe("a backup", function()
       assert.equal("ad: a d12", contents(c))
     end
   )
+
+  from_1_0.it("of level 6 fails its dry run on an empty cluster of 1.0.0", function()
+    local c <close> = started()
+    local path = c:path "documents"
+    c:restart_with(c.new)
+    c:finalize()
+    use_level_6(c)
+    c:must(c.new, "backup", path)
+
+    local empty <close> = from_1_0.cluster { nodes = 1, app = false }
+    await_leader(empty)
+    local text = expect.exit(1, empty:run(c.new, "restore", path, "--dry-run"))
+    assert.matches("the backup needs level 6, the cluster would begin at level 5", text)
+
+    empty:stop "n1"
+    empty.programs.n1 = c.new
+    empty:launch()
+    await_leader(empty)
+    empty:must(c.new, "restore", path, "--yes")
+    assert.equal("ad: a d12", contents(empty))
+  end)
 end)
 
 -- That export would have each document as a string. 1.0.0's import takes such a file for valid, so
