@@ -13,6 +13,7 @@ local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local lookups = require "moonclave.cli.rows.lookups"
 local modules = require "moonclave.cli.stored.modules"
+local pass_risks = require "moonclave.cli.deploy.pass_risks"
 local plural = require "moonclave.base.format".plural
 local reviews = require "moonclave.cli.deploy.reviews"
 local row_caches = require "moonclave.cli.rows.cache"
@@ -82,6 +83,25 @@ local function compare_declarations(job)
     end
   end
   return true
+end
+
+-- ---- filled and computed columns ----
+
+-- Unlike a deploy, raising the level begins no pass that would correct the stored values.
+local function compare_columns(job)
+  local old, new = { machine = job.old }, { machine = assert(copy_at(job, job.level)) }
+  local sampled = pass_risks.sample(old, new, job.cache)
+  for _, path in ipairs(collections.keys(sampled)) do
+    local sample = sampled[path].sample
+    if sample.error then
+      local text = "the function of %s fails for the row %s: %s"
+      add(job, "problems", text, path, sample.row, sample.error)
+    elseif sample.differing > 0 then
+      local text = "the computed column %s changes in %d of %s, but stored rows would keep their "
+        .. "old values until the next deploy"
+      add(job, "problems", text, path, sample.differing, plural(sample.rows, "sampled row"))
+    end
+  end
 end
 
 -- ---- open work of the modules ----
@@ -229,6 +249,7 @@ local function compare(job)
   }
 
   if not compare_declarations(job) then return end
+  compare_columns(job)
   compare_reviews(job)
   compare_runs(job)
 end

@@ -69,6 +69,20 @@ end
 function fsm.queries.noted(state) return state.noted end
 return fsm]]
 
+-- Two of its computed columns depend on the limit of level 5 on nesting.
+local COMPUTING_APP = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+local json = require "moonclave.json"
+local function is_readable() return json.decode(("["):rep(30) .. ("]"):rep(30)) ~= nil end
+fsm.sql.tables.t = { key = { "n" }, columns = {
+  n = "integer",
+  same = { type = "integer?", computed = function(row) return row.n end },
+  changing = { type = "boolean?", computed = is_readable },
+  failing = { type = "boolean?", computed = function() return assert(not is_readable(), "read") end },
+} }
+function fsm.commands.add(_, _, ctx) ctx.sql.put("t", { n = 1 }) end
+return fsm]]
+
 local function app(broken) return (APP:gsub("%u%u+", { BROKEN = broken, NEW = NEW })) end
 
 local function run(c, ...)
@@ -224,6 +238,25 @@ describe("the dry run at a new level", function()
     assert.matches(WORKFLOW, text)
     assert.matches("keep fails in 1 of 1 calls [^\n]*it was not too deep", text)
     assert.equal(5, level_of(c))
+  end)
+
+  cluster.it("finds the computed columns whose stored values depend on the level", function()
+    local c <close> = cluster.new { nodes = 1, flags = { "--initial-level=5" } }
+    c.app = c.folder .. "/fsm.lua"
+    shell.write(c.app, COMPUTING_APP)
+    c:start()
+    assert.equal(200, c:http("n1", "POST", "/v1/command/add", "{}").status)
+    local backup = backup_of(c)
+
+    local function check(text)
+      assert.matches("the computed column t.changing changes in 1 of 1 sampled row", text)
+      assert.matches("the function of t.failing fails for the row { n = 1 }: [^\n]*read", text)
+      assert.not_matches("t.same", text, 1, true)
+    end
+    check(must(1, c, "upgrade", "finalize", "--yes"))
+    assert.equal(5, level_of(c))
+    must(0, c, "upgrade", "finalize", "--yes", "--force")
+    check(must(1, c, "restore", backup, "--yes"):match "nothing was sent.*")
   end)
 
   cluster.it("uses the level that a restore gives to a cluster without an app", function()

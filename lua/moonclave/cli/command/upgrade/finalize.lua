@@ -42,10 +42,10 @@ release cannot run the cluster afterwards, so the command asks for confirmation.
 the change while a member does not respond or still runs the previous release, and if the app does
 not load at the new level. If the level is already the newest, nothing changes.
 
-The command begins with a dry run, which tries the open workflows, pending timers and recent
-commands at both levels. It stops if something works only at the present level, if the dry run is
-not possible, or if somebody deploys meanwhile. The dry run needs twice the state's memory, and does
-not run api.lua.
+The command begins with a dry run, which tries the open workflows, pending timers, computed columns
+and recent commands at both levels. It stops if something works only at the present level, if the
+dry run is not possible, or if somebody deploys meanwhile. The dry run needs twice the state's
+memory, and does not run api.lua.
 
   moonclave upgrade finalize --addr 127.0.0.1:5002
 ]],
