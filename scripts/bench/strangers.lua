@@ -236,13 +236,14 @@ local function measure_work(c, attack, seconds)
 end
 
 -- In a flood, the many cheap rejections can hide the cost of an admitted request. This measures
--- requests that arrive one at a time, from one address after the other.
+-- requests that arrive one at a time, from one address after the other. They come from another
+-- subnet than the flood, because they could otherwise spend its whole burst.
 local function measure_admitted(c, attack)
   local row = setmetatable(
     { manner = "once", clients = 1, pipeline = 1 },
     { __index = attack.row }
   )
-  local calm <close> = flood.new(row, attack.port, attack.addresses)
+  local calm <close> = flood.new(row, attack.port, attack.addresses, 1)
   run_for(calm, options.flood / 10)
   return measure_work(c, calm, options.flood / 3)
 end

@@ -137,16 +137,17 @@ local flood = {}
 flood.__index = flood
 
 -- Returns a flood that has not begun. Its connections come from `addresses` addresses, beginning
--- with 127.0.0.2. `outcomes` counts the responses of all its runs by their outcome.
-function M.new(row, port, addresses)
+-- with 127.0.SUBNET.2, where `subnet` is 0 by default. `outcomes` counts the responses of all its
+-- runs by their outcome.
+function M.new(row, port, addresses, subnet)
   local self = { row = row, port = port, addresses = addresses, open = {}, outcomes = {} }
-  self.opened, self.sent = 0, 0
+  self.subnet, self.opened, self.sent = subnet or 0, 0, 0
   return setmetatable(self, flood)
 end
 
 function flood:connect()
   self.opened = self.opened + 1
-  local from = "127.0.0." .. 2 + self.opened % self.addresses
+  local from = ("127.0.%d.%d"):format(self.subnet, 2 + self.opened % self.addresses)
   local one = M.connect(self.port, from, self.row.encrypts and native.tls() or nil)
   self.open[one] = not one.is_closed or nil
   function one.on_close() self.open[one] = nil end
