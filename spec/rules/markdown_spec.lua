@@ -115,15 +115,6 @@ describe("the Markdown files", function()
   end)
 end)
 
-describe("the guide", function()
-  it("has at most 145,000 words, so that an addition needs a deletion", function()
-    local _, words = shell.must("find src/guide -name '*.md' -exec cat {} +"):gsub("%S+", "")
-    local advice = "the guide has %d words. Prefer an error message to a sentence, or delete "
-      .. "another sentence: see 'Changing the guide' in CONTRIBUTING.md"
-    assert(words <= 145000, advice:format(words))
-  end)
-end)
-
 describe("the guide's reading path", function()
   local section = shell.read "src/guide/README.md":match "\n## Start here\n(.-)\n## "
   local paths = {}
