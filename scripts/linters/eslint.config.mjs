@@ -1,0 +1,14 @@
+// The rules of ESLint for scripts/lint. The packages are in build/linters, not beside this file.
+import { createRequire } from "node:module";
+
+const load = createRequire(new URL("../../build/linters/", import.meta.url));
+const globals = load("globals");
+
+export default [
+  load("@eslint/js").configs.recommended,
+  { languageOptions: { globals: { ...globals.browser, ...globals.node } } },
+  ...load("typescript-eslint").config({
+    files: ["**/*.ts", "**/*.mts"],
+    extends: load("typescript-eslint").configs.recommended,
+  }),
+];
