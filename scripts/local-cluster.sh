@@ -40,7 +40,7 @@ cluster_node() { # N: starts (again) node N
     eval "node_port=\$port$1 node_http=\$http$1"
     # shellcheck disable=SC2086
     "$program" start "$app" --id "n$1" --addr "127.0.0.1:$node_port" --http-port "$node_http" \
-        --peers "$peers" --data "$folder/n$1" $flags >>"$folder/n$1.log" 2>&1 &
+        --peers "$peers" --data "$folder/n$1" --insecure $flags >>"$folder/n$1.log" 2>&1 &
     eval "pid$1=$!"
 }
 

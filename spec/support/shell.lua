@@ -3,6 +3,10 @@ local uv = require "luv"
 
 local M = {}
 
+-- Most nodes of specs, benchmarks and long tests have no secret. Unlike --insecure, the variable
+-- does not change the health of an earlier release. Commands from documents run without it.
+uv.os_setenv("MOONCLAVE_INSECURE", "1")
+
 -- Runs a command. Returns its exit code and its output.
 function M.run(format, ...)
   local command = select("#", ...) > 0 and format:format(...) or format

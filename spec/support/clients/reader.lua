@@ -136,7 +136,7 @@ function reader:shell(command)
   end
   return {
     "-c",
-    ("PATH='%s':$PATH; curl() { command curl -s --noproxy '*' \"$@\"; }; %s"):format(
+    ("unset MOONCLAVE_INSECURE; PATH='%s':$PATH; curl() { command curl -s --noproxy '*' \"$@\"; }; %s"):format(
       cluster.program:match "^(.*)/",
       (line:gsub("%w+", self.real))
     ),

@@ -121,7 +121,7 @@ describe("the guide's production cluster", function()
 
   local function start_nodes(someone)
     local start = "env CREDENTIALS_DIRECTORY=copies moonclave start --config nN.lua "
-      .. "--access-log 2>nN.log & nN=$!"
+      .. "--data data/nN --access-log 2>nN.log & nN=$!"
     for i = 1, 3 do
       someone:type((start:gsub("nN", "n" .. i)))
     end

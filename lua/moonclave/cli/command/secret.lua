@@ -8,7 +8,7 @@ start all nodes with it. The nodes then encrypt their traffic, and require the s
 from everybody who connects.
 
   moonclave secret > cluster.secret
-  moonclave start examples/kv --secret-file cluster.secret --addr 10.0.0.1:5001
+  moonclave start --config n1.lua --secret-file cluster.secret
   moonclave status --addr 10.0.0.1:5001 --secret-file cluster.secret
 
 To change the secret of a running cluster, add the new one as the last line of each machine's file.

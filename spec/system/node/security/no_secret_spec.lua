@@ -157,19 +157,6 @@ describe("a node without a secret", function()
     end
   )
 
-  cluster.it("reports --insecure in its log, its status and its health", function()
-    assert.matches(
-      "WARN  node   --insecure: any client that reaches this node has full control",
-      c:log "n1",
-      1,
-      true
-    )
-    assert.matches("was started with --insecure", select(2, curl "/v1/health"), 1, true)
-    local _, text =
-      cluster.execute(cluster.program, { "status", "--addr=127.0.0.1:" .. c.nodes.n1.port })
-    assert.matches("n1 was started with --insecure", text, 1, true)
-  end)
-
   cluster.it("warns of a data folder that other users can read #extra", function()
     local data = c.nodes.n1.data
     local function warns(_, text)

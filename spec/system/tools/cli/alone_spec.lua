@@ -25,7 +25,8 @@ describe("the program alone in an empty folder", function()
 
   local function node()
     local function wrap(_, _, _, arguments) return command(arguments) end
-    local one = cluster.new { nodes = 1, app = "examples/kv", wrap = wrap }
+    local one =
+      cluster.new { nodes = 1, app = "examples/kv", wrap = wrap, flags = { "--insecure" } }
     one.nodes.n1.data = "data"
     return one:start(), "127.0.0.1:" .. one.nodes.n1.port
   end

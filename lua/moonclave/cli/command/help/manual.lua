@@ -127,6 +127,9 @@ the file with the cluster's secret, unless a flag or a config file names one.
 .B MOONCLAVE_TOKEN
 a token with which commands connect; it takes precedence over MOONCLAVE_SECRET_FILE.
 .TP
+.B MOONCLAVE_INSECURE
+if 1, a node that listens only on loopback addresses may start without a secret.
+.TP
 .B MOONCLAVE_TEMPORARY_DATA
 if set, a data folder on tmpfs or on a container's overlay draws no warning.
 .TP
