@@ -51,7 +51,8 @@ int LLVMFuzzerRunDriver(int *count, char ***words, int (*one)(const uint8_t *, s
     __attribute__((weak));
 __typeof__(uv_run) __real_uv_run, __wrap_uv_run;
 uint64_t __wrap_hash_header(void), __wrap_raft_chunk_checksum(void);
-int __wrap_uv_tcp_connect(void), __wrap_uv_getaddrinfo(void);
+int __wrap_uv_tcp_connect(void);
+void *__wrap_net_lookup_start(void);
 
 /* An attacker can compute checksums, and a fuzzer cannot: here they are all 0. */
 uint64_t __wrap_hash_header(void)
@@ -67,9 +68,9 @@ int __wrap_uv_tcp_connect(void)
 {
     return UV_ENETUNREACH;
 }
-int __wrap_uv_getaddrinfo(void)
+void *__wrap_net_lookup_start(void)
 {
-    return UV_EAI_NONAME;
+    return NULL;
 }
 
 /* ---- one connection ---- */

@@ -6,10 +6,8 @@
 #include "node/net/internal.h"
 
 #include "base/memory.h"
-#include "node/net/thread.h"
 
 #include <assert.h>
-#include <netdb.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/resource.h>
@@ -195,28 +193,4 @@ bool net_address_numeric(const char *host, uint16_t port, struct sockaddr_storag
     memset(address, 0, sizeof *address);
     return uv_ip4_addr(host, port, (struct sockaddr_in *)address) == 0 ||
            uv_ip6_addr(host, port, (struct sockaddr_in6 *)address) == 0;
-}
-
-int net_resolve(struct net *net, uv_getaddrinfo_t *request, uv_getaddrinfo_cb resolved,
-                const char *host, uint16_t port)
-{
-    char service[8];
-    const struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
-    snprintf(service, sizeof service, "%u", (unsigned)port);
-    if (resolved != NULL) thread_pool_start(net->loop);
-    return uv_getaddrinfo(net->loop, request, resolved, host, service, &hints);
-}
-
-void net_addresses_copy(struct net_addresses *addresses, const struct addrinfo *found)
-{
-    addresses->count = 0;
-    for (; found != NULL && addresses->count < NET_ADDRESSES_MAX; found = found->ai_next) {
-        struct sockaddr_storage *address = &addresses->items[addresses->count];
-        memset(address, 0, sizeof *address);
-        memcpy(address, found->ai_addr, found->ai_addrlen);
-        size_t same = 0;
-        while (memcmp(&addresses->items[same], address, sizeof *address) != 0)
-            same++;
-        if (same == addresses->count) addresses->count++;
-    }
 }

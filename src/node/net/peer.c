@@ -36,9 +36,7 @@ struct net_peer {
     /* While waiting, the backoff. While connecting, the delay before the next address or the
      * timeout. While up, the time limit for net_peer_confirm. */
     uv_timer_t timer;
-    uv_getaddrinfo_t resolving;
-    bool resolver_busy; /* its callback is pending, so the peer must not be freed */
-    bool timer_closed;
+    struct net_lookup *lookup;      /* in progress, or null; it may outlast its attempt */
     bool confirmed;                 /* net_peer_confirm was called for the current connection */
     uint64_t up_ms;                 /* when that connection was made */
     bool refused;                   /* an address has refused the current attempt */
@@ -172,18 +170,6 @@ static void connect_next(struct net_peer *peer, int status)
         attempt_failed(peer, uv_strerror(status));
 }
 
-static void maybe_free(struct net_peer *peer)
-{
-    if (peer->state == PEER_CLOSED && peer->timer_closed && !peer->resolver_busy) memory_free(peer);
-}
-
-static void timer_closed(uv_handle_t *handle)
-{
-    struct net_peer *peer = handle->data;
-    peer->timer_closed = true;
-    maybe_free(peer);
-}
-
 /* Appends `seen` to the addresses of the attempt. Returns false if there is none, or it is among
  * them. */
 static bool add_seen(struct net_peer *peer)
@@ -197,25 +183,21 @@ static bool add_seen(struct net_peer *peer)
     return true;
 }
 
-static void resolved(uv_getaddrinfo_t *request, int status, struct addrinfo *found)
+/* A result is used even after its attempt has timed out, because all may be this slow. */
+static void resolved(void *context, int status, const struct net_addresses *addresses)
 {
-    struct net_peer *peer = request->data;
-    peer->resolver_busy = false;
-    /* A result is used even after its attempt has timed out, because all may be this slow. */
-    if (peer->state != PEER_CLOSED) {
-        net_addresses_copy(&peer->addresses, status == 0 ? found : NULL);
-        add_seen(peer);
-        connect_next(peer, status);
-    }
-    uv_freeaddrinfo(found);
-    maybe_free(peer);
+    struct net_peer *peer = context;
+    peer->lookup = NULL;
+    peer->addresses = *addresses;
+    add_seen(peer);
+    connect_next(peer, status);
 }
 
 static void attempt(uv_timer_t *timer)
 {
     struct net_peer *peer = timer->data;
     assert(peer->state == PEER_WAITING);
-    if (peer->resolver_busy) { /* the last resolution is still in progress */
+    if (peer->lookup != NULL) {
         wait_and_retry(peer);
         return;
     }
@@ -231,9 +213,8 @@ static void attempt(uv_timer_t *timer)
     }
 
     peer->state = PEER_RESOLVING;
-    int status = net_resolve(peer->net, &peer->resolving, resolved, peer->host, peer->port);
-    peer->resolver_busy = status == 0;
-    if (status != 0) attempt_failed(peer, uv_strerror(status));
+    peer->lookup = net_lookup_start(peer->net, peer->host, peer->port, resolved, peer);
+    if (peer->lookup == NULL) attempt_failed(peer, "cannot start a thread to look up the name");
 }
 
 struct net_peer *net_peer_new(struct net *net, const char *host, uint16_t port, uint64_t seed,
@@ -248,7 +229,7 @@ struct net_peer *net_peer_new(struct net *net, const char *host, uint16_t port, 
     snprintf(peer->host, sizeof peer->host, "%s", host);
     random_init(&peer->random, seed);
     uv_timer_init(net->loop, &peer->timer);
-    peer->timer.data = peer->resolving.data = peer;
+    peer->timer.data = peer;
     /* The first attempt is an event like the others: not made within this call. */
     peer->state = PEER_WAITING;
     uv_timer_start(&peer->timer, attempt, 0, 0);
@@ -299,7 +280,7 @@ void net_peer_close(struct net_peer *peer)
     if (peer == NULL) return;
     assert(peer->state != PEER_CLOSED);
     close_streams(peer);
-    if (peer->resolver_busy) uv_cancel((uv_req_t *)&peer->resolving);
+    if (peer->lookup != NULL) net_lookup_cancel(peer->lookup);
     peer->state = PEER_CLOSED;
-    uv_close((uv_handle_t *)&peer->timer, timer_closed);
+    uv_close((uv_handle_t *)&peer->timer, net_free_data);
 }

@@ -123,6 +123,39 @@ describe("a host name whose first address is dead", function()
 end)
 
 describe("a slow resolver", function()
+  cluster.it("delays neither the lookups of other names nor a node's exit #extra", function()
+    -- The shim reads each address from a file, and opening a pipe without a writer blocks for ever.
+    local hosts <close> = shell.folder()
+    shell.must("cd %s && mkfifo n1.test n2.test n3.test n4.test", shell.quote(hosts.path))
+    local function by_own_name(c, name, program, arguments)
+      local known = { "start", ("--advertise=%s.test:%d"):format(name, c.nodes[name].port) }
+      for i = 2, #arguments do
+        known[#known + 1] = arguments[i]:gsub("(n%d)=127%.0%.0%.1", "%1=%1.test")
+      end
+      return shim.wrap(c, name, program, known)
+    end
+    local c <close> = cluster.new { nodes = 6, wrap = by_own_name, hosts = hosts.path }
+    local n5, reached = uv.new_tcp(), false
+    local _ <close> = setmetatable({}, { __close = function() n5:close() end })
+    assert(n5:bind("127.0.0.1", c.nodes.n5.port))
+    assert(n5:listen(8, function() reached = true end))
+    cluster.write_file(hosts.path .. "/n6.test", "127.0.0.1")
+
+    -- The name of n5 is known only after the other four lookups have begun.
+    c:launch "n6"
+    cluster.eventually(
+      "a lookup hangs",
+      function() return c:log "n6":find "no answer in time" end
+    )
+    cluster.write_file(hosts.path .. "/n5.test", "127.0.0.1")
+    cluster.eventually("n6 connects to n5", function() return reached end)
+
+    local process = c.nodes.n6.process
+    cluster.signal(process, "sigterm")
+    cluster.eventually("n6 exits", function() return process.exited end)
+    assert.equal(0, process.code)
+  end)
+
   cluster.it(
     "lets a node connect with an answer that comes after the timeout #extra",
     function()
