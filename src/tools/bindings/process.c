@@ -3,6 +3,9 @@
  * of an assert.
  *
  *   start(f) -> child         Forks. The child runs f(send), and sends messages by send(bytes).
+ *   confine() -> true         For a child of `start` that will run foreign code. Gives up the
+ *                             terminal and all inherited files. Root also becomes the user nobody,
+ *                             in the folder /. Fails as the functions of `io` do.
  *   run(file, words, terminal) -> child
  *                             Forks. The child runs the program `file` with these words, its name
  *                             first. Its standard input ends when this process ends, and Ctrl-C
@@ -32,8 +35,10 @@
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <grp.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdlib.h>
@@ -47,6 +52,7 @@
 #define CHILDREN_MAX 256
 #define OUTPUT_KEPT  16384
 #define WORDS_MAX    128
+#define NOBODY       65534 /* the id of that user and of its group */
 
 struct child {
     pid_t pid;            /* 0: reaped */
@@ -104,6 +110,29 @@ static void run_function(lua_State *L, int messages, int output)
     if (status != LUA_OK) fprintf(stderr, "%s\n", luaL_tolstring(L, -1, NULL));
     fflush(NULL);
     _exit(status == LUA_OK ? 0 : 1);
+}
+
+static int confine(lua_State *L)
+{
+    assert(send_fd > STDERR_FILENO);
+    const pid_t parent = getppid();
+
+    /* The finalizers of the parent's objects would close descriptors that are reused by then. */
+    lua_gc(L, LUA_GCSTOP);
+    send_fd = dup2(send_fd, STDERR_FILENO + 1);
+    closefrom(send_fd + 1);
+
+    /* With the terminal, the code could type commands into the user's shell. */
+    bool done = setsid() >= 0 && freopen("/dev/null", "r", stdin) != NULL &&
+                prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0;
+    if (done && (getuid() == 0 || geteuid() == 0))
+        done = chdir("/") == 0 && setgroups(0, NULL) == 0 && setgid(NOBODY) == 0 &&
+               setresuid(NOBODY, NOBODY, NOBODY) == 0;
+    if (!done) return luaL_fileresult(L, false, NULL);
+
+    prctl(PR_SET_PDEATHSIG, SIGKILL); /* A change of the user clears this setting. */
+    if (getppid() != parent) _exit(1);
+    return push_boolean(L, true);
 }
 
 /* One of the pipes stays open while the program runs: `messages` if the program uses the terminal,
@@ -370,8 +399,8 @@ int luaopen_moonclave_process(struct lua_State *L)
         {"__gc", collect},        {"signal", signal_group}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"start", start}, {"run", run}, {"wait", wait_for}, {"take_signal", take_signal},
-        {"cores", cores}, {NULL, NULL},
+        {"start", start}, {"run", run},         {"wait", wait_for}, {"take_signal", take_signal},
+        {"cores", cores}, {"confine", confine}, {NULL, NULL},
     };
     define_type(L, CHILD, methods);
     luaL_newlib(L, functions);

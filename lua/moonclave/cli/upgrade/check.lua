@@ -3,6 +3,7 @@ local add = require "moonclave.cli.upgrade.report".add
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local check_app = require "moonclave.cli.upgrade.app"
+local check_restart = require "moonclave.cli.upgrade.restart"
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local replay = require "moonclave.cli.upgrade.replay"
@@ -114,7 +115,9 @@ return function(cluster, timeout)
     not_covered = {},
   }
 
-  check_members(report, cluster:ask_leader "status", cluster:ask_leader "health")
+  local leader = cluster:ask_leader "status"
+  check_members(report, leader, cluster:ask_leader "health")
+  check_restart(report, cluster, status, leader)
   if check_level(report, status) then
     local app, succeeded = replay(report, node, status)
     if app then

@@ -2,6 +2,7 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"
+local uv = require "luv"
 
 local FSM = [[return {
   commands = { pay = function() end, wipe = function() end },
@@ -55,6 +56,7 @@ describe("the api.lua of the cluster #extra", function()
       }
       run("admin", "deploy", app("new", "admin", "old"), "--yes", "--keep-data")
       shell.write(folder .. "/loads", "")
+      shell.must("chmod 711 '%s' && chmod 666 '%s/loads'", folder, folder) -- for the user nobody
     end)
   end)
 
@@ -103,5 +105,49 @@ describe("the api.lua of the cluster #extra", function()
     local text = run("admin", "rollback", "--skip-dry-run", "--yes")
     assert.matches("\nopens +admin %-> public: wipe\n", text)
     assert.not_matches("nobody", text)
+  end)
+end)
+
+describe("`upgrade check` loads the api.lua of the cluster #extra", function()
+  -- In the check, this fails with a description of its process as the message.
+  local DESCRIBING_API = [[
+if not io.open("/proc/self/cmdline"):read("a"):find "%zupgrade%z" then return {} end
+local facts = io.popen "id -u; id -G; echo token=$MOONCLAVE_TOKEN; ls -l /proc/self/fd | grep -c socket"
+local pid, session = io.open("/proc/self/stat"):read("a"):match "^(%d+) .*%) %a %d+ %d+ (%d+)"
+error(facts:read("a"):gsub("\n", " ") .. "detached=" .. tostring(pid == session), 0)]]
+
+  -- Runs the check with a token, through the command in the arguments, if any. Returns its output.
+  local function failed_check(...)
+    local c <close> = cluster.new { nodes = 1 }
+    local secret = "--secret-file=" .. c.folder .. "/secret"
+    c.app, c.flags = c.folder .. "/app", { secret }
+    shell.write_files(
+      c.app,
+      { ["fsm.lua"] = FSM:format("admin", "t"), ["api.lua"] = DESCRIBING_API }
+    )
+    shell.must("'%s' secret > '%s/secret'", cluster.program, c.folder)
+    local _, token = cluster.moonclave("token", "--name=ann", "--role=operate", secret)
+    local words = { "MOONCLAVE_TOKEN=" .. token:match "mct1%S+", ... }
+    for _, word in ipairs { cluster.program, "upgrade", "check", "--addr=" .. c:address "n1" } do
+      table.insert(words, word)
+    end
+    c:start()
+    return (expect.exit(1, cluster.execute("env", words)))
+  end
+
+  cluster.it("without the token, the terminal, or the privileges of root", function()
+    local text = failed_check()
+    assert.matches("api.lua does not load: .* token= 0 detached=true", text)
+    local user = uv.getuid() == 0 and "65534 65534 token" or uv.getuid() .. " "
+    assert.matches("api.lua does not load: " .. user, text, 1, true)
+  end)
+
+  if not os.execute "unshare -r true 2>/dev/null" then
+    return pending "not at all if root cannot become another user (there are no user namespaces)"
+  end
+  cluster.it("not at all if root cannot become another user", function()
+    local text = failed_check("unshare", "-r")
+    assert.matches("must not run as root.*run the check as another user", text)
+    assert.not_matches("detached", text)
   end)
 end)

@@ -111,6 +111,16 @@ describe("the check of the deployed app", function()
   end)
 
   it(
+    "reports an api.lua that ends its process",
+    function()
+      assert.equal(
+        "api: api.lua does not load: it ends its process with signal 9",
+        problems { ["fsm.lua"] = EMPTY, ["api.lua"] = 'os.execute "kill -9 $PPID"' }
+      )
+    end
+  )
+
+  it(
     "reports a SELECT that this SQLite cannot prepare",
     function()
       assert.matches(
@@ -214,6 +224,7 @@ describe("the check of a cluster whose level this program does not run", functio
   local function report_for(level, level_max, ...)
     local responses = {
       status = {
+        id = "n0",
         level = level,
         level_max = level_max,
         app = { index = 1 },
@@ -223,7 +234,13 @@ describe("the check of a cluster whose level this program does not run", functio
     }
     local function ask(_, method) return responses[method] end
     local function current(self) return responses.status, self end
-    return check { address = "", rpc = ask, ask_leader = ask, current_status = current }
+    return check {
+      address = "",
+      rpc = ask,
+      ask_leader = ask,
+      current_status = current,
+      probe = function() end,
+    }
   end
 
   it("says which step must come first", function()

@@ -1,0 +1,161 @@
+-- The way from 1.1.0 to this program, which has the same level but is stricter about its flags.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local json = require "moonclave.json"
+local programs = require "support.compatibility.upgrades.programs"
+local releases = require "support.compatibility.releases"
+local services = require "support.compatibility.upgrades.service"
+local shell = require "support.shell"
+
+local commit
+for _, release in ipairs(releases.list()) do
+  if release.version == "1.1.0" then commit = release.commit end
+end
+if not programs.has_commit(commit) then
+  return pending "nodes of 1.1.0: git lacks that commit; use a full clone"
+end
+local OLD, NEW = programs.of_commit(commit), cluster.program
+
+-- Returns a cluster of 1.1.0 that is not yet started. Its nodes run in its folder, without --data
+-- and without MOONCLAVE_INSECURE. `c.extras[name]` has further flags, and the `variable` and the
+-- `program` of a node.
+local function old_cluster(extras)
+  local c = cluster.new {
+    wrap = function(c, name, _, arguments)
+      local extra = c.extras[name] or {}
+      local words = { "-C", c.folder, "MOONCLAVE_INSECURE=" .. (extra.variable or "") }
+      words[#words + 1] = extra.program or OLD
+      for _, word in ipairs(arguments) do
+        if not word:find "^%-%-data=" then words[#words + 1] = word end
+      end
+      return "env", table.move(extra, 1, #extra, #words + 1, words)
+    end,
+  }
+  c.extras = extras
+  return c
+end
+
+-- Runs `upgrade check`. Returns the texts of its problems and warnings of one kind, and its verdict.
+local function check(c, kind)
+  local words = { "upgrade", "check", "--json", "--addr=" .. c:address "n1", c.flags[1] }
+  local report = cluster.eventually("a report", function()
+    local _, text = cluster.execute(NEW, words)
+    return text:find '"passed"' and json.decode(text), text
+  end)
+  local found = { passed = report.passed }
+  for _, list in ipairs { "problems", "warnings" } do
+    found[list] = {}
+    for _, finding in ipairs(report[list]) do
+      if finding.kind == kind then table.insert(found[list], finding.text) end
+    end
+  end
+  return found
+end
+
+local function add_secret(c)
+  shell.must("'%s' secret >'%s/secret'", NEW, c.folder)
+  c.flags = { "--secret-file=" .. c.folder .. "/secret" }
+end
+
+-- Asserts that this program rejects the flags of n1, and accepts those of the other nodes.
+local function assert_only_n1_is_rejected(c)
+  for _, name in ipairs { "n2", "n3" } do
+    c:stop(name)
+    c.extras[name].program = NEW
+    c:start(name)
+  end
+  c:stop "n1"
+  c.extras.n1 = { program = NEW }
+  c:launch "n1"
+  assert.equal(2, (cluster.wait(c.nodes.n1.process)))
+end
+
+describe("`upgrade check` on a cluster of 1.1.0 #extra", function()
+  cluster.it("names the node that has neither a secret nor --insecure", function()
+    local c <close> = old_cluster { n2 = { "--insecure" }, n3 = { variable = "1" } }
+    local found = check(c:start(), "start")
+    assert.same({ false, 1, {} }, { found.passed, #found.problems, found.warnings })
+    assert.matches("^n1 has neither a secret nor %-%-insecure", found.problems[1])
+    assert_only_n1_is_rejected(c)
+
+    c.extras.n1 = { variable = "1" }
+    assert.is_true(check(c:start "n1", "start").passed)
+  end)
+
+  cluster.it("names the node that has a secret but no --data, and its folder", function()
+    local c <close> = old_cluster {
+      n1 = { "--config=n1.lua" },
+      n2 = { "--data", "data/n2" },
+      n3 = { "--config", "n3.lua" },
+    }
+    shell.write_files(c.folder, {
+      ["n1.lua"] = 'return { app_config = { data = 1 } } -- data = "elsewhere"',
+      ["n3.lua"] = 'return { data = "third" }',
+    })
+    add_secret(c)
+    local found = check(c:start(), "start")
+    assert.same({ false, 1, {} }, { found.passed, #found.problems, found.warnings })
+    local flag = found.problems[1]:match "^n1 has a secret but no %-%-data.* %-%-data (/.*)"
+    assert_only_n1_is_rejected(c)
+
+    c.extras.n1 = { "--data=" .. flag, program = NEW }
+    assert.is_true(check(c:start "n1", "start").passed)
+    assert.not_matches("removed", c:log "n1")
+  end)
+
+  cluster.it("warns of a node that it cannot inspect, and of the archiver", function()
+    local c <close> = old_cluster {}
+    for _, name in ipairs(c.names) do
+      c.extras[name] = { "--data=" .. name }
+    end
+    add_secret(c)
+    c:start():stop "n3"
+    assert.same({}, check(c, "archive").warnings)
+    local found = check(c, "start")
+    assert.is_true(found.passed)
+    assert.matches("^the flags of n3 cannot be read.* %-%-data", found.warnings[1])
+
+    local words =
+      { "backup", "--follow", c.folder .. "/a", "--addr=" .. c:address "n1", c.flags[1] }
+    local archiver = cluster.process(OLD, words, { log = c.folder .. "/archiver.log" })
+    local _ <close> = setmetatable({}, {
+      __close = function()
+        cluster.signal(archiver, "sigkill")
+        cluster.wait(archiver)
+      end,
+    })
+    local text = cluster.eventually(
+      "a warning",
+      function() return check(c, "archive").warnings[1] end
+    )
+    assert.matches("needs --keep once", text, 1, true)
+  end)
+end)
+
+cluster.it("nodes of 1.1.0 and of this program run together, whichever leads #extra", function()
+  local service <close> = services.new(OLD, {})
+  local c = service.cluster:start()
+  assert.matches("\npassed", service:must(NEW, "upgrade", "check"))
+  service:restart("n1", NEW)
+
+  local written = ""
+  for leader, program in pairs { n1 = OLD, n2 = NEW } do
+    service:lead(leader)
+    for _, name in ipairs(c.names) do
+      local value = " " .. leader .. "/" .. name
+      service:call("command/change", { kind = "append", key = "k", value = value }, name)
+      written = written .. value
+    end
+    service:must(program, "backup", c.folder .. "/" .. leader .. ".backup")
+    service:check_agreement()
+    service:must(program, "health")
+  end
+
+  assert.equal(written, service:call("query/read", { key = "k" }, "n1").value)
+
+  -- The way back is open too.
+  service:snapshot "n1"
+  service:restart("n1", OLD)
+  service:check_agreement()
+  expect.exit(0, cluster.execute(OLD, { "restore", "--verify", c.folder .. "/n2.backup" }))
+end)
