@@ -7,7 +7,7 @@
 #include <time.h>
 
 #define DAY_S        86400
-#define NOTICE_S     (14 * DAY_S) /* the same as in the health rules and the alert rules */
+#define NOTICE_S     (14 * DAY_S) /* the same as in the alert rules */
 #define LISTED_S     (DAY_S + 3600)
 #define STILL_USED_S 600
 
@@ -109,13 +109,22 @@ static void write_tokens(const struct server *server, struct buffer *out)
 
 /* ---- the certificate, and the status ---- */
 
+/* Returns how long before its expiry a certificate is reported. Tools renew a certificate when half
+ * or a third of its life is left, so the last quarter begins only if they have failed. */
+static uint64_t notice_s(struct tls_validity valid)
+{
+    const uint64_t quarter_s =
+        valid.until_s > valid.from_s ? (valid.until_s - valid.from_s) / 4 : 0;
+    return quarter_s < NOTICE_S ? quarter_s : NOTICE_S;
+}
+
 void expiry_check_certificate(struct server *server)
 {
     if (server->auth.certificate == NULL) return;
-    uint64_t until_s = tls_certificate_until_s(server->auth.certificate);
-    if (until_s > wall_s(server) + NOTICE_S) return;
+    const struct tls_validity valid = tls_certificate_validity(server->auth.certificate);
+    if (valid.until_s > wall_s(server) + notice_s(valid)) return;
     warn_daily(server, &server->expiry.certificate_logged_s, "TLS certificate",
-               server->options.tls_cert, until_s);
+               server->options.tls_cert, valid.until_s);
 }
 
 void server_write_credentials(const struct server *server, struct mp_map *map)
@@ -123,8 +132,11 @@ void server_write_credentials(const struct server *server, struct mp_map *map)
     const struct auth *auth = &server->auth;
     const struct error *error =
         auth->secrets_error.code != ERROR_OK ? &auth->secrets_error : &auth->certificate_error;
-    uint64_t until_s = auth->certificate != NULL ? tls_certificate_until_s(auth->certificate) : 0;
-    mp_put_optional(map, "certificate_expires_ms", auth->certificate != NULL, until_s * 1000);
+    const bool has_tls = auth->certificate != NULL;
+    const struct tls_validity valid =
+        has_tls ? tls_certificate_validity(auth->certificate) : (struct tls_validity){0};
+    mp_put_optional(map, "certificate_expires_ms", has_tls, valid.until_s * 1000);
+    mp_put_optional(map, "certificate_notice_ms", has_tls, notice_s(valid) * 1000);
     mp_put_optional_text(map, "credentials_error", error->code != ERROR_OK ? error->text : NULL);
     write_tokens(server, mp_put(map, "expiring_tokens"));
 }

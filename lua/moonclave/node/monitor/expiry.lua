@@ -3,7 +3,6 @@
 local M = {}
 
 local MINUTE_MS, HOUR_MS, DAY_MS = 60000, 3600000, 86400000
-local NOTICE_MS = 14 * DAY_MS
 
 local function duration(ms)
   if ms >= 2 * DAY_MS then return ms // DAY_MS .. " days" end
@@ -25,7 +24,7 @@ end
 ---Returns the text of the certificate's problem, or nil if there is none.
 function M.certificate_problem(status)
   local remaining_ms = M.certificate_remaining_ms(status)
-  if not remaining_ms or remaining_ms > NOTICE_MS then return nil end
+  if not remaining_ms or remaining_ms > status.certificate_notice_ms then return nil end
   return ("has a TLS certificate that %s: replace the files of --tls-cert and --tls-key"):format(
     describe(remaining_ms)
   )

@@ -91,6 +91,10 @@ local function certificate_remaining_s(status)
   return remaining_ms and remaining_ms / 1000
 end
 
+local function certificate_notice_s(status)
+  return status.certificate_notice_ms and status.certificate_notice_ms / 1000
+end
+
 local CALLS, TABLES = "measurements.app.calls", "measurements.app.tables"
 
 -- stylua: ignore
@@ -299,6 +303,8 @@ return {
   { title = "Credentials",
     { "certificate_remaining_seconds", certificate_remaining_s,
       "time until the TLS certificate expires; negative afterwards" },
+    { "certificate_notice_seconds", certificate_notice_s,
+      "remaining time from which the TLS certificate is reported as expiring" },
     { "token_remaining_seconds", "remaining_ms",
       "time until a token that is in use expires, if that is less than two weeks",
       each = expiry.tokens, labels = "token" },

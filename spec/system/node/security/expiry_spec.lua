@@ -7,6 +7,7 @@ local DAY_S = 86400
 
 describe("a node with a secret and a certificate", function()
   local c, file
+  local issued = "20200101000000Z"
 
   -- Replaces the node's certificate with a chain of certificates that last so many days. A negative
   -- number gives one that has expired.
@@ -14,7 +15,7 @@ describe("a node with a secret and a certificate", function()
     local chain = ""
     for _, days in ipairs { ... } do
       local dates = os.date(
-        "!-startdate 20200101000000Z -enddate %Y%m%d%H%M%SZ",
+        "!-startdate " .. issued .. " -enddate %Y%m%d%H%M%SZ",
         os.time() + math.floor(days * DAY_S)
       )
       chain = chain
@@ -111,6 +112,53 @@ describe("a node with a secret and a certificate", function()
       assert.matches("chain expires at %d.*chain expired at %d", c:log "n1")
     end
   )
+
+  cluster.it(
+    "reports a certificate of six days only in the last quarter of its life",
+    function()
+      local function certify_at_age(days)
+        issued = os.date("!%Y%m%d%H%M%SZ", os.time() - math.floor(days * DAY_S))
+        certify(6 - days)
+        cluster.eventually(
+          "the new certificate",
+          function() return metric_days "certificate_remaining_seconds" == math.floor(6 - days) end
+        )
+      end
+      local logged = #c:log "n1"
+      certify_at_age(3.5)
+      assert.is_nil(problem "certificate")
+      assert.equal(1, metric_days "certificate_notice_seconds")
+      certify_at_age(4.75)
+      assert.is_true(problem "certificate".note)
+      cluster.eventually(
+        "a warning",
+        function() return c:log "n1":find("chain expires", logged) end
+      )
+      assert.equal(1, select(2, c:log "n1":sub(logged):gsub("chain expires", "")))
+      certify_at_age(0.5)
+    end
+  )
+
+  cluster.it("keeps its key if the new one has a passphrase, and would not start", function()
+    shell.must(
+      "cd '%s' && cp key plain && openssl pkey -in key -aes256 -passout pass:example -out locked "
+        .. "&& mv locked key",
+      c.folder
+    )
+    cluster.eventually("the log", function() return c:log "n1":find "key cannot be used" end)
+    local text, other = problem "credentials".text, "--data=" .. c.folder .. "/other"
+    local ports = { cluster.free_port(c.claims), cluster.free_port(c.claims) }
+    local flags = { other, "--addr=127.0.0.1:" .. ports[1], "--http-port=" .. ports[2] }
+    table.insert(flags, "--advertise=" .. c:address "n1")
+    local code, output = cluster.execute(cluster.program, c:arguments("n1", flags))
+    assert(os.rename(c.folder .. "/plain", c.folder .. "/key"))
+    await_problem("credentials", "^$")
+
+    assert.matches("key cannot be used for TLS: it has a passphrase", text)
+    assert.matches("key cannot be used for TLS: it has a passphrase", output)
+    assert.equal(2, code)
+    assert.not_matches("pass phrase", c:log "n1" .. output)
+  end)
 
   cluster.it("names an expiring token for as long as some client has not renewed it", function()
     local old, new = token("billing", 13.5), token("billing", 90)

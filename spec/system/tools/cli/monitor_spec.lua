@@ -36,6 +36,9 @@ local SERIES = {
   { "archive_index", "7x4 0 7x14", ArchiveOld = "7x4 0x15" },
   { "archive_age_seconds", "1x8 70 1x10", ArchiveOld = "1x4 0+1x15" },
   { "certificate_remaining_seconds", "1300000-60x20", CertificateExpires = "1200000-60x20" },
+  -- The node above is of a release without a notice, and this one has a certificate of six days.
+  { 'certificate_remaining_seconds{id="b"}', "400000-60x20", CertificateExpires = "9000x20" },
+  { 'certificate_notice_seconds{id="b"}', "129600x20" },
   { 'token_remaining_seconds{token="a"}', "600-60x9 stale", TokenExpires = "1200000-60x20" },
   { "api_worker_faults_total", "3x20", WorkerFaults = "3x15 4x4" },
   { 'app_problems{code="a.b",severity="warning"}', "0x4 3x2 0x12", AppProblem = "3x20" },
