@@ -9,7 +9,6 @@
 #include "base/msgpack/mp.h"
 #include "node/script/monitor.h"
 #include "node/script/policy.h"
-#include "replicated/vm/bundle.h"
 #include "replicated/vm/library.h"
 
 static void log_script_line(void *component, const char *text)
@@ -116,6 +115,10 @@ void app_review(struct node *node)
 {
     const struct slice bundle = buffer_slice(&server_app(node->server)->bundle);
     if (bundle.size == 0 || !host_ready(node->host)) return;
+    const struct raft_status status = node_raft_status(node);
+    if (raft_log_term(host_raft(node->host), status.applied_index) != status.term ||
+        status.applied_index < node->leader_commit)
+        return;
     node->app_reviewed = true;
 
     if (bundle.size > node->options->settings.entry_bytes_max) {
@@ -125,14 +128,11 @@ void app_review(struct node *node)
                   bundle.size);
     }
 
-    struct buffer local = {0};
-    const char *path = node->options->app;
-    if (path != NULL && bundle_read(path, &local, NULL, NULL) == ERROR_OK &&
-        bundle_hash(buffer_slice(&local)) != bundle_hash(bundle)) {
+    if (known_apps_review(node)) {
         log_write(LOG_LEVEL_WARN, "files",
-                  "the app in %s is not the cluster's: the node runs the cluster's", path);
+                  "the app in %s is not the cluster's: the node runs the cluster's",
+                  node->options->app);
     }
-    buffer_deinit(&local);
 }
 
 struct load {

@@ -356,6 +356,14 @@ local function add_outdated_zones(problems, status, zones)
   add(problems, "tzdata", "warning", #names, text).id = status.id
 end
 
+local function add_undeployed_app(problems, status)
+  if not status.undeployed_app then return end
+  local text = "was started with files that have never been deployed, and runs the cluster's app "
+    .. "instead: run `moonclave deploy %s`, or start the node without these files"
+  text = printable(text:format(status.undeployed_app))
+  add(problems, "undeployed", "warning", 1, text).id = status.id
+end
+
 ---Returns all problems of the app.
 ---@param status table  the node's status without its nulls, with `app_health` and `failing_calls`
 ---                     if those are known
@@ -372,6 +380,7 @@ function M.problems(status)
   add_kept_timers(problems, app_health)
   add_waiting_timers(problems, app_health)
   if status.ready then add_dormant_modules(problems, status) end
+  add_undeployed_app(problems, status)
   add_late_timers(problems, status)
   add_failed_tasks(problems, status)
   add_old_results(problems, status, app_health)

@@ -196,6 +196,11 @@ void host_bundles(const struct host *host, struct buffer *out)
     mp_write_string(mp_put(&map, "running"), system_bundle(system));
 }
 
+raft_index host_app_index(const struct host *host)
+{
+    return host->replica.system.app_index;
+}
+
 bool deploy_is_running(const struct host *host)
 {
     return applying_long(host) && host->replica.call.kind == REPLICA_CALL_DEPLOY;

@@ -1,6 +1,6 @@
 /*
- * A node maps three files into memory: the pages `applying` and `last-hash`, and SQLite's WAL index
- * of the SQL tables.
+ * A node maps four files into memory: the pages `applying`, `last-hash` and `known-apps`, and
+ * SQLite's WAL index of the SQL tables.
  *
  * A write to a mapped page cannot return an error. If it needs a block of a full disk, the process
  * is killed with SIGBUS. A page's blocks are therefore written when its file is created.
@@ -114,6 +114,7 @@ enum error_code mapped_files_prepare(const char *folder, struct error *error)
     stop_copy_on_write(folder, "", NULL);
     stop_copy_on_write(folder, "applying", renew_page);
     stop_copy_on_write(folder, "last-hash", renew_page);
+    stop_copy_on_write(folder, "known-apps", renew_page);
     stop_copy_on_write(folder, SQL_FILE "-shm", renew_wal_index);
     return check_mmap(folder, error);
 }
