@@ -2,6 +2,7 @@
 -- runs. The replicated time does not go back, so everything that has become due since the backup
 -- happens at once. Work that was open in the backup is done again.
 local access = require "moonclave.cli.check.access"
+local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local iso8601 = require "moonclave.base.iso8601"
 local narrowing = require "moonclave.cli.deploy.narrowing"
@@ -41,6 +42,27 @@ local function default_api(machine, bundle)
   return { rules = resolve_rules({}, machine:names()), has_tasks = false }
 end
 
+-- Returns the names of the modules that hand out work to external workers, and the commands of the
+-- overdue timers that may push a job to one of them.
+local function find_workers(names, timers)
+  local commands, workers, pushers = collections.set(names.commands), fsm.array {}, fsm.array {}
+  local has_queue = false
+  for _, module in ipairs(names.modules and names.modules.list or {}) do
+    if commands[module.name .. ".work"] or commands[module.name .. ".take"] then
+      table.insert(workers, module.name)
+      has_queue = has_queue or commands[module.name .. ".push"]
+    end
+  end
+
+  -- A queue's own timers only make its existing jobs ready.
+  for _, command in ipairs(has_queue and printer.sorted_keys(timers) or {}) do
+    if not commands[(command:match "^(.*)%." or "") .. ".push"] then
+      table.insert(pushers, command)
+    end
+  end
+  return workers, pushers
+end
+
 -- Looks at the backup in `reader` and `about` (../backups/), and at the cluster with this status
 -- and this response to the method `app`. `api` is the report of ../../worker/load.lua from the
 -- leader's trial of the backup's app, if there is one. `running` is nil or the result of
@@ -57,6 +79,7 @@ end
 --   importing true if an import was unfinished when the backup was made
 --   revoked   the names of the tokens that the backup has revoked
 --   tasks     true if the backup's app has tasks, or nil if that is not known
+--   workers, new_keys   the results of find_workers
 function M.make(reader, about, status, app, without_rows, api, running)
   local machine, revoked = offline.load_app(reader, about), fsm.array {}
   local sql_tables = not without_rows and (machine:sql() or {}).tables or {}
@@ -92,6 +115,8 @@ function M.make(reader, about, status, app, without_rows, api, running)
     revoked = revoked,
     tasks = api.has_tasks,
   }
+
+  preview.workers, preview.new_keys = find_workers(machine:names(), preview.overdue.timers)
 
   -- The reviews come last, because they take the state from the reader.
   preview.reviews = review_modules(machine, reader, about)
@@ -212,7 +237,21 @@ function M.lines(preview)
     has_warnings = has_warnings or not is_note
   end
 
-  if preview.tasks then note "repeats:  the app's tasks will act on the restored state" end
+  if preview.new_keys[1] then
+    note_names(
+      (
+        "warning:  any job that the overdue timers of %s push gets a new idempotency key, so other "
+        .. "services cannot tell that it is a duplicate"
+      ):format(table.concat(preview.new_keys, ", "))
+    )
+  end
+  if preview.workers[1] then
+    note_names(
+      ("workers:  external workers of %s are not held, and will still run: stop any first"):format(
+        table.concat(preview.workers, ", ")
+      )
+    )
+  end
   if not preview.access then
     note "warning:  the leader has not reported the backup's access rules and tasks"
   end

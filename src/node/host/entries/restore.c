@@ -20,7 +20,7 @@ static void keep_policy_settings(const struct host *host, struct settings_change
     }
 }
 
-void restore_propose(struct host *host, struct waiter *waiter, struct slice arguments)
+void restore_propose_step(struct host *host, struct waiter *waiter, struct slice arguments)
 {
     struct restore_payload payload;
     struct raft_snapshot_meta meta;

@@ -59,16 +59,15 @@ static bool has_prefix(const struct raft_label *label, const char *prefix)
     return strncmp(label->name, prefix, strlen(prefix)) == 0;
 }
 
-/* A null value removes the label. */
-static void label_all(struct raft_configuration *wanted, struct label_name name, const char *value)
+void orders_label_all(struct raft_configuration *wanted, const char *name, const char *value)
 {
     for (size_t i = 0; i < wanted->server_count; i++)
-        raft_configuration_set_label(wanted, wanted->servers[i].id.text, name.text, value, NULL);
+        raft_configuration_set_label(wanted, wanted->servers[i].id.text, name, value, NULL);
 }
 
 void orders_keep_pin(struct raft_configuration *wanted, const char *id, const char *pin)
 {
-    label_all(wanted, label_of(PIN_PREFIX, id), pin);
+    orders_label_all(wanted, label_of(PIN_PREFIX, id).text, pin);
 }
 
 void orders_release_kept_voters(struct raft_configuration *wanted, const struct raft_server *from)
@@ -102,12 +101,13 @@ void orders_inherit(struct raft_configuration *wanted, const char *id,
 {
     for (size_t i = 0; i < from->label_count; i++) {
         const struct raft_label *label = &from->labels[i];
-        if (has_prefix(label, ZONE_PREFIX) || has_prefix(label, PIN_PREFIX))
+        if (has_prefix(label, ZONE_PREFIX) || has_prefix(label, PIN_PREFIX) ||
+            has_prefix(label, HOST_HELD_AFTER))
             raft_configuration_set_label(wanted, id, label->name, label->value, NULL);
     }
     const struct label_name kept = label_of(PIN_PREFIX, id);
     raft_configuration_set_label(wanted, id, LABEL_PIN, server_label(from, kept.text), NULL);
-    label_all(wanted, kept, NULL);
+    orders_label_all(wanted, kept.text, NULL);
 }
 
 /* ---- drains ---- */
@@ -148,7 +148,7 @@ enum error_code drain_zone(struct raft_configuration *wanted, const char *zone, 
         is_known = is_known || (own != NULL && strcmp(own, zone) == 0) ||
                    server_label(server, name.text) != NULL;
     }
-    label_all(wanted, name, drains ? "true" : NULL);
+    orders_label_all(wanted, name.text, drains ? "true" : NULL);
     return is_known ? ERROR_OK : error_set(error, ERROR_NOT_FOUND, "no member is in zone %s", zone);
 }
 

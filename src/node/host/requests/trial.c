@@ -146,6 +146,12 @@ static void answer_trial(struct host *host, struct waiter *waiter)
         count += !has_passed(host, &host->members[i]);
     struct mp_map map = scratch_map(host);
     const struct slice api = buffer_slice(&host->requests->trial.api);
+    /* There is no report if the app has no API, or if this node has no workers to load it. */
+    if (api.size > 0 ? !mp_is_true(api, "has_tasks") : host->settings.api_workers > 0) {
+        struct slice bundle = {0};
+        (void)mp_get_string(arguments_of(waiter), "bundle", &bundle);
+        host->app_without_tasks = bundle_name(bundle);
+    }
     if (api.size > 0) mp_write_raw(mp_put(&map, "api"), api);
     mp_write_array(mp_put(&map, "untried"), count);
     for (size_t i = 0; i < host->member_count; i++) {

@@ -1,0 +1,198 @@
+-- After a restore, the app's actions and tasks wait for `moonclave restore --release`.
+local cluster = require "support.cluster"
+local expect = require "support.expect"
+local json = require "moonclave.json"
+local programs = require "support.compatibility.upgrades.programs"
+local releases = require "support.compatibility.releases"
+local shell = require "support.shell"
+
+local FSM = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+local jobs = fsm.use("jobs", require "moonclave.queue", { action = "pay" })
+function fsm.commands.order(_, _, ctx) ctx.every(100, "due") end
+function fsm.commands.due(state)
+  if state.is_open then jobs.push { body = 1 } end
+end
+function fsm.commands.push() jobs.push { body = 1 } end
+return fsm]]
+local API = [[
+return {
+  tasks = { note = function() log "the task runs" end },
+  actions = { pay = function() log "the action pays" end },
+}]]
+
+local old_commit
+for _, release in ipairs(releases.list()) do
+  if release.version == "1.1.0" then old_commit = release.commit end
+end
+
+describe("the hold after a restore", function()
+  local folder, backup, c
+
+  local function run_with(program, ...)
+    local words, addresses = { ... }, {}
+    for _, name in ipairs(c.names) do
+      if not c.nodes[name].process.exited then table.insert(addresses, c:address(name)) end
+    end
+    table.insert(words, "--addr=" .. table.concat(addresses, ","))
+    return cluster.execute(program, words)
+  end
+  local function run(...) return run_with(cluster.program, ...) end
+  local function must(...) return (expect.exit(0, run(...))) end
+  local function status() return json.decode(c:status(c:leader())) end
+
+  local function count(text)
+    local total = 0
+    for _, name in ipairs(c.names) do
+      total = total + select(2, c:log(name):gsub(text, ""))
+    end
+    return total
+  end
+
+  -- Without a hold, a ready leader starts its tasks as soon as the API has loaded.
+  local function expect_held()
+    cluster.eventually("the app has loaded", function()
+      local now = status()
+      return now.ready and not now.workers.loading and now.workers.serving > 0
+    end)
+    assert.matches("actions and tasks are held", expect.exit(1, run "health"))
+    assert.same({ true, 0 }, { status().work_held, #status().tasks })
+    assert.same({ 0, 0 }, { count "the task runs", count "the action pays" })
+  end
+
+  local function expect_payment()
+    cluster.eventually("a payment", function() return count "the action pays" > 0 end)
+    assert.is_false(status().work_held)
+  end
+
+  local function start_empty(options)
+    options.app = false
+    c = cluster.new(options)
+    c:launch()
+    c:leader()
+  end
+
+  -- The backup has an open job, and a timer that is due. Without workers, the job cannot run.
+  setup(function()
+    folder = cluster.folder()
+    backup = folder .. "/backup"
+    shell.write_files(folder .. "/app", { ["fsm.lua"] = FSM, ["api.lua"] = API })
+    if programs.has_commit(old_commit) then programs.of_commit(old_commit) end
+    cluster.run(function()
+      c = cluster.started { nodes = 1, app = folder .. "/app", flags = { "--api-workers=0" } }
+      must("repl", "-e", "push {}", "-e", "order {}")
+      must("backup", backup)
+      cluster.sleep(100)
+      c:close()
+    end)
+  end)
+  after_each(function()
+    cluster.run(function() c:close() end)
+  end)
+  teardown(function() shell.remove(folder) end)
+
+  cluster.it(
+    "outlasts a failover, a deploy, a restart and a recovery, until its release",
+    function()
+      start_empty { nodes = 3 }
+      local text = must("restore", backup, "--yes")
+      assert.matches("timers of due push gets a new idempotency key", text)
+      assert.matches("external workers of jobs are not held", text)
+      assert.matches("\nheld: [^\n]*restore %-%-release", text)
+      expect_held()
+
+      must("member", "transfer")
+      expect_held()
+      shell.write_files(folder .. "/next", { ["fsm.lua"] = FSM, ["api.lua"] = API .. "\n" })
+      must("deploy", folder .. "/next", "--yes", "--force")
+      expect_held()
+
+      local survivor = c:leader()
+      c:kill "n1"
+      c:kill("n2", "n3")
+      local data = c.nodes[survivor].data
+      expect.exit(0, cluster.moonclave("repair", "recover", data, "--yes", "--id", survivor))
+      c:start(survivor)
+      expect_held()
+
+      assert.matches(
+        "%-%-dry%-run needs FILE",
+        expect.exit(2, run("restore", "--release", "--dry-run"))
+      )
+      must("restore", "--release")
+      expect_payment()
+      must("restore", "--release")
+    end
+  )
+
+  cluster.it("passes to the members that replace all earlier ones", function()
+    start_empty { nodes = 1 }
+    must("restore", backup, "--yes")
+    c:join("n2", "n1")
+    cluster.eventually("n2 is ready", function() return c:ready "n2" end)
+    c:wait_for_members("n1", "n1 voter, n2 learner")
+    must("member", "set-voters", "n2", "--yes")
+    must("member", "remove", "n1", "--yes")
+    cluster.wait(c.nodes.n1.process)
+    expect_held()
+  end)
+
+  cluster.it("ends at once with --release, and begins again with the next restore", function()
+    start_empty { nodes = 1 }
+    local text = must("restore", backup, "--yes", "--release")
+    assert.matches("will act on the restored state at once", text)
+    assert.not_matches("\nh[eo]ld:", text)
+    expect_payment()
+
+    -- A restore that fails must not stop the running app.
+    local response = c:http("n1", "POST", "/v1/admin/restore", '["commit", 999]')
+    assert.equal(404, response.status, response.body)
+    assert.is_false(status().work_held)
+
+    assert.is_true(
+      json.decode(must("restore", backup, "--yes", "--json"):match "\n?({.*})").held
+    )
+    assert.equal(200, c:http("n1", "POST", "/v1/admin/restore", '["release"]').status)
+    assert.is_false(status().work_held)
+  end)
+
+  cluster.it("does not apply to an app without actions or tasks", function()
+    c = cluster.started { nodes = 1 }
+    local function restore_plain()
+      assert.not_matches("\nh[eo]ld:", must("restore", folder .. "/plain", "--yes"))
+      assert.is_false(status().work_held)
+    end
+    must("backup", folder .. "/plain")
+    local members_index = status().configuration_index
+    restore_plain()
+    assert.equal(assert(members_index), status().configuration_index)
+
+    must("restore", backup, "--yes")
+    expect_held()
+    restore_plain()
+  end)
+
+  if not programs.has_commit(old_commit) then
+    return pending "with 1.1.0: git lacks that release; use a full clone"
+  end
+
+  cluster.it("also follows a restore by the program of 1.1.0", function()
+    start_empty { nodes = 1 }
+    expect.exit(0, run_with(programs.of_commit(old_commit), "restore", backup, "--yes"))
+    expect_held()
+  end)
+
+  cluster.it("is not promised beside a member of 1.1.0", function()
+    start_empty {
+      nodes = 2,
+      wrap = function(_, name, program, arguments)
+        return name == "n2" and programs.of_commit(old_commit) or program, arguments
+      end,
+    }
+    local text = expect.exit(1, run("restore", backup, "--yes"))
+    assert.matches("nothing was sent: the release on n2 would run", text)
+    assert.not_matches("\nh[eo]ld:", text)
+    assert.not_matches("\nh[eo]ld:", must("restore", backup, "--yes", "--release"))
+    cluster.eventually("a payment", function() return count "the action pays" > 0 end)
+  end)
+end)
