@@ -35,13 +35,13 @@ return fsm]]
 
 -- A command with rclone's subcommands, for remote paths that begin with "far:". It fails while a
 -- file named "down" exists, and hangs once if a file named "hang" exists. With a file named "full",
--- it stores no entries and no snapshots until something is deleted. With a file "tear.KIND", an
+-- it stores only the file `owner` until something is deleted. With a file "tear.KIND", an
 -- upload to NAME.KIND leaves its first bytes under that name, creates the file "torn", and fails.
 local COMMAND = [[
 cd "$(dirname "$0")" || exit
 [ ! -e down ] || { echo "the store is down"; exit 5; }
 ! mv hang hung 2>/dev/null || { sleep 600 & echo $! > hung; wait; }
-case $3 in far:*/0* | *.partial) [ ! -e full ] || exit 7 ;; esac
+case $3 in far:*/0* | far:*/keep-* | *.partial) [ ! -e full ] || exit 7 ;; esac
 case $3 in far:*) [ ! -e "tear.${3##*.}" ] || { head -c 30 "$2" > "${3#far:}"; touch torn; exit 5; } ;; esac
 case $1 in
   lsf) [ -d "${2#far:}" ] || exit 3; ls "${2#far:}" ;;
@@ -614,7 +614,7 @@ describe("an archive of one node #extra", function()
   cluster.it("frees space in a full remote store when its retention is shortened", function()
     local via = "--via=sh " .. shell.quote(path "command")
     add(1)
-    follow(via, "--snapshot-every=0s")
+    follow(via, "--snapshot-every=0s", "--keep=1d")
     cluster.eventually(
       "a second snapshot",
       function() return said():find "snapshot at", said() end
