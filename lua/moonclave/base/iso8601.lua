@@ -4,7 +4,7 @@ local dates = require "moonclave.dates"
 local M = {}
 
 -- Reads a time of ISO 8601, which is in UTC unless it has an offset. Returns milliseconds since
--- 1970, or nil.
+-- 1970, or nil. The second result is true if the text names its zone.
 function M.parse(text)
   local year, month, day, hour, min, rest =
     text:match "^(%d%d%d%d)%-?(%d%d)%-?(%d%d)[T ](%d%d):?(%d%d)(.*)$"
@@ -34,7 +34,7 @@ function M.parse(text)
   end
 
   local offset = tonumber(sign .. hours) * 3600 + tonumber(sign .. minutes) * 60
-  return (seconds - offset) * 1000 + tonumber((fraction .. "0000"):sub(2, 4))
+  return (seconds - offset) * 1000 + tonumber((fraction .. "0000"):sub(2, 4)), zone ~= ""
 end
 
 -- Formats milliseconds since 1970 as "2031-01-31T09:00:00.000Z".

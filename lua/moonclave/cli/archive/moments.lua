@@ -19,6 +19,7 @@ local M = {}
 -- Small files are applied in batches, because the SQL rows are synced after each batch.
 local BATCH_BYTES, BATCH_FILES = 8 << 20, 32
 local LAST = math.maxinteger
+local HALF_YEAR_S = 182 * 86400
 local UNIX_S_MIN, UNIX_S_MAX = 1000000000, 4000000000 -- the years 2001 and 2096
 
 local function text_of(moment)
@@ -27,13 +28,33 @@ local function text_of(moment)
     .. (moment.time_ms and (" (%s)"):format(iso8601.format(moment.time_ms)) or "")
 end
 
+-- A time without a zone could be local or in UTC, unless those are the same on this machine. They
+-- must be so in both halves of the year, or a command would work in London only in winter.
+local function check_zoneless(text, seconds)
+  local function offset_at(time) return os.date("%z", time) end
+  if offset_at(seconds) == "+0000" and offset_at(seconds + HALF_YEAR_S) == "+0000" then
+    return
+  end
+  local fields = os.date("!*t", seconds)
+  fields.isdst = nil
+  fail(
+    "usage",
+    "--to %s needs a time zone, because this machine is not on UTC: append %s for its local time, "
+      .. "or Z for UTC",
+    text,
+    offset_at(os.time(fields))
+  )
+end
+
 -- Reads the value of --to. Returns the limits { index, before_ms }, or nil if it is not valid.
+-- Raises a usage error for an ambiguous time.
 function M.parse(text)
   local index = text == "latest" and LAST
     or text:find "^%d+$" and math.tointeger(tonumber(text))
-  local before_ms = not index and iso8601.parse(text)
-  return (index or before_ms) and { index = index or LAST, before_ms = before_ms or LAST }
-    or nil
+  if index then return { index = index, before_ms = LAST } end
+  local before_ms, has_zone = iso8601.parse(text)
+  if before_ms and not has_zone then check_zoneless(text, before_ms // 1000) end
+  return before_ms and { index = LAST, before_ms = before_ms }
 end
 
 -- After a `repair time`, the same time can occur twice, and the last occurrence is the one that

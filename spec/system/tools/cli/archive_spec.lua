@@ -368,7 +368,10 @@ describe("an archive of three nodes", function()
       )
       assert.matches(
         "ends before that moment. The last restorable",
-        expect.exit(1, cluster.moonclave("restore", place, "--to=2999-01-01 00:00", "--verify"))
+        expect.exit(
+          1,
+          cluster.moonclave("restore", place, "--to=2999-01-01 00:00Z", "--verify")
+        )
       )
       assert.matches(
         "begins later: its oldest moment is index",
@@ -668,7 +671,7 @@ describe("an archive of one node #extra", function()
       74,
       cluster.moonclave("restore", place, "--verify", "--via=PASSWORD=tulip false")
     )
-    assert.matches("failed at `lsf far:far`: exit code 1", text)
+    assert.matches("failed at `lsf far:far/`: exit code 1", text)
     assert.not_matches("tulip", text)
   end)
 end)
