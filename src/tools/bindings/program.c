@@ -18,6 +18,7 @@
  *   path(file) -> text               Returns the absolute path of a file without links, or nil. The
  *                                    default file is the running program.
  *   is_special(path) -> boolean      Returns whether the path exists and is not a regular file.
+ *   make_stdout_private()            If stdout is a regular file, lets only its owner use it.
  *   protect_output(path...)          Turns SIGPIPE and SIGXFSZ into errors of `write`. Until the
  *                                    next call, SIGINT and SIGTERM remove these files and empty
  *                                    folders, and then end the program.
@@ -200,6 +201,15 @@ static int open_private(lua_State *L)
     return push_file(L, open(luaL_checkstring(L, 1), O_WRONLY | O_CREAT | O_CLOEXEC | mode, 0600));
 }
 
+static int make_stdout_private(lua_State *L)
+{
+    struct stat output;
+    (void)L;
+    if (fstat(STDOUT_FILENO, &output) == 0 && S_ISREG(output.st_mode))
+        (void)fchmod(STDOUT_FILENO, 0600);
+    return 0;
+}
+
 /* Returns false if another process has the lock. That process may also have renamed or removed the
  * file since it was opened here. A file system that has no locks is no obstacle. */
 static bool lock_by_name(int descriptor, const char *path)
@@ -318,6 +328,7 @@ int luaopen_moonclave_program(lua_State *L)
         {"setenv", set_variable},
         {"temporary_folder", temporary_folder},
         {"open_private", open_private},
+        {"make_stdout_private", make_stdout_private},
         {"open_locked", open_locked},
         {"sync", sync_file},
         {"lock", lock_file},

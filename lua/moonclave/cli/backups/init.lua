@@ -111,7 +111,11 @@ function M.create(path, others)
     )
   end
 
-  if partial then file = check(partial, open_partial(partial)) end
+  if partial then
+    file = check(partial, open_partial(partial))
+  else
+    program.make_stdout_private()
+  end
   program.protect_output(partial, table.unpack(others or {}))
   file:setvbuf "no"
 

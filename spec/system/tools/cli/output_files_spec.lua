@@ -137,6 +137,31 @@ describe("the output file of a command", function()
     assert.equal(DATABASE, shell.read(path "target"))
   end)
 
+  cluster.it(
+    "is private also if the shell has created it, but a pipe keeps its mode",
+    function()
+      shell.write(path "secret", expect.exit(0, cluster.moonclave "secret"))
+      shell.must("chmod 600 '%s' && mkfifo -m 644 '%s'", path "secret", path "fifo")
+      local script = 'cd "$1" && umask 022 && rm -f out && "$0" %s && stat -c %%a %s'
+      local function mode_after(command, file)
+        local words = { "-c", script:format(command, file), cluster.program, folder.path }
+        return expect.exit(0, cluster.execute("sh", words)):match "(%d+)\n$"
+      end
+      local token = "token --name ci --secret-file secret"
+      local address = " --addr " .. c:address "n1"
+      for _, command in ipairs {
+        "backup -" .. address,
+        "export" .. address,
+        token,
+        token .. " --json",
+      } do
+        assert.equal("600", mode_after(command .. " > out", "out"), command)
+      end
+      assert.equal("644", mode_after("status" .. address .. " > out", "out"))
+      assert.equal("644", mode_after(token .. " 1<> fifo", "fifo"))
+    end
+  )
+
   cluster.it("of `restore --tables` is not put beside another database's journal", function()
     new_backup()
     for _, suffix in ipairs { "-wal", "-journal" } do
