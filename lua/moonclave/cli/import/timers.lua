@@ -1,5 +1,7 @@
--- An export has no timers. This check keeps an import from writing data that would wait for them.
+-- An export has no timers. These checks keep an import from writing data that would wait for them,
+-- or whose ids would cancel the cluster's timers.
 local fail = require "moonclave.base.errors".fail
+local fsm = require "moonclave.fsmcore"
 local printer = require "moonclave.base.printer"
 
 local M = {}
@@ -31,6 +33,31 @@ function M.count_lost(plan, ending)
 
   if not plan.is_whole then return own, related end
   return own, plan.mode == "missing" and 0 or own
+end
+
+-- Returns false if the app's own code cannot call ctx.cancel, because it lacks that word.
+local function may_cancel(cluster)
+  for path, source in pairs((fsm.files(cluster:rpc("app/bundles").running))) do
+    local is_own = path:find "%.lua$" and not path:find "^moonclave/"
+    if is_own and source:find "%f[%w_]cancel%f[^%w_]" then return true end
+  end
+  return false
+end
+
+-- Returns the number of the cluster's timers that an id in the data of a finished plan could
+-- cancel. An id is an ordinary integer, so the data does not show whether it has any, and an id
+-- stays in its record after the timer has run. Timers that are set after the import has begun are
+-- safe, because their ids jump past the export's.
+function M.count_endangered(plan)
+  if not plan.has_foreign_ids or plan.lines == 0 then return 0 end
+  if not next(plan.written_modules) and not may_cancel(plan.cluster) then return 0 end
+
+  local status = plan.cluster:current_status()
+  local count = status.timers.pending + plan.existing:count_failed_timers()
+  for _, dormant in pairs(status.dormant and status.dormant.timers or {}) do
+    count = count + dormant
+  end
+  return count
 end
 
 return M
