@@ -65,6 +65,13 @@ static size_t json_head(char *line, size_t size, enum log_level level, const cha
     return (size_t)used;
 }
 
+/* Writes a line whose "data" may come from a client. */
+static bool write_json_line(char *line, size_t size)
+{
+    log_blank_controls(line, size);
+    return stderr_write(line, size);
+}
+
 /* Writes the text with quotes. Control characters were removed before (clean). If the text is not
  * valid UTF-8, which truncation may cause, other characters than ASCII become '?'. The line is
  * large enough for every text of LOG_TEXT_MAX. */
@@ -97,7 +104,7 @@ static bool write_as_json(enum log_level level, const char *component, const cha
     size += (size_t)snprintf(line + size, sizeof line - size, ",\"text\":");
     size += json_text(line + size, sizeof line - size - 2, text);
     memcpy(line + size, "}\n", 2);
-    return stderr_write(line, size + 2);
+    return write_json_line(line, size + 2);
 }
 
 static bool write_as_text(enum log_level level, const char *component, const char *text)
@@ -149,7 +156,7 @@ void log_write_event(const char *type, const char *data, size_t size)
     memcpy(line + used, "}\n", 3);
     log_redact(line);
     log_report_dropped();
-    if (!stderr_write(line, used + 2)) count_dropped_line();
+    if (!write_json_line(line, used + 2)) count_dropped_line();
 }
 
 /* Replaces control characters. Removes newlines at the end, which would leave empty lines. */
@@ -158,9 +165,9 @@ static void clean(char *text)
     size_t size = strlen(text);
     while (size && text[size - 1] == '\n')
         text[--size] = 0;
-    for (size_t i = 0; i < size; i++) {
-        if ((unsigned char)text[i] < 0x20 || text[i] == 0x7f) text[i] = ' ';
-    }
+    log_blank_controls(text, size);
+    for (char *at = text; (at = strchr(at, '\n')) != NULL;)
+        *at = ' ';
 }
 
 /* Makes a formatted text safe to write. `size` is the result of snprintf. */
@@ -237,6 +244,20 @@ void log_write_fields(enum log_level level, const char *component, const char *r
     if (!write_as_json(level, component, request_id, whole, in_text ? "" : fields))
         count_dropped_line();
     errno = kept;
+}
+
+void log_blank_controls(char *text, size_t size)
+{
+    uint8_t *bytes = (uint8_t *)text;
+    for (size_t at = 0; at < size; at++) {
+        const size_t valid_end = at + utf8_valid_size(slice_of(bytes + at, size - at));
+        for (; at < valid_end; at++) {
+            if (bytes[at] == 0xc2 && bytes[at + 1] < 0xa0) memset(bytes + at, ' ', 2);
+            if ((bytes[at] < ' ' && bytes[at] != '\n') || bytes[at] == 0x7f) bytes[at] = ' ';
+        }
+        /* Outside of UTF-8, a C1 control is a single byte. */
+        if (at < size && bytes[at] < 0xa0) bytes[at] = ' ';
+    }
 }
 
 void log_redact(char *text)

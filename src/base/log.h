@@ -43,6 +43,8 @@ void log_write_event(const char *type, const char *data, size_t size);
 /* Overwrites each secret and token in the text with asterisks, after its prefix
  * (node/secure/secret.h). */
 void log_redact(char *text);
+/* Overwrites the control characters of ASCII and C1 with spaces, except for newlines. */
+void log_blank_controls(char *text, size_t size);
 
 struct log_dropped {
     uint64_t total;      /* lines since the start of the process */

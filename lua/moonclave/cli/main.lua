@@ -57,6 +57,7 @@ end
 -- Prints an error in one line, and returns the exit code. Unexpected errors are raised again, with
 -- their traceback.
 local function report(err, name)
+  if type(err) == "string" then err = format.printable(err) end
   if type(err) ~= "table" or not err.code then error(err, 0) end
   io.stdout:flush()
   local message = credentials.redact(tostring(err.message or err.code))

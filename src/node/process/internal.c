@@ -44,6 +44,7 @@ void node_print_failure(const char *format, ...)
     va_start(arguments, format);
     vsnprintf(text, sizeof text, format, arguments);
     va_end(arguments);
+    log_blank_controls(text, strlen(text));
     log_redact(text);
     stderr_prepare_exit();
     stderr_write(line, (size_t)snprintf(line, sizeof line, "moonclave: %s\n", text));

@@ -22,7 +22,8 @@ local function line(event)
       .. "="
       .. (type(value) == "string" and value or printer.json(value))
   end
-  return format.printable(table.concat(parts, " "))
+  -- A client's text must not begin a line, where it could pass for another event.
+  return (format.printable(table.concat(parts, " ")):gsub("\n", "\\n"))
 end
 
 local function print_response(cursor, response, options)

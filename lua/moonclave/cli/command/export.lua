@@ -175,6 +175,7 @@ such data back.
         first.fence_offset = counts.fence_offset > 0 and counts.fence_offset or nil
         text = printer.json { export = first } .. "\n" .. text
       end
+      text = format.printable_json(text)
       size = size + #text
       file:write(text)
     end

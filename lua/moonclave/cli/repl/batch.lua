@@ -3,6 +3,7 @@
 local commands = require "moonclave.cli.repl.commands"
 local errors = require "moonclave.base.errors"
 local hints = require "moonclave.cli.repl.hints"
+local printable = require "moonclave.base.format".printable
 local reader = require "moonclave.cli.repl.reader"
 
 local M = {}
@@ -35,7 +36,7 @@ local function show(session, results)
     local as_is = type(value) == "string"
       and session.style.format ~= "json"
       and session.style.format ~= "lua"
-    write(as_is and value or session:render(value))
+    write(as_is and printable(value) or session:render(value))
   end
 end
 

@@ -9,10 +9,11 @@ local fsm = { commands = {}, queries = {} }
 function fsm.init() return {} end
 function fsm.commands.crash(_, args) error(args.text) end
 function fsm.commands.reject(_, args) error { code = "no", message = args.text } end
-function fsm.commands.note(state, args, ctx)
+function fsm.commands.note(state, args)
   state.text = args.text
-  ctx.log(args.text)
+  log(args.text)
 end
+function fsm.commands.crash_later(_, args, ctx) ctx.after(1, "crash", args) end
 function fsm.queries.rows(_, args) return { { [args.text] = args.text } } end
 return fsm]]
 
@@ -64,6 +65,56 @@ describe("control characters in an app's text", function()
     assert_escaped(output("inspect", "log", c.nodes.n1.data))
     assert_escaped(output("inspect", "replay", c.nodes.n1.data))
   end)
+
+  for _, flag in ipairs { "--log-level=info", "--log-json" } do
+    cluster.it("are escaped in strings, events, exports, and a log with " .. flag, function()
+      local c <close> = cluster.new { nodes = 1, flags = { flag } }
+      c.app = c.folder .. "/fsm.lua"
+      shell.write(c.app, APP)
+      c:start()
+      local function online(name, ...)
+        local code, printed, complaint = shell.moonclave { name, "--addr", c:address "n1", ... }
+        assert.equal(0, code, complaint)
+        return printed
+      end
+
+      local text = LITERAL .. ' .. "\\nforged"'
+      online("repl", "-e", ("note{ text = %s } crash_later{ text = %s }"):format(text, text))
+      local events = cluster.eventually("the timer fails", function()
+        local printed = online("events", "--once")
+        return printed:find "timer_failed" and printed
+      end)
+      assert_escaped(events)
+      assert.not_matches("\nforged", events)
+
+      for _, input in ipairs {
+        "state.text",
+        "print(state.text)",
+        "{ setmetatable({}, { __tostring = function() return state.text end }) }",
+        [["evil\x9b2Jend"]], -- This byte is CSI in a text that is not UTF-8.
+      } do
+        assert_escaped(online("repl", "-e", input))
+      end
+      local inside = { "repl", c.nodes.n1.data, "-e", "print(state.text)" }
+      assert_escaped(select(2, shell.moonclave(inside)))
+
+      local export = online "export"
+      assert_escaped(export)
+      shell.write(c.folder .. "/export", export)
+      online(
+        "repl",
+        "-e",
+        [[note{ text = "evil\x9b2Jend" } note{ text = "Привет, £5" }]]
+      )
+      online("import", c.folder .. "/export", "--yes", "--mode=replace", "--without-timers")
+      assert.equal("true\n", online("repl", "-e", "state.text == " .. text))
+
+      c:stop "n1"
+      assert_escaped(c:log "n1")
+      assert.matches("Привет, £5", c:log "n1")
+      assert.not_matches("\nforged", c:log "n1")
+    end)
+  end
 
   it("are escaped in the log lines of `moonclave dev`", function()
     local file <close> = io.tmpfile()
