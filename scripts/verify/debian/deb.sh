@@ -71,6 +71,9 @@ eventually healthy
 token=$(moonclave token --name check --role write --config /etc/moonclave/n1.lua)
 request 1 /v1/command/put -d '{"key":"a","value":"kept"}' >/dev/null
 
+echo "n1 must be able to read vm.overcommit_memory"
+nsenter --target "$(systemctl show -P MainPID moonclave@n1)" --mount cat /proc/sys/vm/overcommit_memory
+
 echo "killing n2, which systemd must start again"
 systemctl kill --signal=KILL moonclave@n2
 eventually restarted

@@ -142,6 +142,7 @@ describe("make install", function()
       1,
       true
     )
+    assert.not_matches("\nProcSubset=", shell.read(unit)) -- It would hide vm.overcommit_memory.
     if not shell.has "systemd-analyze" then return pending "there is no systemd-analyze" end
     local code, text = shell.run("systemd-analyze verify --man=no '%s'", unit)
     assert.same({ 0, "" }, { code, text })
