@@ -175,6 +175,24 @@ function M.few_threads(path)
   )
 end
 
+-- Like wrong_strtod, but the kernel seems to have no IPv6, as with ipv6.disable=1.
+function M.no_ipv6(path)
+  return preload(
+    path,
+    [[
+    #include <errno.h>
+    #include <sys/socket.h>
+    #include <sys/syscall.h>
+    #include <unistd.h>
+    int socket(int family, int type, int protocol)
+    {
+        if (family != AF_INET6) return syscall(SYS_socket, family, type, protocol);
+        errno = EAFNOSUPPORT;
+        return -1;
+    }]]
+  )
+end
+
 -- Like wrong_strtod, but shared mappings of named files fail, as on FUSE with direct_io.
 function M.no_shared_mmap(path)
   return preload(

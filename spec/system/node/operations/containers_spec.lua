@@ -39,6 +39,7 @@ local function survives(nodes, make_secret, typed)
     local line, on_volume = node.line
       :gsub("%d+", { ["5001"] = port, ["9091"] = http_port })
       :gsub("0%.0%.0%.0", node.ip)
+      :gsub("%[::%]", node.ip)
       :gsub("%-%-data=" .. node.volume, "--data=" .. name)
     assert.equal(1, on_volume)
     return shim.wrap(
@@ -171,4 +172,61 @@ describe("a cluster keeps its data when all nodes get new addresses", function()
       { first = "docker compose exec", "token=", curl .. "-X PUT", curl .. "http" }
     )
   end)
+end)
+
+describe("the address in kubernetes.yaml, in a network namespace", function()
+  if not os.execute "unshare -rn ip address add fd00::1/128 dev lo 2>/dev/null" then
+    return pending "there are no network namespaces with IPv6"
+  end
+
+  -- Starts a pod's node with these variables, and asserts that it serves at each of the hosts.
+  local function serves(hosts, variables_for)
+    local pod = read "kubernetes.yaml".spec.template.spec.containers[1]
+    local c <close> = cluster.new { nodes = 1 }
+    local secret = "--secret-file=" .. c.folder .. "/secret"
+    shell.must("'%s' secret >'%s/secret'", shell.program, c.folder)
+    local address = hosts[1] .. ":5001"
+    c.flags = {
+      table.concat(pod.args, " "):match "%-%-addr=%S+",
+      "--advertise=" .. address,
+      "--http-port=9091",
+      secret,
+    }
+    function c.peers() return "n1=" .. address end
+    function c.options.wrap(_, _, program, arguments)
+      local script =
+        'ip link set lo up && ip address add fd00::1/128 dev lo && exec env %s "$0" "$@"'
+      local variables = variables_for and table.concat(variables_for(c.folder .. "/lib"), " ")
+        or ""
+      return "unshare",
+        { "-rn", "sh", "-c", script:format(variables), program, table.unpack(arguments) }
+    end
+    c:launch()
+
+    local function must(...)
+      local words =
+        { "-t", tostring(c.nodes.n1.process.pid), "-U", "-n", "--preserve-credentials", ... }
+      cluster.eventually(table.concat(words, " "), function()
+        assert(not c.nodes.n1.process.exited, c:log "n1")
+        local code, text = cluster.execute("nsenter", words)
+        return code == 0, text
+      end)
+    end
+    -- Before this line of the log, the process may still be in the machine's own namespace.
+    cluster.eventually(
+      "n1 listens",
+      function() return c:log "n1":find "nodes and RPC on" or c.nodes.n1.process.exited end
+    )
+    for _, host in ipairs(hosts) do
+      must("curl", "-gsSf", "--noproxy", "*", "http://" .. host .. ":9091/readyz/voter")
+      must(shell.program, "status", "--addr=" .. host .. ":5001", secret)
+    end
+  end
+
+  cluster.it("serves IPv6 and IPv4 #extra", function() serves { "[fd00::1]", "127.0.0.1" } end)
+
+  cluster.it(
+    "serves IPv4 if the kernel has no IPv6 #extra",
+    function() serves({ "127.0.0.1" }, shim.no_ipv6) end
+  )
 end)
