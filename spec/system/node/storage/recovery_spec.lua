@@ -162,18 +162,13 @@ describe("a cluster that has permanently lost its majority", function()
             c:log "n1",
             [[
             WARN net rejected n3 at 127.0.0.1:5003: the cluster was recovered without n3, which
-            still belongs to the old cluster (91738bfd3b26c530; n1 is of 7734ca4b24f0e93b):
-            nothing that it says counts. Stop it, move its data folder away and let it join
-            again]]
+            still belongs to the old cluster (91738bfd3b26c530; n1 is of 7734ca4b24f0e93b).
+            Keep its data folder, which may have writes that the recovered cluster lacks]]
           )
         end
       )
       put(c, "n1", 36, 40)
-      assert.are_not.equal(
-        200,
-        assert(c:http("n3", "GET", "/readyz", nil, { limit_ms = 5000 })).status
-      )
-      c:kill("n3")
+      assert.are.equal(2, (cluster.wait(lost.process)))
       lost.data = new_data
       c:start("n3")
       has(c, "n3", 1, 40)

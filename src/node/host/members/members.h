@@ -12,6 +12,10 @@
 
 #include "node/host/core/peers.h"
 
+/* ---- members.c ---- */
+/* Stops this node if the text of a rejection says that its cluster was recovered without it. */
+void members_stop_if_left_out(struct host *host, const char *rejection);
+
 /* ---- addresses.c ---- */
 /* Returns the address to connect to, or "". */
 const char *member_address(const struct member *member);

@@ -145,8 +145,8 @@ $id becomes the only member of a cluster that continues from this folder.
         entries that never reached a majority and were never acknowledged
   lost  what only $lost had acknowledged; this folder does not show whether there was anything.
         If `$program restore --verify ARCHIVE`, or a backup, shows a higher index than $index, restore that afterwards
-$compare  gone  $gone: never start them on their folders again. They are rejected from now on, but a majority
-        of the old cluster, if it came back, would continue without this node
+$compare  gone  $gone: never start them on their folders again. If they can reach $id, they exit at once
+        (from release 1.2.0 on). Otherwise a majority of them would continue as a second cluster
   undo  a copy of the folder is kept; until $id is started, you can put the copy back
 ]]
 

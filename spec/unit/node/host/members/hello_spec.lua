@@ -207,27 +207,42 @@ describe("a rejected hello", function()
     assert.equal(0, w.n1.host:status().lost_index)
   end)
 
+  local function restart(node, recovered_from)
+    local first = formats.configuration_decode(node.disk.configuration)
+    first.servers[1].labels =
+      { { "moonclave.recovered_from", ("%016x"):format(recovered_from) } }
+    node:crash()
+    node:wipe()
+    node.disk.configuration = formats.configuration_encode(first)
+    node.disk.cluster = base.hash(node.disk.configuration)
+    node:start()
+  end
+
   it("names the node that a recovery left out, on both sides, only after a recovery", function()
     local w <close> = world.cluster()
-    local function restart(node, recovered_from)
-      local first = formats.configuration_decode(node.disk.configuration)
-      first.servers[1].labels =
-        { { "moonclave.recovered_from", ("%016x"):format(recovered_from) } }
-      node:crash()
-      node:wipe()
-      node.disk.configuration = formats.configuration_encode(first)
-      node.disk.cluster = base.hash(node.disk.configuration)
-      node:start()
-    end
     restart(w.n2, w.n1.disk.cluster)
     restart(w.n3, 5)
     for _, row in ipairs {
-      { "recovered without n1", "n1", "n2" },
       { "recovered without n1", "n2", "n1" },
       { "^n3 belongs to", "n3", "n1" },
       { "^n2 belongs to", "n2", "n1", { cluster = 5 } },
+      { "^n1 belongs to", "n1", "n3" },
+      { "recovered without n1", "n1", "n2" },
     } do
+      assert.is_nil(w.n1.fatal)
       assert.matches(row[1], (select(3, w:hello(table.unpack(row, 2)))))
+    end
+    assert.same({}, { w.n2.fatal, w.n3.fatal })
+  end)
+
+  it("stops a node that a recovery left out, even a leader or one of another level", function()
+    local w <close> = world.cluster()
+    restart(w.n2, w.n1.disk.cluster)
+    w:hello("n1", "n2")
+    w:hello("n3", "n2", { level_min = 99, level_max = 99 })
+    for _, node in ipairs { w.n1, w.n3 } do
+      assert.equal("usage", node.fatal.code)
+      assert.matches("`moonclave repair recover` has replaced", node.fatal.text)
     end
   end)
 end)
