@@ -155,6 +155,43 @@ describe("a node is ready", function()
     assert.equal(5, ready_at)
   end)
 
+  it("only after it has replayed the log that follows its snapshot", function()
+    local w <close> = lone()
+    w.n1:run_admin "snapshot"
+    for i = 1, 5 do
+      w.n1:submit("c" .. i)
+    end
+    w:settle()
+    w.n1:restart()
+    w.n1.held = true -- Nothing is committed until the first entry of the new term is stored.
+    for _ = 1, 20 do
+      w.n1:work()
+      w.n1:iterate()
+      assert(not w.n1.host:ready() or #w.n1.machine.commands == 5)
+      w.n1:flush(1)
+      w.n1:read_log(1)
+    end
+    assert.is_true(w.n1.host:ready())
+  end)
+
+  it("only after it has applied the entries that were still on their way to it", function()
+    local w <close> = cluster { settings = { append_bytes_max = 4096 } }
+    w:kill "n3"
+    for _ = 1, 20 do
+      w.n1:request(("x"):rep(4000))
+    end
+    w.n3:start()
+    w:connect_all()
+    function w:deliver(packet)
+      getmetatable(self).deliver(self, packet)
+      w.n3:persist()
+      w.n3:read_log()
+      assert(not w.n3.host:ready() or #w.n3.machine.commands == 20)
+    end
+    w:advance(500)
+    assert.is_true(w.n3.host:ready())
+  end)
+
   it("again only after catching up, even if leader and entries arrive together", function()
     local w <close> = world.new { nodes = 3 }
     w.n3.options.apply_slice_us = 10
