@@ -258,7 +258,8 @@ local function wait_for_vote(self, id)
     for _, member in ipairs(self:members()) do
       if member.id == id and member.role == "voter" then return self:wait_text(nil) end
       if member.id == id and member.lag then
-        self:wait_text(("%s is a learner, %d entries behind"):format(id, member.lag))
+        local behind = math.max(member.lag, member.unapplied or 0)
+        self:wait_text(("%s is a learner, %d entries behind"):format(id, behind))
       end
     end
     sleep(POLL_S)

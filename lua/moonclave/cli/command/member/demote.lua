@@ -15,7 +15,7 @@ afterwards, and asks for confirmation.
   needs = 1,
   flags = {
     { "yes", "do not ask for confirmation; --json needs it" },
-    { "force", "even if no majority of responding, undrained voters would be left" },
+    { "force", "even if no majority of responding, caught-up, undrained voters would be left" },
   },
   run = function(options, cluster)
     local id = options[1]

@@ -11,11 +11,13 @@ Prints a row for each member, as the leader sees it. `match` is the last log ind
 has stored, `lag` is the number of entries that it is behind, and `contact` is the time since the
 leader last heard from it. These columns appear only if a member has a value for them:
 
-  zone     The member's label `zone`.
-  pin      The role that an operator has pinned with `member promote`, `demote` or `set-voters`.
-  drained  The member is drained for maintenance.
-  wanted   The role that the member should get, if it has another one now.
-  labels   The member's other labels.
+  unapplied  The entries that the member has yet to apply, if it is more than an election timeout
+             behind the leader.
+  zone       The member's label `zone`.
+  pin        The role that an operator has pinned with `member promote`, `demote` or `set-voters`.
+  drained    The member is drained for maintenance.
+  wanted     The role that the member should get, if it has another one now.
+  labels     The member's other labels.
 
 The membership policy's reasons for the roles follow below the table. So do a pause, and the pins of
 replaced nodes that have not yet joined again.

@@ -15,7 +15,7 @@ node stops by itself, and can only come back with --join and an empty data folde
   needs = 1,
   flags = {
     { "yes", "do not ask for confirmation; --json needs it" },
-    { "force", "even if no majority of responding, undrained voters would be left" },
+    { "force", "even if no majority of responding, caught-up, undrained voters would be left" },
   },
   run = function(options, cluster)
     return forecast.report(options[1] .. " is removed", cluster:remove(options[1], options))

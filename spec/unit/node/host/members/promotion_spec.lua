@@ -273,7 +273,7 @@ describe("a learner", function()
     admin(w, "promote", { id = "n3" })
     w:advance(200)
     w.n3.held = false
-    w:settle()
+    w:advance(100) -- Its response to the next heartbeat says what it has applied.
     assert.matches("n3 voter", members.roles(w.n1))
   end)
 

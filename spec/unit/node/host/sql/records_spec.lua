@@ -63,6 +63,7 @@ describe("a node with read records", function()
   it("fetches them from a learner if it is the only voter", function()
     local w <close> = restarted(6)
     assert.matches("^ok", w.n1:run_admin("transfer", { id = "n2" }))
+    w:advance(100) -- The others tell the new leader what they have applied.
     assert.matches("^ok", w.n2:run_admin("demote", { id = "n1" }))
     assert.matches("^ok", w.n2:run_admin("demote", { id = "n3" }))
     w.n2.lacks_record = true
