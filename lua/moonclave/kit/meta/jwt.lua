@@ -16,7 +16,8 @@ local jwt = {}
 ---verify.
 ---@class moonclave.jwt.options
 ---@field issuer? string The required value of the `iss` claim. A provider's keys are found from
----  this URL by OpenID discovery.
+---  this URL by OpenID discovery. With "https://accounts.google.com", Google's other spelling
+---  "accounts.google.com" is accepted too, and the claim is returned as you have spelled it.
 ---@field audience? string The value that the `aud` claim must equal or contain. If you omit it,
 ---  tokens that have an `aud` claim are rejected.
 ---@field keys_url? string The URL of the provider's key set (JWKS), if the provider does not
@@ -57,7 +58,8 @@ function jwt.verifier(options) end
 ---To verify tokens from an OpenID provider, each process that runs `api.lua` fetches the provider's
 ---public keys. It caches them for five minutes, or for up to a day while the provider is down. A
 ---token with an unknown key makes the process fetch the keys again, unless such a fetch was
----unsuccessful within the last ten seconds.
+---unsuccessful within the last ten seconds. The node's log names the signing keys that cannot be
+---used, such as RSA keys of fewer than 2,048 bits.
 ---@param token string The encoded token to verify.
 ---@param options moonclave.jwt.options The provider or key with which to verify the token.
 ---@return table? claims The claims of the token, or nil after an error.

@@ -9,6 +9,7 @@ local base64 = require "moonclave.base64"
 local M = {}
 
 local RSA_BITS_MIN = 2048 -- RFC 7518, section 3.3
+M.KINDS = "RSA with 2048 bits or more and an odd exponent from 3, P-256, P-384 or Ed25519"
 
 -- Each kind of key has its own algorithms, so no token can have a public key used as a secret.
 -- `half` is the size of each of the two numbers in a signature of ECDSA.
@@ -60,7 +61,9 @@ local CURVES = {
 
 local function der_of(jwk)
   local function field(name)
-    local bytes = type(jwk[name]) == "string" and base64.decode_url(jwk[name])
+    -- Some providers write ordinary base64.
+    local text = type(jwk[name]) == "string" and jwk[name]:gsub("%+", "-"):gsub("/", "_")
+    local bytes = text and base64.decode_url(text)
     return bytes ~= "" and bytes
   end
   local n, e, x, y, curve = field "n", field "e", field "x", field "y", CURVES[jwk.crv]
@@ -87,25 +90,42 @@ function M.read(bytes)
   end
 end
 
+-- Some providers write the fields that they do not use as null, or as an empty list.
+local function optional(value)
+  if value ~= native.null and (type(value) ~= "table" or next(value)) then return value end
+end
+
 local function verifies(jwk)
-  if type(jwk.key_ops) ~= "table" then return jwk.use == nil or jwk.use == "sig" end
-  for _, operation in ipairs(jwk.key_ops) do
+  local operations = optional(jwk.key_ops)
+  if type(operations) ~= "table" then return (optional(jwk.use) or "sig") == "sig" end
+  for _, operation in ipairs(operations) do
     if operation == "verify" then return true end
   end
 end
 
+-- Returns the key, or nil and the reason why it is unusable.
+local function from_jwk(jwk)
+  local bytes = der_of(jwk)
+  local key = bytes and M.read(bytes)
+  if not key then return nil, "is not a valid key of " .. M.KINDS end
+
+  key.id, key.algorithm = optional(jwk.kid), optional(jwk.alg)
+  if M.fits(key, M.ALGORITHMS[key.algorithm or M.USUAL[key.kind]] or {}) then return key end
+  return nil, ("has the algorithm %s, which is not supported for it"):format(key.algorithm)
+end
+
 ---Returns the keys of a key set's list that can check signatures, and skips the others (RFC 7517,
----section 5).
+---section 5). Also returns a text for each skipped key that is not meant for another purpose.
 function M.from_set(list)
-  local keys = {}
-  for _, jwk in ipairs(list) do
-    local bytes = type(jwk) == "table" and verifies(jwk) and der_of(jwk)
-    local key = bytes and M.read(bytes)
-    if key then
-      keys[#keys + 1], key.id, key.algorithm = key, jwk.kid, jwk.alg
+  local keys, problems = {}, {}
+  for position, jwk in ipairs(list) do
+    if type(jwk) == "table" and verifies(jwk) then
+      local key, problem = from_jwk(jwk)
+      local name = type(jwk.kid) == "string" and ("%q"):format(jwk.kid) or position
+      table.insert(key and keys or problems, key or ("the key %s %s"):format(name, problem))
     end
   end
-  return keys
+  return keys, problems
 end
 
 -- ---- signatures: `algorithm` is a row of ALGORITHMS ----

@@ -521,6 +521,83 @@ describe("in api.lua", function()
       end
     )
 
+    cluster.it("is accepted if its key has empty fields, or ordinary base64 #extra", function()
+      local modulus = shell
+        .must(
+          "openssl rsa -in '%s/rsa' -noout -modulus | cut -d= -f2 | basenc -d --base16 | base64 -w0",
+          folder
+        )
+        :match "%S+"
+      for _, case in ipairs {
+        { "a", jwk("a", ',"key_ops":[]') },
+        { "a", jwk("a", ',"use":null,"key_ops":null') },
+        { "a", jwk("a", ',"alg":null') },
+        { "a", (jwk "a":gsub('"kid":"a"', '"kid":null')) },
+        { "rsa", ('{"kty":"RSA","n":"%s","e":"AQAB"}'):format(modulus) },
+      } do
+        publish(case[2])
+        pass(300)
+        assert.equal("ada", who(signed(case[1])), case[2])
+      end
+
+      publish(jwk("a", ',"use":"enc","key_ops":[]'), jwk("b", ',"key_ops":["encrypt"]'))
+      pass(300)
+      assert.same({ OTHER_KEY, OTHER_KEY }, { who(signed "a"), who(signed "b") })
+    end)
+
+    cluster.it("makes the node log the unusable signing keys, once #extra", function()
+      local function warnings_after(...)
+        publish(...)
+        pass(300)
+        who(signed "a")
+        local mark = "fetched at " .. run "return now"
+        run('print("%s", ISSUER)', mark)
+        local log = cluster.eventually("the log is written", function()
+          local text = c:log "n1"
+          return text:find(mark .. "%s+" .. provider.issuer:gsub("%p", "%%%0")) and text
+        end)
+        local found = {}
+        for url, text in log:gmatch "WARN[^\n]* the keys at (%S+)/keys: ([^\n]*)" do
+          if url == provider.issuer then table.insert(found, text) end
+        end
+        return found
+      end
+      local encrypts, short =
+        jwk("b", ',"use":"enc"'), '{"kty":"RSA","kid":"s","n":"AQAB","e":"AQAB"}'
+
+      assert.same({}, warnings_after(jwk "a", encrypts))
+      for _ = 1, 2 do
+        local found = warnings_after(jwk "a", short, jwk("b", ',"alg":"ES512"'))
+        assert.equal(1, #found)
+        assert.matches(
+          '^the key "s" is not .* 2048 bits.*; the key "b" has the algorithm ES512',
+          found[1]
+        )
+      end
+      assert.equal("no key can check signatures", warnings_after(encrypts)[2])
+      assert.equal(OTHER_KEY, who(signed "a"))
+    end)
+
+    cluster.it("may spell the issuer in two ways only if that is Google #extra", function()
+      publish(jwk "a")
+      local function issuer_of(named, wanted)
+        return run(
+          [[local token = jwt.sign({ iss = "%s", aud = "app" }, { key = read "a" })
+          local claims, err = jwt.verify(token, { issuer = "%s", audience = "app", keys_url = ISSUER .. "/keys" })
+          return claims and claims.iss or err.message]],
+          named,
+          wanted
+        )
+      end
+
+      local long, short = "https://accounts.google.com", "accounts.google.com"
+      assert.same({ long, long }, { issuer_of(long, long), issuer_of(short, long) })
+      assert.same({ short, short }, { issuer_of(long, short), issuer_of(short, short) })
+      assert.matches("another issuer", issuer_of("http://" .. short, long))
+      assert.matches("another issuer", issuer_of(short, "https://login.test"))
+      assert.matches("another issuer", issuer_of("login.test", "https://login.test"))
+    end)
+
     cluster.it(
       "is accepted although the client that triggered the key fetch has left",
       function()
