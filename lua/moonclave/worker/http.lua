@@ -20,6 +20,7 @@ local OPTIONS = {
   timeout_ms = "number",
   bytes_max = "number",
   ca_file = "string",
+  http2 = "boolean",
   public_only = "boolean",
 }
 local HAS_BODY = { POST = true, PUT = true, PATCH = true }
@@ -37,7 +38,7 @@ local function check(options)
     if not kind then
       misuse(
         "there is no option %s, only url, method, headers, body, json, timeout_ms, "
-          .. "bytes_max, ca_file and public_only",
+          .. "bytes_max, ca_file, http2 and public_only",
         name
       )
     end
@@ -146,6 +147,7 @@ function M.request(options, extra)
     json = options.json,
     body = options.body or HAS_BODY[method] and "" or nil,
     ca_file = options.ca_file,
+    http2 = options.http2,
     public_only = options.public_only,
     bytes_max = bytes_max,
     timeout_ms = math.ceil(options.timeout_ms or 10000),

@@ -1,5 +1,5 @@
 // A service that apps call, for service.lua. It runs in a folder with key.pem and certificate.pem, and prints its two
-// ports: one for HTTP/2 with TLS, and one for HTTP/1.1. Both have the paths in ROUTES.
+// ports: one with TLS that also offers HTTP/2, and one for plain HTTP/1.1. Both have the paths in ROUTES.
 const crypto = require("node:crypto");
 const { once } = require("node:events");
 const fs = require("node:fs");
@@ -81,5 +81,5 @@ async function listen(server) {
 }
 
 const tls = { key: fs.readFileSync("key.pem"), cert: fs.readFileSync("certificate.pem") };
-const servers = [http2.createSecureServer(tls, handle), http.createServer({ keepAliveTimeout: 0 }, handle)];
+const servers = [http2.createSecureServer({ ...tls, allowHTTP1: true }, handle), http.createServer({ keepAliveTimeout: 0 }, handle)];
 Promise.all(servers.map(listen)).then(ports => console.log(`ports ${ports.join(" ")}`));

@@ -19,8 +19,8 @@ struct http_client_callbacks {
 
 /* Starts a request. All calls must pass the same `loop` and `callbacks`. `options` is a map, which
  * is copied: url, method, headers (a list of lines), timeout_ms, bytes_max, and perhaps ca_file,
- * public_only, and body or json. After OK, `done` is called once from the loop, unless the request
- * is cancelled. */
+ * http2, public_only, and body or json. After OK, `done` is called once from the loop, unless the
+ * request is cancelled. */
 enum error_code http_client_start(uv_loop_t *loop, struct http_client_callbacks callbacks,
                                   uint64_t request_id, struct slice options, struct error *error);
 void http_client_cancel(uint64_t request_id); /* ignores an unknown id */

@@ -13,7 +13,8 @@ local http = {}
 ---The description of a request for `http.request`.
 ---@class moonclave.http.options
 ---@field url string The URL, which must begin with `http://` or `https://`. The node's environment
----  variables `http_proxy`, `https_proxy` and `no_proxy` apply.
+---  variables `http_proxy`, `https_proxy` and `no_proxy` apply, except to `localhost` and loopback
+---  addresses, which are always reached directly.
 ---@field method? string The HTTP method. The default is "POST" if there is a body, and "GET"
 ---  otherwise.
 ---@field headers? table<string, string|number> The request headers, by name.
@@ -24,6 +25,10 @@ local http = {}
 ---@field bytes_max? integer The maximum size of the response body, in bytes. The default is 8 MiB.
 ---@field ca_file? string The path of a file with the certificates to trust, instead of the system's
 ---  certificates.
+---@field http2? boolean Unstable. If true, a request to an `https://` URL uses HTTP/2 if the server
+---  offers it. The default is HTTP/1.1. HTTP/2 needs fewer connections for bursts of requests, but
+---  a POST can fail whenever the server retires a connection, as nginx does after 1,000 requests.
+---  Nodes of release 1.1.0 reject this option.
 ---@field public_only? boolean If true, the request connects only to an address of the public
 ---  internet, and never through a proxy.
 
@@ -47,6 +52,9 @@ local http = {}
 ---uses a connection that has been idle for two seconds. An action should raise the error, and is
 ---then retried. For a handler, see
 ---[Failed requests to other services](routes.md#failed-requests-to-other-services).
+---
+---If a server reports success and stops reading a large body, its response is returned at the latest
+---when `timeout_ms` has passed, provided that it states its length.
 ---
 ---An HTTP request can reach every address that the node can reach, including the node itself.
 ---Always set `public_only` for a URL that comes from a client.

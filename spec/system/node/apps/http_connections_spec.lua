@@ -22,7 +22,7 @@ for _, protocol in ipairs(service.PROTOCOLS) do
     local function request_body(path, options)
       options = options or {}
       options.url = options.url or service.url(protocol, remote.ports[protocol]) .. path
-      options.ca_file = remote.ca_file
+      options.ca_file, options.http2 = remote.ca_file, protocol == "HTTP/2"
       options.timeout_ms = options.timeout_ms or 1000000
       return json.encode(options)
     end

@@ -21,7 +21,7 @@ local API = [[
 local http, jwt = require "moonclave.http", require "moonclave.jwt"
 local api = { actions = {}, routes = {} }
 function api.actions.post(job)
-  assert(http.request { url = job.url, ca_file = job.ca_file, body = ("x"):rep(50000) })
+  assert(http.request { url = job.url, ca_file = job.ca_file, http2 = true, body = ("x"):rep(50000) })
 end
 function api.actions.get(job) assert(http.request { url = job.url }) end
 api.routes["POST /verify"] = function(request)
