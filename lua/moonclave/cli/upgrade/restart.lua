@@ -8,9 +8,9 @@ local program = require "moonclave.program"
 local PROBE_S = 2
 
 ---@class upgrade.Process
----@field words string the command line, with a zero byte around each word, and each value as a word
----@field config string the text of the config file, or ""
----@field folder string the working folder
+---@field proc string its folder in /proc, with a final slash
+---@field words string its command line, with a zero byte around each flag and each value
+---@field config string the text of its config file, or ""
 
 ---@param path string
 ---@return string?
@@ -18,6 +18,14 @@ local function read(path)
   if program.is_special(path) then return nil end -- A pipe could block.
   local file <close> = io.open(path, "rb")
   return file and file:read "a"
+end
+
+---Reads a file by the path that a process has for it.
+---@param proc string
+---@param path string
+---@return string?
+local function read_as(proc, path)
+  return read(proc .. (path:find "^/" and "root" or "cwd/") .. path)
 end
 
 ---Returns the node's process, or nil if it is not on this machine or cannot be inspected.
@@ -28,22 +36,23 @@ local function find_process(status)
   local words = (read(proc .. "cmdline") or ""):gsub("(\0%-%-[%w_-]+)=", "%1\0")
   if not words:find "^[^\0]*\0start\0" then return nil end
 
-  local path, config = words:match "\0%-%-config\0([^\0]*)", "" ---@type string?, string?
-  if path then config = read(proc .. (path:find "^/" and "root" or "cwd/") .. path) end
+  local path = words:match "\0%-%-config\0([^\0]*)"
+  local config = not path and "" or read_as(proc, path)
   if not config then return nil end
+  config = config:gsub("%-%-[^\n]*", ""):gsub("app_config%s*=%s*%b{}", "")
 
   -- A node on another machine may have the same process id as a node on this one.
   local id = status.id:gsub("%p", "%%%0")
   if words:find("\0%-%-id\0" .. id .. "\0") or config:find("[\"']" .. id .. "[\"']") then
-    return { words = words, config = config, folder = proc .. "cwd" }
+    return { proc = proc, words = words, config = config }
   end
 end
 
 ---@param report table
 ---@param status table
-local function check_insecure(report, status)
-  local process = find_process(status)
-  local variables = process and read(("/proc/%d/environ"):format(status.process.pid)) or ""
+---@param process upgrade.Process?
+local function check_insecure(report, status, process)
+  local variables = process and read(process.proc .. "environ") or ""
   if status.insecure or process and process.words:find "\0%-%-insecure\0" then return end
   if ("\0" .. variables):find("\0MOONCLAVE_INSECURE=1\0", 1, true) then return end
   local text = "%s has neither a secret nor --insecure, so this program would not start it. Give "
@@ -52,21 +61,35 @@ local function check_insecure(report, status)
   add(report.problems, "start", text, status.id)
 end
 
----Returns false if it cannot tell whether the node has --data.
 ---@param report table
----@param status table
----@return boolean
-local function check_data(report, status)
-  local process = find_process(status)
-  if not process then return false end
-  if process.words:find "\0%-%-data\0" then return true end
-  local settings = process.config:gsub("%-%-[^\n]*", ""):gsub("app_config%s*=%s*%b{}", "")
-  if settings:find "%f[%w_]data[\"'%]%s]*=" then return true end
-  local folder = program.path(process.folder) or "."
+---@param id string
+---@param process upgrade.Process
+local function check_data(report, id, process)
+  if process.words:find "\0%-%-data\0" or process.config:find "%f[%w_]data[\"'%]%s]*=" then
+    return
+  end
   local text = "%s has a secret but no --data, so this program would not start it: restart it with "
     .. "--data %s/data/%s"
-  add(report.problems, "start", text, status.id, folder, status.id)
-  return true
+  add(report.problems, "start", text, id, program.path(process.proc .. "cwd") or ".", id)
+end
+
+---@param report table
+---@param id string
+---@param process upgrade.Process?
+local function check_key(report, id, process)
+  local path = process
+    and (
+      process.words:match "\0%-%-tls[_-]key\0([^\0]*)"
+      or process.config:match "tls_key%s*=%s*[\"']([^\"']*)[\"']%s*[,;}]"
+    )
+  local key = process and path and read_as(process.proc, path)
+  if not key then
+    add(report.not_covered, "start", "the TLS key of %s, which must have no passphrase", id)
+  elseif key:find "[ ,]ENCRYPTED%s" then
+    local text = "the TLS key of %s has a passphrase, so this program would not start that node: "
+      .. "remove the passphrase from %s with `openssl pkey`"
+    add(report.problems, "start", text, id, path)
+  end
 end
 
 ---@param version string? nil if the member's release is not known
@@ -84,11 +107,15 @@ return function(report, cluster, asked, leader)
   for _, member in ipairs(leader.configuration) do
     if may_be_old((known[member.id] or member).version) then
       local status = known[member.id] or cluster.probe(member.address, PROBE_S)
+      local process = status and find_process(status)
       if status and not has_secret then
-        check_insecure(report, status)
-      elseif not (status and check_data(report, status)) then
+        check_insecure(report, status, process)
+      elseif process then
+        check_data(report, member.id, process)
+      else
         unknown[#unknown + 1] = member.id
       end
+      if status and status.certificate_expires_ms then check_key(report, member.id, process) end
       has_archiver = has_archiver or status and status.archive.expected
     end
   end

@@ -103,6 +103,36 @@ describe("`upgrade check` on a cluster of 1.1.0 #extra", function()
     assert.not_matches("removed", c:log "n1")
   end)
 
+  -- A node of 1.1.0 reads the passphrase from its standard input if it has no terminal.
+  cluster.it("names a node whose TLS key has a passphrase", function()
+    local c <close> = cluster.new {
+      nodes = 1,
+      flags = { "--config=n1.lua" },
+      wrap = function(c, _, _, arguments)
+        local script = 'cd "$0" && exec setsid "$@" <passphrase'
+        return "sh", { "-c", script, c.folder, OLD, table.unpack(arguments) }
+      end,
+    }
+    shell.write_files(c.folder, {
+      ["n1.lua"] = 'return { tls_cert = "tls.crt", tls_key = "tls.key" }',
+      passphrase = ("sesame\n"):rep(9),
+    })
+    shell.must(
+      "cd '%s' && openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -days 90 "
+        .. "-subj /CN=n1 -passout file:passphrase -keyout tls.key -out tls.crt",
+      c.folder
+    )
+    c:launch()
+    c.flags = {}
+    assert.matches("^the TLS key of n1 has a passphrase", check(c, "start").problems[1])
+
+    shell.must(
+      "cd '%s' && openssl pkey -passin file:passphrase -in tls.key -out k && mv k tls.key",
+      c.folder
+    )
+    assert.is_true(check(c, "start").passed)
+  end)
+
   cluster.it("warns of a node that it cannot inspect, and of the archiver", function()
     local c <close> = old_cluster {}
     for _, name in ipairs(c.names) do
