@@ -12,10 +12,6 @@
 
 #include "node/host/core/peers.h"
 
-/* ---- members.c ---- */
-/* Stops this node if the text of a rejection says that its cluster was recovered without it. */
-void members_stop_if_left_out(struct host *host, const char *rejection);
-
 /* ---- addresses.c ---- */
 /* Returns the address to connect to, or "". */
 const char *member_address(const struct member *member);
@@ -29,14 +25,6 @@ void leaving_on_note(struct host *host, struct member *member, struct slice note
 /* ---- policy_survey.c ---- */
 void survey_on_note(struct host *host, struct member *from, struct slice note);
 void survey_on_reply(struct host *host, struct member *from, struct slice note);
-
-/* ---- policy_view.c ---- */
-/* Returns how many of this leader's applied entries the member has yet to apply, or 0 if it is
- * behind by less than an election timeout. */
-uint64_t policy_unapplied(const struct host *host, const char *id);
-/* Returns true if a learner must apply more before it votes. It need not while a voter is silent,
- * because storing entries is enough to help a majority. Requires a fresh host->status. */
-bool policy_must_apply_first(const struct host *host, const char *id);
 
 /* ---- admin.c ---- */
 void admin_run(struct host *host, struct waiter *waiter); /* Carries out a request on the leader. */
