@@ -82,8 +82,6 @@ return {
   ["node/host/host.c update_ready remove: host_runs(host)"] = "host_ready asks whether it stops or is dead; "
     .. "an uninitialized one has no leader",
   ["node/host/host.c update_ready remove: host->stop.stage == STOP_NONE"] = "host_ready asks the same",
-  ["node/host/host.c update_ready remove: able"] = "until it is able, what was noted is "
-    .. "noted anew each time",
   ["node/host/members/policy_view.c peer_status bound: i < status->peer_count"] = "the slot after the last peer never has the wanted id: "
     .. "all servers but the leader are peers",
   ["node/host/members/policy_view.c write_server bound: last > match"] = EQUAL,
