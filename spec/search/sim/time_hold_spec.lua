@@ -36,6 +36,11 @@ describe("seeds in which the clocks are often wrong", function()
       )
     end
   )
+
+  it("keep every invariant when a new cluster loses its only entry with a time", function()
+    local result = sim.run { seed = 9659, long_calls = true }
+    assert(result.ok, sim.report(result))
+  end)
 end)
 
 describe("a cluster of the test kit", function()

@@ -47,6 +47,16 @@ static void follow_restores(const struct sim_node *node)
     clocks->newest_us = sim->world.now_us;
 }
 
+/* A new cluster may lose all entries that have a time. Its next leader then has no time to continue
+ * from, and takes that of the clocks. */
+static bool is_first_stamp(const struct sim_ledger *ledger, const struct raft_entry *entry)
+{
+    const raft_index index = entry->index - 1;
+    const struct sim_entry *previous =
+        ledger_entry(ledger, index, ledger_leader_term_at(ledger, entry->term, index));
+    return previous != NULL && previous->time_ms == 0;
+}
+
 /* Entries that the core appends by itself take the time of the entry before them: a leader's first
  * entry, which is not judged, and the configuration that completes a membership change, which may
  * lag. The next command has the right time. */
@@ -57,6 +67,7 @@ void clocks_see_entry(struct sim_node *node, const struct raft_entry *entry)
     /* A NOOP may be the only entry that carries the time after a restore to the next leader. */
     follow_restores(node);
     if (entry->type == RAFT_NOOP) return;
+    if (is_first_stamp(&sim->extra->ledger, entry)) clocks->newest_ms = 0;
     uint64_t own_us = node_clock_us(node), slack_ms = SLACK * sim->plan.slowest_us / 1000;
     if (clocks->term != entry->term) {
         clocks->term = entry->term;
