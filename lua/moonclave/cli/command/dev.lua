@@ -62,6 +62,13 @@ function dev:welcome()
   self.opens_browser = false
 end
 
+local function connect(options) return require "moonclave.cli.shell.terminal".connect(options) end
+
+local function move_time_forward(addresses)
+  local connected <close> = connect { addr = table.concat(addresses, ","), timeout = 2 }
+  connected:admin("rewind", { forward = true })
+end
+
 -- Runs a cluster. Returns the exit code, or nil if the user wants a fresh state.
 function dev:run_cluster()
   local folder <close> = setup.make_folder(self.options.data)
@@ -91,7 +98,16 @@ function dev:run_cluster()
   reload.running, reload.rejected = is_known and self.bundle or nil, false
   reload.saved = nil -- makes the reloader deploy and check the present files
 
-  function plan.ready() self:welcome() end
+  -- After a stop of more than 30 days, the cluster rejects commands until its time is confirmed.
+  local may_hold_time = plan.nodes[1].replays
+  local function confirm_time()
+    may_hold_time = may_hold_time and not pcall(move_time_forward, addresses)
+  end
+
+  function plan.ready()
+    confirm_time()
+    self:welcome()
+  end
 
   local function show_line(node, line, replays)
     if reload.deploying then -- it is not yet known which version the line is about
@@ -101,7 +117,13 @@ function dev:run_cluster()
     end
   end
 
-  function plan.print(_, node, line) show_line(node, line, plan.nodes[node].replays or false) end
+  function plan.print(_, node, line)
+    if line:find "^%S+ WARN +host +the replicated time is held" then
+      may_hold_time = true
+    else
+      show_line(node, line, plan.nodes[node].replays or false)
+    end
+  end
 
   function plan.joiner(labels)
     local node = setup.plan_joiner(self.options, folder.path, addresses, labels)
@@ -120,6 +142,7 @@ function dev:run_cluster()
 
   function plan.tick()
     show.out = plan.news or io.stdout
+    confirm_time()
     reload:listen()
     while held[1] and not reload.deploying do
       show_line(table.unpack(table.remove(held, 1)))
@@ -151,7 +174,7 @@ local function read_config(options)
 end
 
 local function deploy(options)
-  local connected <close> = require "moonclave.cli.shell.terminal".connect(options)
+  local connected <close> = connect(options)
   return require "moonclave.cli.command.deploy".run(options, connected)
 end
 

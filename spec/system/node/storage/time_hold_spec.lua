@@ -30,13 +30,8 @@ function fsm.commands.write(state, _, ctx)
   expire(state.codes, "brief", ctx.time + MONTH_MS)
   expire(state.codes, "lasting", ctx.time + 24 * MONTH_MS)
 end
-function fsm.commands.nap(state, _, ctx)
-  state.napping = true
-  ctx.after(20, "clear", "napping")
-end
 function fsm.commands.clear(state, name) state[name] = nil end
 function fsm.queries.flags(state) return { state.key or false, state.asleep or false } end
-function fsm.queries.napping(state) return state.napping or false end
 return fsm
 ]]
 
@@ -53,15 +48,23 @@ local function operate(c, ...)
   return cluster.moonclave(table.unpack(words))
 end
 
--- Returns the data after a short timer has run, and whether `health` reports a hold.
+-- Returns true if a node rejects a command because the time is held, and false if it applies it.
+local function rejects(c, name, command)
+  local response = cluster.eventually("a command has an outcome", function()
+    local response = c:http(name, "POST", "/v1/command/" .. command .. "?timeout=0.5", '"none"')
+    local is_held = response and response.body:find "repair time %-%-forward"
+    return (is_held or response and response.status == 200) and response,
+      response and response.body
+  end)
+  return response.status == 503
+end
+
+-- Returns the data, and whether the time is held, on which commands and `health` must agree.
 local function observe(c)
-  post(c, "command/nap")
-  cluster.eventually(
-    "the timer has run",
-    function() return post(c, "query/napping") == "false" end
-  )
+  local is_held = rejects(c, "n1", "clear")
   local _, health = operate(c, "health", "--json")
-  return { post(c, "query/notes"), post(c, "query/flags"), health:find "time_held" ~= nil }
+  assert.equal(is_held, health:find "time_held" ~= nil)
+  return { post(c, "query/notes"), post(c, "query/flags"), is_held }
 end
 
 local HELD, EXPIRED = { '[{"id":1}]', "[true,true]", true }, { "[]", "[false,false]", false }
@@ -109,24 +112,75 @@ describe("data that is a year older than the clock", function()
     end
   )
 
-  cluster.it("is counted, with the writes of the hold, before the time is confirmed", function()
+  cluster.it("gets no commands with an old date, through any node #extra", function()
+    local folder <close> = shell.folder()
+    local c <close> = filled(folder, 2)
+    c:kill("n1", "n2")
+    shim.set(c, "n1", { clock_ms = YEAR_MS })
+    shim.set(c, "n2", { clock_ms = YEAR_MS })
+    c:start()
+    assert.same({ true, true }, { rejects(c, "n1", "write"), rejects(c, "n2", "write") })
+    assert.same(HELD, observe(c))
+    confirm(c)
+    assert.is_false(rejects(c, "n2", "write"))
+    assert.equal('[{"id":2}]', post(c, "query/notes"))
+  end)
+
+  cluster.it("is counted before the time is confirmed", function()
     local folder <close> = shell.folder()
     local c <close> = filled(folder, 1)
-    restart(c, YEAR_MS)
-    assert.same(HELD, observe(c))
     post(c, "command/write")
+    restart(c, YEAR_MS)
+    assert.is_true(rejects(c, "n1", "clear"))
     local code, text = operate(c, "repair", "time", "--forward")
     assert.equal(2, code, text)
     assert.matches("keep_ms will delete 2 rows of notes", text)
     assert.matches("1 key in state.codes will expire", text)
     assert.matches("1 timer of clear will run", text)
     assert.not_matches("deeds", text)
-    assert.matches(
-      "deletes 2 rows and 2 keys, and runs 1 timer.*during the hold.*%-%-yes",
-      text
-    )
+    assert.matches("deletes 2 rows and 2 keys, and runs 1 timer.*%-%-yes", text)
     assert.equal('[{"id":1},{"id":2}]', post(c, "query/notes"))
     confirm(c)
+  end)
+
+  cluster.it("is not held by `dev`, after a start or while it runs #extra", function()
+    local c <close> = cluster.new { nodes = 1 }
+    local node, dev = c.nodes.n1, nil
+    shell.write(c.folder .. "/fsm.lua", APP)
+    local function stop()
+      cluster.signal(dev, "sigterm")
+      cluster.wait(dev)
+    end
+    local function start(clock_ms)
+      shim.set(c, "dev", { clock_ms = clock_ms })
+      local program, arguments = shim.wrap(c, "dev", cluster.program, {
+        "dev",
+        c.folder .. "/fsm.lua",
+        "--nodes=1",
+        "--data=" .. c.folder .. "/data",
+        "--port=" .. node.port,
+        "--http-port=" .. node.http_port,
+      })
+      dev = cluster.process(program, arguments, { log = c.folder .. "/dev.log" })
+    end
+    local function expect_expiry()
+      cluster.eventually(
+        "the row expires",
+        function() return post(c, "query/notes") == "[]" end
+      )
+      assert.same(EXPIRED, observe(c))
+    end
+
+    start(0)
+    local _ <close> = setmetatable({}, { __close = stop })
+    post(c, "command/fill")
+    stop()
+    start(YEAR_MS)
+    expect_expiry()
+    post(c, "command/fill")
+    shim.set(c, "dev", { clock_ms = 2 * YEAR_MS })
+    expect_expiry()
+    assert.not_matches("repair time", cluster.read_file(c.folder .. "/dev.log"))
   end)
 
   cluster.it("is kept after a recovery #extra", function()

@@ -242,6 +242,7 @@ void propose_poll(struct host *host)
     while (host->halted && commands->first != NULL)
         skip_reject(host, commands->first);
     reject_for_space(host);
+    time_hold_reject_commands(host);
     bool more = true;
     while (more && commands->count > 0 && host_runs(host))
         more = propose_commands(host);

@@ -2,10 +2,13 @@
  * Holds the replicated time back instead of moving it forward by more than 30 days at once. Such a
  * jump deletes rows and keys and runs timers, which cannot be undone if the clocks were wrong.
  *
- * A time that is held continues from the last entry at normal speed, so commands, new timers and
- * leases work as usual. The hold has no state of its own: every leader finds the same distance
- * between the log and the clocks of a majority, and declines the jump (clock.c). It ends when the
- * clocks are corrected, or when an operator runs `moonclave repair time --forward`.
+ * A time that is held continues from the last entry at normal speed. Commands are rejected, because
+ * they would get an old date, and the jump would expire their keys. Deploys are not, so that the
+ * app can be changed before the jump.
+ *
+ * The hold has no state of its own: every leader finds the same distance between the log and the
+ * clocks of a majority, and declines the jump (clock.c). It ends when the clocks are corrected, or
+ * when an operator runs `moonclave repair time --forward`.
  * A restore or a recovery of old data can also begin a hold (replicated/replica/clock.c).
  */
 #include "node/host/entries/internal.h"
@@ -31,6 +34,21 @@ bool time_hold_check(struct host *host, int64_t behind_us)
 uint64_t time_held_ms(const struct host *host)
 {
     return host_is_leader(host) && host->clock->asked ? host->clock->held_ms : 0;
+}
+
+/* The entries of sessions are measured in timestamps, so the date does not concern them. */
+void time_hold_reject_commands(struct host *host)
+{
+    if (time_held_ms(host) == 0) return;
+    struct waiter *next;
+    for (struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first; waiter != NULL;
+         waiter = next) {
+        next = waiter->next;
+        if (waiter->kind == REQUEST_SESSION) continue;
+        answer_later(host, waiter, ERROR_UNAVAILABLE,
+                     "the cluster's time is held more than 30 days behind the clocks: correct the "
+                     "clocks, or if they are right, run `moonclave repair time --forward`");
+    }
 }
 
 uint64_t time_hold_end(struct host *host)

@@ -47,7 +47,6 @@ local function count_overdue(cluster, now_ms)
   )
 end
 
--- Describes the jump. A hold has no state, so nothing records which data was written during it.
 local function forward_consequence(cluster)
   local status = cluster:ask_leader("status", true)
   local effect = "All timers, expiries and keep_ms that are due by then take effect"
@@ -65,8 +64,7 @@ local function forward_consequence(cluster)
   end
 
   return string.format(
-    "a held time moves forward to the clocks of a majority (%s has %s). %s. Data that was "
-      .. "written during the hold is included, because it ages by the whole jump too",
+    "a held time moves forward to the clocks of a majority (%s has %s). %s",
     status.id,
     format.utc(status.wall_ms),
     effect
@@ -98,9 +96,9 @@ Timers, expiries, sessions and idempotency keys keep the time that they have lef
 app has stored in its state do not change, so they may lie in the future afterwards.
 
 The time does not jump forward by more than 30 days by itself, as after a long stop or the restore
-of an old backup. `moonclave health` then reports time_held. If the clocks are right, confirm the
-jump with --forward. Overdue timers then run, and expired keys and rows are deleted, even if
-they were written during the hold. The command counts them before it asks; --yes skips the count.
+of an old backup. The cluster then rejects commands, and `moonclave health` reports time_held. If
+the clocks are right, confirm the jump with --forward. Overdue timers then run, and expired keys and
+rows are deleted. The command counts them before it asks; --yes skips the count.
 
   moonclave repair time
   moonclave repair time --forward

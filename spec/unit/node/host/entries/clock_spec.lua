@@ -328,6 +328,17 @@ end)
 describe("a jump of more than 30 days", function()
   local function held_ms(node) return node.host:status().time_held_ms end
 
+  -- Checks that commands are rejected, and returns the timestamp of an admin's entry.
+  local function held_at(node)
+    local request_id = node:submit "x"
+    node.world:settle()
+    local code, body = node:reply_to(request_id)
+    assert.equal("unavailable", code)
+    assert.matches("repair time --forward", body.message, 1, true)
+    assert.equal("ok", (node:run_admin "purge"))
+    return node.host:status().time_ms
+  end
+
   local function set_clocks(w, off_ms)
     for _, node in ipairs(w.nodes) do
       node.clock_ms = off_ms
@@ -340,17 +351,17 @@ describe("a jump of more than 30 days", function()
     restart(w, YEAR_MS)
     for _, id in ipairs { "n1", "n2" } do
       campaign(w, id)
-      near(before, stamped(w[id]), 20000)
+      near(before, held_at(w[id]), 20000)
       near(YEAR_MS, held_ms(w[id]), 20000)
       assert.equal(1, w[id]:logged "time is held 365 days behind the clocks")
     end
     assert.equal("ok", (w.n3:run_admin "snapshot"))
     restart(w, 1000)
     campaign(w, "n3")
-    local resumed, then_ms = stamped(w.n3), w:time()
+    local resumed, then_ms = held_at(w.n3), w:time()
     near(before, resumed, 20000)
     w:advance(5000)
-    near(resumed + w:time() - then_ms, stamped(w.n3), 1)
+    near(resumed + w:time() - then_ms, held_at(w.n3), 1)
     near(YEAR_MS, confirm(w.n1), 20000)
     assert.same({ 0, 0 }, { held_ms(w.n3), confirm(w.n3) })
     restart(w, 1000)
@@ -365,7 +376,7 @@ describe("a jump of more than 30 days", function()
       set_clocks(w, off_ms)
       pass(w, PATIENCE_MS)
       pass(w, PATIENCE_MS)
-      near(w:time(), stamped(w.n1))
+      near(w:time(), off_ms > 0 and held_at(w.n1) or stamped(w.n1))
       near(off_ms, held_ms(w.n1))
     end
   end)
