@@ -83,6 +83,8 @@ static void check_report(lua_State *L, struct sql_job *job, struct sql_report *r
     lua_getfield(L, 4, "error");
     report->error.code = codes[luaL_checkoption(L, -1, "ok", names)];
     report->size = field_u64(L, 4, "size");
+    lua_getfield(L, 4, "has_more");
+    report->has_more = lua_toboolean(L, -1);
 }
 
 static void push_job(lua_State *L, const struct sql_job *job)

@@ -87,6 +87,9 @@ int sql_append_rows(const struct sql_prepared *select, uint32_t *left, struct lo
 void sql_mark_columns(const struct sql_connection *connection, struct sql_prepared *prepared,
                       const char *type);
 
+/* ---- migrate.c ---- */
+bool sql_has_integer_key(const struct sql_table *table); /* Such a key is SQLite's rowid. */
+
 /* ---- put.c ---- */
 /* Makes a change of the kind ROWS_PUT or ROWS_ADD. */
 int sql_put_row(struct sql_connection *writer, const struct row_change *row);

@@ -120,7 +120,8 @@ static enum error_code purge(struct tables_writer *tables, uint64_t token,
 {
     assert(tables->copy == 0);
     struct error *error = &report->error;
-    const enum error_code code = rebuild_search(tables, token, report);
+    enum error_code code = rebuild_search(tables, token, report);
+    if (code == ERROR_OK) code = sql_purge_separators(tables, token, report);
     if (code != ERROR_OK) return code;
     bool may =
         tables->options.make_way == NULL || tables->options.make_way(tables->options.context);

@@ -51,7 +51,8 @@ enum sql_kind {
     SQL_SCAN,
     /* Empties the WAL, which has old versions of rows, and deletes SQL_ASIDE. The file must be open
      * and not frozen. UNAVAILABLE means that a reader has prevented this. The first job with each
-     * `token`, which is not 0, also rebuilds the search indexes. */
+     * `token`, which is not 0, also rebuilds the search indexes. Erasing deleted integer keys may
+     * take several jobs with the same token. */
     SQL_PURGE,
     /* Hashes up to `size` rows from the cursor in `bytes`, and reports `bytes`
        (node/tables/control/range.h). */
@@ -108,7 +109,8 @@ struct sql_report {
     struct sql_position position;
     /* WRITE: the size of the frozen file; 0: it was not frozen, because a reader blocked that */
     uint64_t size;
-    bool thawed; /* WRITE: the frozen copy was abandoned for lack of disk space */
+    bool thawed;   /* WRITE: the frozen copy was abandoned for lack of disk space */
+    bool has_more; /* PURGE: it has done a part of its work, and can continue at once */
     /* reported with the node's position, and by SCAN: the size of all pages, and of the free pages
      * that deleted rows have left */
     uint64_t file_bytes, unused_bytes;

@@ -12,9 +12,8 @@ local RESPONSE_S, POLL_S = 2.0, 0.1
 local DORMANT_NOTE = "Dormant data remains, and the app cannot delete it: %s. "
   .. "Run `moonclave dormant --drop`, and purge again."
 local NOT_REACHED = [[
-Older backups, archives and exports, the nodes' log output, and the folders of removed nodes may
-still have the deleted data. If the key of an SQL table is a single integer, that number may remain
-on the nodes too, without the rest of its row. See `moonclave help guide/erasure`.]]
+Older backups, archives and exports, the nodes' log output, and the folders of former members may
+still have the deleted data. See `moonclave help guide/erasure`.]]
 
 -- A node that lacks rows applies nothing. The entry would stay in its log, and would delete the
 -- files that `repair salvage` has kept as soon as the node starts again.
@@ -109,8 +108,8 @@ A purge also erases the stored replies of all sessions and idempotency keys. A r
 command is then rejected with sequence_too_old, and is never executed twice. `inspect replay` cannot
 go back before a purge.
 
-Backups and archives that were made earlier are not changed. If the key of an SQL table is a single
-integer, the keys of some deleted rows remain. See `moonclave help guide/erasure`.
+Each node also deletes the copies of its folder DATA, named DATA.removed and DATA.before-recovery.
+Backups and archives that were made earlier are not changed. See `moonclave help guide/erasure`.
 
   moonclave purge --addr 127.0.0.1:5001 --timeout 600
 ]],

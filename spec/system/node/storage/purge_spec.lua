@@ -73,6 +73,36 @@ function fsm.commands.touch(_, _, ctx)
 end
 return fsm
 ]]
+-- Keys in random order, in tables with and without other indexes. `forget` keeps every nth row.
+local NUMBERS_FSM = [[
+local fsm = { commands = {} }
+local columns = { phone = "integer", name = "string", size = "number" }
+fsm.sql = { tables = {
+  people = { columns = columns, key = { "phone" } },
+  listed = { columns = columns, key = { "phone" }, indexes = { { "size" } }, search = { "name" } },
+  owed = { columns = columns, key = { "phone" } },
+} }
+local function phones(n)
+  local phone = 15550000000 + n * 7919 % 10007 * 7919
+  return pairs { people = phone, listed = phone + 1, owed = -phone }
+end
+function fsm.commands.fill(_, a, ctx)
+  for n = a.from, a.from + 499 do
+    for name, phone in phones(n) do
+      local words = name == "people" and 300 or n % 20
+      ctx.sql.put(name, { phone = phone, name = ("ann "):rep(words) .. "w" .. n, size = n / 2 })
+    end
+  end
+end
+function fsm.commands.forget(_, a, ctx)
+  for n = a.from, a.from + 499 do
+    for name, phone in phones(n) do
+      if n % 3 == 0 then ctx.sql.delete(name, { phone = phone }) end
+    end
+  end
+end
+return fsm
+]]
 local PLACES = { "input", "key", "large", "row", "tag", "timer", "value", "workflow" }
 local ALL = "ARGUMENT INPUT KEY KEYED LARGE ROW SESSION TAG TIMER VALUE WORKFLOW"
 
@@ -240,10 +270,95 @@ describe("a purge", function()
       -- Pages that SQLite has cached must not bring deleted rows back into the WAL.
       local purged = purge "--json"
       assert.equal(0, purged.code)
-      assert.matches('"notes":%["Older backups.*single integer', purged.text)
+      assert.matches('"notes":%["Older backups', purged.text)
       command "touch"
       assert.equal('[{"n":1500}]', count "notes")
       expect_none(c.nodes.n1.data)
+    end
+  )
+
+  cluster.it(
+    "erases integer keys from all levels of a table, and changes no row #extra",
+    function()
+      start(1, NUMBERS_FSM)
+      local function for_all_rows(name)
+        for from = 1, 4000, 500 do
+          command(name, ('{"from":%d}'):format(from))
+        end
+      end
+      local function selected()
+        local text = {}
+        for i, sql in ipairs {
+          "SELECT count(*), sum(phone), sum(length(name)), sum(size), sum(_index) FROM people",
+          "SELECT phone, name, size, _index FROM owed WHERE size < 400",
+          "SELECT phone, name FROM listed WHERE size BETWEEN 100 AND 400 ORDER BY size",
+        } do
+          local answer = send("/v1/sql", ('{"sql":"%s"}'):format(sql))
+          text[i] = assert(answer.status == 200 and answer.body, answer.body)
+        end
+        return text
+      end
+      -- Returns how many deleted keys of each table the files have as one of SQLite's varints.
+      local function remaining()
+        local path, counts = c.nodes.n1.data .. "/tables.db", { 0, 0, 0 }
+        local bytes = cluster.read_file(path) .. cluster.read_file(path .. "-wal")
+        local found = {}
+        for varint in bytes:gmatch "[\x80-\xff][\x80-\xff][\x80-\xff][\x80-\xff]+[\0-\x7f]?" do
+          found[#found + 1] = varint
+        end
+        bytes = table.concat(found)
+        for n = 3, 4000, 3 do
+          local phone = 15550000000 + n * 7919 % 10007 * 7919
+          for i, key in ipairs { phone, phone + 1, -phone } do
+            local varint = ""
+            for _, shift in ipairs(key > 0 and { 28, 21, 14, 7 } or { 36, 29, 22, 15, 8 }) do
+              varint = varint .. string.char(key >> shift & 127 | 128)
+            end
+            varint = varint .. (key > 0 and string.char(key & 127) or "")
+            if bytes:find(varint, 1, true) then counts[i] = counts[i] + 1 end
+          end
+        end
+        return counts
+      end
+
+      for_all_rows "fill"
+      selected()
+      for_all_rows "forget"
+      local before = selected()
+      assert.is_true(math.min(table.unpack(remaining())) > 0)
+      assert.equal(0, purge().code)
+      assert.same({ 0, 0, 0 }, remaining())
+      assert.same(before, selected())
+      c:stop "n1"
+      expect.exit(0, cluster.moonclave("repair", "doctor", c.nodes.n1.data))
+    end
+  )
+
+  cluster.it(
+    "deletes the copies beside a data folder, or waits and names one #extra",
+    function()
+      start(1)
+      local data = c.nodes.n1.data
+      local copies =
+        { ".removed", ".before-recovery", ".before-recovery-3", ".before-recovery.partial" }
+      for _, suffix in ipairs { ".mine", table.unpack(copies) } do
+        assert(uv.fs_mkdir(data .. suffix, tonumber("700", 8)))
+        cluster.write_file(data .. suffix .. "/log.db", "MARKER_ROW_")
+      end
+      assert(uv.fs_symlink(data .. ".mine", data .. ".before-recovery-2"))
+
+      cluster.eventually("the node names the copy", function()
+        local code, text = run("purge", "--timeout", "1")
+        assert.are_not.equal(0, code, text)
+        return c:log "n1":find "n1.before%-recovery%-2: cannot be deleted"
+      end)
+      assert(os.remove(data .. ".before-recovery-2"))
+      assert.equal(0, purge().code)
+      for _, suffix in ipairs(copies) do
+        expect_none(data .. suffix)
+        assert.equal(suffix == ".removed", uv.fs_stat(data .. suffix) ~= nil)
+      end
+      assert.equal("ROW", (markers_in(data .. ".mine")))
     end
   )
 

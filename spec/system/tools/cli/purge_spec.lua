@@ -3,10 +3,11 @@
 local purge = require "moonclave.cli.command.purge"
 
 -- Runs the command against a single node that has finished, and has SQL tables of this size.
-local function run(bytes)
+local function run(bytes, is_old)
   local members = { { id = "n1", address = "127.0.0.1:1" } }
   local status =
     { id = "n1", purge_index = 7, purged_index = 7, tables_file = { bytes = bytes } }
+  if not is_old then status.work_held = false end
   local function returning(value)
     return function() return value end
   end
@@ -28,5 +29,11 @@ describe("moonclave purge", function()
     local code, text = run(64 << 30)
     assert.equal(1, code)
     assert.matches("^n1: partial: .*64 GiB.*NOT complete", text)
+  end)
+
+  it("fails if a node runs a release that leaves copies and integer keys", function()
+    local code, text = run(4096, true)
+    assert.equal(1, code)
+    assert.matches("^n1: partial: .*DATA.removed.*integer keys.*NOT complete", text)
   end)
 end)

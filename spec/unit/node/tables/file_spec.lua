@@ -380,6 +380,10 @@ describe("the SQL file", function()
       expect(nil)
       assert.equal("delete", step("upload", { is_used = false }).jobs[1].kind)
       step "purge"
+      local part = expect "purge"
+      step "purge" -- A slow job gets no second one.
+      expect(nil)
+      step("report", { job = part, error = "locked", has_more = true })
       assert_status { is_purged = false }
       finish(expect "purge")
       assert_status { is_purged = true }

@@ -1,6 +1,7 @@
 /* Decides which snapshots and entries are kept as the history. See history.h. */
 #include "node/process/disk/history.h"
 
+#include "base/log.h"
 #include "node/store/store.h"
 
 #include <dirent.h>
@@ -66,15 +67,26 @@ static bool is_leftover(const char *name)
     return fnmatch("divergence-*", name, 0) == 0 || fnmatch("tables.salvaged*", name, 0) == 0;
 }
 
+static bool delete_copies(struct history *history, raft_index index)
+{
+    struct error error;
+    if (store_delete_copies(history->folder, &error) == ERROR_OK) return true;
+    if (history->stuck_purge != index)
+        log_write(LOG_LEVEL_WARN, "node", "%s. Delete it, so that the purge can end", error.text);
+    history->stuck_purge = index;
+    return false;
+}
+
 /* A salvage that was killed leaves a whole folder. The file `purged` is not synced, because without
  * it the next process only repeats the purge. */
-bool history_purge_finish(const char *folder, raft_index index)
+bool history_purge_finish(struct history *history, raft_index index)
 {
+    const char *folder = history->folder;
     char path[PATH_MAX];
     DIR *files = opendir(folder);
     if (files == NULL) return false;
 
-    bool deleted = true;
+    bool deleted = delete_copies(history, index);
     for (const struct dirent *found; (errno = 0, found = readdir(files)) != NULL;) {
         snprintf(path, sizeof path, "%s/%s", folder, found->d_name);
         if (is_leftover(found->d_name)) deleted &= store_empty_folder(path) && remove(path) == 0;

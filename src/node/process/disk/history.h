@@ -20,6 +20,7 @@ struct history {
     raft_index released;    /* Raft needs no entry up to here */
     _Atomic raft_index cut; /* the history has no entry up to here */
     uint64_t rejections; /* the number of writes that a full disk had rejected at the last check */
+    raft_index stuck_purge; /* the last purge for which a copy could not be deleted */
     _Atomic bool has_space; /* there is enough disk space for the history */
 };
 
@@ -33,10 +34,10 @@ raft_index history_cut(struct history *history, raft_index released);
 /* Writes the indexes of at most HISTORY_KEPT snapshots to keep, and returns their number. */
 size_t history_kept(const struct history *history, raft_index *indexes);
 
-/* Ends a purge: deletes the dumps of divergences and the SQL files that a repair has replaced,
- * makes all deletions in the folder durable, and writes the file `purged`. Returns false if a file
- * cannot be deleted or the folder cannot be synced. */
-bool history_purge_finish(const char *folder, raft_index index);
+/* Ends a purge: deletes the dumps of divergences, the SQL files that a repair has replaced and the
+ * copies beside the folder, makes all deletions durable, and writes the file `purged`. Returns
+ * false if a file cannot be deleted or a folder cannot be synced. */
+bool history_purge_finish(struct history *history, raft_index index);
 /* Deletes the file `purged`, so that the next process repeats the purge. Any thread may call it. */
 void history_purge_forget(const char *folder);
 /* Returns the index in the file `purged`, or 0. Any thread may call this function. */

@@ -335,7 +335,7 @@ static enum error_code measure(struct snapshot_thread *thread, struct work *work
     enum error_code code = delete_older(thread, work);
     if (work->purged != 0 &&
         (code != ERROR_OK || store_snapshot_from(thread->snapshots, 0)->index < work->purged ||
-         !history_purge_finish(thread->history.folder, work->purged)))
+         !history_purge_finish(&thread->history, work->purged)))
         work->purged = 0;
     thread->free_bytes = work->free_bytes = store_free_bytes(thread->history.folder);
     return code;

@@ -7,7 +7,9 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -89,14 +91,22 @@ static enum error_code copy_files(const char *from, const char *to, struct error
     return code;
 }
 
+/* The copy number 0 is the one that is being made. */
+static void write_name(const char *folder, int number, char *path, size_t size)
+{
+    if (number > 1)
+        snprintf(path, size, "%s.before-recovery-%d", folder, number);
+    else
+        snprintf(path, size, "%s.before-recovery%s", folder, number == 0 ? ".partial" : "");
+}
+
 /* An existing folder that is not empty is not replaced. */
 static enum error_code name_copy(const char *folder, const char *partial, char *path,
                                  struct error *error)
 {
     int named = -1;
     for (int i = 1; named != 0 && i < COPIES_MAX; i++) {
-        snprintf(path, strlen(partial) + 1, i == 1 ? "%s.before-recovery" : "%s.before-recovery-%d",
-                 folder, i);
+        write_name(folder, i, path, strlen(partial) + 1);
         named = rename(partial, path);
         if (named != 0 && errno != EEXIST && errno != ENOTEMPTY && errno != ENOTDIR) break;
     }
@@ -108,7 +118,7 @@ enum error_code store_copy_folder(const char *folder, char **path, struct error 
     size_t size = strlen(folder) + sizeof ".before-recovery.partial";
     char *partial = memory_alloc(size);
     *path = memory_alloc(size);
-    snprintf(partial, size, "%s.before-recovery.partial", folder);
+    write_name(folder, 0, partial, size);
     remove_copy(partial);
     enum error_code code = copy_files(folder, partial, error);
     if (code == ERROR_OK) code = name_copy(folder, partial, *path, error);
@@ -119,4 +129,25 @@ enum error_code store_copy_folder(const char *folder, char **path, struct error 
     }
     memory_free(partial);
     return code;
+}
+
+/* The folder that was set aside stays, because it tells the node never to found a cluster. */
+enum error_code store_delete_copies(const char *folder, struct error *error)
+{
+    char real[PATH_MAX], path[PATH_MAX + sizeof ".before-recovery.partial"];
+    if (realpath(folder, real) == NULL) return failed("cannot be found", folder, error);
+
+    for (int i = 0; i < COPIES_MAX; i++) {
+        write_name(real, i, path, sizeof path);
+        if (access(path, F_OK) != 0) continue;
+        if (!store_empty_folder(path) || rmdir(path) != 0 || !store_sync_parent(path))
+            return failed("cannot be deleted", path, error);
+    }
+
+    char inside[sizeof path + sizeof "/."];
+    snprintf(path, sizeof path, "%s" STORE_ASIDE, real);
+    snprintf(inside, sizeof inside, "%s/.", path);
+    if (access(path, F_OK) != 0 || (store_empty_folder(path) && store_sync_parent(inside)))
+        return ERROR_OK;
+    return failed("cannot be emptied", path, error);
 }

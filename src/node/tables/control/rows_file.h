@@ -92,6 +92,7 @@ struct rows_file {
     struct sql_wal wal;
     uint64_t truncate_us; /* a long WAL is not truncated before this time */
     uint64_t scan_us;     /* when the next SQL_SCAN is due; UINT64_MAX: one is pending */
+    bool is_purging;      /* a SQL_PURGE is pending */
     uint64_t purged; /* the value of rows_owner.purging for which SQL_PURGE has last succeeded */
     /* for each of the other files: it may exist, and must be deleted when it is no longer used */
     bool exists[SQL_FILES];

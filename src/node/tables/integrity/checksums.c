@@ -30,7 +30,7 @@
  * does not erase those later. That region is zeroed whenever a page is written to the WAL. So the
  * database file, and every copy and backup of it, has only the rows that exist, whichever program
  * has made the checkpoints. The exception is a deleted rowid that still separates two pages in
- * their parent. Only rebuilding the table would remove it, so the guide tells users about it.
+ * their parent. A purge removes it (writing/separators.c).
  */
 #include "node/tables/integrity/checksums.h"
 
@@ -480,12 +480,27 @@ int sql_read_summand(sqlite3_file *file, uint32_t number, uint64_t *summand)
     return result;
 }
 
-int sql_verify_frame(sqlite3 *db, size_t frame)
+static int read_frame_of(sqlite3 *db, size_t frame, uint8_t *page)
 {
-    uint8_t page[SQL_PAGE_BYTES];
     sqlite3_file *wal;
     sqlite3_file_control(db, NULL, SQLITE_FCNTL_JOURNAL_POINTER, &wal);
     return read_frame(wal, page, offset_of(checked_of(wal), frame));
+}
+
+int sql_read_page(sqlite3 *db, uint32_t number, uint8_t *page)
+{
+    const struct sql_tracker *tracker = sql_tracker_of(db);
+    const struct sql_frames *frames = &tracker->frames;
+    const struct sql_frame *frame = sql_frames_find(frames, number, frames->count);
+    if (frame != NULL) return read_frame_of(db, (size_t)(frame - frames->items), page);
+    return read_page(tracker->file, page,
+                     (int64_t)(number - 1) * checked_of(tracker->file)->vfs->page_bytes);
+}
+
+int sql_verify_frame(sqlite3 *db, size_t frame)
+{
+    uint8_t page[SQL_PAGE_BYTES];
+    return read_frame_of(db, frame, page);
 }
 
 /* Only the pages that the WAL's frames name can be affected. A checkpoint syncs the WAL first, so a

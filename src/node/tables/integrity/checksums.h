@@ -76,6 +76,9 @@ int sql_expect_sum(uint64_t found, uint64_t expected);
 
 /* Reads and verifies a page of a database file, regardless of the WAL, and gets its summand. */
 int sql_read_summand(sqlite3_file *file, uint32_t number, uint64_t *summand);
+/* Reads and verifies the newest version of a page, within a transaction that has written a frame
+ * to the WAL. It does not see changes that are only in SQLite's cache. */
+int sql_read_page(sqlite3 *db, uint32_t number, uint8_t *page);
 /* Reads and verifies one of the frames that the connection's tracker has. They count from 0. */
 int sql_verify_frame(sqlite3 *db, size_t frame);
 

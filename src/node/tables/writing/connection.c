@@ -159,7 +159,7 @@ void sql_close_own(struct tables_writer *tables, bool checkpoints)
     assert(tables->lookups.connection.db == NULL);
     sql_cached_close(&tables->lookups.cached);
     tables->wal_pages = tables->tried_pages = 0;
-    tables->purge_token = 0;
+    tables->purge_token = tables->separators.version = 0;
 }
 
 /* Copies the recovered frames to the database file, and empties the WAL. A page that still lags

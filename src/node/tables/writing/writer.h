@@ -24,6 +24,19 @@ struct sql_lookups {
     struct sql_vfs checked; /* on top of `cached` */
 };
 
+struct sql_key_place {
+    size_t table; /* its position in the schema */
+    int64_t key;
+};
+
+/* The progress of a purge in separators.c. */
+struct sql_separators {
+    uint64_t version;             /* a hash of the purge's token and of the schema; 0: none */
+    struct sql_key_place place;   /* everything before it is erased */
+    struct sql_key_place *moving; /* if not null, the current write continues from here */
+    uint64_t needed_bytes;        /* the free space that the last write has lacked */
+};
+
 struct tables_writer {
     struct tables_writer_options options;
     sqlite3_vfs *vfs;       /* for the files as bytes */
@@ -33,6 +46,7 @@ struct tables_writer {
     struct buffer maintenance;
     /* the token of the last purge, and the size of the search indexes that it has yet to rebuild */
     uint64_t purge_token, unpurged_bytes;
+    struct sql_separators separators;
     const char *names[SQL_FILES];
     struct sql_connection writer;
     struct sql_lookups lookups;
@@ -99,6 +113,14 @@ enum error_code sql_write_own(struct tables_writer *tables, const struct sql_job
 /* Completes the write that the last process has left in `_unfinished`, if there is one. Closes the
  * file on failure. */
 enum error_code sql_finish_write(struct tables_writer *tables, struct sql_report *report);
+
+/* ---- separators.c ---- */
+/* Erases some of the deleted integer keys, by a write that changes no row. Returns UNAVAILABLE
+ * until it has done all tables for the purge with this token. */
+enum error_code sql_purge_separators(struct tables_writer *tables, uint64_t token,
+                                     struct sql_report *report);
+/* Does the work of one such write, in a transaction that has changed a page. Advances `place`. */
+int sql_erase_separators(struct tables_writer *tables, struct sql_key_place *place);
 
 /* ---- frozen.c ---- */
 /* Gives up the frozen copy, if there is one. */

@@ -146,6 +146,8 @@ static int commit(struct tables_writer *tables, const struct sql_job *job, struc
         result = sql_execute(writer->db, (const char *)tables->maintenance.data);
 
     if (result == SQLITE_OK) result = sql_write_position(writer->db, job->position);
+    if (result == SQLITE_OK && tables->separators.moving != NULL)
+        result = sql_erase_separators(tables, tables->separators.moving);
     if (result == SQLITE_OK) result = sql_commit(writer->db);
     tables->checked.stamp = tables->checked.pages = 0;
     return result;

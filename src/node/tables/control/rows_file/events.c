@@ -253,14 +253,15 @@ static void on_upload(const struct rows_step *step)
 /* The file that was set aside is deleted only when the node's own file is known to be right. */
 static void on_purge(const struct rows_step *step)
 {
-    const struct rows_file *file = step->file;
+    struct rows_file *file = step->file;
     const uint64_t index = step->owner->purging;
+    if (index == 0 || file->is_purging) return;
     const bool is_written = file->synced >= index && file->writes.expired >= index &&
                             !writes_have_backlog(&file->writes);
     const bool has_copies = file->frozen.copy != 0 || file->exists[SQL_INCOMING] ||
                             file->exists[SQL_QUEUE] || file->exists[SQL_OF_BACKUP];
-    if (rows_file_is_readable(file, step->owner) && is_written && !has_copies)
-        rows_emit(step, (struct sql_job){.kind = SQL_PURGE, .token = index});
+    file->is_purging = rows_file_is_readable(file, step->owner) && is_written && !has_copies;
+    if (file->is_purging) rows_emit(step, (struct sql_job){.kind = SQL_PURGE, .token = index});
 }
 
 bool rows_file_is_purged(const struct rows_file *file, uint64_t index)
@@ -379,7 +380,11 @@ static void on_other_report(const struct rows_step *step)
     const struct error *error = &step->event->report->error;
     if (job->kind == SQL_SCAN) file->scan_us = step->owner->now_us + step->owner->timeout_us;
     if (job->kind == SQL_THAW || job->kind == SQL_SCAN) file->wal = step->event->report->wal;
-    if (job->kind == SQL_PURGE) file->purged = error->code == ERROR_OK ? job->token : 0;
+    if (job->kind == SQL_PURGE) {
+        file->is_purging = false;
+        file->purged = error->code == ERROR_OK ? job->token : 0;
+        if (step->event->report->has_more) on_purge(step);
+    }
     if (error->code != ERROR_CORRUPT)
         step->effects->is_fatal = error->code != ERROR_OK && !is_obstacle(error->code);
     else if (job->file == SQL_OWN && rows_file_is_open(file))
