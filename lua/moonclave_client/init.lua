@@ -215,6 +215,7 @@ function M.connect(options, surplus)
     nodes = list,
     current = list[1],
     lease_groups = {}, -- by module, for renewal.lua
+    unsettled = { newer = {}, older = {}, count = 0 }, -- idempotency keys, for retry.lua
     log = options.log or print_to_stderr,
     timeout = options.timeout or TIMEOUT_S,
     sign_in = sign_in,

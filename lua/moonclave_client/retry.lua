@@ -19,6 +19,8 @@ local NODE_SHARE = 0.9
 -- The time limit of a command, in seconds. A retry after the cluster has forgotten the idempotency
 -- key would apply the command again. By default a key is kept at least twice this long.
 local COMMAND_S_MAX = 150
+local UNSETTLED_MAX = 10000 -- a client remembers at least so many keys whose outcome is unknown
+local OTHER_OWNER = "the new token may not own the idempotency key"
 
 -- Classifies a node's errors by status and code. "again" means that the request was not executed,
 -- and "unknown" that it may have been; both are retried. "rejected" is final, but says nothing
@@ -41,6 +43,15 @@ local MEANINGS = {
   ["500 script_error"] = "rejected",
 }
 
+-- The cluster may give these errors to a retry although an earlier attempt was applied.
+local INCONCLUSIVE = {
+  ["400 bad_request"] = true,
+  ["404 no_such_command"] = true,
+  ["409 idempotency_conflict"] = true,
+  ["409 sequence_too_old"] = true,
+  ["409 session_expired"] = true,
+}
+
 -- Any other error is the call's outcome, unless it has a status for which the cluster does not
 -- store the reply under the idempotency key.
 local function meaning_of(err)
@@ -49,6 +60,9 @@ local function meaning_of(err)
     or err.code == "bad_response" and "rejected"
     or "outcome"
 end
+
+-- Returns true if the cluster knows the idempotency key, but a purge has erased the reply.
+local function is_purged(err) return err.status == 409 and err.code == "sequence_too_old" end
 
 local error_type = {
   __concat = function(left, right) return tostring(left) .. tostring(right) end,
@@ -142,11 +156,15 @@ local function attempt(client, call, progress, seconds)
 
   err.status, requests[err] = status, call.name
   local meaning = meaning_of(err)
+  local is_unknown = is_purged(err)
   if client.host.repeats then -- The node may have applied an earlier copy of this request.
     if meaning == "again" then meaning = "unknown" end
-    if meaning == "rejected" and call.key then
-      err.outcome_unknown, err.key = true, call.key
-    end
+    is_unknown = is_unknown or meaning == "rejected" or err.code == "no_such_command"
+  end
+  if is_unknown and call.key then
+    err.outcome_unknown, err.key = true, call.key
+    progress.name = progress.credentials.name
+    progress.owner = progress.owner or progress.name
   end
   return meaning, M.error(err)
 end
@@ -177,6 +195,15 @@ end
 
 local function ask_node(client, call, progress, seconds)
   local began, reasons = client.host.now(), progress.reasons
+  -- Under another owner, the same key would apply the command again. The owner of the unknown
+  -- attempts is the name in their token, or else the token itself.
+  local name = progress.credentials.name
+  local owner = name or progress.credentials.header
+  if call.key and (progress.owner or owner) ~= owner then
+    progress.maybe_done, reasons["not sent again"] = true, OTHER_OWNER
+    return "rejected", {}
+  end
+
   local meaning, value = attempt(client, call, progress, seconds)
   if meaning == "result" then return meaning, value end
 
@@ -190,7 +217,9 @@ local function ask_node(client, call, progress, seconds)
   end
   if meaning == "outcome" or meaning == "rejected" then return meaning, value end
 
-  progress.maybe_done = progress.maybe_done or meaning == "unknown"
+  if meaning == "unknown" then
+    progress.maybe_done, progress.name, progress.owner = true, name, owner
+  end
   if status == 504 and not call.once then
     progress.attempt_s = math.huge -- Each attempt of a slow query starts from the beginning.
   elseif client.host.now() - began >= seconds * NODE_SHARE then
@@ -222,6 +251,24 @@ local function give_up(client, call, reasons, maybe_done)
     }
 end
 
+-- Returns true if the end of a step also settles the earlier attempts of a command.
+local function settles(meaning, err)
+  return meaning == "result"
+    or meaning == "outcome" and not INCONCLUSIVE[err.status .. " " .. err.code]
+end
+
+-- Records whether a key's outcome is unknown, so that it stays unknown when the program sends the
+-- key again. `record` is nil, or has the `name` of the token. A user's token is not kept, because
+-- the program may know that its next token is for the same user.
+local function remember(client, key, record)
+  if not key then return end
+  local keys = client.unsettled
+  keys.newer[key], keys.older[key] = record, nil
+  keys.count = keys.count + (record and 1 or 0)
+  if keys.count < UNSETTLED_MAX then return end
+  client.unsettled = { newer = {}, older = keys.newer, count = 0 }
+end
+
 ---Returns the result of a call, or nil and an error. The client's coroutines share the nodes, the
 ---token, and `client.current`: the node to ask first.
 ---@param call table from M.call. A command also has `once`, the header lines that make its retries
@@ -233,7 +280,11 @@ function M.ask(client, call, timeout_s)
   if call.once then timeout_s = math.min(timeout_s, COMMAND_S_MAX) end
   local elapsed = clock.stopwatch(client.host)
   local useful_s = math.min(timeout_s, call.urgent_s or timeout_s)
+  local earlier = client.unsettled.newer[call.key] or client.unsettled.older[call.key]
   local progress = {
+    maybe_done = earlier ~= nil,
+    name = earlier and earlier.name,
+    owner = earlier and earlier.name,
     node = client.current,
     credentials = client.credentials,
     attempt_s = math.min(math.max(useful_s / 4, ATTEMPT_S_MIN), ATTEMPT_S_MAX),
@@ -249,12 +300,21 @@ function M.ask(client, call, timeout_s)
   while left_s >= last_s and not client.closed do
     local step = progress.credentials and ask_node or get_token
     local meaning, value = step(client, call, progress, math.min(progress.attempt_s, left_s))
+    local is_settled = settles(meaning, value)
+    if is_settled then remember(client, call.key, nil) end
     if meaning == "result" then return value end
-    if meaning and progress.maybe_done and value.code == call.done_code then return true end
-    if meaning == "rejected" and progress.maybe_done and call.once then break end
+
+    if meaning and progress.maybe_done and call.once then
+      if call.done_code and value.code == call.done_code then return true end
+      if not is_settled and not (call.key and is_purged(value)) then break end
+    end
+    if meaning and not is_settled and value.outcome_unknown then
+      remember(client, call.key, { name = progress.name })
+    end
     if meaning then return nil, value end
     left_s = progress.left_s()
   end
+  if progress.maybe_done then remember(client, call.key, { name = progress.name }) end
   return give_up(client, call, progress.reasons, progress.maybe_done)
 end
 

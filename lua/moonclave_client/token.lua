@@ -1,6 +1,6 @@
 -- The token of a client, which may come from a function of the program. `client.credentials` is
--- the current token as { header = its header line }. All calls that were rejected with the same
--- credentials share one call of the function.
+-- the current token as { header = its header line, name = the name in a token of the cluster }. All
+-- calls that were rejected with the same credentials share one call of the function.
 local clock = require "moonclave_client.clock"
 local try = require "moonclave_client.try"
 
@@ -10,7 +10,8 @@ local M = {}
 function M.credentials(token)
   if token == nil or token == "" then return { header = "" } end
   if type(token) ~= "string" or token:find "[^!-~]" then return nil end
-  return { header = "authorization: Bearer " .. token .. "\r\n" }
+  local name = token:match "^mct1%.%a+%.([^.]+)"
+  return { header = "authorization: Bearer " .. token .. "\r\n", name = name }
 end
 
 ---Returns other credentials than `rejected`. Returns nil after a short wait if another thread is

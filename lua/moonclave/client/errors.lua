@@ -14,8 +14,7 @@ local AGAIN = {
 -- The request may or may not have been executed.
 local UNKNOWN = { timeout = true, commit_unknown = true, internal = true }
 
--- These codes are the state machine's reply to the command itself, so every attempt would get
--- the same reply.
+-- These codes are the state machine's reply to the command itself.
 local OUTCOME = {
   command_failed = true,
   no_such_command = true,
@@ -59,6 +58,13 @@ function M.meaning(err)
   if UNKNOWN[code] then return "unknown" end
   if FINAL[code] then return "rejected" end
   return "outcome"
+end
+
+-- Returns true if an error also settles the earlier attempts of a command. A deploy between two
+-- attempts may have removed the command, or changed its arguments.
+function M.settles(err)
+  if M.meaning(err) ~= "outcome" then return false end
+  return err.rejected ~= nil or err.code == "command_failed" or not OUTCOME[err.code]
 end
 
 return M

@@ -275,6 +275,76 @@ describe("every client library #extra", function()
     assert.same({ "timeout", true, 2 }, { err.code, err.outcome_unknown, #proxy.requests })
   end)
 
+  -- Sends one command `times` times, and returns the outcomes and the tokens of all requests. Each
+  -- request gets the next of the `responses`: "lost", "passed", or an error as "STATUS CODE".
+  local function resend(t, times, responses, tokens, key)
+    local args, sent = { name = unique() }, {}
+    local proxy <close> = support.proxy(c, function(request, forward)
+      table.insert(sent, request.token or "none")
+      local response = responses[#sent] or "passed"
+      if response == "passed" then return forward() end
+      if response == "lost" then return forward() and false end
+      local status, code = response:match "(%d+) (.*)"
+      return error_response(tonumber(status), code)
+    end)
+    t.order = { times = times, tokens = tokens }
+    local driver = t.start("resend", "add", args, key and { key = key }, proxy.url)
+    driver:await("outcome", times)
+    return driver:events "outcome", sent
+  end
+
+  scenario("keeps an outcome unknown until the command's own reply arrives", function(t)
+    local responses = {
+      "lost",
+      "404 no_such_command", -- This ends the first call. Each further response ends another.
+      "400 bad_request",
+      "409 idempotency_conflict",
+      "403 forbidden",
+      "409 sequence_too_old",
+      "passed",
+      "403 forbidden",
+    }
+    assert.same(
+      { "timeout?", "timeout?", "timeout?", "timeout?", "sequence_too_old?", 1, "forbidden" },
+      (resend(t, 7, responses))
+    )
+    responses = { "404 no_such_command", "504 timeout", "404 not_found", "400 bad_request" }
+    assert.same(
+      { "no_such_command", "not_found", "bad_request" },
+      (resend(t, 3, responses, nil, unique()))
+    )
+  end)
+
+  scenario(
+    "reports an unknown outcome if a purge has erased another client's reply",
+    function(t)
+      local args, key = { name = t.name }, unique()
+      assert.equal(1, t.start("command", "add", args, { key = key }):await "result")
+      t.together(function() ask("admin/purge", {}) end)
+      local err = t.start("command", "add", args, { key = key }):await "error"
+      assert.same({ "sequence_too_old", true, key }, { err.code, err.outcome_unknown, err.key })
+    end
+  )
+
+  scenario("retries an unknown attempt only with a token of the same name", function(t)
+    local old, renewed = "mct1.write.shop.1.a", "mct1.admin.shop.2.b"
+    local other, responses = "mct1.write.shop-2.2.c", { "lost", "401 unauthorized" }
+    assert.same({ { 1 }, { old, old, renewed } }, { resend(t, 1, responses, { old, renewed }) })
+    assert.same(
+      { { "timeout?", "timeout?" }, { old, old } },
+      { resend(t, 2, responses, { old, other }) }
+    )
+    -- Only the program knows whether two tokens are those of one user.
+    assert.same(
+      { { "timeout?", 1 }, { "ann-1", "ann-1", "ann-2" } },
+      { resend(t, 2, responses, { "ann-1", "ann-2" }) }
+    )
+    assert.same(
+      { { 1 }, { old, other, other } },
+      { resend(t, 1, { "401 unauthorized", "lost" }, { old, other }) }
+    )
+  end)
+
   scenario("does not retry a command after the computer has slept for a day", function(t)
     local driver
     local proxy <close> = support.proxy(c, function()

@@ -44,6 +44,14 @@ function verbs.query() say("result", must(client:query(name, args, options))) en
 
 function verbs.command() say("result", must(client:command(name, args, options))) end
 
+function verbs.resend()
+  for _ = 1, order.times do
+    local result, err = client:command(name, args, options)
+    options.key = err and err.key or options.key
+    say("outcome", result or err.code .. (err.outcome_unknown and "?" or ""))
+  end
+end
+
 function verbs.values()
   for _, source in ipairs(args) do
     local value = assert((rawget(_G, "loadstring") or load)("return " .. source))()

@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect, Rejection } from "moonclave";
 
-const { verb, name, args, options, addresses, gate, tokens, closes, hangs, twice } = JSON.parse(process.argv[2]);
+const { verb, name, args, options, addresses, gate, tokens, closes, hangs, twice, times } = JSON.parse(process.argv[2]);
 const say = (kind, value = true) => console.log(JSON.stringify([kind, value]));
 const client = connect({ addresses, timeout: 60, token: tokens && token });
 
@@ -20,6 +20,14 @@ async function gateOpens() {
 const verbs = {
   query: async () => say("result", await client.query(name, args, options)),
   command: async () => say("result", await client.command(name, args, options)),
+  async resend() {
+    for (let i = 0, key = options?.key; i < times; i++) {
+      say("outcome", await client.command(name, args, { key }).catch(error => {
+        key = error.key ?? key;
+        return error.code + (error.outcomeUnknown ? "?" : "");
+      }));
+    }
+  },
   async values() {
     for (const source of args) {
       const value = eval(source);

@@ -80,6 +80,13 @@ try:
         if "twice" in order:
             await_gate()
             say("result", method(name, args, **options))
+    elif verb == "resend":
+        for _ in range(order["times"]):
+            try:
+                say("outcome", client.command(name, args, **options))
+            except moonclave.MoonclaveError as error:
+                options["key"] = error.key or options["key"]
+                say("outcome", error.code + "?" * error.outcome_unknown)
     elif verb == "values":
         for value in map(eval, args):
             try:

@@ -256,7 +256,8 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
         -- On a busy machine, a short time may end while the client connects, or before a prompt
         -- answer arrives.
         local function failure(name, seconds, code)
-          local _, err = client:command(name, nil, { timeout = seconds, key = "k1" })
+          local key = name == "slow" and "k1" or nil
+          local _, err = client:command(name, nil, { timeout = seconds, key = key })
           local was_cut_short = err.code ~= code and err.message:lower():find ": timeout"
           return was_cut_short and seconds < 4 and failure(name, seconds * 2, code) or err
         end

@@ -445,6 +445,9 @@ describe("an error response", function()
         "sequence_too_old",
         "session_expired",
         "unauthorized",
+        "no_such_command",
+        "bad_request",
+        "idempotency_conflict",
       } do
         local first = true
         nodes[1].fault = function(request)
@@ -458,6 +461,25 @@ describe("an error response", function()
         assert.is_truthy(err.message:find(code, 1, true), err.message)
         nodes[1].fault = nil
       end
+    end)
+  end)
+
+  it("does not settle the key of an earlier call whose outcome was unknown", function()
+    with(1, {}, function(client, nodes)
+      local function send(key, ...)
+        local faults = { ... }
+        nodes[1].fault = function(request)
+          return request.method == "command/add" and table.remove(faults, 1) or nil
+        end
+        local result, err = client:command("add", {}, { key = key })
+        return result or err.code
+      end
+      local lost, forbidden = { first = 0, after = "close" }, { err = "forbidden" }
+      assert.are.equal("timeout", send("a", lost, forbidden))
+      assert.are.equal("timeout", send("a", forbidden))
+      assert.are.equal("forbidden", send("b", forbidden))
+      assert.are.equal(1, send "a")
+      assert.are.equal("forbidden", send("a", forbidden))
     end)
   end)
 
