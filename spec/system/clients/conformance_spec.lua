@@ -176,10 +176,25 @@ describe("every client library #extra", function()
       python = { "-(2.0 ** 53) - 2" },
       lua = { "-2 ^ 53 - 2" },
     },
-    ["float inf"] = {
-      javascript = { "({ $float: 'inf' })" },
-      python = { "{'$float': 'inf'}" },
-      lua = { "math.huge" },
+    ["float inf"] = { lua = { "math.huge" } },
+    ["table $bytes"] = {
+      javascript = {
+        "({ $bytes: 'aGk=' })",
+        "({ $bytes: '?' })",
+        "({ $bytes: Uint8Array.of(255) })",
+      },
+      python = { "{'$bytes': 'aGk='}", "{'$bytes': '?'}", "{'$bytes': bytes([255])}" },
+      lua = { "{ ['$bytes'] = 'aGk=' }", "{ ['$bytes'] = string.char(255) }" },
+    },
+    ["table $bytes:/w=="] = {
+      javascript = { "({ '$bytes:/w==': 1 })" },
+      python = { "{'$bytes:/w==': 1}" },
+      lua = { "{ ['$bytes:/w=='] = 1 }" },
+    },
+    ["table $float"] = {
+      javascript = { "({ $float: 'inf' })", "({ $float: 'nan' })" },
+      python = { "{'$float': 'inf'}", "{'$float': 'nan'}" },
+      lua = { "{ ['$float'] = 'inf' }" },
     },
     ["integer 9007199254740991"] = { javascript = { "2 ** 53 - 1" } },
     ["integer 9007199254740993"] = {
@@ -218,6 +233,13 @@ describe("every client library #extra", function()
     end
     assert.same(expected, seen)
   end)
+
+  scenario(
+    "sends back the tags of a result, and the data that only looks like them",
+    function(t)
+      assert.is_true(t.start("return", "tags", { is_lua = t.client == "lua" }):await "result")
+    end
+  )
 
   -- ---- retries ----
 
@@ -927,6 +949,7 @@ describe("every client library #extra", function()
     local failures = {
       [call(t, { fail = 1 }, once)] = "broken",
       [call(t, { cycle = true })] = "cannot be sent",
+      [call(t, { tag = "aGk=" }, once)] = "reserved",
       [call(t, { depth = 127 })] = "cannot be sent",
       [call(t, { unprintable = true }, once)] = "cannot be converted to text",
       [call(t, { garbled = true }, once)] = "garbled",
@@ -939,7 +962,9 @@ describe("every client library #extra", function()
       failures[call(t, { set = true }, once)] = "cannot be sent"
       failures[call(t, { nan = true }, once)] = "cannot be sent"
     end
+    local binary = call(t, { echo = "\255" })
     t.start("worker", t.name)
+    assert.equal("\255", outcome(binary))
     assert.equal(3, outcome(retried))
     assert.same({ "no", 7 }, { outcome(rejected).code, outcome(rejected).detail })
     for id, reason in pairs(failures) do

@@ -52,6 +52,10 @@ function verbs.resend()
   end
 end
 
+verbs["return"] = function()
+  say("result", must(client:query(name, must(client:query(name, args)))))
+end
+
 function verbs.values()
   for _, source in ipairs(args) do
     local value = assert((rawget(_G, "loadstring") or load)("return " .. source))()
@@ -145,6 +149,7 @@ function verbs.worker()
     if input.unprintable then error(setmetatable({}, { __tostring = error })) end
     if input.garbled then error "garbled\255" end
     if input.depth then return json.decode(("["):rep(input.depth) .. ("]"):rep(input.depth)) end
+    if input.echo or input.tag then return input.echo or { ["$bytes"] = input.tag } end
     input.cycle = input.cycle and input
     return input.cycle or input.size and ("x"):rep(input.size) or call.attempt
   end

@@ -28,6 +28,7 @@ const verbs = {
       }));
     }
   },
+  return: async () => say("result", await client.query(name, await client.query(name, args))),
   async values() {
     for (const source of args) {
       const value = eval(source);
@@ -89,6 +90,8 @@ const verbs = {
       if (input.unprintable) throw Object.create(null);
       if (input.garbled) throw new Error("garbled" + "😀".repeat(600));
       if (input.depth) return JSON.parse("[".repeat(input.depth) + "]".repeat(input.depth));
+      if (input.echo) return input.echo;
+      if (input.tag) return { $bytes: input.tag };
       if (input.bits) return 1n << BigInt(input.bits);
       if (input.set) return new Set([1]);
       if (input.nan) return NaN;

@@ -52,6 +52,10 @@ def action(given, call):
         raise OSError(os.fsdecode(b"garbled\xff"))
     if "depth" in given:
         return json.loads("[" * given["depth"] + "]" * given["depth"])
+    if "echo" in given:
+        return given["echo"]
+    if "tag" in given:
+        return {"$bytes": given["tag"]}
     if "bits" in given:
         return 1 << given["bits"]
     if "set" in given:
@@ -87,6 +91,8 @@ try:
             except moonclave.MoonclaveError as error:
                 options["key"] = error.key or options["key"]
                 say("outcome", error.code + "?" * error.outcome_unknown)
+    elif verb == "return":
+        say("result", client.query(name, client.query(name, args)))
     elif verb == "values":
         for value in map(eval, args):
             try:

@@ -138,7 +138,8 @@ export interface Worker {
 
 /**
  * Arguments and results are JSON. An integer that a Number cannot hold is a BigInt. A Uint8Array or an ArrayBuffer is
- * sent as a string of its bytes, and a string that is not UTF-8 is received as `{ $bytes: BASE64 }`.
+ * sent as a string of its bytes, and a string that is not UTF-8 is received as `{ $bytes: BASE64 }`. Only such an
+ * object from a result is sent back as bytes. Any other object arrives as it is.
  */
 export interface Client {
   /** Applies a command once, also through retries and failovers. Without a key, a random one is used. */

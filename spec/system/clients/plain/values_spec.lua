@@ -91,7 +91,7 @@ describe("the plain client's JSON", function()
       1 / 0,
       { ["$bytes"] = "\255" },
     }
-    assert.same(value, (json.decode(http.json_from_value(base.pack(value)))))
+    there_and_back(value)
   end)
 
   it("rejects a value that JSON would change, and names its path", function()
@@ -104,7 +104,6 @@ describe("the plain client's JSON", function()
       { { 1, a = 2 }, "value has the key 1" },
       { loop, "contains itself" },
       { { ["\255"] = 1 }, "cannot carry" },
-      { { ["$float"] = "inf" }, "has the key $float" },
     } do
       assert.error_matches(function() json.encode(row[1], "value") end, row[2], 1, true)
     end

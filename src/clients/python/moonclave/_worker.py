@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import http.client
 import inspect
-import json
 import math
 import threading
 from dataclasses import dataclass
@@ -18,7 +17,8 @@ from typing import Any, Callable, Mapping
 from ._clock import RENEW_SHARE, TRUST_SHARE, Stopwatch, stopwatch
 from ._errors import MoonclaveError
 from ._follow import checked
-from ._transport import Transport, encode, is_outcome, path_of
+from ._json import encode, parse
+from ._transport import Transport, is_outcome, path_of
 
 TICK_S = 0.05  # how often the worker looks at its leases and timeouts
 ABANDON_S = 5  # how long the worker waits for an action that it has cancelled
@@ -233,7 +233,7 @@ class Worker:
             if call not in self._running:
                 return
             self._running.remove(call)
-            self._posted.append(Posted(call, json.loads(text), len(text)))
+            self._posted.append(Posted(call, parse(text), len(text)))
             self._changed.notify()
         if "failure" in answer:
             self._log(f"{call.action} for {call.id} failed: {answer['failure']}")

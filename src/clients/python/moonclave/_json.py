@@ -1,0 +1,80 @@
+"""The JSON of the HTTP interface. A value is passed on exactly, or an error is raised.
+
+A node reads {"$bytes": BASE64}, {"$float": NAME} and the key "$bytes:BASE64" as tags. Data that
+only looks like a tag has an escape for its $, in requests and in responses.
+"""
+from __future__ import annotations
+
+import base64
+import json
+import re
+import uuid
+from typing import Any
+
+MARK = uuid.uuid4().hex  # The key of a tag passes the json module with this prefix.
+LOOKS_LIKE_TAG = re.compile(r'"\$(?=bytes|float)')
+BEFORE_TAG = re.compile(rb'\{"(?=\$(?:bytes|float)":"[^"\\]*"\})|[{,]"(?=\$bytes:[^"\\]*":)')
+
+
+class Tag(str):
+    """The key of a tag that a node has sent. Unlike an equal str, it is sent back as a tag."""
+
+
+def encode(value: Any) -> bytes:
+    """Returns the JSON of a value. Raises TypeError or ValueError if that would change it."""
+    text = dump(value)
+    check_keys(value)
+    if LOOKS_LIKE_TAG.search(text):
+        text = LOOKS_LIKE_TAG.sub(r'"\\u0024', dump(with_marks(value)))
+    if re.search("[0-9]{19}", text := text.replace(MARK, "")):
+        json.loads(text, parse_int=check_integer)
+    return text.encode()
+
+
+def parse(text: bytes) -> Any:
+    """Returns the value of JSON from a node or from `encode`. Raises ValueError for other text."""
+    if b'"$' not in text:
+        return json.loads(text)
+    return json.loads(BEFORE_TAG.sub(rb"\g<0>" + MARK.encode(), text), object_pairs_hook=with_tags)
+
+
+def dump(value: Any) -> str:
+    return json.dumps(
+        value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=encode_bytes
+    )
+
+
+def encode_bytes(value: Any) -> dict[str, str]:
+    if not isinstance(value, (bytes, bytearray, memoryview)):
+        raise TypeError(f"JSON has no {type(value).__name__}: send a dict, a list, a str or bytes")
+    return {MARK + "$bytes": base64.b64encode(bytes(value)).decode()}
+
+
+def with_marks(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {
+            MARK + key if isinstance(key, Tag) else key: with_marks(item)
+            for key, item in value.items()
+        }
+    return [with_marks(item) for item in value] if isinstance(value, (list, tuple)) else value
+
+
+def with_tags(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    return {Tag(key[len(MARK) :]) if key.startswith(MARK) else key: item for key, item in pairs}
+
+
+def check_integer(digits: str) -> None:
+    if not -(2**63) <= int(digits) < 2**63:
+        raise ValueError(f"{digits} does not fit in 64 bits: send it as a string")
+
+
+def check_keys(value: Any) -> None:
+    """Rejects the keys that json.dumps turns into strings, such as 7 and None."""
+    if isinstance(value, dict):
+        for key, item in value.items():
+            if not isinstance(key, str):
+                raise TypeError(f"JSON cannot carry the key {key!r}: use keys that are strings")
+            check_keys(item)
+    elif isinstance(value, (list, tuple)):
+        for item in value:
+            check_keys(item)
