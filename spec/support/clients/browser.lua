@@ -198,10 +198,28 @@ function M:sees(selector, pattern)
   end, LIMIT_MS)
 end
 
-function M:press(key)
-  local event = ('"key":"%s","windowsVirtualKeyCode":%d,"type":'):format(key, KEYS[key][1])
+-- With `is_held`, the event is one that a key sends again because it is held down.
+function M:press(key, is_held)
+  local event = ('"key":"%s","windowsVirtualKeyCode":%d,"autoRepeat":%s,"type":'):format(
+    key,
+    KEYS[key][1],
+    is_held == true
+  )
   self:call("Input.dispatchKeyEvent", event .. '"keyDown","text":' .. quoted(KEYS[key][2]))
   self:call("Input.dispatchKeyEvent", event .. '"keyUp"')
+end
+
+-- Clicks an element with the mouse. `count` is 2 for the second click of a double click.
+function M:click(selector, count)
+  local center = [[(e => {
+    e.scrollIntoView({ block: "center" });
+    const { x, y, width, height } = e.getBoundingClientRect();
+    return `"x":${x + width / 2},"y":${y + height / 2}`;
+  })(document.querySelector(%s))]]
+  local place = assert(self:eval(center:format(quoted(selector))), selector)
+  local event = ('%s,"button":"left","clickCount":%d,"type":'):format(place, count or 1)
+  self:call("Input.dispatchMouseEvent", event .. '"mousePressed"')
+  self:call("Input.dispatchMouseEvent", event .. '"mouseReleased"')
 end
 
 function M:type(text) self:call("Input.insertText", '"text":' .. quoted(text)) end

@@ -1,9 +1,11 @@
 // A form for each query and command, made from GET /v1/app. The parts of the address are the kind and the name.
 import { $, badge, clock, coloured, h, link, millis, show } from "./dom.js";
-import { ask, follow, lacks, parse, sleep, token } from "./http.js";
+import { ask, follow, lacks, mayBeApplied, parse, settles, sleep, token } from "./http.js";
 
 const SHOWN = 200000; // characters of a result
-const typed = new Map(); // what is in the fields, kept for the next visit to the form
+// The text of the fields, and the key of each command whose outcome is unknown. These outlast a deploy, which draws the
+// form again, but every visit begins with a fresh form: an option such as `force` was meant for the previous workflow.
+let draft = {};
 let hasLeader = true;
 let showWatched = null; // shows the outcome of the watched query again, while its stream is open
 
@@ -51,8 +53,12 @@ function showRoutes(rules) {
     h("tr", {}, h("td", {}, badge("accent", method)), h("td", {}, h("code", {}, path)), h("td", {}, describeRule(rule)))));
 }
 
-// Fills a field of a command's form, for the next visit.
-export const suggest = (name, field, text) => typed.set(`/v1/command/${encodeURIComponent(name)} ${field}`, text);
+// Fills some fields of the form at `hash`, which the operator is about to open.
+export function suggest(hash, fields) {
+  draft = { hash, typed: new Map(Object.entries(fields)), unsettled: new Map() };
+}
+
+addEventListener("hashchange", () => draft.hash === location.hash || (draft = {}));
 
 function report(outcome, value) {
   const text = JSON.stringify(value, null, 2) ?? "";
@@ -61,7 +67,9 @@ function report(outcome, value) {
 }
 
 function fail(error) {
-  report(badge("bad", error.status ? `Error ${error.status}` : "Error"), error.error);
+  const unknown = [badge("warn", "Unknown"), " The command may have been applied. ",
+    "Running it again from this form, with the same arguments, does not apply it twice."];
+  report(error.isUnknown ? unknown : badge("bad", error.status ? `Error ${error.status}` : "Error"), error.error);
   if (!error.error) show($("result"), error.message);
 }
 
@@ -75,10 +83,12 @@ function field(name, { type, text, one_of, default: initial } = {}, required = f
     : h("input", { placeholder: shown, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
   const hint = [!type || type === "any" ? "JSON or text" : choices ? type : text.replace(/^an? /, ""),
     ["record", "map", "list"].includes(type) && "as JSON", required && "required"].filter(Boolean).join(", ");
-  function read() {
-    try { return type === "string" || type === "bytes" ? input.value : parse(input.value) } catch { return input.value }
+  // JSON is sent as it was typed, because an escaped $ tells an ordinary key from a tag such as $bytes.
+  function json() {
+    try { parse(input.value) } catch { return JSON.stringify(input.value) }
+    return type === "string" || type === "bytes" ? JSON.stringify(input.value) : input.value;
   }
-  return { name, input, read, label: h("label", {}, h("span", {}, name, " ", h("small", {}, hint)), input) };
+  return { name, input, json, label: h("label", {}, h("span", {}, name, " ", h("small", {}, hint)), input) };
 }
 
 // The header that makes a call as a user. `text` is an id, a JSON object or empty. A header can only hold ASCII.
@@ -101,6 +111,8 @@ function form(app, kind, name, signal) {
     field(argument, types.get(argument), isRequired(types.get(argument))));
   const raw = h("textarea", { rows: 3, "aria-label": "Arguments as JSON" }, "{}"), curl = h("pre.soft");
   const run = h("button.primary", { disabled: !!rejection }, "Run"), watch = h("button", {}, "Watch");
+  if (draft.hash !== location.hash || draft.path && draft.path !== path) suggest(location.hash, {});
+  const { typed, unsettled } = Object.assign(draft, { path });
   let stream;
 
   function stop() {
@@ -115,7 +127,7 @@ function form(app, kind, name, signal) {
     show(watch, "Stop");
     report("Connecting…");
     follow(`${path}?live`, body, stream.signal, {
-      headers: userHeader(user.read()),
+      headers: userHeader(user.input.value),
       heard(type, value) {
         const time = clock(Date.now());
         const outcome = () => [`${time} `, !hasLeader ? badge("warn", "No leader: the result may be outdated")
@@ -133,17 +145,24 @@ function form(app, kind, name, signal) {
     });
   }
 
-  // With a key, a command is applied once even if the leader changes meanwhile.
+  // With a key, a command is applied once even if the leader changes meanwhile. While its outcome is unknown, running
+  // the same command again is a retry with the same key.
   async function once(body) {
-    const headers = userHeader(user.read());
-    if (kind === "command") headers["idempotency-key"] = crypto.getRandomValues(new Uint32Array(4)).join("-");
+    const headers = userHeader(user.input.value), call = JSON.stringify([body, headers]), earlier = unsettled.get(call);
+    if (kind === "command") {
+      headers["idempotency-key"] = earlier ?? crypto.getRandomValues(new Uint32Array(4)).join("-");
+      unsettled.set(call, headers["idempotency-key"]);
+    }
     const began = performance.now();
     report("Running…");
     const result = await ask(path, body, { headers }).catch(error => {
-      if (kind === "command" && !error.status) error.message += " The command may have been applied.";
+      error.isUnknown = kind === "command" && (earlier ? !settles(error) : mayBeApplied(error));
+      if (!error.isUnknown && !signal.aborted) unsettled.delete(call);
       throw error;
     });
-    if (!signal.aborted) report([`${millis(performance.now() - began)} `, badge("good", "Done")], result);
+    if (signal.aborted) return; // the operator has not seen the outcome
+    unsettled.delete(call);
+    report([`${millis(performance.now() - began)} `, badge("good", "Done")], result);
   }
 
   $("call").onsubmit = async event => {
@@ -153,25 +172,25 @@ function form(app, kind, name, signal) {
     if (stops || run.ariaDisabled) return;
     run.ariaDisabled = true;
     try {
-      await (event.submitter === watch ? begin : once)(parse(raw.value));
+      parse(raw.value);
+      await (event.submitter === watch ? begin : once)(raw.value);
     } catch (error) {
       if (!signal.aborted) fail(error);
     }
     run.ariaDisabled = null;
   };
   $("call").oninput = event => {
-    const filled = fields.filter(one => one.input.value !== "").map(one => [one.name, one.read()]);
+    const filled = fields.filter(one => one.input.value !== "")
+      .map(one => `${JSON.stringify(one.name)}:${one.json()}`);
     const quoted = text => `'${text.replaceAll("'", "'\\''")}'`;
-    for (const one of fields) typed.set(`${path} ${one.name}`, one.input.value);
-    if (offersUser) typed.set("user", user.read());
-    if (![raw, user.input].includes(event?.target)) raw.value = JSON.stringify(Object.fromEntries(filled));
+    for (const one of [...fields, user]) typed.set(one.name, one.input.value);
+    if (![raw, user.input].includes(event?.target)) raw.value = `{${filled.join(",")}}`;
     show(curl, `curl -d ${quoted(raw.value)} \\\n`, token && '  -H "Authorization: Bearer $TOKEN" \\\n',
-      Object.entries(userHeader(user.read())).map(header => `  -H ${quoted(header.join(": "))} \\\n`),
+      Object.entries(userHeader(user.input.value)).map(header => `  -H ${quoted(header.join(": "))} \\\n`),
       `  ${quoted(location.origin + path)}`);
   };
   signal.onabort = stop;
-  for (const one of fields) one.input.value = typed.get(`${path} ${one.name}`) ?? "";
-  if (offersUser) user.input.value = typed.get("user") ?? "";
+  for (const one of offersUser ? [...fields, user] : fields) one.input.value = typed.get(one.name) ?? "";
   $("call").oninput();
   show($("call"), h("div.row", {}, h("h2", {}, name), badge(kind === "query" ? "accent" : "warn", kind),
     rule && h("small", {}, `access: ${describeRule(rule)}`)),

@@ -5,7 +5,7 @@ import { ask, lacks } from "./http.js";
 
 const PAGE = 50, BATCH = 200, SHOWN = 2000, WARNINGS = 10; // items, items, characters, warnings
 const DONE = { retry: "Retried", dismiss: "Dismissed" };
-let kind, items, after, latest;
+let kind, items, after, latest, isBusy;
 
 const time = ms => ms && `${new Date(ms).toLocaleDateString("sv")} ${clock(ms)}`;
 const report = (tone, ...text) => show($("failures-outcome"), h(`span.${tone}`, {}, text));
@@ -112,7 +112,10 @@ export function open(parts) {
   load().catch(error => report("bad", error.message));
 }
 
-$("failures").onclick = event => {
+$("failures").onclick = async event => {
   const { action, position } = event.target.dataset;
-  if (action) (action === "next" ? load(after) : change(action, items[position])).catch(error => report("bad", error.message));
+  if (!action || isBusy) return;
+  isBusy = true;
+  await (action === "next" ? load(after) : change(action, items[position])).catch(error => report("bad", error.message));
+  isBusy = false;
 };

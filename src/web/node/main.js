@@ -89,6 +89,15 @@ function paint() {
   };
 }
 
+// One gesture is one action. By the second click of a double click, another item or another page may be under the
+// pointer, and a key that is held down would repeat a command.
+function drop(event) {
+  event.preventDefault();
+  event.stopPropagation();
+}
+addEventListener("click", event => event.detail > 1 && event.target.closest("button, a") && drop(event), true);
+addEventListener("keydown", event => event.repeat && event.key === "Enter" && drop(event), true);
+
 paint();
 system.onchange = paint;
 onhashchange = () => status && route();

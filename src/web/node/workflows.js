@@ -100,9 +100,10 @@ function showRun([run, children]) {
   const commands = run.status === "done" || run.ended && run.parent ? ["delete"] : run.ended ? ["retry", "delete"]
     : ["signal", "cancel", "retry"];
   const part = (name, ...body) => h("div", {}, h("small", {}, name), body);
-  $("run").onclick = () => { // the links lead to the commands' forms
-    for (const name of commands) suggest(`${module}.${name}`, "id", run.id);
-    suggest(`${module}.signal`, "name", run.waits.find(wait => wait.kind === "wait")?.name ?? "");
+  $("run").onclick = ({ target }) => { // the links lead to the commands' forms
+    const name = commands.find(name => target.hash === link("app", "command", `${module}.${name}`));
+    const awaited = name === "signal" && run.waits.find(wait => wait.kind === "wait");
+    if (name) suggest(target.hash, { id: run.id, ...awaited && { name: awaited.name } });
   };
   show($("run"), h("a", { href: link("workflows", module, status) }, "Back to the list"),
     h("div.card.padded", {},
