@@ -67,6 +67,7 @@ local function resume(archive, release, moment)
   service.calls = archive.service.calls -- The archive has the idempotency keys of those calls.
   service.cluster:start()
   service:must(release.program, "restore", archive.path, "--to=" .. moment.index, "--yes")
+  service:run(release.program, "restore", "--release") -- This fails in a release without a hold.
 
   local before = service:call("query/state").counts
   assert.equal(before.changes, service:call("query/rows")[1].count)

@@ -178,8 +178,8 @@ function M.continue(folder, source, upgrades, rolls_back)
     shell.must("cp -a '%s' '%s'", path, c.nodes.n1.data)
   end
   c:start()
-  if source == "backup" then ask(c, "restore", path, "--yes") end
-  if source == "archive" then ask(c, "restore", path, "--to=latest", "--yes") end
+  if source == "backup" then ask(c, "restore", path, "--yes", "--release") end
+  if source == "archive" then ask(c, "restore", path, "--to=latest", "--yes", "--release") end
   local client <close> = connect(c)
   M.run_steps(c, client, scenario, steps.before_upgrade or {})
   if upgrades then

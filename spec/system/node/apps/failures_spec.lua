@@ -54,7 +54,7 @@ describe("background work that fails", function()
     has(run(old, "export", old.folder .. "/export"), "not exported")
 
     local c <close> = cluster.started { nodes = 3, app = APP }
-    run(c, "restore", old.folder .. "/backup", "--yes")
+    run(c, "restore", old.folder .. "/backup", "--yes", "--release")
     await_kinds(c, all)
     local names = { "schedule", "workflow", "job", "lease", "letter", "timer" }
     for i, kind in ipairs(KINDS) do

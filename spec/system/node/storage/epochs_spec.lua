@@ -104,7 +104,7 @@ describe("the commands of api.lua", function()
     return expect.exit(0, cluster.moonclave(command, "--addr", c:address "n1", ...))
   end
   local function back_up() run("backup", folder .. "/backup") end
-  local function restore(...) run("restore", folder .. "/backup", "--yes", ...) end
+  local function restore(...) run("restore", folder .. "/backup", "--yes", "--release", ...) end
 
   local function call(path, arguments)
     return cluster.eventually(path, function()

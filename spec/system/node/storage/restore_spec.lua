@@ -92,7 +92,10 @@ local function backup_of(c)
 end
 
 local function restore(c, path, ...)
-  return expect.exit(0, moonclave("restore", path, "--addr", c:address "n1", "--yes", ...))
+  return expect.exit(
+    0,
+    moonclave("restore", path, "--addr", c:address "n1", "--yes", "--release", ...)
+  )
 end
 
 local function open_session(c) return number(post(c, "/v1/sessions"), "session") end

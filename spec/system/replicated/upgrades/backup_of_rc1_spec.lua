@@ -96,7 +96,10 @@ describe("the kept backup of 1.0.0-rc1", function()
       )
       assert.matches(
         "does not tell the kinds of cron, flows, jobs,",
-        expect.exit(0, run("restore", kept.path .. "/backup", "--app", app, "--force"))
+        expect.exit(
+          0,
+          run("restore", kept.path .. "/backup", "--app", app, "--force", "--release")
+        )
       )
 
       local client <close> =

@@ -37,7 +37,7 @@ local SERIES = {
   { "archive_age_seconds", "1x8 70 1x10", ArchiveOld = "1x4 0+1x15" },
   { "certificate_remaining_seconds", "1300000-60x20", CertificateExpires = "1200000-60x20" },
   -- The node above is of a release without a notice, and this one has a certificate of six days.
-  { 'certificate_remaining_seconds{id="b"}', "400000-60x20", CertificateExpires = "9000x20" },
+  { 'certificate_remaining_seconds{id="b"}', "400000-60x20" },
   { 'certificate_notice_seconds{id="b"}', "129600x20" },
   { 'token_remaining_seconds{token="a"}', "600-60x9 stale", TokenExpires = "1200000-60x20" },
   { "api_worker_faults_total", "3x20", WorkerFaults = "3x15 4x4" },
@@ -195,7 +195,9 @@ describe("moonclave monitor", function()
           end
           for name in (board .. rules):gmatch "moonclave_[%w_]+" do
             -- These nodes have no certificate, tokens or bugs, so those metrics have no samples.
-            local is_empty = name:find "_remaining_seconds$" or name:find "_failing_calls$"
+            local is_empty = name:find "_remaining_seconds$"
+              or name:find "_notice_seconds$"
+              or name:find "_failing_calls$"
             local line = is_empty and "\n# TYPE " or "\n"
             if not served:find(line .. name .. "[ {]") then return false, name end
           end

@@ -44,7 +44,7 @@ describe("for an app whose own module has the keys of a shipped one, #extra", fu
 
   cluster.it(
     "a restore warns of tasks that api.lua takes from another file",
-    function() assert.matches("repeats: [^\n]*tasks", preview()) end
+    function() assert.matches("hold: [^\n]*tasks", preview()) end
   )
 
   cluster.it("an import writes no single keys of that module", function()
