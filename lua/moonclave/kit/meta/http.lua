@@ -53,8 +53,8 @@ local http = {}
 ---then retried. For a handler, see
 ---[Failed requests to other services](routes.md#failed-requests-to-other-services).
 ---
----If a server reports success and stops reading a large body, its response is returned at the latest
----when `timeout_ms` has passed, provided that it states its length.
+---If a server reports success and stops reading a large body, its response is returned at the
+---latest when `timeout_ms` has passed, provided that it states its length.
 ---
 ---An HTTP request can reach every address that the node can reach, including the node itself.
 ---Always set `public_only` for a URL that comes from a client.

@@ -524,7 +524,8 @@ describe("in api.lua", function()
     cluster.it("is accepted if its key has empty fields, or ordinary base64 #extra", function()
       local modulus = shell
         .must(
-          "openssl rsa -in '%s/rsa' -noout -modulus | cut -d= -f2 | basenc -d --base16 | base64 -w0",
+          "openssl rsa -in '%s/rsa' -noout -modulus | cut -d= -f2 "
+            .. "| basenc -d --base16 | base64 -w0",
           folder
         )
         :match "%S+"
