@@ -190,9 +190,10 @@ function reader.command(topic, start, adapt, code)
   local line, shown = block_with(topic, "\n$ " .. start)
     :gsub("\n%$ ", "\0")
     :match("\0(" .. pattern_of(start) .. "[^\n\0]*)([^\0]*)")
+  local prelude = "unset MOONCLAVE_INSECURE; moonclave() { '%s' \"$@\"; }; "
   local ended, text = cluster.execute(
     "sh",
-    { "-c", ("moonclave() { '%s' \"$@\"; }; "):format(cluster.program) .. adapt(line) },
+    { "-c", prelude:format(cluster.program) .. adapt(line) },
     { limit_ms = 120000 }
   )
   if ended == (code or 0) then reader.contains(text, shown) end
