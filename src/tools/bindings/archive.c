@@ -14,9 +14,9 @@
  *   check_log(bytes, index, chain) -> { size, index, chain, unusual, problem, foreign }
  *       Checks entries (raft/types/entry.h) that should follow the entry with this index and chain,
  *       or with any chain if that is nil. Returns the size of the valid part, the index and chain
- *       of its last entry, and a list of its SKIP, REWIND, RESTORE and LEVEL entries. If more bytes
- *       follow, `problem` is a text, and `foreign` is true if they are a valid entry of another
- *       history.
+ *       of its last entry, and a list of its SKIP, REWIND, RESTORE, LEVEL and SETTINGS entries. If
+ *       more bytes follow, `problem` is a text, and `foreign` is true if they are a valid entry of
+ *       another history.
  *   check_tables(folder) -> true
  *       Checks the tables.db in a folder, as a node does before it restores the file.
  *   complete_tables(folder, is_portable) -> true
@@ -400,7 +400,7 @@ static int check_log(lua_State *L)
         if (foreign) break;
 
         if (entry.type != RAFT_SKIP && entry.type != RAFT_REWIND && entry.type != RAFT_RESTORE &&
-            entry.type != RAFT_LEVEL)
+            entry.type != RAFT_LEVEL && entry.type != RAFT_SETTINGS)
             continue;
         push_slice(L, slice_of(bytes.data + at, size));
         append_item(L);

@@ -257,8 +257,8 @@ end
 -- that moment, the error says why, and which moments it has instead.
 -- With `verifies`, SQLite checks the tables. A replay that differs from a recorded hash is an
 -- error, unless to.ignores_hashes is set. The second result is the number of entries that no
--- hash confirms.
-function M.make_backup(terminal, kept, to, folder, verifies)
+-- hash confirms. amend(replica, index), if given, is called before the backup is written.
+function M.make_backup(terminal, kept, to, folder, verifies, amend)
   local path, tables = folder .. "/backup", folder .. "/tables.db"
   program.protect_output(
     kept.storage.via and kept.storage.scratch .. "/fetched",
@@ -285,6 +285,7 @@ function M.make_backup(terminal, kept, to, folder, verifies)
     )
   end
 
+  if amend then amend(base.replica, moment.index) end
   writer.write(path, base.replica, base.cluster, folder)
   if verifies and has_bytes(tables) then backups.check_tables(kept.storage.place, folder) end
 
