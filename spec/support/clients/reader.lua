@@ -136,10 +136,11 @@ function reader:shell(command)
   end
   return {
     "-c",
-    ("unset MOONCLAVE_INSECURE; PATH='%s':$PATH; curl() { command curl -s --noproxy '*' \"$@\"; }; %s"):format(
-      cluster.program:match "^(.*)/",
-      (line:gsub("%w+", self.real))
-    ),
+    "unset MOONCLAVE_INSECURE; "
+      .. ("PATH='%s':$PATH; curl() { command curl -s --noproxy '*' \"$@\"; }; %s"):format(
+        cluster.program:match "^(.*)/",
+        (line:gsub("%w+", self.real))
+      ),
   }
 end
 

@@ -35,7 +35,7 @@ local function old_cluster(extras)
   return c
 end
 
--- Runs `upgrade check`. Returns the texts of its problems and warnings of one kind, and its verdict.
+-- Runs `upgrade check`. Returns its verdict, and its problems and warnings of one kind.
 local function check(c, kind)
   local words = { "upgrade", "check", "--json", "--addr=" .. c:address "n1", c.flags[1] }
   local report = cluster.eventually("a report", function()
