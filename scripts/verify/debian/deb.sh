@@ -74,6 +74,8 @@ request 1 /v1/command/put -d '{"key":"a","value":"kept"}' >/dev/null
 echo "n1 must be able to read vm.overcommit_memory"
 nsenter --target "$(systemctl show -P MainPID moonclave@n1)" --mount cat /proc/sys/vm/overcommit_memory
 
+moonclave upgrade check --config /etc/moonclave/n1.lua
+
 echo "killing n2, which systemd must start again"
 systemctl kill --signal=KILL moonclave@n2
 eventually restarted
