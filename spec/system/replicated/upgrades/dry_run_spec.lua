@@ -101,6 +101,8 @@ local function started(broken)
   c.app = c.folder .. "/app"
   local api = ("io.open(%q, 'w'):close() return {}"):format(c.folder .. "/ran")
   shell.write_files(c.app, { ["fsm.lua"] = app(broken), ["api.lua"] = api })
+  -- Under root, `upgrade check` loads api.lua as the user nobody, who must be able to write too.
+  shell.must("cd '%s' && chmod 777 . && touch ran && chmod 666 ran", c.folder)
   c:start()
 
   local function post(name, body)
