@@ -56,7 +56,8 @@
     X(WIPED,   19, "wiped",    UNAVAILABLE, "this node lost its data: remove it and let it join again") \
     X(USAGE,   21, "usage",    BAD_REQUEST, "the command line or a setting is not valid") \
     X(REMOVED, 26, "removed",  UNAVAILABLE, "this node was removed from the cluster: to come back it joins with an empty data folder") \
-    X(EPOCH_ENDED, 34, "epoch_ended", TIMEOUT, "a restore has replaced the data since this work began, so its earlier commands may have been undone, and its later ones are not applied: begin again")
+    X(EPOCH_ENDED, 34, "epoch_ended", TIMEOUT, "a restore has replaced the data since this work began, so its earlier commands may have been undone, and its later ones are not applied: begin again") \
+    X(OLD_API, 35, "old_api",  UNAVAILABLE, "this node was behind, and has served the request with an api.lua that a deploy had replaced: try again")
 /* clang-format on */
 
 enum error_code {

@@ -519,6 +519,8 @@ static struct request check_request(lua_State *L, int table)
         .client = field_u64(L, table, "client"),
         .term = field_u64(L, table, "term"),
         .epoch_index = field_u64(L, table, "epoch_index"),
+        .app_index = field_u64(L, table, "app_index"),
+        .api_age_ms = field_u64(L, table, "api_age_ms"),
         .body = field_slice(L, table, "body"),
     };
 }

@@ -187,6 +187,8 @@ static inline void port_forward(void *context, const struct raft_id *to, uint64_
     set_u64(L, "sequence", request->sequence);
     set_u64(L, "term", request->term);
     set_u64(L, "epoch_index", request->epoch_index);
+    set_u64(L, "app_index", request->app_index);
+    set_u64(L, "api_age_ms", request->api_age_ms);
     set_u64(L, "timeout_ms", request->timeout_ms);
     set_slice(L, "body", request->body);
     call(context, 3, 0);
@@ -332,6 +334,20 @@ static inline void port_reply(void *context, uint64_t request_id, const struct r
     lua_pushinteger(L, (lua_Integer)request_id);
     push_reply(L, reply);
     call(context, 3, 0);
+}
+
+/* readmit() -> app_index, api_age_ms; or nil to reject the request as unauthorized */
+static inline enum error_code port_readmit(void *context, uint64_t request_id,
+                                           struct request *request, struct error *error)
+{
+    (void)request_id;
+    lua_State *L = begin(context, PORTS, "readmit");
+    call(context, 0, 2);
+    const bool is_closed = lua_isnil(L, -2);
+    request->app_index = (uint64_t)lua_tointeger(L, -2);
+    request->api_age_ms = (uint64_t)lua_tointeger(L, -1);
+    lua_pop(L, 2);
+    return is_closed ? error_set(error, ERROR_UNAUTHORIZED, "it is closed") : ERROR_OK;
 }
 
 static inline void port_role(void *context, enum raft_role role, raft_term term,
@@ -760,6 +776,7 @@ static const struct host_ports world_ports = {
     .dump_divergence = port_evidence,
     .timer = port_timer,
     .reply = port_reply,
+    .readmit = port_readmit,
     .role = port_role,
     .loaded = port_loaded,
     .settings = port_settings,

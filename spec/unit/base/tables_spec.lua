@@ -50,6 +50,7 @@ describe("the table of errors", function()
       "21 usage 400 definite",
       "26 removed 503 definite",
       "34 epoch_ended 504 unknown",
+      "35 old_api 503 definite",
     }, seen)
   end)
 
@@ -68,6 +69,7 @@ describe("the table of errors", function()
       wiped = "unavailable",
       removed = "unavailable",
       epoch_ended = "timeout",
+      old_api = "unavailable",
     }, replaced)
   end)
 

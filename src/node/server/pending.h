@@ -15,10 +15,13 @@ struct pending {
     void *owner;
     uint64_t id; /* the owner's own number for the request, such as the id of an RPC message */
     void (*cancel)(void *owner); /* called by pending_cancel_all; may be null */
-    uint64_t began_us;           /* for the metrics of msgpack-RPC */
+    uint64_t began_us;           /* for the metrics of msgpack-RPC, and for `readmit` */
     enum metrics_route route;    /* for the metrics of msgpack-RPC */
     size_t bytes;                /* of the request's body; set by pending_submit */
     uint64_t parent; /* the request id of the HTTP request whose handler has asked, if any */
+    /* Does the work of host_ports.readmit. Null unless the request has an app_index. */
+    enum error_code (*readmit)(const struct pending *pending, struct request *call,
+                               struct error *error);
 };
 
 /* The requests that are cancelled together, such as those of one connection. Initially zero. */

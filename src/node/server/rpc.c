@@ -221,8 +221,13 @@ static enum error_code submit(struct rpc_client *client, uint64_t id,
     if (live) {
         live_begin(&client->base, id, &request, &how);
     } else {
-        const struct pending pending = {
-            answered, client, id, NULL, net_now_us(), .route = metrics_route_of(request.kind)};
+        const struct pending pending = {answered,
+                                        client,
+                                        id,
+                                        NULL,
+                                        net_now_us(),
+                                        .route = metrics_route_of(request.kind),
+                                        .readmit = connection_readmit};
         pending_submit(server, &client->base.pending, pending, &request);
     }
     return ERROR_OK;

@@ -59,10 +59,18 @@ static void auth_tick(uv_timer_t *timer)
     users_forget(server, net_loop_ms(server->net));
 }
 
+/* The host may load its app before the server starts. */
+static void note_app_index(struct server *server)
+{
+    if (server->host != NULL && !server->options.app_only)
+        server->app.index = host_app_index(server->host);
+}
+
 enum error_code server_start(struct server *server, struct host *host, struct error *error)
 {
     assert(server->host == NULL);
     server->host = host;
+    note_app_index(server);
     startup_begin(server);
     if (server->options.secret_file != NULL || server->options.tls_cert != NULL) {
         uv_timer_start(&server->auth_timer, auth_tick, AUTH_TICK_MS, AUTH_TICK_MS);
@@ -255,6 +263,7 @@ void server_set_app(struct server *server, struct slice bundle, struct slice con
     buffer_clear(&app->config);
     buffer_append_slice(&app->config, config);
     app->load_due = app->api_loading = true;
+    note_app_index(server);
 }
 
 void server_api_loading(struct server *server)
@@ -268,6 +277,7 @@ static void end_loading(struct server *server, bool failed)
     server->app.api_loading = false;
     server->app.api_tried = true;
     server->app.api_failed = failed;
+    if (server->app.index != 0) host_rules_loaded(server->host);
     struct connection *at;
     /* A connection's next request may be waiting for the roles. */
     LIST_FOREACH (at, &server->connections.all, link)
@@ -279,6 +289,7 @@ void server_api_loaded(struct server *server, struct outline *outline)
     outline_free(server->app.outline);
     server->app.outline = outline;
     server->app.outlines++;
+    server->app.outline_index = server->app.index;
     server->app.api_down = false;
     server->app.actions_down_ms = 0;
     users_reset(server);

@@ -169,11 +169,13 @@ struct server_app {
     /* the routes and roles of the last api.lua that has loaded; null: there is none */
     struct outline *outline;
     uint64_t outlines; /* how often `outline` was replaced */
-    bool load_due;     /* the bundle is new, and the node has not begun to load its scripts */
-    bool loaded;       /* the node has had an app at least once */
-    bool api_loading;  /* the routes and roles of the bundle's api.lua are not known yet */
-    bool api_failed;   /* the bundle's api.lua does not load, so its roles stay unknown */
-    bool api_down;     /* no worker is serving, and the last one could not load api.lua */
+    /* the host_app_index of the bundle, and of the app that `outline` is from; 0 in the test kit */
+    uint64_t index, outline_index;
+    bool load_due;    /* the bundle is new, and the node has not begun to load its scripts */
+    bool loaded;      /* the node has had an app at least once */
+    bool api_loading; /* the routes and roles of the bundle's api.lua are not known yet */
+    bool api_failed;  /* the bundle's api.lua does not load, so its roles stay unknown */
+    bool api_down;    /* no worker is serving, and the last one could not load api.lua */
     /* until this time on the loop's clock, actions are assumed not to run on this node */
     uint64_t actions_down_ms;
     bool api_tried; /* loading has ended at least once */

@@ -8,6 +8,10 @@
  * A handler is cancelled when its client leaves, unless it has sent a command. Its job then
  * continues without a connection, so that no client can stop a handler between two commands.
  *
+ * For the same reason, a deploy ends a handler only before its first command is applied. Until then
+ * its calls have the app_index of its route, and another app must admit the route again
+ * (node/host/requests/app_rules.c).
+ *
  * A request that needs api.authenticate waits if that is already running for the same credentials.
  * When the run ends, however it ends, the request is routed again. It then finds the verdict in the
  * server's cache, or gets a run of its own. So it never gets a verdict that the cache would not
@@ -39,6 +43,7 @@ struct job {
     uint64_t number;                   /* among the jobs of its worker, from 1 */
     uint64_t owner;                    /* of its client's sessions and idempotency keys */
     uint64_t client;                   /* the client against whose shares it counts, or 0 */
+    uint64_t app_index;                /* for its handler's calls; 0: they need no admission */
     uint64_t write_id;  /* the request id of its last LINK_WRITE; 0: its response is not a stream */
     bool authenticates; /* it runs api.authenticate, after which the request is routed */
     bool must_finish;   /* its handler has sent a command, and has not returned a stream */
@@ -275,9 +280,8 @@ static void job_route(void *context)
     job_detach(job);
 
     link_read_request(slice_of(job->request, job->size), &request);
-    if (verdict.size > 0)
-        web_authenticated(job->connection, &request.http, buffer_slice(&verdict),
-                          job->verdict_outline == job->pool->app->outlines);
+    if (verdict.size > 0 && job->verdict_outline == job->pool->app->outlines)
+        web_authenticated(job->connection, &request.http, buffer_slice(&verdict), true);
     else
         web_dispatch(job->connection, &request.http);
     buffer_deinit(&verdict);
@@ -370,6 +374,7 @@ void dispatch_serve(void *context, struct web_connection *connection,
     job->turn = (struct deferred){.run = job_route, .context = job};
     memcpy(job->log_id, web_request_id(connection), LOG_ID_SIZE);
     job->authenticates = authenticates;
+    job->app_index = authenticates ? 0 : pool->app->outline_index;
     memcpy(job->request, head->data, head->size);
     if (http->body.size > 0) memcpy(job->request + head->size, http->body.data, http->body.size);
 
@@ -419,10 +424,12 @@ static void job_hand_back(struct job *job, struct slice value)
     bool current = job->list->worker->state == WORKER_SERVING;
     job_detach(job);
     link_read_request(slice_of(job->request, job->size), &request);
-    if (job->authenticates)
-        web_authenticated(job->connection, &request.http, value, current);
-    else
+    if (!job->authenticates)
         web_relay_live(job->connection, &request.http, value);
+    else if (current)
+        web_authenticated(job->connection, &request.http, value, true);
+    else /* The new app may not accept these credentials. */
+        web_dispatch(job->connection, &request.http);
     memory_free(job);
 }
 
@@ -496,10 +503,25 @@ bool dispatch_write(struct worker *worker, const struct link_head *head, struct 
 static void answered(const struct pending *pending, const struct reply *reply)
 {
     const struct slice code = slice_of(&reply->code, sizeof reply->code);
-    const struct job *job = reply->index != 0 ? job_of(pending->owner, pending->parent) : NULL;
-    if (job != NULL) web_log_index(job->pool->server, job->connection, job->log_id, reply->index);
+    struct job *job = reply->index != 0 ? job_of(pending->owner, pending->parent) : NULL;
+    if (job != NULL) {
+        web_log_index(job->pool->server, job->connection, job->log_id, reply->index);
+        job->app_index = 0;
+    }
     worker_send(pending->owner, (struct link_head){LINK_REPLY, 0, 0, pending->id}, code,
                 reply->body);
+}
+
+static enum error_code readmit(const struct pending *pending, struct request *call,
+                               struct error *error)
+{
+    const struct job *job = job_of(pending->owner, pending->parent);
+    struct link_request request;
+    if (job == NULL || job->connection == NULL)
+        return error_set(error, ERROR_UNAVAILABLE,
+                         "the client has left, and a deploy has replaced the app");
+    link_read_request(slice_of(job->request, job->size), &request);
+    return web_readmit(job->connection, &request.http, call, error);
 }
 
 /* `job` is the one whose handler makes the request, or null. */
@@ -538,6 +560,7 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
         request.provenance.owner != job->owner)
         return false;
     if (job != NULL) request.client = job->client;
+    if (job != NULL && request.kind != REQUEST_ADMIN) request.app_index = job->app_index;
 
     /* A restore may undo a handler's earlier commands. The epoch lets the replica reject its
      * further ones. */
@@ -556,7 +579,8 @@ bool dispatch_request(struct worker *worker, const struct link_head *head, struc
         return true;
     }
 
-    const struct pending pending = {answered, worker, .id = head->number, .parent = head->exchange};
+    const struct pending pending = {answered, worker, .id = head->number, .parent = head->exchange,
+                                    .readmit = readmit};
     if (check_request(pool, job, &request, name, &error) == ERROR_OK) {
         const uint64_t asked = pending_submit(pool->server, &worker->pending, pending, &request);
         if (job != NULL) pending_set_log_id(pool->server, asked, job->log_id);

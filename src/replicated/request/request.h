@@ -54,6 +54,11 @@ struct request {
     bool inspects;
     /* the map of the user as whom an admin calls, until the server has added it to the body */
     struct slice as_user;
+    /* the host_app_index of the app whose access rules have admitted the call, which may run only
+     * in that app (node/host/requests/app_rules.c); 0: it may run in any */
+    uint64_t app_index;
+    /* how long ago an earlier app's api.lua began to serve the client; 0: none has */
+    uint64_t api_age_ms;
 };
 
 /* Appends the caller to a call, which is the short msgpack array from the offset `start` to the end

@@ -8,9 +8,7 @@ local streams = require "support.clients.streams"
 local FSM = [[
 local fsm = require "moonclave.fsm" {}
 function fsm.on_deploy(state) state.text = %q end
-function fsm.commands.open(state) state.is_open = true end
 function fsm.queries.text(state) return state.text end
-function fsm.queries.is_open(state) return state.is_open end
 fsm.declare.text = { access = "user" }
 return fsm]]
 
@@ -27,7 +25,7 @@ api.routes["GET /looped"] = function()
 end
 api.routes["GET /late"] = function()
   log "the handler waits"
-  while not cluster.query "is_open" do sleep(10) end
+  while not io.open %q do sleep(10) end
   return 200, cluster.live "text"
 end
 return api]]
@@ -67,7 +65,7 @@ describe("a stream delivers no result from the state after #extra", function()
 
     close()
     local as_admin = { headers = { authorization = "Bearer mct1.admin.dev" } }
-    assert.equal(200, c:http("n1", "POST", "/v1/command/open", nil, as_admin).status)
+    cluster.write_file(folder .. "/gate", "")
     assert.equal('"secret"', c:http("n1", "GET", "/v1/query/text", nil, as_admin).body)
 
     local all, leaks = { relayed = relayed, looped = looped, direct = direct, late = late }, {}
@@ -85,7 +83,7 @@ describe("a stream delivers no result from the state after #extra", function()
       c = cluster.started { nodes = 1, app = app("first", CLOSED_API:format "") }
       run(0, "deploy", app("secret", CLOSED_API:format ""), "--yes")
       run(0, "backup", folder .. "/backup")
-      run(0, "deploy", app("harmless", OPEN_API), "--yes")
+      run(0, "deploy", app("harmless", OPEN_API:format(folder .. "/gate")), "--yes")
     end)
   end)
 

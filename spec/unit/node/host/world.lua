@@ -310,6 +310,7 @@ local function ports_of(node)
       node.replies[request_id] = { code = code, body = body }
       node.reply_order[#node.reply_order + 1] = request_id
     end,
+    readmit = function() return node.on_readmit() end,
     role = function(role, term, leader)
       node.role, node.term, node.leader = role, term, leader
     end,

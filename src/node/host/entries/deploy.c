@@ -201,6 +201,22 @@ raft_index host_app_index(const struct host *host)
     return host->replica.system.app_index;
 }
 
+/* The chunks of a restore replace nothing, and their upload may take long. */
+bool app_may_change(const struct host *host)
+{
+    if (host->replica.applied_term != host->term) return true;
+    if (app_is_settled(host)) return false;
+    for (raft_index index = host->batch->app_index; index > host->replica.applied; index--) {
+        const struct raft_entry *entry = raft_entry_at(host->raft, index);
+        struct restore_payload restore;
+        if (entry == NULL || entry->type == RAFT_DEPLOY) return true;
+        if (entry->type == RAFT_RESTORE && restore_payload_decode(entry->payload.bytes, &restore) &&
+            restore.step == RESTORE_COMMIT)
+            return true;
+    }
+    return false;
+}
+
 bool deploy_is_running(const struct host *host)
 {
     return applying_long(host) && host->replica.call.kind == REPLICA_CALL_DEPLOY;

@@ -10,7 +10,8 @@
  * by the length of the outage instead of starting again: frequent elections cannot keep it alive.
  *
  * A leader that is stuck behind its SQL file answers no commands, but can still append to its log.
- * It proposes no entries for timers, and reports the outage so far before each other entry.
+ * It proposes no entries for timers, and reports the outage so far before each other entry. A
+ * leader whose clients' commands wait for a long deploy reports that wait in the same way.
  *
  * A node that has restarted knows only the time of the last entry. If all nodes restart, the idle
  * time before that therefore counts as downtime too. To let leases end even if this happens again
@@ -73,7 +74,8 @@ void outages_poll(struct host *host)
     if (outages->wake_us <= host->now_us)
         outages->wake_us = host->member_count == 1 ? retry_at(host) : 0;
     /* A leader that answers no commands reports that gap before its next entry. */
-    if (!host->halted && !backlog_awaits_file(host)) outages_report(host);
+    if (!host->halted && !backlog_awaits_file(host) && !host->waiters.await_app)
+        outages_report(host);
 }
 
 static void propose_report(struct host *host)
@@ -99,6 +101,11 @@ void outages_report(struct host *host)
     }
 
     const uint64_t now_ms = clock_ms(host);
+    if (host->waiters.await_app) {
+        if (now_ms > outages->available_ms + gap_ms(host)) propose_report(host);
+        return;
+    }
+
     note_available(host, now_ms, outages->checked && host->committed >= outages->entry);
     if (outages->checked) return;
 

@@ -70,6 +70,8 @@ static void send_request(struct host *host, struct waiter *waiter)
         .epoch_index = waiter->epoch_index,
         .provenance = waiter->provenance,
         .client = waiter->client,
+        .app_index = waiter->app_index,
+        .api_age_ms = waiter->old_api_us != 0 ? (host->now_us - waiter->old_api_us) / 1000 + 1 : 0,
     };
 
     if (may_ask_again(host, waiter)) {
@@ -155,6 +157,8 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
 
     if (reply->code == ERROR_NOT_LEADER || reply->code == ERROR_SHUTTING_DOWN) {
         waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
+    } else if (reply->code == ERROR_UNAVAILABLE && app_rules_is_outdated(host, waiter)) {
+        arrive_again(host, waiter);
     } else if (reply->code == ERROR_UNAVAILABLE && retry_at(host) < waiter->deadline_us) {
         waiter->term = 0;
         answer_suspend(host, waiter, retry_at(host));

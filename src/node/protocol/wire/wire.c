@@ -90,6 +90,8 @@ static const struct field own_fields[][21] = {
         {.name = "client", PLAIN(forward.request.client)},
         {.name = "term", PLAIN(forward.request.term)},
         {.name = "epoch_index", PLAIN(forward.request.epoch_index)},
+        {.name = "app_index", PLAIN(forward.request.app_index)},
+        {.name = "api_age_ms", PLAIN(forward.request.api_age_ms)},
         {.name = "body", AT(forward.request.body), .kind = FIELD_REST},
     },
     [WIRE_FORWARD_REPLY - WIRE_HELLO] = {

@@ -65,6 +65,10 @@ void web_set_operation(struct web_connection *connection, struct slice name);
 /* Excludes the time from now on from the latency of the current request. */
 void web_mark_long_poll(struct web_connection *connection);
 
+/* Does the work of host_ports.readmit for a call by the handler of this request: checks that the
+ * running app has a route for it that admits the client. */
+enum error_code web_readmit(struct web_connection *connection, const struct http_request *http,
+                            struct request *call, struct error *error);
 /* Checks that the client may request this action of cluster.admin: a route must not lend a client
  * more than its token allows. Fails with UNAUTHORIZED, FORBIDDEN or UNAVAILABLE. */
 enum error_code web_may_administer(struct web_connection *connection, struct slice action,

@@ -144,10 +144,12 @@ local golden = {
       client = 6,
       term = 7,
       epoch_index = 10,
+      app_index = 11,
+      api_age_ms = 12,
       body = "\x92\xa3put\x92\x01\x02",
     },
-    [[17000000 42 00 0000 655a6de59ca9d6c7
-      9c4d00000809cd138803040506070a92a3707574920102]],
+    [[19000000 42 00 0000 850e843f087e6cce
+      9e4d00000809cd138803040506070a0b0c92a3707574920102]],
   },
   {
     "forward of a query",
@@ -165,10 +167,12 @@ local golden = {
       client = 0,
       term = 0,
       epoch_index = 0,
+      app_index = 0,
+      api_age_ms = 0,
       body = "\x92\xa3get\x90",
     },
-    [[1b000000 42 00 0000 14a4f2ce17ceb01f
-      9ccfffffffffffffffff010200000000000000000092a367657490]],
+    [[1d000000 42 00 0000 89d943eb262cea3a
+      9ecfffffffffffffffff0102000000000000000000000092a367657490]],
   },
   {
     "forward_reply",
@@ -578,7 +582,10 @@ describe("a frame's body", function()
 
   it("from an older program has 0, false or empty for its missing elements", function()
     for name, case in pairs {
-      ["forward of a command"] = { 8, { call_hash = 0, client = 0, term = 0, epoch_index = 0 } },
+      ["forward of a command"] = {
+        8,
+        { call_hash = 0, client = 0, term = 0, epoch_index = 0, app_index = 0, api_age_ms = 0 },
+      },
       append_result = { 15, { eager = false, fitness = 0, longest_write_us = 0 } },
       forward_reply = { 2, { index = 0 } },
       hello_rejected = { 1, { text = "" } },
