@@ -10,7 +10,7 @@ local tzdata = require "support.units.tzdata"
 
 local M = {}
 
--- The data is made at noon on 2020-01-01. Every node that opens it therefore holds its time, and
+-- The data is made at noon on 2020-01-01. A node that continues from it gets that time too, and so
 -- behaves in the same way on the day of the release as years later.
 M.MADE_AT_MS = 1577880000000
 
@@ -114,6 +114,24 @@ function M.run_steps(c, client, scenario, steps)
   end
 end
 
+---Sets the clocks of a cluster that has the shim to the time at which the data was made.
+function M.set_clocks_back(c)
+  for _, name in ipairs(c.names) do
+    shim.set(c, name, { clock_ms = M.MADE_AT_MS - os.time() * 1000 })
+  end
+end
+
+---Corrects those clocks, and moves the cluster's time to the present.
+function M.jump_to_present(c)
+  for _, name in ipairs(c.names) do
+    shim.set(c, name, {})
+  end
+  cluster.eventually(
+    "the time has moved forward",
+    function() return ask(c, "repair", "time", "--forward", "--yes"):find "has moved forward" end
+  )
+end
+
 local function await_archive(path, index)
   cluster.eventually("the archive has entry " .. index, function()
     local code, text = shell.moonclave { "inspect", "log", path, "--from=" .. index, "--json" }
@@ -134,7 +152,7 @@ function M.record(folder, level)
   }
   local _ <close> = M.use_zones(c.folder .. "/zones")
   c.nodes.n1.data = folder .. "/data"
-  shim.set(c, "n1", { clock_ms = M.MADE_AT_MS - os.time() * 1000 })
+  M.set_clocks_back(c)
   local client <close> = connect(c:start())
   M.run_steps(c, client, scenario, steps.before_deploy)
 
@@ -171,7 +189,8 @@ end
 function M.continue(folder, source, upgrades, rolls_back)
   local scenario, path = folder .. "/scenario", folder .. "/" .. source
   local steps = dofile(scenario .. "/steps.lua")
-  local c <close> = cluster.new { nodes = 1 }
+  local c <close> = cluster.new { nodes = 1, wrap = shim.wrap }
+  M.set_clocks_back(c)
   local _ <close> = M.use_zones(c.folder .. "/zones")
   if source == "data" or source == "killed" then
     c.app = false
@@ -193,7 +212,7 @@ function M.continue(folder, source, upgrades, rolls_back)
   end
   if rolls_back then ask(c, "rollback", "--yes") end
   M.run_steps(c, client, scenario, steps.after_upgrade)
-  ask(c, "repair", "time", "--forward", "--yes")
+  M.jump_to_present(c)
   M.run_steps(c, client, scenario, steps.after_jump)
 end
 

@@ -5,6 +5,7 @@ local moonclave = require "moonclave"
 local nodes = require "support.compatibility.kept.nodes"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
+local shim = require "support.faults.shim"
 
 local RELEASE = releases.open(releases.FOLDER .. "/1.0.0-rc1")
 
@@ -79,7 +80,9 @@ describe("the kept backup of 1.0.0-rc1", function()
         (shell.read(app .. "/fsm.lua"):gsub("return fsm\n$", COUNTING))
       )
       local _ <close> = nodes.use_zones(kept.path .. "/zones")
-      local c <close> = cluster.started { nodes = 3 }
+      local c <close> = cluster.new { nodes = 3, wrap = shim.wrap }
+      nodes.set_clocks_back(c)
+      c:start()
       local function run(command, ...)
         return cluster.moonclave(command, "--yes", "--addr=" .. c:address "n1", ...)
       end
@@ -109,15 +112,11 @@ describe("the kept backup of 1.0.0-rc1", function()
       assert.equal("idempotency_conflict", err.code)
 
       local steps = dofile(scenario .. "/steps.lua")
-      for _, part in ipairs {
-        steps.before_upgrade,
-        steps.after_upgrade,
-        { { run = { "repair", "time", "--forward", "--yes" } } },
-        steps.after_jump,
-        LAST_STEPS,
-      } do
-        nodes.run_steps(c, client, scenario, part)
-      end
+      nodes.run_steps(c, client, scenario, steps.before_upgrade)
+      nodes.run_steps(c, client, scenario, steps.after_upgrade)
+      nodes.jump_to_present(c)
+      nodes.run_steps(c, client, scenario, steps.after_jump)
+      nodes.run_steps(c, client, scenario, LAST_STEPS)
       local times, once = assert(client:query "times"), {}
       times.Repeated, times.Scheduled = nil, nil -- These run every day.
       for _, name in ipairs(OPEN_WORK) do

@@ -1000,7 +1000,7 @@ describe("an archive of a cluster that has restored an old backup #extra", funct
     assert.matches("held:", ask("restore", path "old", "--yes"))
     wait_for_archive()
     end_archiver "sigterm"
-    add(1)
+    ask("config", "set", "sessions_max=500") -- A command would be rejected.
     follow "--snapshot-every=0s"
     cluster.eventually("a snapshot", function() return said():find "snapshot at", said() end)
     end_archiver "sigterm"

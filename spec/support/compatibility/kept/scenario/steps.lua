@@ -221,7 +221,7 @@ return {
     finished("Done", 4),
   },
 
-  -- A later program continues here, while the time is still held at that of the data. The import
+  -- A later program continues here, with its clock still at the time of the data. The import
   -- must end first, because its locks forbid a deploy that changes the version of a module.
   before_upgrade = {
     { "finish_if_stocked", { name = "Locked" }, rejects = "importing" },
