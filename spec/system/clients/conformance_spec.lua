@@ -176,7 +176,16 @@ describe("every client library #extra", function()
       python = { "-(2.0 ** 53) - 2" },
       lua = { "-2 ^ 53 - 2" },
     },
-    ["float inf"] = { lua = { "math.huge" } },
+    ["float inf"] = {
+      javascript = { "Infinity" },
+      python = { "float('inf')" },
+      lua = { "math.huge" },
+    },
+    ["float -inf"] = {
+      javascript = { "-Infinity" },
+      python = { "-float('inf')" },
+      lua = { "-math.huge" },
+    },
     ["table $bytes"] = {
       javascript = {
         "({ $bytes: 'aGk=' })",
@@ -949,7 +958,7 @@ describe("every client library #extra", function()
     local failures = {
       [call(t, { fail = 1 }, once)] = "broken",
       [call(t, { cycle = true })] = "cannot be sent",
-      [call(t, { tag = "aGk=" }, once)] = "reserved",
+      [call(t, { tag = "aGk=" })] = "reserved", -- A retry would keep the workflow from ending.
       [call(t, { depth = 127 })] = "cannot be sent",
       [call(t, { unprintable = true }, once)] = "cannot be converted to text",
       [call(t, { garbled = true }, once)] = "garbled",

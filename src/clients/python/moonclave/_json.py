@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import json
+import math
 import re
 import uuid
 from typing import Any
@@ -22,10 +23,10 @@ class Tag(str):
 
 def encode(value: Any) -> bytes:
     """Returns the JSON of a value. Raises TypeError or ValueError if that would change it."""
-    text = dump(value)
+    text = dump(value, allow_nan=True)
     check_keys(value)
-    if LOOKS_LIKE_TAG.search(text):
-        text = LOOKS_LIKE_TAG.sub(r'"\\u0024', dump(with_marks(value)))
+    if LOOKS_LIKE_TAG.search(text) or "Infinity" in text or "NaN" in text:
+        text = LOOKS_LIKE_TAG.sub(r'"\\u0024', dump(with_marks(value), allow_nan=False))
     if re.search("[0-9]{19}", text := text.replace(MARK, "")):
         json.loads(text, parse_int=check_integer)
     return text.encode()
@@ -38,9 +39,9 @@ def parse(text: bytes) -> Any:
     return json.loads(BEFORE_TAG.sub(rb"\g<0>" + MARK.encode(), text), object_pairs_hook=with_tags)
 
 
-def dump(value: Any) -> str:
+def dump(value: Any, allow_nan: bool) -> str:
     return json.dumps(
-        value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=encode_bytes
+        value, ensure_ascii=False, allow_nan=allow_nan, separators=(",", ":"), default=encode_bytes
     )
 
 
@@ -51,6 +52,8 @@ def encode_bytes(value: Any) -> dict[str, str]:
 
 
 def with_marks(value: Any) -> Any:
+    if isinstance(value, float) and math.isinf(value):
+        return {MARK + "$float": "inf" if value > 0 else "-inf"}
     if isinstance(value, dict):
         return {
             MARK + key if isinstance(key, Tag) else key: with_marks(item)
