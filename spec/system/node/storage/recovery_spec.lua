@@ -131,6 +131,7 @@ describe("a cluster that has permanently lost its majority", function()
           name
         )
         assert.is_truthy(steps[2 + i]:find(typed, 1, true), text)
+        assert.matches(name .. " [^\n]* DIR +%(and its other flags", text)
         c:join(name, "n1")
       end
       cluster.eventually("both vote", function() return voters(c, "n1") == 3 end)

@@ -203,7 +203,8 @@ local function print_next_steps(about, others, done)
   for _, server in ipairs(others) do
     if server.address then
       step(
-        "start --join %s --id %s --addr %s --data DIR   (an empty one: keep its old folder)",
+        "start --join %s --id %s --addr %s --data DIR   (and its other flags, without --peers. "
+          .. "DIR must be empty: keep its old folder)",
         address,
         server.id,
         server.address
