@@ -104,7 +104,7 @@ local function operate(c, folder, secret_file)
     function() must("import", export, "--mode", "replace", "--yes") end
   )
   perform("purge", { notes = "purge" }, function() must "purge" end)
-  perform("restore", {}, function() must("restore", backup, "--yes") end)
+  perform("restore", { notes = "restore" }, function() must("restore", backup, "--yes") end)
   perform("transfer", {}, function()
     for _ = 1, TRANSFERS do
       must("member", "transfer")
