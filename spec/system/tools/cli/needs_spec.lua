@@ -137,6 +137,19 @@ describe("the check of the dependencies", function()
     )
   end)
 
+  it("rejects a Lua whose hash of integers is not the one that nodes check keys for", function()
+    local function check(release)
+      local header = "#define LUA_VERSION_NUM 504\n#define LUA_VERSION_RELEASE_NUM %d\n"
+      shell.write(folder .. "/lua.h", header:format(release))
+      return shell.run("%s LUA_INCDIR=%s scripts/needs", hiding "lua*.pc", folder)
+    end
+    assert.same(
+      { "Lua 5.4, but the compiler finds the lua.h of a release before 5.4.4." },
+      problems(expect.exit(1, check(50400))) -- Lua 5.4.3 has this number too.
+    )
+    expect.exit(0, check(50404))
+  end)
+
   it("prefers the library in LUA_LIBDIR to the system's, which has another name", function()
     shell.write(folder .. "/lua.c", "int lua_resetthread(void *L) { return !L; }\n")
     shell.must("cd %s && cc -c lua.c && ar rcs liblua.a lua.o", folder)
