@@ -168,8 +168,10 @@ enum error_code store_recover(struct store *store, const struct store_recovery *
 enum error_code store_copy_folder(const char *folder, char **path, struct error *error);
 /* A node that joins again after its removal keeps its old folder under this suffix. */
 #define STORE_ASIDE ".removed"
-/* Durably deletes those copies of a folder, and empties the one that was set aside. */
-enum error_code store_delete_copies(const char *folder, struct error *error);
+/* Durably deletes those copies of a folder, and empties the one that was set aside. It keeps each
+ * copy for whose path `purged_index` returns `index`. */
+enum error_code store_delete_copies(const char *folder, raft_index (*purged_index)(const char *),
+                                    raft_index index, struct error *error);
 /* Makes a file's name durable by syncing its folder, if that folder may be read. Returns false with
  * errno set. */
 bool store_sync_parent(const char *path);

@@ -111,6 +111,35 @@ describe("nodes with the command line of a StatefulSet", function()
     end
   )
 
+  cluster.it("keep the data that they have set aside until the next purge #extra", function()
+    local function purge()
+      local index = cluster.eventually("a purge begins", function()
+        local answer = c:http("n1", "POST", "/v1/admin/purge", "{}")
+        return answer and answer.status == 200 and answer.body:match '"index":(%d+)'
+      end)
+      cluster.eventually(
+        "n3 has purged",
+        function() return c:log "n3":find("has purged [^\n]* index " .. index .. "\n") end
+      )
+    end
+    purge()
+    c:kill "n3"
+    cluster.eventually("n3 is removed", function()
+      c:http("n1", "POST", "/v1/admin/remove", '{"id":"n3"}')
+      return c:members "n1" == "n1 voter, n2 voter" and c:members "n2" == "n1 voter, n2 voter"
+    end)
+    local log_size = #c:log "n3"
+    c:launch "n3"
+    cluster.eventually(
+      "n3 has repeated the purge in its new folder",
+      function() return c:log "n3":find("the old data is now in.*has purged", log_size) end
+    )
+    votes(c, "n3")
+    shell.must("test -s '%s.removed/moonclave.db'", c.nodes.n3.data)
+    purge()
+    shell.must("test ! -e '%s.removed/moonclave.db'", c.nodes.n3.data)
+  end)
+
   cluster.it("pass /readyz/voter only while they are voters", function()
     cluster.eventually("n3 is a ready learner", function()
       c:http("n1", "POST", "/v1/admin/demote", '{"id":"n3"}')

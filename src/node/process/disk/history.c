@@ -67,10 +67,12 @@ static bool is_leftover(const char *name)
     return fnmatch("divergence-*", name, 0) == 0 || fnmatch("tables.salvaged*", name, 0) == 0;
 }
 
+/* A node that joins again repeats the last purge, which its old folder may have completed. */
 static bool delete_copies(struct history *history, raft_index index)
 {
     struct error error;
-    if (store_delete_copies(history->folder, &error) == ERROR_OK) return true;
+    if (store_delete_copies(history->folder, history_purge_finished, index, &error) == ERROR_OK)
+        return true;
     if (history->stuck_purge != index)
         log_write(LOG_LEVEL_WARN, "node", "%s. Delete it, so that the purge can end", error.text);
     history->stuck_purge = index;
