@@ -225,7 +225,7 @@ function M.lines(preview)
   local is_overdue = next(overdue.timers) or next(overdue.expiries) or next(overdue.rows)
   if is_overdue and preview.old then
     note(
-      "held:     the backup is over 30 days old, so ctx.time continues from its time. Run "
+      "old:      the backup is over 30 days old, so ctx.time continues from its time. Run "
         .. "`moonclave repair time --forward` to let the overdue work run, and before any command"
     )
   end

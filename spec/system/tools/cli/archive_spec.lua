@@ -997,7 +997,7 @@ describe("an archive of a cluster that has restored an old backup #extra", funct
     local count = add(2)
     cluster.sleep(20) -- The next command gets a later time.
     local wipe = call "wipe"
-    assert.matches("held:", ask("restore", path "old", "--yes"))
+    assert.matches("over 30 days old", ask("restore", path "old", "--yes"))
     wait_for_archive()
     end_archiver "sigterm"
     ask("config", "set", "sessions_max=500") -- A command would be rejected.

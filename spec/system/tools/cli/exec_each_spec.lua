@@ -7,6 +7,7 @@ local json = require "moonclave.json"
 local nodes = require "support.compatibility.kept.nodes"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
+local shim = require "support.faults.shim"
 local uv = require "luv"
 
 local FSM = [[
@@ -390,7 +391,9 @@ describe("moonclave exec --each", function()
   cluster.it("can only abandon the unfinished run in the backup of 1.0.0-rc1 #extra", function()
     local kept <close> = releases.unpack(releases.open(releases.FOLDER .. "/1.0.0-rc1"))
     local _ <close> = nodes.use_zones(path "zones")
-    c = cluster.started { nodes = 1 }
+    c = cluster.new { nodes = 1, wrap = shim.wrap }
+    nodes.set_clocks_back(c)
+    c:start()
     must(
       "restore",
       kept.path .. "/backup",

@@ -16,6 +16,9 @@
 #include <inttypes.h>
 
 #define DAY_MS UINT64_C(86400000)
+#define REJECTION \
+    "the cluster's time is held more than 30 days behind the clocks: correct the clocks, or if " \
+    "they are right, run `moonclave repair time --forward`"
 
 bool time_hold_check(struct host *host, int64_t behind_us)
 {
@@ -44,11 +47,16 @@ void time_hold_reject_commands(struct host *host)
     for (struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first; waiter != NULL;
          waiter = next) {
         next = waiter->next;
-        if (waiter->kind == REQUEST_SESSION) continue;
-        answer_later(host, waiter, ERROR_UNAVAILABLE,
-                     "the cluster's time is held more than 30 days behind the clocks: correct the "
-                     "clocks, or if they are right, run `moonclave repair time --forward`");
+        if (waiter->kind != REQUEST_SESSION)
+            answer_later(host, waiter, ERROR_UNAVAILABLE, REJECTION);
     }
+}
+
+bool time_hold_is_rejection(const struct reply *reply)
+{
+    struct slice message;
+    return reply->code == ERROR_UNAVAILABLE && mp_get_string(reply->body, "message", &message) &&
+           slice_equal(message, slice_text(REJECTION));
 }
 
 uint64_t time_hold_end(struct host *host)
