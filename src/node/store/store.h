@@ -166,12 +166,10 @@ enum error_code store_recover(struct store *store, const struct store_recovery *
 /* Copies the files of a stopped node's `folder` durably into FOLDER.before-recovery, with a number
  * appended if that exists. The caller owns *path (memory_free). Errors: IO, DISK_FULL. */
 enum error_code store_copy_folder(const char *folder, char **path, struct error *error);
+/* Writes the path of one such copy, even an unfinished one. Returns false if there is none. */
+bool store_find_copy(const char *folder, char *path, size_t size);
 /* A node that joins again after its removal keeps its old folder under this suffix. */
 #define STORE_ASIDE ".removed"
-/* Durably deletes those copies of a folder, and empties the one that was set aside. It keeps each
- * copy for whose path `purged_index` returns `index`. */
-enum error_code store_delete_copies(const char *folder, raft_index (*purged_index)(const char *),
-                                    raft_index index, struct error *error);
 /* Makes a file's name durable by syncing its folder, if that folder may be read. Returns false with
  * errno set. */
 bool store_sync_parent(const char *path);

@@ -108,7 +108,7 @@ A purge also erases the stored replies of all sessions and idempotency keys. A r
 command is then rejected with sequence_too_old, and is never executed twice. `inspect replay` cannot
 go back before a purge.
 
-Each node also deletes the copies of its folder DATA, named DATA.removed and DATA.before-recovery.
+Beside a node's folder DATA, a purge empties DATA.removed, and fails if DATA.before-recovery exists.
 Backups and archives that were made earlier are not changed. See `moonclave help guide/erasure`.
 
   moonclave purge --addr 127.0.0.1:5001 --timeout 600

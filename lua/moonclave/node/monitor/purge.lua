@@ -25,15 +25,23 @@ function M.obstacle(status, index)
 
   local may_lack_space = (status.disk_free_bytes or math.huge) < 3 * status.tables_file.bytes
   return "it is rewriting its files, or a backup, a restore, a copy for another node or a long "
-    .. "SQL read still uses them, or its log names a copy of its folder that it cannot delete"
-    .. (may_lack_space and ", or it needs more disk space to rewrite its SQL tables" or "")
+    .. "SQL read still uses them, or its log says that it cannot empty DATA.removed"
+    .. (
+      may_lack_space and ", or it needs more disk space to rebuild a search index or a table"
+      or ""
+    )
 end
 
 --- Returns why the node may have deleted data although it has finished a purge, or nil.
 function M.remains(status)
   if status.work_held == nil then -- The field is as new as the deletion of these remains.
-    return "its older release keeps DATA.removed, DATA.before-recovery and some integer keys of "
-      .. "deleted rows: upgrade it, and purge again"
+    return "its older release keeps DATA.removed and some integer keys of deleted rows: "
+      .. "upgrade it, and purge again"
+  end
+  if type(status.recovery_copy) == "string" then
+    return ("`repair recover` has saved its old data in %s: delete that folder"):format(
+      status.recovery_copy
+    ) .. " once you no longer need to undo the recovery, and purge again"
   end
   if status.tables_file.bytes < SCRUBBED_BYTES then return nil end
   return "its tables.db has 64 GiB or more, so some pages may keep parts of deleted rows"

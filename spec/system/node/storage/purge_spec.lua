@@ -334,33 +334,27 @@ describe("a purge", function()
     end
   )
 
-  cluster.it(
-    "deletes the copies beside a data folder, or waits and names one #extra",
-    function()
-      start(1)
-      local data = c.nodes.n1.data
-      local copies =
-        { ".removed", ".before-recovery", ".before-recovery-3", ".before-recovery.partial" }
-      for _, suffix in ipairs { ".mine", table.unpack(copies) } do
-        assert(uv.fs_mkdir(data .. suffix, tonumber("700", 8)))
-        cluster.write_file(data .. suffix .. "/log.db", "MARKER_ROW_")
-      end
-      assert(uv.fs_symlink(data .. ".mine", data .. ".before-recovery-2"))
-
-      cluster.eventually("the node names the copy", function()
-        local code, text = run("purge", "--timeout", "1")
-        assert.are_not.equal(0, code, text)
-        return c:log "n1":find "n1.before%-recovery%-2: cannot be deleted"
-      end)
-      assert(os.remove(data .. ".before-recovery-2"))
-      assert.equal(0, purge().code)
-      for _, suffix in ipairs(copies) do
-        expect_none(data .. suffix)
-        assert.equal(suffix == ".removed", uv.fs_stat(data .. suffix) ~= nil)
-      end
-      assert.equal("ROW", (markers_in(data .. ".mine")))
+  cluster.it("empties DATA.removed, and fails while a recovery's copy exists #extra", function()
+    start(1)
+    local data = c.nodes.n1.data
+    local saved = { ".before-recovery.partial", ".before-recovery", ".before-recovery-3" }
+    for _, suffix in ipairs { ".removed", ".mine", table.unpack(saved) } do
+      assert(uv.fs_mkdir(data .. suffix, tonumber("700", 8)))
+      cluster.write_file(data .. suffix .. "/log.db", "MARKER_ROW_")
     end
-  )
+
+    for _, suffix in ipairs(saved) do
+      local purged = purge()
+      assert.equal(1, purged.code)
+      assert.matches("/n1" .. suffix .. ": delete that folder", purged.text, 1, true)
+      assert(os.remove(data .. suffix .. "/log.db"))
+      assert(os.remove(data .. suffix))
+    end
+    assert.equal(0, purge().code)
+    expect_none(data .. ".removed")
+    assert.truthy(uv.fs_stat(data .. ".removed"))
+    assert.equal("ROW", (markers_in(data .. ".mine")))
+  end)
 
   cluster.it("names a learner that is down, which finishes when it returns #extra", function()
     start(1)

@@ -11,6 +11,8 @@
 #include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 /* This is twice the space that the journal leaves free, so that the history is deleted first. */
@@ -67,14 +69,20 @@ static bool is_leftover(const char *name)
     return fnmatch("divergence-*", name, 0) == 0 || fnmatch("tables.salvaged*", name, 0) == 0;
 }
 
-/* A node that joins again repeats the last purge, which its old folder may have completed. */
-static bool delete_copies(struct history *history, raft_index index)
+/* The folder itself stays, because it tells the node never to found a cluster. A node that joins
+ * again repeats the last purge, which its old folder may have completed. */
+static bool empty_aside(struct history *history, raft_index index)
 {
-    struct error error;
-    if (store_delete_copies(history->folder, history_purge_finished, index, &error) == ERROR_OK)
-        return true;
+    char real[PATH_MAX], path[PATH_MAX + sizeof STORE_ASIDE], inside[sizeof path + sizeof "/."];
+    if (realpath(history->folder, real) == NULL) return false;
+    snprintf(path, sizeof path, "%s" STORE_ASIDE, real);
+    snprintf(inside, sizeof inside, "%s/.", path);
+    if (access(path, F_OK) != 0 || history_purge_finished(path) == index) return true;
+    if (store_empty_folder(path) && store_sync_parent(inside)) return true;
+
     if (history->stuck_purge != index)
-        log_write(LOG_LEVEL_WARN, "node", "%s. Delete it, so that the purge can end", error.text);
+        log_write(LOG_LEVEL_WARN, "node", "%s cannot be emptied, so the purge cannot end: %s", path,
+                  strerror(errno));
     history->stuck_purge = index;
     return false;
 }
@@ -88,7 +96,7 @@ bool history_purge_finish(struct history *history, raft_index index)
     DIR *files = opendir(folder);
     if (files == NULL) return false;
 
-    bool deleted = delete_copies(history, index);
+    bool deleted = empty_aside(history, index);
     for (const struct dirent *found; (errno = 0, found = readdir(files)) != NULL;) {
         snprintf(path, sizeof path, "%s/%s", folder, found->d_name);
         if (is_leftover(found->d_name)) deleted &= store_empty_folder(path) && remove(path) == 0;

@@ -20,7 +20,7 @@ struct history {
     raft_index released;    /* Raft needs no entry up to here */
     _Atomic raft_index cut; /* the history has no entry up to here */
     uint64_t rejections; /* the number of writes that a full disk had rejected at the last check */
-    raft_index stuck_purge; /* the last purge for which a copy could not be deleted */
+    raft_index stuck_purge; /* the last purge for which FOLDER.removed could not be emptied */
     _Atomic bool has_space; /* there is enough disk space for the history */
 };
 
@@ -35,7 +35,7 @@ raft_index history_cut(struct history *history, raft_index released);
 size_t history_kept(const struct history *history, raft_index *indexes);
 
 /* Ends a purge: deletes the dumps of divergences, the SQL files that a repair has replaced and the
- * copies beside the folder, makes all deletions durable, and writes the file `purged`. Returns
+ * files in FOLDER.removed, makes all deletions durable, and writes the file `purged`. Returns
  * false if a file cannot be deleted or a folder cannot be synced. */
 bool history_purge_finish(struct history *history, raft_index index);
 /* Deletes the file `purged`, so that the next process repeats the purge. Any thread may call it. */

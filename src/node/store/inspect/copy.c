@@ -131,24 +131,13 @@ enum error_code store_copy_folder(const char *folder, char **path, struct error 
     return code;
 }
 
-/* The folder that was set aside stays, because it tells the node never to found a cluster. */
-enum error_code store_delete_copies(const char *folder, raft_index (*purged_index)(const char *),
-                                    raft_index index, struct error *error)
+bool store_find_copy(const char *folder, char *path, size_t size)
 {
-    char real[PATH_MAX], path[PATH_MAX + sizeof ".before-recovery.partial"];
-    if (realpath(folder, real) == NULL) return failed("cannot be found", folder, error);
-
+    char real[PATH_MAX];
+    if (realpath(folder, real) == NULL) return false;
     for (int i = 0; i < COPIES_MAX; i++) {
-        write_name(real, i, path, sizeof path);
-        if (access(path, F_OK) != 0 || purged_index(path) == index) continue;
-        if (!store_empty_folder(path) || rmdir(path) != 0 || !store_sync_parent(path))
-            return failed("cannot be deleted", path, error);
+        write_name(real, i, path, size);
+        if (access(path, F_OK) == 0) return true;
     }
-
-    char inside[sizeof path + sizeof "/."];
-    snprintf(path, sizeof path, "%s" STORE_ASIDE, real);
-    snprintf(inside, sizeof inside, "%s/.", path);
-    if (access(path, F_OK) != 0 || purged_index(path) == index) return ERROR_OK;
-    if (store_empty_folder(path) && store_sync_parent(inside)) return ERROR_OK;
-    return failed("cannot be emptied", path, error);
+    return false;
 }
