@@ -74,6 +74,7 @@ describe("the retention period of an archive #extra", function()
       via = "--via=sh " .. shell.quote(path "script")
       start(20)
       archive(old, "old", "--keep=30d")
+      os.remove(path "old/snapshot.partial") -- The archiver may have stopped within a download.
       c:stop "n1"
       start(0)
     end)
