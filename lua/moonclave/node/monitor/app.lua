@@ -358,8 +358,8 @@ end
 
 local function add_undeployed_app(problems, status)
   if not status.undeployed_app then return end
-  local text = "was started with files that have never been deployed, and runs the cluster's app "
-    .. "instead: run `moonclave deploy %s`, or start the node without these files"
+  local text = "was started with files that it has never seen deployed, and runs the cluster's "
+    .. "app instead: if they are new, run `moonclave deploy %s`, or else start without them"
   text = printable(text:format(status.undeployed_app))
   add(problems, "undeployed", "warning", 1, text).id = status.id
 end

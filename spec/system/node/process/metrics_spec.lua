@@ -84,6 +84,7 @@ local function check_names(order)
       or family.name:match "^moonclave_app_"
       or family.name == "moonclave_disk_free_bytes" -- only a member measures its disk
       or family.name:match "_remaining_seconds$" -- these nodes have no certificate and no tokens
+      or family.name == "moonclave_certificate_notice_seconds"
     assert(#family.samples > 0 or may_be_empty, family.name .. " has no samples")
   end
 end

@@ -453,6 +453,14 @@ describe("the health rules", function()
     )
   end)
 
+  it("name a member whose release would ignore the hold after a restore", function()
+    local status = healthy()
+    status.version, status.configuration[2].version = "1.2.0", "1.1.0"
+    assert.not_matches("work_held", problems(status))
+    status.work_held = true
+    assert.matches("work_held n2: runs 1.1.0, which would run the held", problems(status))
+  end)
+
   it("treat a replicated time as a note unless it is more than a minute ahead", function()
     local status = healthy()
     for off_ms, text in pairs {
