@@ -272,7 +272,9 @@ describe("a tag in JSON", function()
     check()
     run("export", lines, "--table=kept")
     run("backup", backup)
-    for command, file in pairs { import = lines, restore = backup } do
+    -- After a restore, the export's ids would count as those of another cluster.
+    for _, step in ipairs { { "import", lines }, { "restore", backup } } do
+      local command, file = table.unpack(step)
       must("/v1/command/keep", with_x "1")
       run(command, file, "--yes")
       os.remove(file)
