@@ -59,7 +59,8 @@ local function parse(text)
       end
       assert(sample, "no line of the format: " .. line)
       local number = tonumber(value)
-      assert(number and number >= 0, line)
+      local is_signed = sample == "moonclave_peer_clock_offset_seconds" -- A clock may be behind.
+      assert(number and (number >= 0 or is_signed), line)
       local family = family_of(families, sample)
       assert(family and family == last and family.type, "a sample outside its family: " .. line)
       local series = sample .. "{" .. (inner or "") .. "}"
