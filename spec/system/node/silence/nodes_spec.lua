@@ -83,7 +83,7 @@ describe("a connection between nodes #extra", function()
       local function has_retried(name) return c:log(name):find "does not answer as a node" end
       cluster.eventually(
         "the others have given up their connections, and tried new ones",
-        function() return has_retried "n1" and has_retried "n3" end
+        function() return has_retried "n1" and has_retried "n3", c:log "n1" .. c:log "n3" end
       )
 
       c:signal("n2", "sigcont")
