@@ -1,0 +1,28 @@
+-- The trees on which the rules of `moonclave check` follow branches and values.
+local tree = require "moonclave.cli.check.tree"
+
+describe("the tree of a Lua file", function()
+  it("has the names of every kind of statement and expression", function()
+    local file = tree.parse(
+      "fsm.lua",
+      [[local x = a; x, b[c] = -d, { e, [f] = g, named = (h(i)) }
+      if j then k() elseif l then goto last else m:call(n) end ::last::
+      while o do break end repeat local y = p until y + q
+      for _ in r do do s() end end function t.u() return v end
+      local function z() w {} end]]
+    )
+    local globals = {}
+    for _, node in ipairs(file.nodes) do
+      if node.kind == "name" and not node.variable then table.insert(globals, node.name) end
+    end
+    table.sort(globals)
+    assert.equal("abcdefghijklmnopqrstvw", table.concat(globals))
+  end)
+
+  it("follows a local to its value only if nothing else is assigned to it", function()
+    local file = tree.parse("fsm.lua", "local a, b = 1, 2 local c = a b = 3 return c, b")
+    local values = file.root.body[4].values
+    assert.equal("1", tree.value_of(values[1]).value)
+    assert.equal(values[2], tree.value_of(values[2]))
+  end)
+end)
