@@ -1,6 +1,5 @@
 -- What a release has frozen stays unchanged (releases/README.md). The specs that start nodes from
 -- its data are in spec/system/node/operations/releases_spec.lua.
-local channel = require "moonclave.channel"
 local checks = require "support.compatibility.kept.checks"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
@@ -16,7 +15,7 @@ for _, release in ipairs(releases.kept()) do
       function() checks.modules(release) end
     )
 
-    if release.level >= channel.level_min and not releases.is_rc1(release) then
+    if not releases.is_rc1(release) then
       it("no golden value or record was rewritten", function() checks.records(release) end)
 
       it(

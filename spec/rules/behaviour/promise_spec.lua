@@ -4,35 +4,45 @@ local measure = require "rules.behaviour.measure"
 local releases = require "support.compatibility.releases"
 local twins = require "rules.behaviour.twins"
 
-local OLD, NEW = channel.level_min, channel.level_max
+local OLD = channel.level_min
 local LIST = "spec/rules/behaviour/differences.txt"
 local BROKEN = [[
 level %d must keep what succeeds at level %d:
 %s
 Only a probe that tests for an error or a missing function, or reads the level, belongs in %s.]]
 
-describe("the newer level", function()
+describe("each level", function()
   it("keeps the result of each successful probe, and needs no more steps", function()
-    local is_listed, lines = {}, {}
+    local is_listed, differs = {}, {}
     for _, probe in ipairs(releases.read_lines(LIST)) do
       is_listed[probe] = true
     end
 
-    for _, probe in ipairs(measure.probes()) do
-      local why = twins.difference(probe, OLD)
-      if why and not is_listed[probe] then
-        lines[#lines + 1] = ("%s\n  %s"):format(probe, why)
+    for level = OLD, channel.level_max - 1 do
+      local lines = {}
+      for _, probe in ipairs(measure.probes()) do
+        local why = twins.difference(probe, level)
+        if why and not is_listed[probe] then
+          lines[#lines + 1] = ("%s\n  %s"):format(probe, why)
+        end
+        differs[probe] = differs[probe] or why
       end
-      if why then is_listed[probe] = nil end
+      assert(not lines[1], BROKEN:format(level + 1, level, table.concat(lines, "\n"), LIST))
     end
-    assert(not lines[1], BROKEN:format(NEW, OLD, table.concat(lines, "\n"), LIST))
-    assert.is_nil(next(is_listed), "this line of " .. LIST .. " is not a probe that differs")
+    for probe in pairs(is_listed) do
+      assert(
+        differs[probe],
+        "this line of " .. LIST .. " is not a probe that differs: " .. probe
+      )
+    end
   end)
 
   it("keeps every name", function()
-    local names = measure.names(NEW)
-    for name, kind in pairs(measure.names(OLD)) do
-      assert.equal(kind, names[name], name)
+    for level = OLD, channel.level_max - 1 do
+      local names = measure.names(level + 1)
+      for name, kind in pairs(measure.names(level)) do
+        assert.equal(kind, names[name], name)
+      end
     end
   end)
 end)

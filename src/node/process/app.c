@@ -209,8 +209,8 @@ enum error_code app_check_first(const struct node *node, struct slice bundle, st
     struct error why;
     struct fsm *fsm = fsm_new(&options->settings, NULL, NULL);
     const uint64_t initial = options->settings.initial_level;
-    const uint64_t level =
-        initial != 0 && initial < level_newest() ? level_oldest() : level_newest();
+    uint64_t level = initial != 0 && initial < level_newest() ? initial : level_newest();
+    if (level < level_oldest()) level = level_oldest();
     enum error_code code =
         app_check(fsm, NULL, bundle, level, FORBIDDEN_CALLS_FAIL, &declared, &why);
     fsm_free(fsm);

@@ -392,11 +392,10 @@ end
 
 -- Checks each snapshot, and the log after it. Returns the ranges of moments, oldest first.
 local function check_ranges(terminal, kept, findings)
-  local ranges, err, dropped = {}, nil, nil
+  local ranges, err = {}, nil
   for _, file in ipairs(kept.snapshots) do
     local base, damage = unless_damaged(check_snapshot, terminal, kept, file)
     local last = ranges[1] and ranges[#ranges].to.index
-    if base and base.level < channel.level_min then dropped = base end
 
     if not base then
       findings:add("corrupt", damage)
@@ -415,15 +414,6 @@ local function check_ranges(terminal, kept, findings)
       ranges[#ranges + 1], err = check_range(kept, base, findings)
       if err then findings:add(err.code, err.message) end
     end
-  end
-
-  if dropped then
-    findings:note(
-      "the snapshot at index %d has level %d, so this program cannot replay the log after it or "
-        .. "after an earlier snapshot. It can restore the .backup file of each snapshot",
-      dropped.index,
-      dropped.level
-    )
   end
   return ranges
 end

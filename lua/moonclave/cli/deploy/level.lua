@@ -8,11 +8,12 @@ local M = {}
 
 local function loads(bundle, level) return fsm.new(nil, level):restore_begin(bundle) == "ok" end
 
---- Returns true if the app does not load at `level`, but does at this program's newest level.
-function M.needs_newest(bundle, level)
-  return level < channel.level_max
-    and not loads(bundle, level)
-    and loads(bundle, channel.level_max)
+--- If the app does not load at `level`, returns the lowest higher level at which it does, or nil.
+function M.needed(bundle, level)
+  if level >= channel.level_max or loads(bundle, level) then return nil end
+  for higher = math.max(level + 1, channel.level_min), channel.level_max do
+    if loads(bundle, higher) then return higher end
+  end
 end
 
 --- Returns the level at which a deployed or restored app will run. A cluster without an app chooses
@@ -64,8 +65,8 @@ end
 --- `status` is the leader's.
 function M.check(bundle, status)
   M.check_supported(status)
-  if not M.needs_newest(bundle, status.level) then return end
-  local needed, old = channel.level_max, {}
+  local needed, old = M.needed(bundle, status.level), {}
+  if not needed then return end
   for _, server in ipairs(status.configuration) do
     if type(server.level_max) == "number" and server.level_max < needed then
       old[#old + 1] = server.id

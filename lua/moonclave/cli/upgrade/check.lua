@@ -79,7 +79,7 @@ end
 
 -- Adds the findings of the dry run that `upgrade finalize` would make.
 local function check_next_level(report, node, timeout)
-  for list, texts in pairs(trial.of_cluster(node, report.level, timeout)) do
+  for list, texts in pairs(trial.of_cluster(node, report.level, report.level_max, timeout)) do
     for _, text in ipairs(texts) do
       add(report[list], "finalize", "%s", text)
     end
@@ -122,7 +122,10 @@ return function(cluster, timeout)
     local app, succeeded = replay(report, node, status)
     if app then
       check_app(report, node, app, succeeded)
-      if report.app.levels[2] then check_next_level(report, node, timeout) end
+      local levels = report.app.levels
+      if levels[2] and levels[#levels] == report.level_max then
+        check_next_level(report, node, timeout)
+      end
     else
       add(report.not_covered, "app", "the deployed app, which the replay has not reached")
     end

@@ -44,7 +44,12 @@ function M.text(report)
     )
   end
   if app and app.levels[1] then
-    line("app", "fsm.lua of %s loads at level %s", app.hash, table.concat(app.levels, " and "))
+    line(
+      "app",
+      "fsm.lua of %s loads at level %s",
+      app.hash,
+      (table.concat(app.levels, ", "):gsub(", (%d+)$", " and %1"))
+    )
   end
 
   for _, list in ipairs(LISTS) do

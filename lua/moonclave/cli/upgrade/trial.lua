@@ -66,7 +66,7 @@ local function compare_declarations(job)
   end
 
   local before = {}
-  for _, one in ipairs(job.has_baseline and timers.unfit(old) or {}) do
+  for _, one in ipairs(timers.unfit(old)) do
     before[one.name] = one.count
   end
   for _, one in ipairs(timers.unfit(new)) do
@@ -138,7 +138,7 @@ local function new_lines(detail, known)
 end
 
 local function compare_reviews(job)
-  local old = job.has_baseline and review_at(job, job.about.level) or { problems = {} }
+  local old = review_at(job, job.about.level)
   local new = review_at(job, job.level)
   if new.rejected and not old.rejected then
     return add(job, "problems", "a deploy of the same app fails: %s", new.rejected)
@@ -202,7 +202,7 @@ end
 
 -- This changes the state of job.old, so it comes last.
 local function compare_runs(job)
-  local old, new = job.has_baseline and job.old or nil, assert(copy_at(job, job.level))
+  local old, new = job.old, assert(copy_at(job, job.level))
   trials.reserve_ids(job.entry, new)
   local chosen = timers.choose(old, new)
   compare_commands(job, new)
@@ -217,9 +217,7 @@ local function compare_runs(job)
   note_skipped(job, tried, "timer")
 
   -- A timer or a command succeeds even if it suspends the workflow that it has woken.
-  for _, one in
-    ipairs(old and reviews.worse_health(old, new, job.entry.time, job.reviewed) or {})
-  do
+  for _, one in ipairs(reviews.worse_health(old, new, job.entry.time, job.reviewed)) do
     add(job, "problems", "after the calls that were tried, %s", reviews.text(one))
   end
 end
@@ -233,8 +231,6 @@ local function compare(job)
   job.app, job.reviewed = job.reader:system(), {}
   if job.app.error then return end -- Nothing works at the old level.
 
-  -- If this program has dropped the backup's level, every failure counts.
-  job.has_baseline = about.level >= channel.level_min
   job.old = trials.restored(job.reader, about)
   job.cache.schema = rows.schema(job.old)
   job.old:follow_rows(job.cache.read, about.index)
@@ -278,10 +274,10 @@ local function run(level, prepare)
   return job.result
 end
 
----Tries the app of a cluster that runs `level` at the next level, with its open workflows, pending
+---Tries the app of a cluster that runs `level` at the level `target`, with its open workflows, pending
 ---timers and recent commands. Returns a result. `timeout` is nil, or the seconds for each read.
-function M.of_cluster(cluster, level, timeout)
-  return run(level + 1, function(job)
+function M.of_cluster(cluster, level, target, timeout)
+  return run(target, function(job)
     if level < channel.level_min then
       fail("version", "this program does not run level %d: use the nodes' release", level)
     end

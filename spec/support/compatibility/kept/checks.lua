@@ -1,7 +1,6 @@
 -- The checks of the current program against a kept release, as from releases.open. Each raises an
 -- error that says what differs, and what the author of the change should do about it.
 local cluster = require "support.cluster"
-local expect = require "support.expect"
 local nodes = require "support.compatibility.kept.nodes"
 local observe = require "support.compatibility.kept.observe"
 local records = require "support.compatibility.kept.records"
@@ -150,48 +149,5 @@ function M.needs_backup(release)
   end
   assert_same(before, checksums(folder.path))
 end
-
--- ---- a release whose level the program no longer runs ----
-
-local function assert_gives_steps(text) assert(text:find "`moonclave upgrade finalize`", text) end
-
----Must be called within cluster.run.
-M.rejects = with_advice(
-  "A data folder of a dropped level must stay untouched, and the error must say what to do.",
-  function(release)
-    local folder <close> = releases.unpack(release)
-    for _, source in ipairs { "data", "killed" } do
-      local c <close>, path =
-        cluster.new { nodes = 1, app = false }, folder.path .. "/" .. source
-      local before = checksums(path)
-      c.nodes.n1.data = path
-      local code, text = cluster.execute(cluster.program, c:arguments "n1")
-      assert(code > 0 and code < 128, text)
-      assert_gives_steps(text)
-      assert_same(before, checksums(path))
-      text = expect.exit(1, cluster.moonclave("repair", "doctor", path, "--alone"))
-      assert_gives_steps(text)
-      assert_same(before, checksums(path))
-    end
-  end
-)
-
----Must be called within cluster.run.
-M.old_archive = with_advice(
-  "The snapshots of all archives must stay readable.",
-  function(release)
-    local folder <close> = releases.unpack(release, "archive")
-    local archive = folder.path .. "/archive"
-    local function restore(to)
-      local output = ("--output=%s/%s.backup"):format(folder.path, to)
-      return cluster.moonclave("restore", archive, "--to=" .. to, output)
-    end
-    local text = expect.exit(0, cluster.moonclave("restore", "--verify", archive))
-    assert(text:find("has level " .. release.level .. ", so this program"), text)
-    local index = math.tointeger(text:match "restores  index (%d+)")
-    expect.exit(0, restore(index))
-    assert_gives_steps(expect.exit(1, restore(index + 1)))
-  end
-)
 
 return M

@@ -14,6 +14,9 @@ local shell = require "support.shell"
 
 local M = { it = proxied_cluster.it_with_old_nodes, program = proxied_cluster.old_program }
 
+---The level to which `upgrade finalize` raises such a cluster.
+M.LEVEL = require("moonclave.channel").level_max
+
 local methods = {}
 
 ---Returns a started cluster of 1.0.0. `options` are those of cluster.new, and `fsm`, the source of
@@ -82,7 +85,7 @@ end
 ---Raises the level, including the dry run.
 function methods:finalize()
   local text = self:must(self.new, "upgrade", "finalize", "--yes")
-  assert(text:find "dry run: .*now at level 6", text)
+  assert(text:find("dry run: .*now at level " .. M.LEVEL), text)
 end
 
 -- A script for the REPL, which runs a command line, and other code before one of its requests.

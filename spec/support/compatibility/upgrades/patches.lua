@@ -4,9 +4,8 @@ local LEVEL = require("moonclave.channel").level_max
 
 return {
   -- Adds a level, at which json.decode returns another error text. It also runs this program's
-  -- level unchanged.
+  -- levels unchanged.
   next_level = {
-    { "src/base/level.c", "(level_oldest%(void%))%s*%b{}", "%1 { return " .. LEVEL .. "; }" },
     {
       "src/base/level.c",
       "(level_newest%(void%))%s*%b{}",
@@ -21,15 +20,6 @@ return {
       "src/replicated/vm/pure.c",
       '"the text is not JSON"',
       "(fsm_of(L)->settings.level > " .. LEVEL .. ' ? "invalid JSON" : %0)',
-    },
-  },
-
-  -- Follows next_level, and drops the level of this program.
-  dropped_level = {
-    {
-      "src/base/level.c",
-      "(level_oldest%(void%))%s*%b{}",
-      "%1 { return " .. LEVEL + 1 .. "; }",
     },
   },
 

@@ -34,18 +34,6 @@ for _, release in ipairs(releases.kept()) do
       )
     end
 
-    if release.level < channel.level_min then
-      cluster.it(
-        "rejects its data folders without changing them, and says what to do",
-        function() checks.rejects(release) end
-      )
-      cluster.it(
-        "reads the snapshots of its archive, and says what to do for other moments",
-        function() checks.old_archive(release) end
-      )
-      return
-    end
-
     cluster.it(
       "finishes the work in the data folder of a killed node" .. tag,
       function() checks.continue(release, "killed") end

@@ -1,4 +1,4 @@
--- The way from 1.1.0 to this program, which has the same level but is stricter about its flags.
+-- The way from 1.1.0 to this program, which has a further level and is stricter about its flags.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"

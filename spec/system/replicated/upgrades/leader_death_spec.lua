@@ -83,7 +83,7 @@ local function finish(c)
       return response.status == 200 and response.body, response.body
     end)
     assert.same({ 7, 7 }, json.decode(sums))
-    assert.equal(6, c:facts(name).level)
+    assert.equal(from_1_0.LEVEL, c:facts(name).level)
     assert.not_matches("diverged", c:log(name))
     hashes[i] = c:facts(name).state_hash
   end

@@ -1,5 +1,5 @@
--- The files of a cluster that has gone from 1.0.0 to level 6: 1.0.0 rejects those of the new level
--- and keeps their data, and this program restores those of both levels.
+-- The files of a cluster that has gone from 1.0.0 to the newest level: 1.0.0 rejects those of
+-- that level and keeps their data, and this program restores those of both levels.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local folders = require "moonclave.folders"
@@ -26,6 +26,7 @@ function fsm.queries.all(state, _, ctx)
 end
 %s
 return fsm]]
+local NEEDS = "the backup needs level " .. from_1_0.LEVEL
 local LEVEL_6 = 't.columns.tags, t.large_rows = types.optional(types.list "string"), true'
 
 local function add(c, id, tags)
@@ -57,7 +58,7 @@ local function checksums(path)
 end
 
 local function expect_rejection(code, text)
-  assert.matches("level 6, [^\n]*this program", expect.exit(1, code, text))
+  assert.matches("level [6-9], [^\n]*this program", expect.exit(1, code, text))
   assert.not_matches("damaged", text)
   return text
 end
@@ -150,7 +151,7 @@ end)
 
 describe("a backup", function()
   from_1_0.it(
-    "of level 6 is rejected by 1.0.0, and one of 1.0.0 restores at level 6",
+    "of the newest level is rejected by 1.0.0, and one of 1.0.0 restores at that level",
     function()
       local c <close> = started()
       local backups = c:path "backups"
@@ -169,19 +170,22 @@ describe("a backup", function()
         expect_rejection(cluster.execute(c.old, { "export", "--backup", path }))
         expect_rejection(earlier:run(c.old, "restore", path, "--yes", "--force"))
         local text = expect.exit(1, earlier:run(c.new, "restore", path, "--yes", "--force"))
-        assert.matches("the backup needs level 6, the cluster runs level 5", text)
+        assert.matches(NEEDS .. ", the cluster runs level 5", text)
       end
       assert.equal(before, checksums(backups))
       assert.equal("az: a z", contents(earlier))
 
-      assert.matches("keeps level 6", c:must(c.new, "restore", backups .. "/old", "--yes"))
+      assert.matches(
+        "keeps level " .. from_1_0.LEVEL,
+        c:must(c.new, "restore", backups .. "/old", "--yes")
+      )
       assert.equal("a: a", contents(c))
       use_level_6(c)
       assert.equal("ad: a d12", contents(c))
     end
   )
 
-  from_1_0.it("of level 6 fails its dry run on an empty cluster of 1.0.0", function()
+  from_1_0.it("of the newest level fails its dry run on an empty cluster of 1.0.0", function()
     local c <close> = started()
     local path = c:path "documents"
     c:restart_with(c.new)
@@ -192,7 +196,7 @@ describe("a backup", function()
     local empty <close> = from_1_0.cluster { nodes = 1, app = false }
     await_leader(empty)
     local text = expect.exit(1, empty:run(c.new, "restore", path, "--dry-run"))
-    assert.matches("the backup needs level 6, the cluster would begin at level 5", text)
+    assert.matches(NEEDS .. ", the cluster would begin at level 5", text)
 
     empty:stop "n1"
     empty.programs.n1 = c.new
@@ -205,7 +209,7 @@ end)
 
 -- That export would have each document as a string. 1.0.0's import takes such a file for valid, so
 -- it would empty the table before the cluster rejects the first document.
-from_1_0.it("1.0.0 cannot export a cluster of level 6, whose documents it misreads", function()
+from_1_0.it("1.0.0 cannot export a finalized cluster, whose documents it misreads", function()
   local c <close> = started()
   local path = c:path "export.jsonl"
   c:must(c.new, "export", path)

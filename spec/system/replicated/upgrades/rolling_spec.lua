@@ -7,7 +7,7 @@ local releases = require "support.compatibility.releases"
 local services = require "support.compatibility.upgrades.service"
 local stages = require "support.compatibility.upgrades.stages"
 
-local LEVEL_MIN, LEVEL = channel.level_min, channel.level_max
+local LEVEL = channel.level_max
 local OPTIONS = { flags = { "--election-timeout-ms=400" } }
 
 -- Takes a cluster from the program `old` to `new`, back, and to `new` again, and finalizes. Returns
@@ -58,7 +58,7 @@ describe(
 
     local previous
     for _, release in ipairs(releases.list()) do
-      if release.level == LEVEL - 1 and LEVEL_MIN < LEVEL then previous = release end
+      if release.level == LEVEL - 1 then previous = release end
     end
     if not previous then return end
     local title = "from release " .. previous.version .. " to this program #deep"

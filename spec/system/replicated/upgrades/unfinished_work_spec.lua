@@ -19,7 +19,7 @@ end
 function fsm.queries.added(state) return state.added end
 %s
 return fsm]]
-local RAISED = "now at level 6"
+local RAISED = "now at level " .. from_1_0.LEVEL
 local STALLED_MS = 3600000
 
 local function post(c, name, path, body)
@@ -53,7 +53,7 @@ local function expect_finalized(c, ...)
   c:kill "n1"
   c:start "n1"
   expect_rows(c, ...)
-  assert.equal(6, c:facts().level)
+  assert.equal(from_1_0.LEVEL, c:facts().level)
 end
 
 describe("finalize during a restore", function()
@@ -262,7 +262,10 @@ describe("finalize during a deploy", function()
       local finalized, code, text =
         c:finalize_before({ "log/commands", 1 }, c.new, table.unpack(words))
       assert.matches(RAISED, finalized)
-      assert.matches("nothing was sent: .*level 5.*level 6.*repeat", expect.exit(1, code, text))
+      assert.matches(
+        "nothing was sent: .*level 5.*level " .. from_1_0.LEVEL .. ".*repeat",
+        expect.exit(1, code, text)
+      )
       assert.equal(before, c:facts().app.hash)
 
       c:must(c.new, table.unpack(words))

@@ -69,7 +69,7 @@ describe("the retention period of an archive #extra", function()
   lazy_setup(function()
     old = programs.of_commit(old_commit)
     cluster.run(function()
-      c = cluster.new { nodes = 1, wrap = shim.wrap }
+      c = cluster.new { nodes = 1, wrap = shim.wrap, flags = { "--initial-level=6" } }
       shell.write(path "script", SCRIPT)
       via = "--via=sh " .. shell.quote(path "script")
       start(20)

@@ -79,7 +79,8 @@ describe("the hold after a restore", function()
     shell.write_files(folder .. "/app", { ["fsm.lua"] = FSM, ["api.lua"] = API })
     if programs.has_commit(old_commit) then programs.of_commit(old_commit) end
     cluster.run(function()
-      c = cluster.started { nodes = 1, app = folder .. "/app", flags = { "--api-workers=0" } }
+      local flags = { "--api-workers=0", "--initial-level=6" } -- 1.1.0 reads this backup too.
+      c = cluster.started { nodes = 1, app = folder .. "/app", flags = flags }
       must("repl", "-e", "push {}", "-e", "order {}")
       must("backup", backup)
       cluster.sleep(100)

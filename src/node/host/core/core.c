@@ -127,7 +127,7 @@ struct raft_settings core_settings(const struct host *host)
         .trailing_entries = host->space.near ? 0 : host->settings.trailing_entries,
         .holds_offers = host->offer_until_us != 0,
         .keeps_nothing = host->space.below,
-        .purge_index = host->purging > host->level_cut ? host->purging : host->level_cut,
+        .purge_index = host->purging,
     };
 }
 

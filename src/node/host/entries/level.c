@@ -7,8 +7,7 @@
  * then stops at the entry, or at a snapshot after it, and continues once it is upgraded again.
  *
  * Whether or not the app loads at the new level, every node takes a snapshot after the entry, so
- * that a program that runs only the resulting level can start from its data folder.
- * After a new level, the log before that snapshot is removed, so that such a program can also join.
+ * that an older release rejects the data folder before it replays anything.
  */
 #include "node/host/entries/internal.h"
 
@@ -65,22 +64,6 @@ bool app_is_settled(const struct host *host)
            (host->batch->app_term != host->term || host->replica.applied >= host->batch->app_index);
 }
 
-/* Returns true if the log still has the entry that raised the level. */
-static bool log_has_earlier_level(const struct host *host)
-{
-    const raft_index index = host->replica.system.level_index;
-    return index != 0 && host_runs(host) && raft_log_term(host->raft, index - 1) != 0;
-}
-
-void level_poll(struct host *host)
-{
-    const bool cuts =
-        log_has_earlier_level(host) && host->snapshot_index >= host->replica.system.level_index;
-    if (cuts == (host->level_cut != 0)) return;
-    host->level_cut = cuts ? host->snapshot_index : 0;
-    core_adjust(host);
-}
-
 enum error_code level_admit(const struct host *host, const char *id, const struct platform *joiner,
                             struct error *error)
 {
@@ -90,7 +73,6 @@ enum error_code level_admit(const struct host *host, const char *id, const struc
         joiner->level_max >= host->platform.level_max)
         return ERROR_OK;
     if (!app_is_settled(host) || level == 0) return ERROR_UNAVAILABLE;
-    if (joiner->level_min == level && log_has_earlier_level(host)) return ERROR_UNAVAILABLE;
     if (joiner->level_min <= level && level <= joiner->level_max) return ERROR_OK;
     return error_set(error, ERROR_VERSION,
                      "the cluster runs level %" PRIu64

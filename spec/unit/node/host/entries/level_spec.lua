@@ -149,15 +149,14 @@ describe("finalize", function()
     assert.same({ 6, 6, 6 }, levels(w))
   end)
 
-  it("lets a node join that does not support the previous level", function()
-    local w <close> = cluster({ NEW, NEW, NEW }, FIRST)
-    w.n3.held = true -- The leader keeps its log for a slow follower.
-    finalize(w)
-    join(w, LATER)
-    w.n3.held = false
-    w:advance(1000)
-    assert.is_nil(w.n4.fatal)
-    assert.same({ 6, 6, 6, 6 }, levels(w))
+  it("raises the level by one at a time, as far as all members run", function()
+    local THIRD = { level_min = 5, level_max = 7 }
+    local w <close> = cluster({ THIRD, THIRD, NEW }, FIRST)
+    assert.equal(6, finalize(w).level)
+    rejected(w, "conflict", "n3 runs a release that supports only levels 5 to 6")
+    restart(w, "n3", THIRD)
+    assert.equal(7, finalize(w).level)
+    assert.same({ 7, 7, 7 }, levels(w))
   end)
 
   it("proposes one entry for two simultaneous requests", function()
