@@ -35,8 +35,23 @@ local EMPTY_APP = {
   ["api.lua"] = 'return { routes = { ["GET /empty"] = function() return 200 end } }',
 }
 
+local KEYS_APP = {
+  ["fsm.lua"] = [[
+return { commands = {}, init = function() return { k1 = "ann" } end,
+  queries = { owner = function(state, args) return state[args.key] end } }]],
+  ["api.lua"] = [[
+local cluster = require "moonclave.cluster"
+local api = { routes = {} }
+api.routes["GET /empty"] = { access = "user", handler = function() return 200 end }
+function api.authenticate(request)
+  local key = request.headers["x-key"]
+  return key and { id = cluster.query("owner", { key = key }) }
+end
+return api]],
+}
+
 -- Returns the cost of a request to a route that does nothing, by role.
-local function route_cost(program)
+local function route_cost(program, app, headers)
   local c <close> = callgrind.attach(cluster.new {
     nodes = 1,
     count_workers = true,
@@ -44,11 +59,11 @@ local function route_cost(program)
     wrap = function(_, _, _, arguments) return program, arguments end,
   })
   c.app = c.folder .. "/app"
-  shell.write_files(c.app, EMPTY_APP)
+  shell.write_files(c.app, app)
   local client = c:client(callgrind.start(c))
   local function send()
     for _ = 1, ROUTE_REQUESTS do
-      local response = assert(client:request("GET", "/empty"))
+      local response = assert(client:request("GET", "/empty", nil, { headers = headers }))
       assert(response.status == 200, response.body)
     end
   end
@@ -208,7 +223,10 @@ end
 
 local function section(name, method, roles)
   local function measure(build)
-    if method == "route" then return route_cost(build.program) end
+    if method == "route" then return route_cost(build.program, EMPTY_APP) end
+    if method == "signed in" then
+      return route_cost(build.program, KEYS_APP, { ["x-key"] = "k1" })
+    end
     if method == "job" then return job_cost(build.program) end
     if method == "workflow" then return workflow_cost(build.program) end
     if method == "command" then return commands_cost(build.program) end
@@ -245,6 +263,7 @@ kit.main({
   section("gets", "get", { "leader" }),
   section("http", "HTTP put", { "direct", "routed" }),
   section("routes", "route", { "node and worker" }),
+  section("users", "signed in", { "node and worker" }),
   section("queues", "job", { "node" }),
   section("workflows", "workflow", { "node" }),
   section("commands", "command", COMMANDS),

@@ -34,7 +34,7 @@ bool users_recall(struct server *server, struct principal *principal,
  * hint for the rate limit, and is erased if they have now been `rejected`. */
 uint64_t users_last_owner(struct server *server, const struct http_request *http, bool rejected);
 /* Returns a number that is equal for requests that are likely to share a remembered verdict, or 0
- * if the app's verdicts are never reused. That is only a hint for waiting: users_recall decides. */
+ * if their verdicts are not reused. That is only a hint for waiting: users_recall decides. */
 uint64_t users_sharing_key(struct server *server, const struct http_request *http);
 /* Sets the anonymous client's user from a new verdict, which is remembered only if `current`.
  * Fails with UNAUTHORIZED, UNAVAILABLE or INTERNAL. */

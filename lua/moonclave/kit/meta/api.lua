@@ -35,7 +35,8 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---  the user, returns nil for an anonymous request, or rejects the request with
 ---  `error { code = "unauthorized" }`. It can wait for queries and HTTP requests.
 ---@field authenticate_cache_ms? integer How long a node [reuses](users.md#caching-and-signing-out)
----  a result of `authenticate`, from 0 to 5000, which is the default.
+---  a result of `authenticate`, from 0 to 5000. The default is 0 for a run that has used
+---  `moonclave.cluster`, and 5000 for any other.
 ---@field format_error? fun(err: table): integer, any, table? Returns the status, body and headers
 ---  for [an error on the app's routes](routes.md#the-form-of-errors). It must not wait.
 ---@field access? table<string, moonclave.role|"public"|"user"|"internal"|{ callers: string[] }> The

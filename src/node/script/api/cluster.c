@@ -169,6 +169,7 @@ static int submit(lua_State *L, struct request *request, const char *name)
     bool reads = request->kind == REQUEST_QUERY || request->kind == REQUEST_LIVE;
     if (request->term == 0 && !reads) request->term = api->running->term;
     retries_await(&api->running->retries, request, is_effect(L, request));
+    api->running->has_asked_cluster = true;
     const uint64_t request_id = exchange_wait(api);
     api->ports.submit(api->ports.context, request_id, request);
     return vm_wait_then(L, result_or_raise, lua_gettop(L));
@@ -241,6 +242,14 @@ static int mark_input_declared(lua_State *L)
 {
     vm_of(L)->api->running->is_input_declared = true;
     return 0;
+}
+
+/* has_asked_cluster() -> true if the running handler has sent a request to the cluster, or has read
+ * one of the node's reports about it */
+static int has_asked_cluster(lua_State *L)
+{
+    lua_pushboolean(L, vm_of(L)->api->running->has_asked_cluster);
+    return 1;
 }
 
 /* command(name, arguments [, {timeout_ms=, key=, may_differ=, term=}]) -> result
@@ -348,6 +357,8 @@ static int http_status(lua_State *L)
 static int get_report(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
+    if (api->running != NULL && slice_is_listed(value_text(L, 1), "status, members, config"))
+        api->running->has_asked_cluster = true;
     buffer_clear(&api->scratch);
     api->ports.get_report(api->ports.context, lua_tostring(L, 1), &api->scratch);
     return value_push_bytes(L, buffer_slice(&api->scratch))
@@ -450,6 +461,7 @@ void cluster_add_functions(lua_State *L)
     static const luaL_Reg functions[] = {
         {"begin_action", begin_action},
         {"mark_input_declared", mark_input_declared},
+        {"has_asked_cluster", has_asked_cluster},
         {"http_status", http_status},
         {"report_error", api_report_caught},
         {"log", write_log},
