@@ -57,23 +57,27 @@ function flows.define.pay(flow, payment)
 end
 return fsm]]
 
-local function rc2_bundle()
+---Returns the app with the modules of a release, or false if git lacks that release. Without a
+---`version`, it has the current modules. `lines` are added to its fsm.lua.
+function M.bundle(version, lines)
+  local source = SOURCE:sub(1, -#"return fsm" - 1) .. (lines or "") .. "\nreturn fsm"
+  if not version then return assert(machines.bundle { ["fsm.lua"] = source }) end
   local folder <close> = shell.folder()
-  shell.write(folder.path .. "/fsm.lua", SOURCE)
-  return releases.pin_modules("1.0.0-rc2", folder.path) and assert(machines.bundle(folder.path))
+  shell.write(folder.path .. "/fsm.lua", source)
+  return releases.pin_modules(version, folder.path) and assert(machines.bundle(folder.path))
 end
 
-local BUNDLES =
-  { current = assert(machines.bundle { ["fsm.lua"] = SOURCE }), rc2 = rc2_bundle() }
+local BUNDLES = { current = M.bundle(), rc2 = M.bundle "1.0.0-rc2" }
 
 ---False if git lacks the commit of 1.0.0-rc2.
 M.has_rc2 = BUNDLES.rc2 ~= false
 
----Returns an app at the time M.START. `modules` is "current", which is the default, or "rc2".
+---Returns an app at the time M.START. `modules` is "current", which is the default, "rc2", or a
+---result of M.bundle.
 function M.new(modules)
   local machine = machines.new { command_steps_max = 500000 }
   local app = setmetatable({ machine = machine, index = 0, time = M.START }, M)
-  local code, text = machine:load(BUNDLES[modules or "current"], {}, app:entry())
+  local code, text = machine:load(BUNDLES[modules or "current"] or modules, {}, app:entry())
   assert(code == "ok", text)
   return app
 end
@@ -82,7 +86,7 @@ end
 function M:deploy(modules, is_rollback)
   local entry = self:entry()
   entry.is_rollback = is_rollback
-  local code, text = self.machine:upgrade(BUNDLES[modules], entry)
+  local code, text = self.machine:upgrade(BUNDLES[modules] or modules, entry)
   assert(code == "ok", text)
 end
 

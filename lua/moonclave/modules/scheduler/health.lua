@@ -50,8 +50,8 @@ local function failed_earlier(state, ctx)
     state.failed_runs,
     function(name) return not is_failing(state, name, ctx) end
   )
-  local message = "earlier runs of a schedule have failed: `moonclave failures %s` shows the "
-    .. "latest. Correct the cause and retry it, or dismiss it"
+  local message = "earlier runs of a schedule have failed or were missed: `moonclave failures %s` "
+    .. "shows them. Correct the cause and retry them, or dismiss them"
   return {
     code = "runs_failed",
     count = total,

@@ -12,12 +12,14 @@
 -- `state.failed_runs` maps a name to { count, first, last, failure, task }: the number of failed
 -- runs since `dismiss`, the times for which the first and the last were due, and the error and the
 -- task of the last. `task` is false once that run was retried. Version 2 has left it out if it was
--- the schedule's. The failed runs of a deleted schedule are listed there too.
+-- the schedule's. The failed runs of a deleted schedule are listed there too, and so are
+-- missed runs (missed.lua).
 --
 -- A task has `is_unstarted` until its run has started a workflow (workflows.lua).
 --
 -- The timer of a retry carries the `task`, and the time at which its schedule was `created`. If the
 -- schedule had been deleted before the retry, it has `is_detached` instead.
+local missed = require "moonclave.scheduler.missed"
 local timers = require "moonclave.runner.timers"
 local workflows = require "moonclave.scheduler.workflows"
 
@@ -26,9 +28,9 @@ local M = {}
 local ABORTED = "the command has exceeded a limit: the node's log has the error"
 local NOT_KEPT = "only the latest failed run was kept and retried: do the work of the earlier runs "
   .. "in another way, and then dismiss them"
-
----Returns a time in milliseconds as text for the log.
-function M.date(time_ms) return os.date("!%FT%TZ", time_ms // 1000) end
+local TOO_MANY = "more runs have failed or were missed than were kept: do the work of those that "
+  .. "were not retried in another way, and then dismiss them"
+local RETRIES_MAX = 100 -- of missed runs, in one command
 
 local function copy_task(schedule)
   return { command = schedule.command, arguments = copy(schedule.arguments) }
@@ -87,10 +89,25 @@ end
 function M.note_failed(state, name, due, failure, task)
   local failed = state.failed_runs[name] or { count = 0, first = due, last = due }
   failed.count, failed.first = failed.count + 1, math.min(failed.first, due)
-  if due >= failed.last then
+  if due >= failed.last or failed.failure == missed.FAILURE then
     failed.last, failed.failure, failed.task = due, failure, task
   end
   state.failed_runs[name] = failed
+end
+
+---Lists the times from `first` until before `before`, which a schedule leaves out.
+function M.note_missed(state, name, first, before, ctx)
+  local task = copy_task(state.schedules[name])
+  task.is_unstarted = true
+  missed.note(state, name, task, first, before, ctx)
+end
+
+---Lists the pending run of a schedule that gets another line, and its overdue times.
+function M.note_replaced(state, name, ctx)
+  local schedule = state.schedules[name]
+  local due = schedule.run_due
+  if due then missed.note(state, name, pending_task(schedule), due, due + 1, ctx) end
+  M.note_missed(state, name, schedule.time, ctx.time + 1, ctx)
 end
 
 ---A command that exceeds a limit cannot record its failure. This records it later, unless the
@@ -109,22 +126,41 @@ function M.failed_task(state, name)
   return task
 end
 
----Repeats the latest failed run. If every run of the schedule matters, the earlier failed runs must
----not vanish with the latest. Rejects with "conflict" if only those are left, or if the run's
----workflow is no longer kept.
+local function set_retry(schedule, name, task, due, ctx)
+  local retry = { name = name, task = task }
+  retry.created, retry.is_detached = schedule and schedule.created, not schedule or nil
+  ctx.at(due, "run", retry)
+end
+
+-- Workflows begin one at a time, because the rule `overlap` does not apply to retries.
+local function retry_missed(state, name, ctx)
+  local failed = state.failed_runs[name]
+  for _ = 1, RETRIES_MAX do
+    local task, due = missed.take(failed)
+    set_retry(state.schedules[name], name, task, due, ctx)
+    if not failed.gaps or workflows.module_of(task.command, ctx) then break end
+  end
+  if not failed.gaps then failed.failure = TOO_MANY end
+  if failed.count == 0 then state.failed_runs[name] = nil end
+end
+
+---Repeats the latest failed run, or else makes up for missed runs. If every run of the schedule
+---matters, the earlier failed runs must not vanish with the latest. Rejects with "conflict" if only
+---those are left, or if the run's workflow is no longer kept.
 function M.retry(state, name, ctx)
   local schedule, failed = state.schedules[name], state.failed_runs[name]
   local task = M.failed_task(state, name)
-  local objection = not task and NOT_KEPT
+  if not task and failed.gaps then return retry_missed(state, name, ctx) end
+  local objection = not task and (failed.failure == TOO_MANY and TOO_MANY or NOT_KEPT)
     or workflows.objection_to_retry(name, task, failed.last, ctx)
   if objection then error { code = "conflict", message = name .. ": " .. objection } end
 
-  local retry = { name = name, task = task }
-  retry.created, retry.is_detached = schedule and schedule.created, not schedule or nil
-  ctx.at(failed.last, "run", retry)
+  set_retry(schedule, name, task, failed.last, ctx)
 
-  if failed.count > 1 and (not schedule or schedule.missed == "all") then
-    failed.count, failed.task, failed.failure = failed.count - 1, false, NOT_KEPT
+  local all_matter = not schedule or schedule.missed == "all" or missed.must_list(schedule)
+  if failed.count > 1 and (all_matter or failed.gaps) then
+    failed.count, failed.task = failed.count - 1, false
+    failed.failure = failed.gaps and missed.FAILURE or NOT_KEPT
   else
     state.failed_runs[name] = nil
   end

@@ -11,6 +11,7 @@ local next_time = require "moonclave.scheduler.cron"
 local M = {}
 
 local ON_TIME_MS = 60000 -- A run is not missed until it is later than this.
+local DAY_MS, RARE_RUNS_MAX = 86400000, 24
 
 local ENDS_WITH_YEAR = "%q has `?` outside the day and the weekday: the first of six fields is "
   .. "the second. If this is a line of Amazon's, whose sixth field is the year, leave out the "
@@ -36,6 +37,20 @@ function M.ambiguity_of(line)
   return day == "?" and weekdays:find "%d" and NUMBERS_WEEKDAYS:format(line) or nil
 end
 
+---Returns a time in milliseconds as text.
+function M.date(time_ms) return os.date("!%FT%TZ", time_ms // 1000) end
+
+---Returns true if a cron line names at most 24 times of the day, as `@hourly` does.
+function M.is_rare(line)
+  local time = next_time(line, DAY_MS - 1)
+  local day = time // DAY_MS
+  for _ = 1, RARE_RUNS_MAX do
+    time = next_time(line, time)
+    if time // DAY_MS > day then return true end
+  end
+  return false
+end
+
 ---Makes the first time after `time_ms` the schedule's next time.
 function M.set_after(schedule, time_ms, ctx)
   local timezones, zone = ctx.options.timezones, schedule.timezone
@@ -44,6 +59,20 @@ function M.set_after(schedule, time_ms, ctx)
     time_ms,
     zone and function(time) return timezones.offset(zone, time) end
   )
+end
+
+---Returns a schedule's times from `first` until before `before`, but at most `limit`. The second
+---result is true if there are more.
+function M.between(schedule, first, before, limit, ctx)
+  local timezones, zone = ctx.options.timezones, schedule.timezone
+  -- A rollback may have taken the rules of the zone, and then only the first time is known.
+  if zone and not (timezones and timezones.check(zone)) then return { first }, true end
+  local list, trial = {}, { cron = schedule.cron, timezone = zone, time = first }
+  while trial.time < before and #list < limit do
+    list[#list + 1] = trial.time
+    M.set_after(trial, trial.time, ctx)
+  end
+  return list, trial.time < before
 end
 
 -- Returns the schedule's time under the current rules of its zone.
