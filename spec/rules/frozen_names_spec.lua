@@ -8,7 +8,7 @@ local shell = require "support.shell"
 
 local NAMES = [[
 assert at copy count ctx ctx.after ctx.at ctx.caller ctx.caller.role ctx.cancel ctx.downtime
-ctx.epoch ctx.every ctx.exceed_limit ctx.is_rollback
+ctx.epoch ctx.every ctx.exceed_limit ctx.index ctx.is_rollback
 ctx.new_id ctx.sql ctx.sql.delete ctx.sql.get ctx.sql.insert
 ctx.sql.put ctx.sql.range ctx.sql.update ctx.term ctx.time
 dates dates.date dates.time debug.getinfo debug.traceback error
