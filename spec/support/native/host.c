@@ -732,6 +732,14 @@ static int revoked(lua_State *L)
     return 1;
 }
 
+/* host:query_samples(): bytes */
+static int query_samples(lua_State *L)
+{
+    struct buffer out = {0};
+    host_query_samples(check_world(L)->host, &out);
+    return push_buffer(L, &out);
+}
+
 /* host:last_commands(previous entries): bytes */
 static int last_commands(lua_State *L)
 {
@@ -843,6 +851,7 @@ int luaopen_native_host(lua_State *L)
         {"address_of", address_of},
         {"revoked", revoked},
         {"last_commands", last_commands},
+        {"query_samples", query_samples},
         {"applied", applied},
         {"close", close},
         {"__gc", close},

@@ -52,6 +52,7 @@
     X(slow_disk_ms,            250, 1, 600000, "ms", NODE, true, EXPERIMENTAL, "a disk write that takes this long causes an event; a leader with such writes may transfer leadership") \
     X(slow_apply_ms,           100, 1, 600000, "ms", NODE, true, EXPERIMENTAL, "an entry that takes this long to apply causes an event") \
     X(slow_call_ms,            500, 1, 600000, "ms", NODE, true, EXPERIMENTAL, "a route, query or SELECT that takes this long is logged") \
+    X(query_samples,           1, 0, 1, "0 or 1", NODE, true, STABLE, "1: keep some recent calls of each query in memory, with their arguments and users, so that the dry run of a deploy can repeat them") \
     X(compare_states,          1, 0, 1, "0 or 1", NODE, true, EXPERIMENTAL, "1: check this node's state against its hash and against the other nodes, and repair it if it differs") \
     X(initial_level,           0, 0, 255, "level", NODE, false, EXPERIMENTAL, "the highest compatibility level at which a new cluster starts; 0: the highest that all its nodes support") \
     X(events_max,              1024, 16, 65536, "events", NODE, false, EXPERIMENTAL, "how many of the newest events are kept for clients") \

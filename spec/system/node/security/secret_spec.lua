@@ -47,6 +47,7 @@ local OPERATIONS = {
   { "read", "app/stats", "GET, HEAD", "/v1/app/stats" },
   { "operate", "app/bundles" },
   { "operate", "log/commands" },
+  { "admin", "app/samples" },
   { "operate", "policy/view" },
   { "read", "events", "GET", "/v1/events" },
   { "read", "cluster/overview", "GET, HEAD", "/v1/overview" },
