@@ -6,6 +6,9 @@ local M = {}
 -- Most nodes of specs, benchmarks and long tests have no secret. Unlike --insecure, the variable
 -- does not change the health of an earlier release. Commands from documents run without it.
 uv.os_setenv("MOONCLAVE_INSECURE", "1")
+-- Many apps of specs are wrong on purpose, and checking an app at each start would slow every spec.
+-- Earlier releases reject the flag --force. Commands from documents run without this variable too.
+uv.os_setenv("MOONCLAVE_FORCE_START", "1")
 
 -- Runs a command. Returns its exit code and its output.
 function M.run(format, ...)

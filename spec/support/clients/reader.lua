@@ -136,7 +136,7 @@ function reader:shell(command)
   end
   return {
     "-c",
-    "unset MOONCLAVE_INSECURE; "
+    "unset MOONCLAVE_INSECURE MOONCLAVE_FORCE_START; "
       .. ("PATH='%s':$PATH; curl() { command curl -s --noproxy '*' \"$@\"; }; %s"):format(
         cluster.program:match "^(.*)/",
         (line:gsub("%w+", self.real))
@@ -191,7 +191,8 @@ function reader.command(topic, start, adapt, code)
   local line, shown = block_with(topic, "\n$ " .. start)
     :gsub("\n%$ ", "\0")
     :match("\0(" .. pattern_of(start) .. "[^\n\0]*)([^\0]*)")
-  local prelude = "unset MOONCLAVE_INSECURE; moonclave() { '%s' \"$@\"; }; "
+  local prelude =
+    "unset MOONCLAVE_INSECURE MOONCLAVE_FORCE_START; moonclave() { '%s' \"$@\"; }; "
   local ended, text = cluster.execute(
     "sh",
     { "-c", prelude:format(cluster.program) .. adapt(line) },

@@ -24,7 +24,7 @@ M.START_MS = INIT.time
 
 -- Returns a machine that has loaded the app and created its first state.
 local function loaded(app)
-  local machine = fsm.new()
+  local machine = fsm.new(app.settings, app.level)
   local code, text = machine:load(app.bundle, app.config or {}, INIT)
   if code ~= "ok" then error(text, 0) end
   return machine
@@ -37,7 +37,7 @@ local function restored(app, machine, last)
     parts[#parts + 1], more = machine:snapshot_step(100000)
   end
   machine:snapshot_end()
-  local fresh = fsm.new()
+  local fresh = fsm.new(app.settings, app.level)
   local code, text = fresh:restore_begin(app.bundle, INIT)
   if code == "ok" then
     code, text = fresh:restore_feed(table.concat(parts))
@@ -120,12 +120,18 @@ local function note(tally, kind, name, code, reply)
   tallies.note(tally, kind, name, err)
 end
 
+---Returns the finding for a difference that M.run has found.
+function M.finding(text)
+  return { file = "fsm.lua", line = 0, rule = "diverges", text = text, identity = "" }
+end
+
 ---Applies `entries` random commands. Returns the first difference or nil, the errors that commands
 ---raised by name (rejections are not errors), and a moonclave.sim.tally of their outcomes.
----@param app moonclave.sim.app
+---@param app moonclave.sim.app  may also have the machines' `settings` and `level`, and limits on
+---  the processor time: `name_s` for each command and query, and `total_s`
 ---@param entries integer
 ---@param seed integer
----@param results moonclave.cli.check.json_types  gets every result
+---@param results? moonclave.cli.check.json_types  gets every result
 ---@param inspect? fun(machine: userdata, time_ms: integer)  is called after each entry
 ---@return string? divergence
 ---@return table<string, string> failures
@@ -140,7 +146,7 @@ function M.run(app, entries, seed, results, inspect)
     note(tally, operation.kind, operation.name, code, reply)
     -- A machine does not run a SELECT. It only checks the call, and returns the arguments.
     if code == "ok" and operation.kind == "query" and selects[operation.name] then return end
-    if code == "ok" then results:note(operation.name, reply) end
+    if code == "ok" and results then results:note(operation.name, reply) end
     operation[code == "ok" and "result" or "error"] = reply
     if scenario.answered then scenario.answered(operation) end
   end
@@ -148,11 +154,11 @@ function M.run(app, entries, seed, results, inspect)
   for _, one in ipairs(scenario.list) do
     table.insert(list[one.kind], one)
   end
-  if #list.command == 0 then return nil, failures, tally end
 
-  local random = randoms.new(seed)
+  local random, drawn, drawn_at, spent_s = randoms.new(seed), nil, nil, {}
   local function draw(kind, index)
     local chosen = random:weighted(list[kind])
+    drawn, drawn_at = chosen, os.clock()
     local arguments, _, caller = chosen.draw(random)
     return callers.choose(scenario, random, {
       client = index % (scenario.settings.clients or CLIENTS) + 1,
@@ -162,14 +168,37 @@ function M.run(app, entries, seed, results, inspect)
     }, caller)
   end
 
-  local restore_at, paused_ms = RESTORE_EVERY_MIN, 0
+  -- Charges the time since the last draw to its request, which is left out once it is too slow.
+  local function charge()
+    spent_s[drawn] = (spent_s[drawn] or 0) + os.clock() - drawn_at
+    for i, one in ipairs(spent_s[drawn] > (app.name_s or math.huge) and list[drawn.kind] or {}) do
+      if one == drawn then table.remove(list[drawn.kind], i) end
+    end
+  end
+
+  local function ask(index)
+    for _ = 1, math.min(#list.query, 2) do
+      local query = draw("query", index)
+      answered(
+        query,
+        asked:query(query.name, query.arguments, query.user, callers.encode(query.caller))
+      )
+      charge()
+    end
+  end
+
+  local restore_at, paused_ms, last = RESTORE_EVERY_MIN, 0, 1
+  local deadline = os.clock() + (app.total_s or math.huge)
   for index = 2, entries + 1 do
+    if not list.command[1] or os.clock() > deadline then break end
+    last = index
     local command = draw("command", index)
     local time, entry_seed = INIT.time + index * 7 + random(5) + paused_ms, random(1 << 40)
     local entry = { index = index, term = 1 + index // 500, time = time, seed = entry_seed }
 
     local first = apply(plain, entry, command)
     answered(command, first.code, first.reply)
+    charge()
     if type(first.reply) == "table" and first.reply.traceback then
       failures[command.name] = first.reply.message
     end
@@ -210,13 +239,7 @@ function M.run(app, entries, seed, results, inspect)
         tally
     end
 
-    for _ = 1, math.min(#list.query, 2) do
-      local query = draw("query", index)
-      answered(
-        query,
-        asked:query(query.name, query.arguments, query.user, callers.encode(query.caller))
-      )
-    end
+    ask(index)
     if inspect then inspect(asked, time) end
 
     if
@@ -228,6 +251,10 @@ function M.run(app, entries, seed, results, inspect)
       moved = restored(app, moved, entry)
       restore_at = index + random(RESTORE_EVERY_MIN, RESTORE_EVERY_MAX)
     end
+  end
+
+  for index = last + 1, os.clock() <= deadline and entries + 1 or 0 do
+    ask(index) -- The app has no command that can be called.
   end
 
   if plain:encode() ~= asked:encode() or plain:encode() ~= moved:encode() then

@@ -5,6 +5,33 @@ local reader = require "moonclave.cli.check.reader"
 
 local M = {}
 
+local UNIGNORABLE = { loading = true, syntax = true }
+
+local function is_ignored(finding, files)
+  local text = files[finding.file] or ""
+  if UNIGNORABLE[finding.rule] or not (text:find "check: ignore" and load(text, "=", "t")) then
+    return false
+  end
+  for line, comment in pairs(reader.read(text, {})) do
+    if comment:find(line == finding.line and "check: ignore" or "check: ignore file") then
+      return true
+    end
+  end
+  return false
+end
+
+---Returns the findings that no comment in the app suppresses.
+---@param findings table[]
+---@param files table<string, string>  the app's files by path
+---@return table[]
+function M.without_ignored(findings, files)
+  local list = {}
+  for _, one in ipairs(findings) do
+    if not is_ignored(one, files) then list[#list + 1] = one end
+  end
+  return list
+end
+
 ---Returns the finding for a warning, or nil if a comment in the app suppresses it.
 ---@param warning string  "FILE:LINE: text [rule]"
 ---@param files table<string, string>  the app's files by path
@@ -12,12 +39,7 @@ local M = {}
 function M.finding(warning, files)
   local text, rule = warning:match "^(.*) %[(%l+)%]$"
   local finding = finding_of("fsm.lua", rule, text or warning)
-  for line, comment in pairs(reader.read(files[finding.file] or "", {})) do
-    if comment:find(line == finding.line and "check: ignore" or "check: ignore file") then
-      return nil
-    end
-  end
-  return finding
+  return not is_ignored(finding, files) and finding or nil
 end
 
 ---Adds a finding for each distinct warning.
@@ -28,6 +50,7 @@ function M.report(lines, files, findings)
   local seen, in_source = {}, {}
   for _, one in ipairs(findings) do
     if one.unknown then in_source[one.file .. one.unknown] = true end
+    seen[("%s:%d: %s [%s]"):format(one.file, one.line, one.text, one.rule)] = true
   end
 
   for warning in lines:gmatch "[^\n]+" do

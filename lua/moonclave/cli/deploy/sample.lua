@@ -1,6 +1,7 @@
 -- Limits the work of trying recent commands or pending timers. A single call may read many
 -- thousands of rows over the network, and must neither delay a rollback nor crowd out other calls.
 local channel = require "moonclave.channel"
+local fsm = require "moonclave.fsmcore"
 
 local M = {}
 M.__index = M
@@ -9,14 +10,19 @@ M.TOTAL_S = 5 -- After this time, no call begins.
 M.CALL_S = 4 -- After this time, a call ends at its next lookup.
 M.LOOKUPS_MAX = 5000 -- A command is not repeated once its successful calls have made as many.
 
-local function new(cache, total_s)
+local function new(cache, total_s, version)
   local deadline = channel.clock() + total_s
-  return setmetatable({ cache = cache, deadline = deadline, lookups = {}, is_slow = {} }, M)
+  local warned = cache.warned and cache.warned[version] or {}
+  return setmetatable(
+    { cache = cache, deadline = deadline, lookups = {}, is_slow = {}, warned = warned },
+    M
+  )
 end
 
 -- Begins the samples of the new version and the running one, whose machines read from `cache`
 -- (../rows/cache.lua). The second has no deadline, since it only repeats the calls of the first.
-function M.pair(cache) return new(cache, M.TOTAL_S), new(cache, math.huge) end
+-- The sandbox's warnings are added to the lists cache.warned.new and cache.warned.old, if they exist.
+function M.pair(cache) return new(cache, M.TOTAL_S, "new"), new(cache, math.huge, "old") end
 
 -- Returns true during the first half of the time. Optional calls must leave the rest to the others.
 function M:has_spare_time() return channel.clock() + M.TOTAL_S / 2 <= self.deadline end
@@ -30,7 +36,13 @@ function M:try(name, call)
   if now > self.deadline or self.is_slow[name] then return "skipped", "out of time" end
   local before = cache.lookups
   cache.deadline = now + M.CALL_S
-  local code, reply = call()
+  local code, reply
+  table.insert(
+    self.warned,
+    fsm.warnings(function()
+      code, reply = call()
+    end)
+  )
   cache.deadline = nil
   if code == "timeout" and not cache.failure then
     self.is_slow[name] = true

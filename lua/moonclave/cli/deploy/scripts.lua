@@ -113,6 +113,12 @@ local function load_here(found, cluster, config, machine, list)
   )
 end
 
+-- Sets found.api for a first deploy, if api.lua loads without the leader's config. Otherwise only
+-- the nodes' trial can tell whether it is wrong.
+function M.load_first(found, cluster, machine)
+  found.api = select(3, load_here(found, cluster, channel.object {}, machine, {}))
+end
+
 -- Returns the same as load_here, from the nodes' trial.
 local function load_on_nodes(found, machine, list)
   local loads, _, why = scripts.check_policy(found.bundle) -- A policy runs in the sandbox.

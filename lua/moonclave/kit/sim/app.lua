@@ -142,6 +142,7 @@ local function scenario_path(path)
   local beside = path:gsub("%.lua$", "") .. ".sim.lua"
   return exists(beside) and beside or nil
 end
+M.scenario_path = scenario_path
 
 ---Returns the text to append to the error of an app that did not load with `config`. It is empty
 ---unless `config` is nil and the error came from creating the first state.

@@ -7,6 +7,7 @@ local types = require "moonclave.sandbox.types"
 local M = {}
 
 local TIME_MS, YEAR_MS = 1700000000000, 365 * 86400000 -- `check` starts its clock at TIME_MS
+local DRAWS_MAX = 50 -- A declaration may allow nothing but times.
 
 local HEADS = {
   "function%s+[%w_.]-%f[%w_](commands)[.:]([%a_][%w_]*)%s*(%b())",
@@ -260,6 +261,33 @@ function M.generator(fields, entry)
     local arguments = {}
     for _, name in ipairs(fields or {}) do
       arguments[name] = value(random)
+    end
+    return arguments
+  end
+end
+
+local function has_time(arguments)
+  if type(arguments) == "number" then return arguments >= TIME_MS end
+  for _, item in pairs(type(arguments) == "table" and arguments or {}) do
+    if has_time(item) then return true end
+  end
+  return false
+end
+
+---Like M.generator, but avoids the arguments that make correct code look wrong: an undeclared field
+---that is missing, and a time where the app may expect a duration or a count.
+---@param fields? string[]
+---@param entry? table
+---@return fun(random: moonclave.sim.random): table
+function M.plain_generator(fields, entry)
+  local draw, undeclared = M.generator(fields, entry), not types.arguments_of(entry) and fields
+  return function(random)
+    local arguments, draws = draw(random), 1
+    while has_time(arguments) and draws < DRAWS_MAX do
+      arguments, draws = draw(random), draws + 1
+    end
+    for _, name in ipairs(undeclared or {}) do
+      if arguments[name] == nil then arguments[name] = random:key() end
     end
     return arguments
   end

@@ -82,10 +82,10 @@ describe("moonclave deploy", function()
       end
       has(deploy(1, { api = FINSH }, "--skip-dry-run"), "nothing was sent: api.lua:4")
       deploy(0, { api = FINSH .. " -- check: ignore" })
-      local clock = { done = "os.time()" }
-      has(deploy(0, clock), "\nwarning   fsm.lua:5: os.time() is not available")
-      clock.fsm = "-- changed"
-      assert.not_matches("os.time", deploy(0, clock))
+      local call = { fsm = 'function fsm.commands.again() assert(fsm.command "finish") end' }
+      has(deploy(0, call), "\nwarning   fsm.lua:6: fsm.command raises its errors")
+      call.more = "-- changed"
+      assert.not_matches("raises its errors", deploy(0, call))
     end
   )
 

@@ -74,7 +74,7 @@ end)
 
 describe("an argument that a SELECT does not use", function()
   cluster.it(
-    "is shown by a deploy, and stops no deploy, rollback, restore or upgrade",
+    "stops the deploy that adds it, but no later deploy, rollback, restore or upgrade",
     function()
       local folder <close> = shell.folder()
       write_app(folder, query "AND owner = :owner")
@@ -86,10 +86,14 @@ describe("an argument that a SELECT does not use", function()
       end
 
       write_app(folder, query "")
+      local address = "--addr=" .. c:address "n1"
       assert.matches(
-        "fsm.lua:7: sql.queries.mine: .* `owner`",
-        must("deploy", folder.path, "--yes")
+        "nothing was sent: fsm.lua:7: sql.queries.mine: .* `owner`",
+        expect.exit(1, cluster.moonclave("deploy", folder.path, "--yes", address))
       )
+      must("deploy", folder.path, "--yes", "--force")
+      write_app(folder, query " ")
+      assert.matches("warning +fsm.lua:7: .* `owner`", must("deploy", folder.path, "--yes"))
       must("upgrade", "check")
       must("backup", c.folder .. "/backup")
 

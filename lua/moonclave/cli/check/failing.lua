@@ -1,0 +1,201 @@
+-- Judges the errors of commands and queries. Made-up arguments, users and states cause many errors
+-- in a correct app, so a function counts as broken only if no data could have avoided its error.
+local collections = require "moonclave.base.collections"
+local names = require "moonclave.base.names"
+local source = require "moonclave.cli.check.source"
+local tree = require "moonclave.cli.check.tree"
+
+local M = {}
+
+-- ---- errors of the sandbox ----
+
+-- The sandbox raises these errors as Lua strings, which an app or a module may catch, store and
+-- raise again. No code would survive that, so they are recognized by their texts.
+local function rule_of(text)
+  if text:find " outside the state" then return "kept outside" end
+  local is_missing = text:find " not available in a state machine"
+    or text:find " was not loaded with the app"
+  return is_missing and "not there"
+end
+
+---Adds an error of the sandbox that no arguments excuse, once for each line. Returns false for any
+---other error.
+---@param text string
+---@param findings moonclave.cli.check.finding[]
+---@return boolean
+function M.forbidden(text, findings)
+  local rule = rule_of(text)
+  if not rule then return false end
+  local finding = source.finding_of("fsm.lua", rule, text)
+  for _, one in ipairs(findings) do
+    if one.rule == finding.rule and one.file == finding.file and one.line == finding.line then
+      return true
+    end
+  end
+  findings[#findings + 1] = finding
+  return true
+end
+
+-- ---- functions that never succeed ----
+
+---Returns the finding for an element of tally.never_done.
+---@param one { what: string, tried: integer, raised: boolean, text: string }
+---@param advice string  is appended to the text
+---@return moonclave.cli.check.finding
+function M.never_done(one, advice)
+  local finding = source.finding_of("fsm.lua", "never done", one.text)
+  finding.identity = one.what
+  finding.text = ("every %s %s, %d of %d: %s%s"):format(
+    one.what,
+    one.raised and "fails" or "is rejected",
+    one.tried,
+    one.tried,
+    finding.text,
+    advice
+  )
+  return finding
+end
+
+local function last_name(node) return node.key or node.name end
+
+-- Returns the function that the source defines as this command or query, or nil.
+local function definition_of(nodes, what)
+  local kind, name = what:match "^(%a+) (.*)$"
+  local list = kind == "query" and "queries" or "commands"
+  for _, node in ipairs(nodes) do
+    local target, value = (node.targets or {})[1], (node.values or {})[1]
+    local literal = target and last_name(target) == list and value or (node.fields or {})[list]
+    local is_member = target and target.key == name and last_name(target.base) == list
+    local found = is_member and value or literal and (literal.fields or {})[name]
+    if found and tree.value_of(found).kind == "function" then return tree.value_of(found) end
+  end
+end
+
+local function has(root, test)
+  local is_found = false
+  tree.walk(root, function(node) is_found = is_found or test(node) end)
+  return is_found
+end
+
+local function is_within(node, root)
+  while node and node ~= root do
+    node = node.parent
+  end
+  return node ~= nil
+end
+
+-- Returns true if the app may set a field of this name anywhere but in the failing line.
+local function may_set(nodes, key, definition, line)
+  for _, node in ipairs(nodes) do
+    if (node.fields or {})[key] then return true end
+    if node.value == key and node.parent.subscript ~= node then return true end
+    for _, target in ipairs(node.targets or {}) do
+      local is_failing = target.line == line and is_within(node, definition)
+      local is_computed = not target.key and target.base and target.base.name
+      if target.key == key and not is_failing then return true end
+      if is_computed == definition.scope.parameters[1].name then return true end
+    end
+  end
+  return false
+end
+
+-- Returns true if the error is about nil, and its line reads a field of the state that nothing sets.
+local function reads_unset_field(nodes, definition, failure)
+  local state, named =
+    definition.scope.parameters[1], failure.text:match "nil value %(%a+ '(.*)'%)"
+  if not state or not failure.text:find "%f[%w]nil%f[%W]" then return false end
+  return has(definition, function(node)
+    local value = tree.value_of(node)
+    return (failure.line == 0 or node.line == failure.line)
+      and value.key
+      and value.base.variable == state
+      and (named or last_name(node)) == last_name(node)
+      and (named or not (node.parent.operator or ""):find "^%l" and node.parent.condition ~= node)
+      and not may_set(nodes, value.key, definition, failure.line)
+  end)
+end
+
+-- Returns true if the error names an SQL table or column that the function spells out.
+local function misspells_sql(definition, text)
+  local table_name, column = text:match "has no table '(.*)'", text:match "has no column '(.*)'"
+  return has(
+    definition,
+    function(node) return table_name and node.value == table_name or (node.fields or {})[column] end
+  )
+end
+
+local function calls_nothing(text)
+  local kind, name = text:match "^attempt to call a nil value %((%a+) '([%w_]+)'%)"
+  return kind == "field" or kind == "method" and not string[name]
+end
+
+local function uses_only_state(definition)
+  local inputs = collections.set { table.unpack(definition.scope.parameters, 2) }
+  return not has(
+    definition,
+    function(node) return inputs[node.variable] or node.word == "..." end
+  )
+end
+
+-- Returns true if an init function reads the app's config, and then whether it returns that table.
+local function use_of_config(nodes)
+  local reads, returns = false, false
+  for _, node in ipairs(nodes) do
+    local scope = node.variable and node.variable.scope
+    if scope and scope.parameters[1] == node.variable and (scope.name or ""):find "init$" then
+      reads, returns = true, returns or node.parent.kind ~= "index"
+    end
+  end
+  return reads, returns
+end
+
+---Adds a finding for each command and query that has never succeeded, and that other data cannot
+---help.
+---@param never { what: string, tried: integer, raised: boolean, text: string }[]  from
+---  tally.never_done
+---@param files table<string, string>
+---@param has_config boolean  whether the first state was made from the real app_config
+---@param findings moonclave.cli.check.finding[]
+function M.check(never, files, has_config, findings)
+  local nodes, own = {}, never[1] and source.own_files(files) or {}
+  for _, path in ipairs(names.of(source.reached(own, "fsm.lua"))) do
+    collections.append(nodes, (tree.parse(path, own[path]) or {}).nodes or {})
+  end
+  local reads_config, passes_config = use_of_config(nodes)
+
+  -- A command that has not accepted its made-up arguments may be the one that prepares the state.
+  local is_state_complete = has_config or not reads_config
+  for _, one in ipairs(never) do
+    local definition = one.what:find "^command" and definition_of(nodes, one.what)
+    if definition == nil or definition and not uses_only_state(definition) then
+      is_state_complete = false
+    end
+  end
+
+  local function is_certain(one)
+    local failure = source.finding_of("fsm.lua", "", one.text)
+    local text, definition = failure.text, definition_of(nodes, one.what)
+    if text:find "^a query cannot " or text:find "^a function is not plain data" then
+      return true
+    end
+    if calls_nothing(text) then return true end
+    if not definition then return false end
+
+    local first = definition.body[1]
+    local is_deliberate = not (text:find "^attempt to " or text:find "^bad argument ")
+    return first and first.target and first.target.name == "error"
+      or misspells_sql(definition, text)
+      or not is_deliberate and is_state_complete and uses_only_state(definition)
+      or not is_deliberate
+        and (has_config or not passes_config)
+        and reads_unset_field(nodes, definition, failure)
+  end
+
+  for _, one in ipairs(never) do
+    if not M.forbidden(one.text, findings) and one.raised and is_certain(one) then
+      findings[#findings + 1] = M.never_done(one, "")
+    end
+  end
+end
+
+return M

@@ -1,0 +1,67 @@
+-- Checks the app with which `moonclave start` would found a cluster, as `deploy --first` does.
+local channel = require "moonclave.channel"
+local fsm = require "moonclave.fsmcore"
+local gate = require "moonclave.cli.check.gate"
+local process = require "moonclave.process"
+local source = require "moonclave.cli.check.source"
+
+local M = {}
+
+local API_S = 5 -- how long api.lua may take to load
+local ENOENT = 2
+
+---Returns true if no node has ever run in a data folder. The node reports one that it cannot read.
+---@param path string
+---@return boolean
+function M.is_empty(path)
+  for _, name in ipairs { "moonclave.db", "acknowledged" } do
+    local _ <close>, _, errno = io.open(path .. "/" .. name)
+    if errno ~= ENOENT then return false end
+  end
+  return true
+end
+
+-- Returns the result of `body`, or nil if it has none in time. The node will run in this process,
+-- and must inherit neither the memory nor the threads of a check.
+local function in_child(body, seconds)
+  local child = process.start(function(send) send(channel.pack(body())) end)
+  local deadline = channel.clock() + seconds
+  local message
+  repeat
+    process.wait({ child }, 0.1)
+    message = child:take()
+  until message or child:ended() or channel.clock() > deadline
+  child:kill()
+  return message and channel.unpack(message)[1]
+end
+
+-- Returns the declarations of api.lua, which has no sandbox, and so does not run as root.
+local function declarations_of(app)
+  if not process.confine() then return {} end
+  local config = channel.pack(app.config)
+  local _, _, report = source.load_scripts(app.bundle, config, app.machine:names(), {}, print)
+  return { route_types = report and report.route_types }
+end
+
+---Returns the texts of the findings that stop an app. The node reports an app that does not load.
+---@param path string  of the app
+---@param config? string  the app_config, as msgpack
+---@param loads_api boolean  false if api.lua must not run with this process's rights
+---@return string[]
+function M.objections(path, config, loads_api)
+  return in_child(function()
+    local bundle = fsm.bundle(path)
+    if not bundle or fsm.verify(bundle) ~= "ok" then return {} end
+    local app = gate.load {
+      bundle = bundle,
+      config = config and channel.unpack(config)[1] or channel.object {},
+    }
+    if not app.machine then return {} end
+    if loads_api and app.files["api.lua"] then
+      app.api = in_child(function() return declarations_of(app) end, API_S)
+    end
+    return gate.objections(app)
+  end, math.huge) or {}
+end
+
+return M
