@@ -18,27 +18,14 @@ local MISREAD_PATTERNS = {
   "(['\"`])%1[%w_]+%1", -- an alias that contains its own quote
   "['\"`[]as['\"`%]]", -- the alias that filters.lua sees in `t AS left JOIN u`
 }
-local CLOCK_PATTERNS = {
-  "[(,]%s*'now'",
-  "%f[%w_]current_time",
-  "%f[%w_]current_date",
-  "time%s*%(%s*%)",
-  "date%s*%(%s*%)",
-  "julianday%s*%(%s*%)",
-  "unixepoch%s*%(%s*%)",
-  "strftime%s*%(%s*%b''%s*%)",
-}
 
-local function has_any(statement, patterns)
+local function may_be_misread(statement)
   local text = statement:lower()
-  for _, pattern in ipairs(patterns) do
+  for _, pattern in ipairs(MISREAD_PATTERNS) do
     if text:find(pattern) then return true end
   end
   return false
 end
-
----Returns true if a statement seems to read the current time.
-function M.reads_clock(statement) return has_any(statement, CLOCK_PATTERNS) end
 
 -- Maps each table that a statement names, as in sql_next_word and sql_searched_table, to whether it
 -- may be watched. A search index and the position in `_expired` depend on all rows of their table.
@@ -108,10 +95,9 @@ local function infer(statement, candidates, name, columns)
   return watch
 end
 
--- A statement that reads the clock can have a new result after any write.
 local function watch_of(statement, tables)
   if #statement > STATEMENT_BYTES_MAX then return nil end
-  if has_any(statement, MISREAD_PATTERNS) or M.reads_clock(statement) then return nil end
+  if may_be_misread(statement) then return nil end
   local watch, has_columns, candidates = {}, false, candidates_of(statement)
   for name, may_watch in pairs(tables_of(statement, tables)) do
     local columns = may_watch

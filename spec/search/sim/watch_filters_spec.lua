@@ -164,10 +164,10 @@ describe("the inferred watch of a SELECT", function()
     assert.equal("t.b=b u", watched "SELECT 1 FROM t, u, _expired WHERE t.b = :b AND u.b = :b")
   end)
 
-  it("is empty if the statement reads the clock or is very long", function()
-    assert.equal("", watched "SELECT 1 FROM t WHERE b = :b AND id > unixepoch()")
-    assert.equal("", watched("SELECT 1 FROM t WHERE b = :b" .. (" AND 1"):rep(2000)))
-  end)
+  it(
+    "is empty if the statement is very long",
+    function() assert.equal("", watched("SELECT 1 FROM t WHERE b = :b" .. (" AND 1"):rep(2000))) end
+  )
 
   it("is empty if the proof misreads the statement", function()
     for _, statement in ipairs {

@@ -47,6 +47,7 @@ struct select_outcome {
     struct buffer body; /* the result, or the body of an error reply */
     uint64_t tables;    /* the sql_bit of each table that the statement may read */
     uint64_t took_us;   /* without the time that it spent waiting */
+    bool reads_clock;   /* the statement has read the node's clock, as unixepoch() does */
 };
 
 #endif

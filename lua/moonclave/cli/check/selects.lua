@@ -1,7 +1,6 @@
 -- Prepares the queries of fsm.sql with this program's SQLite. The state machine cannot do that,
 -- because nodes with different releases of SQLite could disagree about whether the app loads.
 local collections = require "moonclave.base.collections"
-local dependencies = require "moonclave.node.dependencies"
 local names = require "moonclave.base.names"
 local scans = require "moonclave.cli.check.scans"
 local schema = require "moonclave.sandbox.schema"
@@ -14,8 +13,6 @@ local RAW_SEARCH = "it fails if the searched text has punctuation, and is slow f
   .. "pass the text through words() or prefixes()"
 local LACKS_INDEX = "it orders or filters by _index, for which %s has no index: use fsm.feed, "
   .. 'or add { "_index", "_number" } to the indexes of the table'
-local READS_CLOCK = "it reads the clock, but a live query does not run again as time passes: "
-  .. "pass the time as an argument"
 local UNITES_STAR = "it combines SELECT * with UNION ALL, and so can fail after a deploy or a "
   .. "rollback has changed the columns of a table: name the columns"
 local ORDERS_BY_VALUE = "it sorts or groups by %s, which is the same value in every row, and does "
@@ -108,7 +105,7 @@ local function scanned(plan, statement)
 end
 
 ---Returns a finding for each query that is not valid, and a note for each that scans a whole table,
----lacks the index on `_index`, passes a parameter to FTS5 as it is, reads the clock, combines
+---lacks the index on `_index`, passes a parameter to FTS5 as it is, combines
 ---`SELECT *` with UNION ALL, or sorts by a parameter.
 ---@param machine table  one of moonclave.fsmcore that has loaded the app
 ---@param files table<string, string>
@@ -139,7 +136,6 @@ function M.check(machine, files)
     end
 
     if searches_raw_text(queries[name]) then add("search", RAW_SEARCH) end
-    if dependencies.reads_clock(queries[name]) then add("clock", READS_CLOCK) end
     if unites_star(queries[name]) then add("union", UNITES_STAR) end
     local parameter = ordering_parameter(queries[name])
     if parameter then add("sort", ORDERS_BY_VALUE:format(parameter)) end

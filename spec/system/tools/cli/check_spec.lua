@@ -607,7 +607,7 @@ describe("moonclave check", function()
       assert.matches("note: .* by _index, for which t has no index", line)
     end
     for _, statement in ipairs { "SELECT unixepoch()", "SELECT date('now', '-1 day')" } do
-      assert.matches("note: sql.queries.q: it reads the clock", select(2, findings(statement)))
+      assert.same({ 0 }, { findings(statement) }, statement)
     end
     for _, clause in ipairs {
       "ORDER BY :keys",

@@ -1,13 +1,15 @@
 /*
  * Live results that depend on the time. The replicated time moves only with entries. While a live
- * result depends on it, this node asks the leader for clock entries.
+ * result depends on it, this node asks the leader for clock entries. A SELECT reads the node's own
+ * clock instead, so it needs no entries, and runs again after REPEAT_US.
  */
 #include "node/host/requests/live/internal.h"
 
 #include "node/host/core/peers.h"
 #include "node/host/entries/entries.h"
 
-#define TICK_US 80000 /* how long the replicated time may stand still after an interval */
+#define TICK_US   80000 /* how long the replicated time may stand still after an interval */
+#define REPEAT_US 2000000
 
 void live_propose_clock_entry(struct host *host)
 {
@@ -44,4 +46,33 @@ bool live_awaits_time(struct host *host, struct live_result *result, uint64_t mi
     state_reading = NULL;
     result->timed = host->requests->live->urgent = true;
     return true;
+}
+
+bool live_reads_clock(const struct live_result *result)
+{
+    return result->select != NULL && result->select->outcome.reads_clock;
+}
+
+/* Clients with short polls never let the result wait for REPEAT_US. */
+bool live_is_outdated(const struct host *host, const struct live_result *result,
+                      const struct waiter *waiter)
+{
+    return live_reads_clock(result) &&
+           (waiter->live_hash == 0 || host->now_us >= result->select->ended_us + REPEAT_US);
+}
+
+uint64_t live_next_repeat_us(const struct live *live)
+{
+    const struct live_result *result = live->queues[STAGE_CLOCKED].first;
+    return result == NULL ? 0 : result->since_us + REPEAT_US;
+}
+
+void live_repeat_selects(struct host *host)
+{
+    struct live *live = host->requests->live;
+    while (live_next_repeat_us(live) != 0 && host->now_us >= live_next_repeat_us(live)) {
+        struct live_result *result = live->queues[STAGE_CLOCKED].first;
+        result->dirty = true;
+        live_settle(host, result);
+    }
 }

@@ -9,7 +9,7 @@
  *   runs.c      runs a query, and separates the results of different users
  *   selects.c   runs a SELECT
  *   watch.c     decides which writes concern a SELECT
- *   clock.c     keeps the replicated time moving
+ *   clock.c     keeps the replicated time moving, and repeats the SELECTs that read the clock
  *   serving.c   decides whether this node may serve live queries
  */
 #ifndef MOONCLAVE_NODE_HOST_REQUESTS_LIVE_INTERNAL_H
@@ -31,6 +31,7 @@ enum live_stage {
     STAGE_PACED,         /* dirty, and waits for its user's next turn; sorted in the same way */
     STAGE_IDLE,          /* not dirty, and has waiting requests */
     STAGE_TIMED,         /* like STAGE_IDLE, but the result depends on the time */
+    STAGE_CLOCKED,       /* like STAGE_IDLE, but its SELECT has read the node's clock */
     STAGE_UNUSED,        /* has no waiting requests */
     STAGE_LONG,          /* dirty, and running in the background or queued for it (../long.c) */
     STAGE_SELECTING,     /* dirty, and waits for its SELECT */
@@ -45,13 +46,14 @@ struct live_select {
     uint64_t token;                /* of its last run */
     uint64_t index;                /* the shown_index at which that run began */
     raft_index applied;            /* the applied index at that time */
+    uint64_t ended_us;             /* when that run gave its value */
     struct watch tables;           /* the tables that it has read */
     bool is_touched;               /* something that its check has read has changed since then */
     bool reads_user, timed;        /* as in live_result, for the value that this run will give */
     struct select_outcome outcome; /* its body is kept only in STAGE_SELECTED */
     struct live_watch {
         struct watch rows;   /* empty: the SELECT runs after every write to its tables */
-        bool has_value;      /* the live result's value is that of the run with these rows */
+        bool has_value;      /* the live result's value depends only on these rows */
         bool sleeps;         /* it waits for a change of `rows`, rather than of `tables` */
         uint64_t generation; /* of the file when that run began */
         raft_index valid;    /* the value includes the entries up to this index */
@@ -173,6 +175,15 @@ uint64_t live_next_tick_us(const struct live *live);
 /* As in ../reads.c, a first result must not be computed at an outdated replicated time. Returns
  * true if the live result must run again after the next entry. */
 bool live_awaits_time(struct host *host, struct live_result *result, uint64_t min_ms);
+/* Returns true if the value comes from a SELECT that has read the node's clock. */
+bool live_reads_clock(const struct live_result *result);
+/* Returns true if such a value is too old for a request that has just joined. */
+bool live_is_outdated(const struct host *host, const struct live_result *result,
+                      const struct waiter *waiter);
+/* Returns when the next such SELECT must run again, or 0. */
+uint64_t live_next_repeat_us(const struct live *live);
+/* Makes the results dirty whose time for that has come. */
+void live_repeat_selects(struct host *host);
 
 /* ---- replies.c ---- */
 /* Returns the number by which this process recognizes the tags that it has issued. */

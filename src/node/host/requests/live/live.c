@@ -117,6 +117,7 @@ bool live_poll(struct host *host, uint64_t until_us)
             live_settle(host, result);
     }
 
+    live_repeat_selects(host);
     while ((result = live->queues[STAGE_UNUSED].first) != NULL &&
            host->now_us >= result->since_us + UNUSED_US)
         live_result_free(host, result);
@@ -147,6 +148,7 @@ uint64_t live_wakes_us(const struct host *host)
     if (!host->ready && !live->is_stale) return host->now_us;
     const struct live_result *unused = live->queues[STAGE_UNUSED].first;
     uint64_t at_us = unused != NULL ? unused->since_us + UNUSED_US : 0;
+    at_us = sooner(at_us, live_next_repeat_us(live));
     if (live->reports.is_wanted) at_us = sooner(at_us, live->reports.next_us);
     for (enum live_stage stage = STAGE_INTERVAL; stage <= STAGE_PACED; stage++) {
         const struct live_result *next = live->queues[stage].first;

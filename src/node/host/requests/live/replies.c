@@ -77,7 +77,9 @@ void live_offer(struct host *host, struct live_result *result, struct waiter *wa
 
 void live_serve(struct host *host, struct live_result *result, struct waiter *waiter)
 {
-    if (live_lags(result))
+    if (live_is_outdated(host, result, waiter))
+        result->dirty = true;
+    else if (live_lags(result))
         result->dirty = !live_awaits_change(result, waiter);
     else if (!result->dirty)
         live_offer(host, result, waiter);

@@ -109,7 +109,8 @@ void live_end_select(struct host *host, struct live_result *result)
     } else if (live_keep_value(host, result, outcome->code, &outcome->body,
                                result->select->reads_user)) {
         result->timed = result->select->timed;
-        result->select->watch.has_value = outcome->code == ERROR_OK;
+        result->select->watch.has_value = outcome->code == ERROR_OK && !outcome->reads_clock;
+        result->select->ended_us = host->now_us;
         watch_set_tables(host->requests->live->history, &result->select->tables, outcome->tables);
         publish_select(host, result);
     }

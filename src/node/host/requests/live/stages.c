@@ -72,7 +72,8 @@ void live_settle(struct host *host, struct live_result *result)
         return;
     if (result->stage == STAGE_SELECTING) selects_cancel(host, result->select->token);
 
-    enum live_stage stage = result->timed ? STAGE_TIMED : STAGE_IDLE;
+    enum live_stage stage = live_reads_clock(result) ? STAGE_CLOCKED : STAGE_IDLE;
+    if (result->timed) stage = STAGE_TIMED;
     if (result->dirty)
         stage = result->needed || result->value == NULL ? STAGE_DUE_FIRST : STAGE_DUE;
     if (result->waiters.count == 0) stage = STAGE_UNUSED;
