@@ -395,8 +395,8 @@ function rank(table, k) end
 ---sort by their bytes.
 ---
 ---To loop over all compound keys whose first part is `a`, pass `prefix = key(a)` to `range`. This
----works because `key(a, b)` is equal to `key(a) .. key(b)`. In contrast, `to = key(a)` stops before
----`key(a, b)`.
+---works because `key(a, b)` is equal to `key(a) .. key(b)`. As an upper bound that includes them,
+---pass `to = key(a) .. "\255"`.
 ---@param ... number|string The parts of the key, with the most significant part first.
 ---@return string key The compound key. It is valid UTF-8 if all of its parts are.
 function key(...) end

@@ -1,0 +1,124 @@
+-- What is known at one point of a command: which conditions hold, and what its variables contain.
+-- A path is copied where the code branches, and two paths are joined where the branches meet.
+local collections = require "moonclave.base.collections"
+local values = require "moonclave.cli.check.paths.values"
+
+local M = {}
+
+---@class moonclave.cli.check.path
+---@field facts table<moonclave.cli.check.value, boolean>  whether a value counts as true
+---@field variables table<table, moonclave.cli.check.value>  of the locals that are assigned again
+---@field marks table<table, true>  for the rules; a join keeps the marks of both paths
+---@field tested? table  the last `if` that the path depends on, as { condition, earlier }
+---@field declared? table  the declared arguments of the running command or query
+
+---@param path moonclave.cli.check.path
+---@return moonclave.cli.check.path
+function M.copy(path)
+  return {
+    facts = collections.merge({}, path.facts),
+    variables = collections.merge({}, path.variables),
+    marks = collections.merge({}, path.marks),
+    declared = path.declared,
+    tested = path.tested,
+  }
+end
+
+local function shared_test(a, b)
+  local of_a = {}
+  while a do
+    of_a[a], a = true, a.earlier
+  end
+  while b and not of_a[b] do
+    b = b.earlier
+  end
+  return b
+end
+
+---Joins `b` into `a`. A nil path is one that never gets here.
+---@param a moonclave.cli.check.path?
+---@param b moonclave.cli.check.path?
+---@return moonclave.cli.check.path?
+function M.join(a, b)
+  if not (a and b) then return a or b end
+  for value, is_true in pairs(a.facts) do
+    if b.facts[value] ~= is_true then a.facts[value] = nil end
+  end
+  for variable, value in pairs(b.variables) do
+    a.variables[variable] = values.choice(a.variables[variable], value)
+  end
+  collections.merge(a.marks, b.marks)
+  a.tested = shared_test(a.tested, b.tested)
+  return a
+end
+
+---Returns whether a value counts as true, or nil if that is not known.
+---@param path moonclave.cli.check.path
+---@param value moonclave.cli.check.value
+---@return boolean?
+function M.truth(path, value)
+  if value.kind == "constant" then return not not value.constant end
+  return value.kind == "table" or value.kind == "function" or path.facts[value]
+end
+
+local function assume_equality(path, a, b, are_equal)
+  if b == values.NIL then return M.assume(path, a, not are_equal) end
+  if not are_equal then return end
+  if a.kind == "call" and tostring(values.name_of(a[1])):find "type$" and a[2] then
+    M.assume(path, a[2], b.constant ~= "nil")
+  elseif a.kind ~= "constant" and b.constant ~= false and not M.may_be_nil(path, b) then
+    M.assume(path, a, true)
+  end
+end
+
+---Notes that a value counts as true or as false, and what follows from that.
+---@param path moonclave.cli.check.path
+---@param value moonclave.cli.check.value
+---@param is_true boolean
+function M.assume(path, value, is_true)
+  if path.facts[value] == is_true then return end
+  path.facts[value] = is_true
+  local kind, a, b = value.kind, value[1], value[2]
+  if kind == "not" then
+    M.assume(path, a, not is_true)
+  elseif kind == (is_true and "and" or "or") or kind == "index" and is_true then
+    M.assume(path, a, is_true)
+    M.assume(path, b, is_true)
+  elseif kind == "==" or kind == "~=" then
+    assume_equality(path, a, b, is_true == (kind == "=="))
+    assume_equality(path, b, a, is_true == (kind == "=="))
+  end
+end
+
+-- Returns the declared type of an argument or of its field, or false if it has none. Returns nil
+-- for any other value.
+local function type_of(path, value)
+  if value == values.ARGUMENTS then return { fields = path.declared } end
+  local record = value.kind == "index" and type_of(path, value[1])
+  if record == nil or value.kind ~= "index" then return nil end
+  return record and record.fields and record.fields[value[2].constant] or false
+end
+
+---Returns true if the code or the declarations show that a value can be nil here.
+---@param path moonclave.cli.check.path
+---@param value moonclave.cli.check.value
+---@param seen? table
+---@return boolean
+function M.may_be_nil(path, value, seen)
+  seen = seen or {}
+  if path.facts[value] or seen[value] then return false end
+  seen[value] = true
+  local kind, a, b = value.kind, value[1], value[2]
+  if kind == "or" then return M.may_be_nil(path, b, seen) end
+  if kind == "choice" or kind == "and" then
+    return M.may_be_nil(path, a, seen) or M.may_be_nil(path, b, seen)
+  end
+  if kind ~= "index" then return value == values.NIL end
+
+  local declared = type_of(path, value)
+  if declared then return declared.optional == true and declared.default == nil end
+  if declared == false then return not path.declared end
+  return value == values.USER_ID[1] or b.kind ~= "constant" and values.place_of(a) ~= nil
+end
+
+return M
