@@ -13,6 +13,7 @@ local fsm = require "moonclave.fsmcore"
 local inexact = require "moonclave.cli.deploy.inexact"
 local is_retired = require "moonclave.sandbox.index_changes".is_retired
 local lookups = require "moonclave.cli.rows.lookups"
+local mistakes = require "moonclave.cli.deploy.mistakes"
 local modules = require "moonclave.cli.stored.modules"
 local plural = require "moonclave.base.format".plural
 local program = require "moonclave.program"
@@ -98,13 +99,16 @@ local function check_modules(terminal, job, machine)
   terminal:print(text:format(table.concat(unknown, ", ")))
 end
 
--- Returns a list of objections to the newer modules whose migration has had an inexact rollback.
-local function check_inexact(job, machine)
-  local stored = {}
+-- Objects to the migrations of newer modules that have had an inexact rollback, and to new steps.
+local function check_migrations(job, machine)
+  local stored, declared = inexact.versions(machine), inexact.versions(machine)
   for name, version in tree.entries(machine, (job.reader:roots()), "_modules") do
     stored[name] = version
   end
-  return inexact.objections(job.reader:system().inexact, stored, modules.versions(machine))
+  return collections.append(
+    inexact.objections(job.original.inexact, stored, declared),
+    mistakes.in_source(job.original.bundle, job.bundle, stored, declared)
+  )
 end
 
 local function decode_schema(bytes) return bytes ~= "" and channel.unpack(bytes)[1] or {} end
@@ -247,6 +251,12 @@ local function check_open_work(terminal, job, path, objections)
   if tried.after > 0 then
     terminal:print(text:format(plural(tried.after, "timer"), tried.tried))
   end
+
+  last.index = last.index + tried.after
+  local deploy =
+    { old = machine, new = machine, entry = last, about = about, bundle = job.bundle }
+  deploy.running, deploy.config = job.original.bundle, job.original.config
+  collections.append(objections, mistakes.in_substitute(deploy))
 end
 
 -- Writes the new backup into a temporary folder, and prints what it has checked. Raises an error if
@@ -269,7 +279,8 @@ function M.make_backup(terminal, backup, bundle, level, folder)
   local machine = load_app(job)
   check_version(job, machine:version())
   check_modules(terminal, job, machine)
-  local objections = check_inexact(job, machine)
+  job.original = job.reader:system()
+  local objections = check_migrations(job, machine)
   job.reader:close()
 
   local path = folder .. "/backup"

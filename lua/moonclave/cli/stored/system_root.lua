@@ -78,6 +78,15 @@ function M.undone_version(machine) return tree.get(at(machine, UNDONE_VERSION)) 
 -- Returns the number of keys in the machine's state that will expire.
 function M.count_expiries(machine) return tree.count(at(machine, EXPIRIES)) end
 
+-- Returns an iterator over the expiries: the keys of the path as msgpack, and the replicated time.
+function M.expiries(machine)
+  local next_item, shift_ms = tree.entries(at(machine, EXPIRIES)), tree.get(at(machine, SHIFT))
+  return function()
+    local path, time_ms = next_item()
+    if path then return path, time_ms - (shift_ms or 0) end
+  end
+end
+
 -- ---- in a backup: `root` is the third result of reader:roots() ----
 
 -- Returns true if an import has begun and not ended.

@@ -155,8 +155,10 @@ describe("moonclave dev", function()
       author.sees "the old version keeps running"
       run(assert(author.screen:text():match "[^\n]* deploy 'shop' %-%-force[^\n]*"))
       assert.matches('"count":60', author.asks "/items/fig")
-      author.edit("fsm.lua", "* 10", "* 20")
+      author.edit("fsm.lua", "* 10", "* 10 --[[ to cents ]]")
       author.sees "state kept"
+      author.edit("fsm.lua", "items = {}", "items = {}, limit = 5")
+      author.sees "state.limit would stay nil"
     end)
   end)
 

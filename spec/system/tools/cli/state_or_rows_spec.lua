@@ -56,7 +56,7 @@ function fsm.queries.prices(state, _, ctx)
   for row in each(state, ctx, "t") do prices[#prices + 1] = row.price end
   return table.concat(prices, " ")
 end
-function fsm.migrate(state, _, ctx) $migrate return state end
+function fsm.migrate(state, _, ctx) $migrate return state end -- check: ignore
 fsm.rollback = { [2] = function(state, ctx) $rollback return state end }
 $more
 return fsm]]

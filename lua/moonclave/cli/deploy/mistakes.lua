@@ -1,0 +1,78 @@
+-- Collects the mistakes that show only when a new version is compared with the running one, or with
+-- the cluster's data. Each function returns texts that say what is wrong and what to do.
+local collections = require "moonclave.base.collections"
+local doubled_timers = require "moonclave.cli.check.doubled_timers"
+local fsm = require "moonclave.fsmcore"
+local gate = require "moonclave.cli.check.gate"
+local lost_expiries = require "moonclave.cli.deploy.lost_expiries"
+local new_fields = require "moonclave.cli.deploy.new_fields"
+local new_steps = require "moonclave.cli.deploy.new_steps"
+local source = require "moonclave.cli.check.source"
+local tree = require "moonclave.cli.check.tree"
+
+local M = {}
+
+---@class moonclave.cli.deploy.change
+---@field running string  the running bundle
+---@field bundle string  the new one
+---@field old table  the machine before the deploy
+---@field new table  the machine after it
+---@field copy_old fun(): table  returns a copy of `old`
+---@field entry table  the entry of the deploy
+---@field about table  has the cluster's `settings` and `level`
+---@field config table  the argument of `init`
+---@field is_rollback? boolean
+
+-- Returns the trees of the state machine's own files.
+local function trees_of(bundle)
+  local files, trees = source.own_files((fsm.files(bundle))), {}
+  for _, path in ipairs(collections.keys(source.reached(files, "fsm.lua"))) do
+    trees[#trees + 1] = tree.parse(path, files[path])
+  end
+  return trees
+end
+
+local function texts_of(findings)
+  local texts, shared = {}, {}
+  for _, one in ipairs(findings) do
+    table.insert(one.is_shared and shared or texts, gate.text_of(one))
+  end
+  return texts, shared
+end
+
+---Compares the migrations of two bundles, which needs no state.
+---@param running string
+---@param bundle string
+---@param from table<string, integer>  the versions of the data, as in inexact.lua
+---@param to table<string, integer>  those of the new app
+---@return string[]
+function M.in_source(running, bundle, from, to)
+  return (texts_of(new_steps.find(trees_of(running), trees_of(bundle), from, to)))
+end
+
+---Examines a deploy, and changes neither of its machines.
+---@param deploy moonclave.cli.deploy.change
+---@return string[] objections
+---@return string[] warnings  the mistakes that the running version shares
+function M.in_deploy(deploy)
+  local findings = deploy.is_rollback and {}
+    or new_fields.find(deploy, trees_of(deploy.running), trees_of(deploy.bundle))
+  collections.append(findings, lost_expiries.find(deploy))
+  -- Each such deploy adds a timer, so it does not help that the running version has done the same.
+  collections.append(findings, doubled_timers.in_deploy(deploy))
+  return texts_of(findings)
+end
+
+---Examines the substitute of `restore --app`, which has been deployed over itself.
+---@param deploy moonclave.cli.deploy.change  with `old` equal to `new`, which is spoiled
+---@return string[]
+function M.in_substitute(deploy)
+  local findings = new_fields.find(deploy, trees_of(deploy.running), trees_of(deploy.bundle))
+  collections.append(
+    findings,
+    doubled_timers.in_each_deploy(deploy.new, deploy.bundle, deploy.entry)
+  )
+  return (texts_of(findings))
+end
+
+return M
