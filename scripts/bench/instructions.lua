@@ -45,7 +45,7 @@ local api = { routes = {} }
 api.routes["GET /empty"] = { access = "user", handler = function() return 200 end }
 function api.authenticate(request)
   local key = request.headers["x-key"]
-  return key and { id = cluster.query("owner", { key = key }) }
+  return key and { id = cluster.query("owner", { key = key }), rate_per_node = 1000000 }
 end
 return api]],
 }
