@@ -34,8 +34,8 @@ local http = {}
 
 ---The response that `http.request` returns.
 ---@class moonclave.http.response
----@field status integer The HTTP status. Always check it, because error statuses and redirects are
----  returned like any other response.
+---@field status integer The HTTP status. Error statuses and redirects are returned like any other
+---  response, so a deploy stops if an action never checks it.
 ---@field headers table<string, string> The response headers, by lowercase name. The values of a
 ---  repeated header are joined into one string.
 ---@field body string The response body.
