@@ -71,12 +71,6 @@ local function definition_of(nodes, what)
   end
 end
 
-local function has(root, test)
-  local is_found = false
-  tree.walk(root, function(node) is_found = is_found or test(node) end)
-  return is_found
-end
-
 local function is_within(node, root)
   while node and node ~= root do
     node = node.parent
@@ -104,7 +98,7 @@ local function reads_unset_field(nodes, definition, failure)
   local state, named =
     definition.scope.parameters[1], failure.text:match "nil value %(%a+ '(.*)'%)"
   if not state or not failure.text:find "%f[%w]nil%f[%W]" then return false end
-  return has(definition, function(node)
+  return tree.has(definition, function(node)
     local value = tree.value_of(node)
     return (failure.line == 0 or node.line == failure.line)
       and value.key
@@ -118,7 +112,7 @@ end
 -- Returns true if the error names an SQL table or column that the function spells out.
 local function misspells_sql(definition, text)
   local table_name, column = text:match "has no table '(.*)'", text:match "has no column '(.*)'"
-  return has(
+  return tree.has(
     definition,
     function(node) return table_name and node.value == table_name or (node.fields or {})[column] end
   )
@@ -131,10 +125,24 @@ end
 
 local function uses_only_state(definition)
   local inputs = collections.set { table.unpack(definition.scope.parameters, 2) }
-  return not has(
+  return not tree.has(
     definition,
     function(node) return inputs[node.variable] or node.word == "..." end
   )
+end
+
+-- Returns true if other code assigns to a field that the function reads. Made-up arguments may
+-- never have led there.
+local function reads_assigned_field(nodes, definition)
+  local keys = {}
+  for _, node in ipairs(nodes) do
+    for _, target in
+      ipairs(node.targets and not is_within(node, definition) and node.targets or {})
+    do
+      keys[target.key or ""] = true
+    end
+  end
+  return tree.has(definition, function(node) return keys[node.key] end)
 end
 
 -- Returns true if an init function reads the app's config, and then whether it returns that table.
@@ -166,8 +174,8 @@ function M.check(never, files, has_config, findings)
   -- A command that has not accepted its made-up arguments may be the one that prepares the state.
   local is_state_complete = has_config or not reads_config
   for _, one in ipairs(never) do
-    local definition = one.what:find "^command" and definition_of(nodes, one.what)
-    if definition == nil or definition and not uses_only_state(definition) then
+    local definition = definition_of(nodes, one.what)
+    if one.what:find "^command" and not (definition and uses_only_state(definition)) then
       is_state_complete = false
     end
   end
@@ -175,20 +183,22 @@ function M.check(never, files, has_config, findings)
   local function is_certain(one)
     local failure = source.finding_of("fsm.lua", "", one.text)
     local text, definition = failure.text, definition_of(nodes, one.what)
-    if text:find "^a query cannot " or text:find "^a function is not plain data" then
+    if text:find "^a query cannot " or text:find "a function is not plain data$" then
       return true
     end
     if calls_nothing(text) then return true end
     if not definition then return false end
 
     local first = definition.body[1]
-    local is_deliberate = not (text:find "^attempt to " or text:find "^bad argument ")
-    return first and first.target and first.target.name == "error"
-      or misspells_sql(definition, text)
-      or not is_deliberate and is_state_complete and uses_only_state(definition)
-      or not is_deliberate
-        and (has_config or not passes_config)
-        and reads_unset_field(nodes, definition, failure)
+    if first and first.target and first.target.name == "error" then return true end
+    if misspells_sql(definition, text) then return true end
+
+    -- Any other error that the app raises itself may be its way to reject a call.
+    if not (text:find "^attempt to " or text:find "^bad argument ") then return false end
+    if is_state_complete and uses_only_state(definition) then
+      if not reads_assigned_field(nodes, definition) then return true end
+    end
+    return (has_config or not passes_config) and reads_unset_field(nodes, definition, failure)
   end
 
   for _, one in ipairs(never) do

@@ -19,7 +19,7 @@ finding with its file, its line and advice. These are the kinds of findings:
   order         __lt without __le: `<=` differs between builds of Lua
   kept outside  a variable outside the state that a function changes after loading
   shared        a table that is stored in two places in the state, where it becomes two copies
-  holes         the length of a table with nil elements, which may differ in standard Lua
+  holes         a nil element in a stored list, or the length of a table with nil elements
   syntax, loading, sim.lua, raises   code that does not compile or load; errors raised by commands of sim.lua
   never done    a command or query that always fails (one note for all whose arguments were guessed)
   health        a health function that raises an error, or does not return a list of problems
@@ -39,6 +39,9 @@ applies them to three copies of the state machine. The first copy only applies t
 second also runs queries, and the third is restored from its snapshot every few entries. All three
 must agree. The functions of policy.lua are called on made-up members, to find misspelled fields and
 invalid results.
+
+Most findings also stop a deploy. The exceptions are `call`, `health`, `status`, `sim.lua`, `raises`
+in a command, and `never done` if other arguments or data could avoid the error.
 
 To suppress a finding, end its line with `-- check: ignore`. To skip a whole file, such as a bundled
 library, use `-- check: ignore file`. The exit code is 1 if there are findings. Notes point to code
