@@ -133,6 +133,14 @@ describe("the rule about functions that always fail", function()
     { "seconds that become a time", "fsm.declare.c = { arguments = { ttl = 'integer' } } function commands.c(_, a, ctx) ctx.at(ctx.time + a.ttl * 1000, 'd') end function commands.d() end" },
   })
 end)
+
+describe("the rule about times", function()
+  cases("time", "function commands.c(_, _, ctx) ctx.at(%s, 'd') end function commands.d() end", {
+    { "microseconds", "ctx.time * 1000" },
+  }, {
+    { "a power of two that means never", "1 << 50" },
+  })
+end)
 -- stylua: ignore end
 
 it("the replay leaves out a command or query that has used up its time", function()

@@ -130,6 +130,7 @@ void warnings_check_surplus(lua_State *L, const char *name, int count, bool has_
 void warnings_check_time(lua_State *L, const char *name, uint64_t time_ms)
 {
     if (time_ms < YEAR_2004_US || time_ms >= YEAR_2096_US) return;
+    if ((time_ms & (time_ms - 1)) == 0) return; /* 1 << 50 means "never" too. */
     warn(L,
          "%s takes milliseconds, but this time seems to be in microseconds, and will never "
          "come: divide it by 1000 [time]",
