@@ -261,8 +261,8 @@ local WORKFLOWS = {
   },
   {
     'retry{ id = "w1" }',
-    "resume a suspended workflow, or restart a failed or cancelled one, which repeats its effects "
-      .. "with new idempotency keys; skip = true skips a compensation that fails",
+    "resume a suspended workflow, or restart a failed or cancelled one with new idempotency "
+      .. "keys, once its listed calls are dismissed; skip = true skips a compensation that fails",
   },
 }
 

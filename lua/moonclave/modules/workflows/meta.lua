@@ -79,8 +79,9 @@ as JSON, and are limited to 256 KiB each.
 
 ---The options of `flow:call`, which also include the retry options of a single call.
 ---@class moonclave.workflows.call_options: moonclave.workflows.retry_options
----@field compensation? string|moonclave.workflows.compensation The command or action that reverses
----  the call. It also runs if the call is [abandoned](workflows.md#abandoned-steps).
+---@field compensation? string|moonclave.workflows.compensation|false The command or action that
+---  reverses the call. It also runs if the call is [abandoned](workflows.md#abandoned-steps).
+---  `false` declares that the call is [harmless](workflows.md#calls-without-a-compensation).
 
 ---The options of `flow:child`. A `compensation` runs before those of the child's own steps.
 ---@class moonclave.workflows.child_options: moonclave.workflows.step_options

@@ -268,13 +268,16 @@ local function all_compensated(state)
   return true
 end
 
+-- The note that a deleted workflow has left (runs.lua) has no outcome to check.
+local function is_anything() return true end
+
 local function ended_well(invariant)
   return invariant
     and function(state, whole)
       for _, status in ipairs { "done", "failed", "cancelled" } do
         for _, id in ipairs(names.of(state.runs[status])) do
           local run = state.runs[status][id]
-          local fine, why = invariant({
+          local fine, why = (run.is_note and is_anything or invariant)({
             id = id,
             name = run.name,
             status = status,

@@ -254,7 +254,7 @@ for _, name in ipairs { "action", "relay", "lua", "python", "javascript" } do
   local rejected = name == "relay" and "done listed" or "done"
   WORK["caught_" .. name] = {
     place,
-    outcomes("done", rejected, "done", "done listed", SUSPENDED),
+    outcomes("done listed", rejected, "done", "done listed", SUSPENDED),
     uses_attempts = true,
     action = name,
   }

@@ -80,7 +80,7 @@ local function assert_is_listed(call)
   assert.same({ "debit credit", 1 }, { app:notes(), #items })
   assert.matches(("pay (key %s)"):format(call.key), items[1].error, 1, true)
   assert.not_matches("expected_errors", items[1].error)
-  assert.matches("harmless, give the call a compensation", items[1].error)
+  assert.matches("harmless, give the call the option compensation = false", items[1].error)
   return items[1]
 end
 
@@ -135,13 +135,13 @@ describe("a call without a compensation, whose earlier steps are compensated,", 
 
   for _, child in ipairs { "pay", "forwarding" } do
     it(
-      ("is listed when the lost branch that has started %q is compensated"):format(child),
+      ("is listed before the lost branch that has started %q is compensated"):format(child),
       function()
         local body = ('timed(payout_in %q) flow:wait "go" fail()'):format(child)
         local call = interrupt(body, time_out)
-        assert.same({ "debit", {} }, { app:notes(), listed() })
+        assert.same({ "debit", 1 }, { app:notes(), #listed() })
 
-        app:pass(2 * 86400000) -- The children expire.
+        app:pass(2 * 86400000)
         app:signal("w", "go")
         assert.matches("has succeeded", assert_is_listed(call).error)
       end
@@ -182,13 +182,12 @@ describe("a call without a compensation, whose earlier steps are compensated,", 
 
   it("stays listed after flows.retry and flows.delete", function()
     local call = interrupt("payout()", cancel)
-    app:must("flows.retry", { id = "w" })
-    app:answer(app:take "pay"[1], PAID)
-    assert.is_false(app:must("flows.delete", { id = "w" }))
+    assert.equal("conflict", app:rejection("flows.retry", { id = "w" }))
+    assert.is_true(app:must("flows.delete", { id = "w" }))
     assert.matches(call.key, listed()[1].error)
 
     app:must("$failures.dismiss", { kind = "flows", all = true })
-    assert.is_nil(app:query("flows.get", { id = "w" }))
+    assert.same({}, app:query("flows.list").workflows)
   end)
 
   it("is listed as successful if it has succeeded during the cancel", function()
@@ -236,6 +235,27 @@ describe("an abandoned call is not listed", function()
       "if its parent compensates it",
       'timed_child("payout", nil, { compensation = "record" })',
     },
+    { "if it is declared harmless", 'timed_child("payout", { compensation = false })' },
+  } do
+    it(row[1], function()
+      interrupt(row[2], time_out)
+      assert.is_number(app:get "w".ended)
+      assert.same({}, listed())
+    end)
+  end
+
+  it("if its first attempt was rejected before the workflow has seen that", function()
+    start 'flow:first { function() flow:call "pay" end, function() flow:wait "bug" error "a bug" end }'
+    local call = app:take "pay"[1]
+    app:signal("w", "bug")
+    app:answer(call, { error = { code = "declined" } })
+    cancel(true)
+    assert.same({ "cancelled", {} }, { app:get "w".status, listed() })
+  end)
+end)
+
+describe("an abandoned call is also listed", function()
+  for _, row in ipairs {
     { "if its child has no other steps", 'timed_child "pay"' },
     {
       "if the timeout is around it alone",
@@ -251,7 +271,7 @@ describe("an abandoned call is not listed", function()
     it(row[1], function()
       interrupt(row[2], time_out)
       assert.is_number(app:get "w".ended)
-      assert.same({}, listed())
+      assert.matches("a call has no compensation", listed()[1].error)
     end)
   end
 end)

@@ -275,7 +275,7 @@ describe("a workflow", function()
   it("starts again after an outage only with flows.retry and its id", function()
     start(OUTAGE)
     deploy(true)
-    local advice = "again with flows.retry.* repeats any effect that was not compensated"
+    local advice = "again with flows.retry.* uses new idempotency keys"
     assert.matches(advice, select(2, c:retry "flows").message)
     assert(c:command("flows.retry", { name = "main" }))
     c:run(2)

@@ -176,13 +176,13 @@ describe("a call whose second attempt is rejected", function()
     assert.same({ "done", {} }, { app:get "w".status, listed() })
   end)
 
-  it("is not listed if it has used up its attempts, and the workflow catches that", function()
-    begin "try { attempts = 2 }"
-    answer_twice { failure = "timeout" }
+  it("is not listed if it is declared harmless", function()
+    begin "try { compensation = false }"
+    answer_twice()
     assert.same({ "done", {} }, { app:get "w".status, listed() })
   end)
 
-  it("is not listed if the workflow has abandoned it before the rejection", function()
+  it("is listed if the workflow has abandoned it before the rejection", function()
     begin [[
       flow:first { function() flow:call "charge" end, function() flow:wait "stop" end }]]
     app:answer(app:take "charge"[1], { failure = "timeout" })
@@ -190,7 +190,7 @@ describe("a call whose second attempt is rejected", function()
     local call = app:take "charge"[1]
     app:signal("w", "stop")
     app:answer(call, { error = { code = "denied" } })
-    assert.same({ "done", {} }, { app:get "w".status, listed() })
+    assert.matches(call.key .. "%) had begun", listed()[1].error)
   end)
 
   it("is listed together with such calls of earlier rounds", function()
@@ -200,12 +200,14 @@ describe("a call whose second attempt is rejected", function()
     assert_is_listed(second)
   end)
 
-  it("stays listed when flows.retry starts the workflow again, and that succeeds", function()
+  it("stops flows.retry until it is dismissed", function()
     begin 'flow:call "charge"'
     local key = answer_twice()
-    app:must("flows.retry", { id = "w" })
-    app:answer(app:take "charge"[1], { result = true })
-    assert_is_listed(key, "done")
+    assert.equal("conflict", app:rejection("flows.retry", { id = "w" }))
+    assert_is_listed(key, "failed")
+
+    dismiss()
+    assert.equal("running", app:must("flows.retry", { id = "w" }).status)
   end)
 
   it("stays listed when a later suspension of the workflow is dismissed", function()
@@ -229,16 +231,17 @@ describe("a call whose second attempt is rejected", function()
   end)
 
   for whose, body in pairs { ["its workflow"] = "try()", ["its parent"] = 'flow:child "pay"' } do
-    it(("postpones the deletion of %s until it is dismissed"):format(whose), function()
+    it(("stays listed after the deletion of %s"):format(whose), function()
       begin(body)
       local key = answer_twice()
       local id = listed()[1].id
-      assert.equal(id ~= "w", app:command("flows.delete", { id = "w" }))
+      assert.is_true(app:command("flows.delete", { id = "w" }))
       app:pass(1000)
       assert_is_listed(key)
+      assert.equal("not_found", select(2, app:query("flows.get", { id = id })).code)
 
       dismiss()
-      assert.equal("not_found", select(2, app:query("flows.get", { id = id })).code)
+      assert.same({}, app:query("flows.list").workflows)
     end)
   end
 end)

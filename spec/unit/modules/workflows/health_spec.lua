@@ -38,7 +38,7 @@ describe("the health of workflows", function()
     c:run(1)
     local all, first = problems.of(c)
     assert.equal("flows.failed 1", all)
-    assert.matches("a call whose outcome is unknown", first.text)
+    assert.matches("a call that nothing undoes", first.text)
 
     assert(c:dismiss "flows")
     assert.equal("", (problems.of(c)))
@@ -122,7 +122,7 @@ describe("the health of workflows", function()
     assert.matches("time", first.detail)
     assert(c:command("flows.cancel", { id = "ann", force = true }))
     c:run(10)
-    assert.equal("", (problems.of(c)))
+    assert.equal("flows.failed 1", (problems.of(c))) -- The attempt may have charged.
   end)
 
   it("names calls that nobody takes for a minute, and only notes busy workers", function()

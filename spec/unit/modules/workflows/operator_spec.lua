@@ -525,7 +525,8 @@ describe("a bug that a timeout or a parent's cancel has overtaken", function()
     "is not assumed for a call that was given up at once, or whose action is served",
     function()
       local app = workflows.new [[function flows.define.main(flow, ms)
-      flow:first { function() flow:call "act" end, function() flow:sleep(ms) end }
+      flow:first { function() flow:call("act", nil, { compensation = false }) end,
+        function() flow:sleep(ms) end }
     end]]
       app:start("at once", 0)
       app:pass()
@@ -556,7 +557,8 @@ describe("a bug that a timeout or a parent's cancel has overtaken", function()
   for status, rest in pairs { done = "", running = 'flow:wait "end"' } do
     it(("is listed if a dropped call reports it to a %s workflow"):format(status), function()
       local app = workflows.new(([[function flows.define.main(flow)
-        flow:first { function() flow:call "act" end, function() flow:sleep(1000) end }
+        flow:first { function() flow:call("act", nil, { compensation = false }) end,
+          function() flow:sleep(1000) end }
         %s
       end]]):format(rest))
       app:start "w"

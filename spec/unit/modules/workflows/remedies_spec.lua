@@ -260,7 +260,7 @@ end)
 describe("a retry of all failures", function()
   it("rejects compensated workflows without reading their histories", function()
     begin [[for _ = 1, 900 do flow:now() end
-      flow:call("charge", nil, { attempts = 1 })]]
+      flow:call("charge", nil, { attempts = 1, compensation = false })]]
     start()
     app:answer(app:take "charge"[1], { failure = "down", status = 503 })
 

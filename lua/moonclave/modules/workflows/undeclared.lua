@@ -1,0 +1,82 @@
+-- Finds the calls for which effects.lua would have listed the workflows that an older module has
+-- run. Listed workflows never expire, so an app must declare its harmless calls before that rule
+-- applies: otherwise the mail of each unconfirmed sign-up would fill the state.
+--
+--   state.lists_effects  "new" from the deploy that brings the rule until the next, and then true
+local effects = require "moonclave.workflows.effects"
+local history = require "moonclave.workflows.history"
+local listing = require "moonclave.workflows.listing"
+
+local M = {}
+
+-- Whether the calls that have succeeded count. A workflow that is done has no history any more.
+local STATUSES = {
+  { "failed", true },
+  { "cancelled", true },
+  { "compensating", true },
+  { "running", false },
+  { "suspended", false },
+}
+local NAMES_MAX = 100
+
+---Call this in each deploy.
+---@param state table
+function M.note_deploy(state) state.lists_effects = state.lists_effects ~= nil or "new" end
+
+---Adds the undeclared calls of the workflows with one name and status to `lines`, newest first.
+---Only the first workflow with the same calls is replayed.
+---@param world table
+---@param source { status: string, name: string, with_succeeded: boolean }
+---@param budget integer
+---@param lines table<string, boolean>
+local function search(world, source, budget, lines)
+  local seen, name = {}, source.name
+  for id in listing.ids(world, { source.status }, { name = name, order = "newest" }) do
+    local run = world.state.runs[source.status][id]
+    local found = effects.find(history.decode_folded(run.steps), source.with_succeeded)
+    local shape = { run.version }
+    for i, call in ipairs(found) do
+      shape[i + 1] = key(call.step.place, call.step.name)
+    end
+
+    local text = table.concat(shape)
+    if found[1] and not seen[text] then
+      seen[text] = true
+      for _, call in ipairs(effects.without_declared(world, run, found, budget // 2 + 1)) do
+        local at = call.source
+        local where = at and ("%s:%d"):format(at.short_src, at.currentline)
+          or "a step that the new code does not reach in the same way"
+        lines[('the call "%s" in the workflow %s (%s)'):format(call.step.name, name, where)] =
+          true
+      end
+    end
+  end
+end
+
+---Returns a sorted list with a line for each call to declare, if the last deploy has brought the
+---rule. Each name and status gets an equal share of instructions_max, which ends its search.
+---@param world table
+---@return string[]
+function M.find(world)
+  if world.state.lists_effects ~= "new" then return {} end
+  local sources, lines, sorted = {}, {}, {}
+  for _, row in ipairs(STATUSES) do
+    for _, group in ipairs(listing.by_name(world.state, row[1], NAMES_MAX, 1)) do
+      local source = { status = row[1], name = group.name, with_succeeded = row[2] }
+      sources[#sources + 1] = world.define[group.name] and source or nil
+    end
+  end
+
+  for _, source in ipairs(sources) do
+    local budget = world.options.instructions_max // 4 * 3 // #sources + 1
+    ---@diagnostic disable-next-line: undefined-field
+    moonclave._limited(budget, search, tostring, world, source, budget, lines)
+  end
+  for line in pairs(lines) do
+    sorted[#sorted + 1] = line
+  end
+  table.sort(sorted)
+  return sorted
+end
+
+return M

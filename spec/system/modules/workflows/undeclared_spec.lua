@@ -1,0 +1,148 @@
+-- The deploy that brings the listing of calls without a compensation to the workflows of 1.1.0, and
+-- the rollback of that deploy.
+local machines = require "native.machine"
+local releases = require "support.compatibility.releases"
+local shell = require "support.shell"
+local workflows = require "support.units.workflows"
+
+local SOURCE = [[
+  local function fail() error { code = "not_confirmed" } end
+  function fsm.commands.undo() end
+  function flows.define.main(flow, how)
+    local function mail() flow:call("mail", nil, %s) end
+    local function timed(work) flow:first { work, function() flow:sleep(5000) end } end
+    if how == "race" then timed(mail) else mail() end
+    if how == "stock" then flow:sleep(1000) fail() end
+    if not flow:wait("confirmed", how ~= "race" and 10000 or nil) then fail() end
+  end]]
+local HARMLESS = "{ compensation = false }"
+
+local folder, has_release, old, app
+
+local function deploy(bundle, is_rollback)
+  local entry = app:entry()
+  entry.is_rollback = is_rollback
+  assert.equal("ok", (app.machine:upgrade(bundle, entry)))
+  app:pass()
+end
+
+-- Deploys the current module. Returns the problem that would stop that deploy, if there is one.
+local function upgrade(options)
+  deploy(assert(machines.bundle { ["fsm.lua"] = workflows.source(SOURCE:format(options)) }))
+  return app:review "deploy".undeclared_calls
+end
+
+-- Starts a workflow, and answers its call unless that is in a race. Returns the call.
+local function start(id, how)
+  app:start(id, how)
+  local call = app:take "mail"[1]
+  if how ~= "race" then app:answer(call, { result = true }) end
+  return call
+end
+
+local function listed() return app:query("$failures", { kind = "flows" }).items end
+
+describe("with the workflows of 1.1.0,", function()
+  setup(function()
+    folder = shell.folder()
+    has_release = releases.pin_modules("1.1.0", folder.path)
+    shell.write(folder.path .. "/fsm.lua", workflows.source(SOURCE:format "nil"))
+    old = assert(machines.bundle(folder.path))
+  end)
+  teardown(function() folder.remove() end)
+  before_each(function()
+    app = setmetatable({ machine = machines.new(), index = 0, time = 1700000000000 }, workflows)
+    assert.equal("ok", (app.machine:load(old, {}, app:entry())))
+  end)
+
+  local function case(title, test)
+    it(title, function()
+      if not has_release then pending "git lacks the commit of 1.1.0" end
+      test()
+    end)
+  end
+
+  for what, how in pairs { ["a failed workflow"] = "wait", ["an open race"] = "race" } do
+    case(("only the first deploy stops for the call of %s"):format(what), function()
+      start("w", how)
+      app:pass(10000)
+      local problem = upgrade "nil"
+      assert.equal("critical", problem.severity)
+      assert.matches("compensation = false.*%-%-force", problem.message)
+      assert.equal('the call "mail" in the workflow main (fsm.lua:4)', problem.detail)
+      assert.is_nil(upgrade "nil")
+    end)
+
+    case(("the deploy goes on if it declares the call of %s"):format(what), function()
+      start("w", how)
+      app:pass(10000)
+      assert.is_nil(upgrade(HARMLESS))
+    end)
+  end
+
+  case("the deploy goes on if it gives the call a compensation", function()
+    start "w"
+    app:pass(10000)
+    assert.is_nil(upgrade '{ compensation = "undo" }')
+  end)
+
+  case("the deploy names the call among more workflows than it can search", function()
+    for i = 1, 40 do
+      start("w" .. i)
+    end
+    app:pass(10000)
+    local source = workflows.source(SOURCE:format "nil", "{ instructions_max = 20000 }")
+    deploy(assert(machines.bundle { ["fsm.lua"] = source }))
+    assert.equal(1, app:review "deploy".undeclared_calls.count)
+  end)
+
+  case("an open workflow does not stop the deploy, and is listed when it fails", function()
+    local call = start "w"
+    assert.is_nil(upgrade "nil")
+    app:pass(10000)
+    assert.matches(call.key, listed()[1].error)
+  end)
+
+  case("a declaration applies even if a cancel with force skips the replay", function()
+    start "w"
+    upgrade(HARMLESS)
+    app:must("flows.cancel", { id = "w", force = true })
+    assert.same({ "cancelled", {} }, { app:get "w".status, listed() })
+  end)
+
+  case("a retry is rejected if it would repeat a call that was never listed", function()
+    start "w"
+    app:pass(10000)
+    upgrade "nil"
+    local _, err = app:command("flows.retry", { id = "w" })
+    assert.matches("repeat its call of mail.* flows.delete, and flows.start", err.message)
+
+    upgrade(HARMLESS)
+    assert.equal("running", app:must("flows.retry", { id = "w" }).status)
+  end)
+
+  case("a retry is rejected if it would miss a signal that was not kept", function()
+    start("w", "stock")
+    app:signal("w", "confirmed")
+    app:pass(1000)
+    upgrade(HARMLESS)
+    local _, err = app:command("flows.retry", { id = "w" })
+    assert.matches("has not kept its 1 unread signals", err.message)
+  end)
+
+  case("a rollback continues the open workflows, and can dismiss the listed ones", function()
+    upgrade "nil"
+    start "listed"
+    start "deleted"
+    app:pass(10000)
+    app:must("flows.delete", { id = "deleted" })
+    upgrade(HARMLESS)
+    start "open"
+
+    deploy(old, true)
+    assert.equal("done", app:signal("open", "confirmed").status)
+    assert.equal(2, #listed())
+    app:must("$failures.dismiss", { kind = "flows", all = true })
+    assert.same({ {}, 2 }, { listed(), #app:query("flows.list").workflows })
+  end)
+end)
