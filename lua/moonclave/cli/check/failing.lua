@@ -123,6 +123,14 @@ local function calls_nothing(text)
   return kind == "field" or kind == "method" and not string[name]
 end
 
+-- Returns true if a function begins by raising a text. A table may be meant as a rejection.
+local function only_raises(definition)
+  local first = definition.body[1] or {}
+  local raised = first.target and first.target.name == "error" and first.arguments[1]
+  return raised
+    and (raised.type == "string" or raised.operator == ".." or raised.method == "format")
+end
+
 local function uses_only_state(definition)
   local inputs = collections.set { table.unpack(definition.scope.parameters, 2) }
   return not tree.has(
@@ -189,9 +197,7 @@ function M.check(never, files, has_config, findings)
     if calls_nothing(text) then return true end
     if not definition then return false end
 
-    local first = definition.body[1]
-    if first and first.target and first.target.name == "error" then return true end
-    if misspells_sql(definition, text) then return true end
+    if only_raises(definition) or misspells_sql(definition, text) then return true end
 
     -- Any other error that the app raises itself may be its way to reject a call.
     if not (text:find "^attempt to " or text:find "^bad argument ") then return false end

@@ -124,6 +124,7 @@ describe("the rule about functions that always fail", function()
     { "a row that is imported", "function queries.q(_, _, ctx) return ctx.sql.get('rates', { id = 1 }).value end" },
     { "an assertion about the state", "function commands.c(s) assert(s.n > 0, 'empty') end" },
     { "a rejection", "function commands.c() error { code = 'retired' } end" },
+    { "a rejection with a given code", "function commands.c(_, a) error { code = a.code } end" },
     { "a function that an argument chooses", "function commands.c(_, a) helpers[a.kind]() end" },
     { "a state that another command prepares", "function commands.setup(s, a) assert(a.key == 'secret') s.cfg = { rate = 1 } end function queries.q(s) return s.cfg.rate end" },
     { "a state that a guarded command prepares", "function commands.setup(s, a) if a.key == 'secret' then s.cfg = { rate = 1 } end end function queries.q(s) return s.cfg.rate end" },
