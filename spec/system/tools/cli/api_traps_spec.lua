@@ -47,6 +47,10 @@ describe("an app with the traps of api.lua", function()
   cluster.it("deploys only once it is cured, and then gives the right results", function()
     local c <close> = cluster.new { nodes = 1, app = false }
     c:launch()
+    cluster.eventually("n1 leads", function()
+      local response = c:http("n1", "GET", "/v1/status")
+      return response and json.decode(response.body).role == "leader"
+    end)
     local function deploy(status, choice)
       local api = API:gsub("<([^|>]*)|([^>]*)>", choice)
       shell.write_files(folder.path, { ["fsm.lua"] = FSM, ["api.lua"] = api })

@@ -209,7 +209,7 @@ describe("moonclave check, about 429 and 503,", function()
     assert.matches("error(err)", text, 1, true)
     for _, ending in ipairs {
       "return a.status or 500 -- found",
-      "local status = cluster.http_status(a) if status >= 500 then error(a) end return status -- found",
+      "local s = cluster.http_status(a) if s >= 500 then error(a) end return s -- found",
       'if type(a) ~= "table" then error(a) end return a.status -- found',
       'if a.code == "exhausted" then return 429 end error(a) -- found',
       'if a.code == "internal" then log(a) end return cluster.http_status(a.code) -- found',
@@ -260,7 +260,8 @@ describe("moonclave check, about 429 and 503,", function()
       "local ok, a, b = moonclave.try(next, r) if ok then return a, b end return a.status",
       "local s, b = next(r) if s == 429 then return 429, {} end return s, b",
       'if os.getenv "CLOSED" then return 503 end return next(r)',
-      'if not moonclave.try(cluster.command, "take", {}, { key = false }) then return 429 end return next(r)',
+      'if not moonclave.try(cluster.command, "take", {}, { key = false }) then return 429 end '
+        .. "return next(r)",
     } do
       with_middleware(body)
     end
