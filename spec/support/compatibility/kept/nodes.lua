@@ -202,7 +202,9 @@ function M.continue(folder, source, upgrades, rolls_back)
   local client <close> = connect(c)
   M.run_steps(c, client, scenario, steps.before_upgrade or {})
   if upgrades then
-    assert(client:admin("finalize", moonclave.object()))
+    repeat
+      local raised = assert(client:admin("finalize", moonclave.object()))
+    until raised.level == raised.previous_level
     -- The additional file makes this a new app, even if no module has changed.
     local app = c.folder .. "/app"
     shell.must("cp -r '%s/scenario/app' '%s' && echo >'%s/new.lua'", folder, app, app)
