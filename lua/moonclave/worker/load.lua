@@ -20,6 +20,7 @@ local middleware = require "moonclave.worker.routes.middleware"
 local operations = require "moonclave.worker.routes.operations"
 local retries = require "moonclave.worker.retries"
 local with_checks = require "moonclave.worker.routes.checks"
+local work_modules = require "moonclave.worker.external"
 local SEGMENTS_MAX = 16
 local TOKEN_HEADER_BYTES_MAX = 64 -- as in src/node/script/api/routes.c
 
@@ -321,7 +322,8 @@ return function(config, names)
   report.limits = limits_of(routes)
   report.operations = operations.read(routes)
   report.actions = read.actions and names_of(api.actions) or nil
-  report.has_tasks = next(api.tasks or {}) ~= nil
+  -- A restore holds the work of external workers like that of tasks.
+  report.has_tasks = next(api.tasks or {}) ~= nil or work_modules(names)[1] ~= nil
   -- If one of the app's modules reads this field, the field belongs to that module.
   if not read.token_header then report.token_header = token_header_of(api.token_header) end
 

@@ -92,6 +92,12 @@ static bool machine_rejects(void *context, struct slice body, struct buffer *rep
     return rejects;
 }
 
+static bool machine_has_function(void *context, struct slice name)
+{
+    const struct fsm_app *app = ((const struct fsm *)context)->app;
+    return fsm_find(&app->commands, name) != NULL || fsm_find(&app->queries, name) != NULL;
+}
+
 /* Random numbers in a query have the seed of the last applied entry: the same query gives the same
  * answer. Only here do the limits of queries apply. */
 static enum error_code machine_query(void *context, struct slice body, struct buffer *reply)
@@ -171,6 +177,7 @@ void fsm_machine(struct fsm *fsm, struct machine *machine)
         .set_run_limits = machine_set_run_limits,
         .apply = machine_apply,
         .rejects = machine_rejects,
+        .has_function = machine_has_function,
         .query = machine_query,
         .saw = machine_saw,
         .hash = machine_hash,

@@ -13,6 +13,7 @@ local resolve_rules = require "moonclave.worker.access".resolve
 local reviews = require "moonclave.cli.deploy.reviews"
 local system_root = require "moonclave.cli.stored.system_root"
 local tree = require "moonclave.cli.stored.tree"
+local work_modules = require "moonclave.worker.external"
 
 local M = {}
 
@@ -45,13 +46,10 @@ end
 -- Returns the names of the modules that hand out work to external workers, and the commands of the
 -- overdue timers that may push a job to one of them.
 local function find_workers(names, timers)
-  local commands, workers, pushers = collections.set(names.commands), fsm.array {}, fsm.array {}
-  local has_queue = false
-  for _, module in ipairs(names.modules and names.modules.list or {}) do
-    if commands[module.name .. ".work"] or commands[module.name .. ".take"] then
-      table.insert(workers, module.name)
-      has_queue = has_queue or commands[module.name .. ".push"]
-    end
+  local commands, workers = collections.set(names.commands), fsm.array(work_modules(names))
+  local pushers, has_queue = fsm.array {}, false
+  for _, module in ipairs(workers) do
+    has_queue = has_queue or commands[module .. ".push"]
   end
 
   -- A queue's own timers only make its existing jobs ready.
@@ -78,7 +76,7 @@ end
 --   reviews   the result of review_modules
 --   importing true if an import was unfinished when the backup was made
 --   revoked   the names of the tokens that the backup has revoked
---   tasks     true if the backup's app has tasks, or nil if that is not known
+--   tasks     true if the backup's app has tasks or work for external workers; nil if not known
 --   workers, new_keys   the results of find_workers
 function M.make(reader, about, status, app, without_rows, api, running)
   local machine, revoked = offline.load_app(reader, about), fsm.array {}
@@ -246,11 +244,9 @@ function M.lines(preview)
     )
   end
   if preview.workers[1] then
-    note_names(
-      ("workers:  external workers of %s are not held, and will still run: stop any first"):format(
-        table.concat(preview.workers, ", ")
-      )
-    )
+    local text = "workers:  no hold covers a command of your own that takes work from %s for an "
+      .. "external worker: stop any such worker first"
+    note_names(text:format(table.concat(preview.workers, ", ")))
   end
   if not preview.access then
     note "warning:  the leader has not reported the backup's access rules and tasks"

@@ -1,4 +1,4 @@
--- After a restore, the app's actions and tasks wait for `moonclave restore --release`.
+-- After a restore, actions, tasks and external workers wait for `moonclave restore --release`.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
@@ -20,6 +20,13 @@ return {
   tasks = { note = function() log "the task runs" end },
   actions = { pay = function() log "the action pays" end },
 }]]
+local OUTSIDE = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+local flows = fsm.use("flows", require "moonclave.workflows")
+function flows.define.order(flow) flow:call "pay" end
+fsm.use("jobs", require "moonclave.queue")
+fsm.use("quota", require "moonclave.limiter")
+return fsm]]
 
 local old_commit
 for _, release in ipairs(releases.list()) do
@@ -55,7 +62,7 @@ describe("the hold after a restore", function()
       local now = status()
       return now.ready and not now.workers.loading and now.workers.serving > 0
     end)
-    assert.matches("actions and tasks are held", expect.exit(1, run "health"))
+    assert.matches("external workers are held", expect.exit(1, run "health"))
     assert.same({ true, 0 }, { status().work_held, #status().tasks })
     assert.same({ 0, 0 }, { count "the task runs", count "the action pays" })
   end
@@ -98,7 +105,7 @@ describe("the hold after a restore", function()
       start_empty { nodes = 3 }
       local text = must("restore", backup, "--yes")
       assert.matches("timers of due push gets a new idempotency key", text)
-      assert.matches("external workers of jobs are not held", text)
+      assert.matches("\nhold: [^\n]*external workers will wait", text)
       assert.matches("\nheld: [^\n]*restore %-%-release", text)
       expect_held()
 
@@ -178,9 +185,61 @@ describe("the hold after a restore", function()
   end
 
   cluster.it("also follows a restore by the program of 1.1.0", function()
-    start_empty { nodes = 1 }
+    start_empty { nodes = 1, flags = { "--initial-level=6" } }
     expect.exit(0, run_with(programs.of_commit(old_commit), "restore", backup, "--yes"))
     expect_held()
+  end)
+
+  cluster.it("covers an app of 1.1.0 that has only external workers", function()
+    local old = programs.of_commit(old_commit)
+    shell.write_files(folder .. "/outside", { ["fsm.lua"] = OUTSIDE })
+    c = cluster.started {
+      nodes = 1,
+      app = folder .. "/outside",
+      wrap = function(_, _, _, arguments) return old, arguments end,
+    }
+    local function send(name, command, arguments)
+      local response = c:http(name, "POST", "/v1/command/" .. command, json.encode(arguments))
+      return response.status, json.decode(response.body)
+    end
+    for n = 1, 2 do
+      send("n1", "jobs.push", { body = n })
+    end
+    send("n1", "flows.start", { name = "order", id = "o" })
+    local _, begun = send("n1", "jobs.work", { actions = { "job" }, lease_ms = 3600000 })
+    expect.exit(0, run_with(old, "backup", folder .. "/outside.backup"))
+    c:close()
+
+    start_empty { nodes = 2 }
+    local text = must("restore", folder .. "/outside.backup", "--yes")
+    assert.matches("takes work from flows, jobs for.*\nhold: .*\nheld: ", text)
+    local TAKERS = {
+      ["jobs.take"] = { lease_ms = 9000 },
+      ["jobs.work"] = { actions = { "job" } },
+      ["flows.work"] = { actions = { "pay" }, take = 5 },
+    }
+    for _ = 1, 2 do
+      for command, arguments in pairs(TAKERS) do
+        for _, name in ipairs(c.names) do
+          cluster.eventually(command .. " is rejected", function()
+            local code, err = send(name, command, arguments)
+            assert.equal(503, code)
+            return json.encode(err):find "restore %-%-release", json.encode(err)
+          end)
+        end
+      end
+      must("member", "transfer")
+    end
+
+    -- Neither an outcome nor another module's `take` is held.
+    local answer = { key = begun.calls[1].key, token = begun.calls[1].token, result = true }
+    local code, reply = send(c:leader(), "jobs.work", { answers = { answer }, take = 0 })
+    assert.same({ 200, {} }, { code, reply.rejected })
+    assert.equal(200, (send(c:leader(), "quota.take", { name = "ann", limit = 5 })))
+
+    must("restore", "--release")
+    assert.equal(2, select(2, send(c:leader(), "jobs.take", TAKERS["jobs.take"])).body)
+    assert.equal(1, #select(2, send(c:leader(), "flows.work", TAKERS["flows.work"])).calls)
   end)
 
   cluster.it("is not promised beside a member of 1.1.0", function()
@@ -191,7 +250,7 @@ describe("the hold after a restore", function()
       end,
     }
     local text = expect.exit(1, run("restore", backup, "--yes"))
-    assert.matches("nothing was sent: the release on n2 would run", text)
+    assert.matches("nothing was sent: the release on n2 would let", text)
     assert.not_matches("\nh[eo]ld:", text)
     assert.not_matches("\nh[eo]ld:", must("restore", backup, "--yes", "--release"))
     cluster.eventually("a payment", function() return count "the action pays" > 0 end)

@@ -243,6 +243,7 @@ void propose_poll(struct host *host)
         skip_reject(host, commands->first);
     reject_for_space(host);
     time_hold_reject_commands(host);
+    work_hold_reject_takers(host);
     bool more = true;
     while (more && commands->count > 0 && host_runs(host))
         more = propose_commands(host);

@@ -1,6 +1,7 @@
 /*
  * The hold after a restore. Restored data would repeat the work that was done since the backup, so
- * no leader runs the app's tasks and actions until an operator releases them.
+ * no leader runs the app's tasks and actions, or lets an external worker take work, until an
+ * operator releases them. entries/work_hold.c reads the hold.
  *
  * The hold is the label HOST_HELD_AFTER of every member, which releases without a hold carry along
  * and ignore. Its value is a log index, and any restore after that index is held. The leader
@@ -13,26 +14,6 @@
 
 #include <inttypes.h>
 #include <stdio.h>
-#include <stdlib.h>
-
-/* A member that a leader of an earlier release has added lacks the label. */
-static const char *find_label(const struct raft_configuration *configuration)
-{
-    const char *value = NULL;
-    for (size_t i = 0; value == NULL && i < configuration->server_count; i++)
-        value = server_label(&configuration->servers[i], HOST_HELD_AFTER);
-    return value;
-}
-
-bool host_holds_work(const struct host *host)
-{
-    const raft_index restored = host->replica.system.restored_index;
-    if (restored == 0 || host->raft == NULL) return false;
-    struct raft_status status;
-    raft_status(host->raft, &status);
-    const char *after = find_label(status.configuration);
-    return after != NULL && restored > strtoull(after, NULL, 10);
-}
 
 /* A null value removes the label. */
 static enum error_code label_all(struct raft_configuration *wanted, const char *id,
@@ -57,7 +38,7 @@ static void retry(struct host *host, struct waiter *waiter)
 
 static void release(struct host *host, struct waiter *waiter)
 {
-    if (find_label(host->status.configuration) != NULL) {
+    if (work_hold_label(host->status.configuration) != NULL) {
         propose_label(host, NULL);
     } else if (!host->status.configuration_pending) {
         answer_number(host, waiter, "index", host->status.configuration_index);
@@ -90,7 +71,7 @@ void restore_propose(struct host *host, struct waiter *waiter, struct slice argu
 
     char index[24];
     snprintf(index, sizeof index, "%" PRIu64, host->status.last_index);
-    if (!may_start_tasks(host, arguments) || find_label(host->status.configuration) != NULL ||
+    if (!may_start_tasks(host, arguments) || work_hold_label(host->status.configuration) != NULL ||
         propose_label(host, index))
         restore_propose_step(host, waiter, arguments);
     else

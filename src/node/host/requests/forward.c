@@ -160,7 +160,7 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
     } else if (reply->code == ERROR_UNAVAILABLE && app_rules_is_outdated(host, waiter)) {
         arrive_again(host, waiter);
     } else if (reply->code == ERROR_UNAVAILABLE && retry_at(host) < waiter->deadline_us &&
-               !time_hold_is_rejection(reply)) {
+               !time_hold_is_rejection(reply) && !work_hold_is_rejection(reply)) {
         waiter->term = 0;
         answer_suspend(host, waiter, retry_at(host));
     } else if (lost(reply, waiter) && may_ask_again(host, waiter)) {
