@@ -103,7 +103,7 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  [search text](indexes.md#text-search). With `ignore_accents = true`, `Sao` finds `São`.
 ---@field keep_ms? integer If set, each row is deleted this many milliseconds after it was last
 ---  written.
----@field large_rows? boolean Unstable. Chooses the [layout](sql.md#large-rows) that suits rows of
+---@field large_rows? boolean Chooses the [layout](sql.md#large-rows) that suits rows of
 ---  more than 1 kB. Changing it rewrites the table.
 
 ---The declaration of a column that has more than a type.
@@ -239,6 +239,7 @@ function ctx.sql.update(table, key, values) end
 ---The options of `ctx.sql.range`.
 ---@class moonclave.sql_range
 ---@field from? string|number|boolean The inclusive lower bound for the key column after the prefix.
+---  On an optional column, `to` needs it, and `null` includes the rows without a value.
 ---@field to? string|number|boolean The inclusive upper bound for the key column after the prefix.
 ---@field column? string The name of the key column after the prefix. It is an error if the prefix
 ---  ends elsewhere, for example because one of its values is nil.

@@ -74,7 +74,7 @@ describe("the declaration of a document column", function()
       ['columns.doc = types.list "text"'] = 'doc.items: a type is "any"',
       ['columns.doc = "any"'] = 'or a list or a map, as in types.map "any"',
       ['columns.doc = types.list "string?"'] = "doc.items: an item cannot be missing",
-      ['columns.doc = types.list("any", { default = {} })'] = "doc: remove `default`",
+      ['columns.doc = types.list(types.list("any", { default = {} }))'] = "items: remove `default`",
       ['columns.doc = types.list("any", { max = 5 })'] = "doc: remove `max`",
       ['columns.doc = types.list("any", { computed = print })'] = "doc: remove `computed`",
       ['columns.doc = types.list("any", { references = "t" })'] = "doc: remove `references`",
@@ -112,7 +112,7 @@ describe("a deploy", function()
       ['columns.text, columns.doc = "string?", "string"'] = 'list("integer") to "string"',
       ['columns.text, columns.doc = "string?", "list"'] = 'to types.list("any")',
       [BEFORE .. ' columns.new = "map"'] = "declare it "
-        .. 'as types.optional(types.map("any")), or give it renamed_from',
+        .. 'as types.optional(types.map("any")), or give it a default, or renamed_from',
     } do
       has(message, select(2, deploy(text)))
     end
@@ -159,6 +159,72 @@ describe("a deploy", function()
       end
     end
     assert.is_true(changes > 10)
+  end)
+end)
+
+describe("the default of a document column", function()
+  local function column(kind, default)
+    return ("columns.doc = types.%s, { default = %s }) "):format(kind, default)
+  end
+  local TAGS = column('list("string"', '{ "new" }')
+
+  it("is stored as the text that a write of the same value has", function()
+    for text, expected in pairs {
+      [column('list("any"', "{}")] = "[]",
+      [column('map("any"', "{}")] = "{}",
+      [column('map(types.list "integer"', "{ b = { 2.0 }, a = {} }")] = '{"a":[],"b":[2]}',
+      [column('list("any"', "{ 0.5, moonclave.object {} }")] = "[0.5,{}]",
+    } do
+      start(text)
+      assert.equal(expected, machine:sql().tables.t.columns[1].default)
+    end
+  end)
+
+  it("must fit the type, be small, and belong to a required column", function()
+    for text, message in pairs {
+      [column('list("string"', "{ 1 }")] = "doc.default[1] must be a string",
+      [column('list("string"', '"[]"')] = "doc.default must be a list, but it is a string",
+      [column('list("string"', "false")] = "doc.default must be a list",
+      [column('map("any"', "{ 1 }")] = "doc.default must be a map",
+      [column('list("any"', "{ 0 / 0 }")] = "infinite or NaN",
+      [column('list("any"', "{ null }")] = "plain data without null",
+      [column('list("any"', '{ ("x"):rep(1024) }')] = "at most 1024 bytes",
+      ['columns.doc = { type = "list?", default = {} }'] = "doc has a default, so it is never NULL",
+    } do
+      has(message, objection(text))
+    end
+  end)
+
+  it(
+    "needs level 7",
+    function() has("a default only after `moonclave upgrade finalize`", objection(TAGS, 6)) end
+  )
+
+  it(
+    "goes to existing rows and to writes without the column, and is no shared table",
+    function()
+      start ""
+      run 'sql.put("t", { id = 1 })'
+      ok(deploy(TAGS))
+      run [[sql.put("t", { id = 2, doc = { "a" } }) sql.update("t", { id = 2 }, { doc = null })
+      table.insert(sql.get("t", { id = 1 }).doc, "b") sql.insert("t", { id = 3 })]]
+      ok(deploy(column('list("string"', "{}")))
+      run 'sql.put("t", { id = 4 })'
+      assert.equal(
+        '[{"doc":["new"],"id":1},{"doc":["new"],"id":2},{"doc":["new"],"id":3},{"doc":[],"id":4}]',
+        all_rows()
+      )
+    end
+  )
+
+  it("goes to the rows that were added after a rollback", function()
+    start ""
+    ok(deploy(TAGS))
+    run 'sql.put("t", { id = 1, doc = { "own" } })'
+    ok(deploy("", ROLLBACK))
+    run 'sql.put("t", { id = 1 }) sql.put("t", { id = 2 })'
+    ok(deploy(TAGS))
+    assert.equal('[{"doc":["own"],"id":1},{"doc":["new"],"id":2}]', all_rows())
   end)
 end)
 
