@@ -356,14 +356,20 @@ function M.names(level)
   return reply[2]
 end
 
----Returns the list of probes, each as one line.
-function M.probes()
+---Returns the list of probes, each as one line. With `level`, it lacks those of later levels.
+function M.probes(level)
   local probes = {}
   for _, line in ipairs(releases.read_lines "spec/rules/behaviour/probes.txt") do
     local rest = line:match "^ +( .*)"
     table.insert(probes, rest and table.remove(probes) .. rest or line)
   end
-  return probes
+
+  local chosen = {}
+  for _, probe in ipairs(probes) do
+    local first, rest = probe:match "^since (%d+) (.*)"
+    if tonumber(first or 0) <= (level or math.huge) then chosen[#chosen + 1] = rest or probe end
+  end
+  return chosen
 end
 
 ---Returns the outcome of a probe at a level.
@@ -378,7 +384,7 @@ function M.records(level)
   for name, kind in pairs(M.names(level)) do
     records[("name %s %s"):format(name, kind)] = true
   end
-  for _, probe in ipairs(M.probes()) do
+  for _, probe in ipairs(M.probes(level)) do
     records[("probe %s => %s"):format(probe, M.run(probe, level))] = true
   end
   return records

@@ -20,7 +20,7 @@ describe("each level", function()
 
     for level = OLD, channel.level_max - 1 do
       local lines = {}
-      for _, probe in ipairs(measure.probes()) do
+      for _, probe in ipairs(measure.probes(level)) do
         local why = twins.difference(probe, level)
         if why and not is_listed[probe] then
           lines[#lines + 1] = ("%s\n  %s"):format(probe, why)

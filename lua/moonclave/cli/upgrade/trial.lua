@@ -13,6 +13,7 @@ local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local lookups = require "moonclave.cli.rows.lookups"
 local modules = require "moonclave.cli.stored.modules"
+local null_ranges = require "moonclave.cli.check.null_ranges"
 local pass_risks = require "moonclave.cli.deploy.pass_risks"
 local plural = require "moonclave.base.format".plural
 local reviews = require "moonclave.cli.deploy.reviews"
@@ -83,6 +84,16 @@ local function compare_declarations(job)
     end
   end
   return true
+end
+
+-- ---- what the new level rejects ----
+
+-- The calls that are tried may not reach such a range, and no query is among them.
+local function check_ranges(job)
+  if job.about.level >= null_ranges.LEVEL or job.level < null_ranges.LEVEL then return end
+  for _, one in ipairs(null_ranges.find(job.old, (fsm.files(job.app.bundle)))) do
+    add(job, "problems", "%s:%d would fail: %s", one.file, one.line, one.text)
+  end
 end
 
 -- ---- filled and computed columns ----
@@ -245,6 +256,7 @@ local function compare(job)
   }
 
   if not compare_declarations(job) then return end
+  check_ranges(job)
   compare_columns(job)
   compare_reviews(job)
   compare_runs(job)
@@ -274,8 +286,9 @@ local function run(level, prepare)
   return job.result
 end
 
----Tries the app of a cluster that runs `level` at the level `target`, with its open workflows, pending
----timers and recent commands. Returns a result. `timeout` is nil, or the seconds for each read.
+---Tries the app of a cluster that runs `level` at the level `target`, with its open workflows,
+---pending timers and recent commands. Returns a result. `timeout` is nil, or the seconds for each
+---read.
 function M.of_cluster(cluster, level, target, timeout)
   return run(target, function(job)
     if level < channel.level_min then

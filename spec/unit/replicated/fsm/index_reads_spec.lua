@@ -12,6 +12,9 @@ fsm.sql = { tables = { t = {
     by_name = { "name", unique = true, ignore_case = true },
     by_place = { "board", "place" },
     first = { "place", where = { board = { 1 } } },
+    named = { "name", where = { name = { except = null } } },
+    boards = { "board", where = { board = { 1, 2 } } },
+    by_board = { "place", "board" },
   },
 } } }
 local function run(_, code, ctx)
@@ -36,8 +39,8 @@ function fsm.init(_, ctx)
 end
 return fsm]]
 
-local function run(code, command)
-  local machine = fsm.new()
+local function run(code, command, level)
+  local machine = fsm.new(nil, level)
   assert.same({ "ok" }, { machine:load(fsm.bundle { ["fsm.lua"] = APP }, {}, { index = 1 }) })
   local outcome, reply = machine:apply({ index = 2 }, command or "run", code)
   return outcome == "ok" and reply or reply.message
@@ -63,7 +66,7 @@ describe("reading an index", function()
 
   for arguments, expected in pairs {
     ["'t.by_name', 'all'"] = "3 2 4 1",
-    ["'t.by_name', 'all', { after = sql.get('t', { id = 3 }), to = 'c' }"] = "2 4",
+    ["'t.by_name', 'all', { after = sql.get('t', { id = 3 }), from = null, to = 'c' }"] = "2 4",
     ["'t.by_place', { board = null }"] = "4",
     ["'t.by_place', { board = 1 }, { from = 0 }"] = "1 3",
     ["'t.by_place', { board = 1 }, { after = -0.5, limit = 1 }"] = "1",
@@ -124,4 +127,36 @@ describe("reading an index", function()
       )
     end
   )
+end)
+
+describe("a `to` on an optional column", function()
+  local function ids(arguments, level) return run("return ids(" .. arguments .. ")", nil, level) end
+
+  for arguments, earlier in pairs {
+    ["'t.by_name', 'all', { to = 'b' }"] = "3 2",
+    ["'t.by_name', 'all', { to = 'b', reverse = true }"] = "2 3",
+    ["'t.by_name', 'all', { from = -math.huge, to = 'b' }"] = "3 2",
+    ["'t.by_board', { place = 0 }, { to = 5 }"] = "4",
+  } do
+    it("needs a `from` from level 7 on: " .. arguments, function()
+      assert.matches("`to` needs a `from`.*`from = 0`.*`from = null`", ids(arguments))
+      assert.same({ earlier, earlier }, { ids(arguments, 5), ids(arguments, 6) })
+    end)
+  end
+
+  for arguments, expected in pairs {
+    ["'t.by_name', 'all', { from = '', to = 'b' }"] = "2",
+    ["'t.by_name', 'all', { from = null, to = 'b' }"] = "3 2",
+    ["'t.by_name', 'all', { from = null, to = 'b', reverse = true }"] = "2 3",
+    ["'t.by_name', 'all', { to = math.huge }"] = "3 2 4 1",
+    ["'t.by_name', { name = null }, { to = 3 }"] = "3",
+    ["'t.by_place', { board = 1 }, { to = 0 }"] = "2",
+    ["'t.named', 'all', { to = 'b' }"] = "4 2",
+    ["'t.boards', 'all', { to = 1 }"] = "1 2 3",
+  } do
+    it(
+      "is the same at each level if NULL is not in doubt: " .. arguments,
+      function() assert.same({ expected, expected }, { ids(arguments, 6), ids(arguments) }) end
+    )
+  end
 end)
