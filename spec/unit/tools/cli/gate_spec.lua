@@ -144,6 +144,12 @@ describe("the rule about times", function()
 end)
 -- stylua: ignore end
 
+it("a timer that each deploy would set again stops the first app too", function()
+  local code =
+    "function commands.tick() end function fsm.on_deploy(_, ctx) ctx.every(1000, 'tick') end"
+  assert.matches("tick", objections(code)[1])
+end)
+
 it("the replay leaves out a command or query that has used up its time", function()
   local code = "function commands.c() end function queries.q() end"
   local app = { bundle = fsm.bundle { ["fsm.lua"] = APP:format(code) }, name_s = -1 }
