@@ -310,7 +310,7 @@ local MISTAKES = {
   {
     "hides the newest call of an action in a span",
     "history.lua",
-    "not has_call[step.name]",
+    "not (step.label and has_call[step.name])",
     "false",
   },
 }

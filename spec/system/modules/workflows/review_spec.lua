@@ -114,7 +114,7 @@ function fsm.commands.save(_, given, ctx) ctx.sql.put("notes", { id = given.id, 
       local _ <close> = start(source:format "text", 1)
       send("start", '{"id":"b","name":"broken","input":{}}')
       write(source:format "txet")
-      local text = deploy(0, "--dry-run")
+      local text = deploy(1, "--dry-run") -- The command always fails, which stops the deploy.
       has(
         text,
         "only the new version has this problem in flows: workflows named main are suspended"
