@@ -1,0 +1,372 @@
+-- Plays one seed: one order in a state machine without a cluster. This file acts as the workers,
+-- the network, the client and the operator, and sets the clock.
+local audits = require "scripts.verify.workflows.search.audit"
+local json = require "moonclave.json"
+local ledgers = require "scripts.verify.workflows.search.ledger"
+local machines = require "native.machine"
+local programs = require "scripts.verify.workflows.search.programs"
+local randoms = require "moonclave.kit.sim.random"
+local workflows = require "support.units.workflows"
+
+---@class search.world
+---@field app table as in support.units.workflows
+---@field random moonclave.sim.random
+---@field program search.program
+---@field ledger search.ledger
+---@field audit search.audit
+---@field attempts table[] the calls whose requests are on their way to the provider
+---@field items table[] the ended workflows in `failures`
+---@field story string[]
+---@field met table<string, true> the situations that have occurred
+---@field was_listed? boolean
+---@field is_deleted? boolean
+---@field is_calm? boolean no further faults occur
+
+local ORDER_ID, DAY_MS = "order-PERSONAL", 86400000
+local ACTIONS = { "charge", "payout", "mail", "refund" }
+local HAS_ENDED = { done = true, failed = true, cancelled = true }
+local CALM_ROUNDS_MAX = 200
+
+---@param world search.world
+---@param text string
+---@param ... any
+local function tell(world, text, ...) table.insert(world.story, text:format(...)) end
+
+---Sends a command, and returns its result. It may be rejected, but must not fail.
+---@param world search.world
+---@param name string
+---@param arguments table
+---@return any, table?
+local function send(world, name, arguments)
+  local result, err = world.app:command(name, arguments)
+  assert(not err or err.code ~= "command_failed", err and err.message)
+  tell(world, "%s %s: %s", name, json.encode(arguments), err and err.code or "accepted")
+  return result, err
+end
+
+---Returns the order and its descendants.
+---@param world search.world
+---@return table[]
+local function family(world)
+  return world.app:query("flows.list", { prefix = ORDER_ID, limit = 500 }).workflows
+end
+
+---Reads what the app and the operator can see.
+---@param world search.world
+local function observe(world)
+  local app, audit = world.app, world.audit
+  audit:read_log(app.machine:logged())
+  for _, workflow in ipairs(family(world)) do
+    if audit.statuses[workflow.id] ~= workflow.status then
+      tell(world, "  %s is %s", workflow.id, workflow.status)
+    end
+    audit.statuses[workflow.id] = workflow.status
+    for _, receipt in ipairs(workflow.id == ORDER_ID and workflow.result or {}) do
+      audit.final[receipt] = true
+    end
+  end
+
+  local order = world.program.kinds.restart and app:query("flows.get", { id = ORDER_ID })
+  if order and order.input.drop then audit:close_round(order.input.drop) end
+
+  world.items = {}
+  for _, item in ipairs(app:query("$failures", { kind = "flows", limit = 500 }).items) do
+    if HAS_ENDED[audit.statuses[item.id] or "done"] then table.insert(world.items, item) end
+  end
+  world.was_listed = world.was_listed or world.items[1] ~= nil
+end
+
+-- ---- the workers and the provider ----
+
+---@type table<string, fun(world: search.world)>
+local steps = {}
+
+function steps.take(world)
+  for _, call in ipairs(world.app:take(table.unpack(ACTIONS))) do
+    local ids, id = {}, call.id
+    while id do
+      ids[id], id = true, (world.app:query("flows.get", { id = id }) or {}).parent
+    end
+    world.audit.calls[call.key] = world.audit.calls[call.key]
+      or { action = call.action, workflows = ids, is_reversible = call.input.kind ~= "payout" }
+    table.insert(world.attempts, call)
+    tell(world, "%s takes %s %s, attempt %d", call.id, call.action, call.key, call.attempt)
+  end
+end
+
+local FAULTS = { "dropped", "dropped", "silent", "unsent" }
+local TROUBLE = { "refused", "bug", table.unpack(FAULTS) }
+local FAILURES = {
+  dropped = { failure = "the connection was closed" },
+  unsent = { failure = "the connection was refused" },
+  bug = { failure = "the response cannot be read", status = 500, final = true },
+}
+
+---Returns the answer of an attempt, or nil if its worker dies.
+---@param world search.world
+---@param call table
+---@param fault string?
+---@return table?
+local function answer_to(world, call, fault)
+  -- Credentials are checked before the key, so this says nothing about earlier requests.
+  if fault == "refused" then return { error = { code = "refused", message = "PERSONAL" } } end
+  local answer = fault ~= "unsent" and world.ledger:execute(call, world.random:boolean(0.1))
+  local failure = FAILURES[fault]
+  if failure then
+    return { failure = failure.failure, status = failure.status, final = failure.final }
+  end
+  return not fault and answer or nil
+end
+
+---@param world search.world
+---@param call table
+---@return boolean
+local function is_awaited(world, call)
+  local renewal = { key = call.key, token = call.token, renew = true }
+  return not world.app:must("flows.work", { answers = { renewal }, take = 0 }).rejected[1]
+end
+
+-- A request may arrive at any time, also after its lease has ended or its workflow was deleted.
+function steps.answer(world)
+  local random, is_ordinary = world.random, world.program.is_ordinary
+  local call = world.attempts[1] and table.remove(world.attempts, random(#world.attempts))
+  if not call then return end
+  local fault = not world.is_calm
+      and random:boolean(0.3)
+      and random:choice(is_ordinary and FAULTS or TROUBLE)
+    or nil
+  if fault and not is_ordinary then world.audit.has_trouble = true end
+
+  local answer = answer_to(world, call, fault)
+  if answer and answer.error and call.attempt == 1 and is_awaited(world, call) then
+    world.audit.calls[call.key].is_declined = true
+  end
+  local rejection = answer and world.app:answer(call, answer)
+  tell(
+    world,
+    "%s is answered: %s %s %s",
+    call.key,
+    json.encode(world.ledger.answers[call.key] or {}),
+    fault or "",
+    rejection or ""
+  )
+end
+
+function steps.pass(world)
+  local ms = world.random:choice { 100, 1000, 1000, 6000, 40000 }
+  -- A lease that ends uses up an attempt.
+  if ms > 1000 and not world.program.is_ordinary and world.attempts[1] then
+    world.audit.has_trouble = true
+  end
+  tell(world, "%d ms pass", ms)
+  world.app:pass(ms)
+end
+
+-- ---- the client and the operator ----
+
+function steps.signal(world)
+  local names, audit = world.program.signals, world.audit
+  local name = names[1] and world.random:choice(names)
+  local receipt = name and "v" .. name
+  if not name or audit.signals[receipt] then return end
+  local signal = { name = name, is_late = audit.timed_out[name] }
+  local value = { receipt = receipt, customer = "PERSONAL" }
+  if send(world, "flows.signal", { id = ORDER_ID, name = name, value = value }) then
+    audit.signals[receipt], world.met.signal = signal, true
+  end
+end
+
+function steps.cancel(world)
+  local open = world.app:query("flows.list", { status = "running" }).workflows
+  local id = open[1] and world.random:boolean(0.3) and world.random:choice(open).id or ORDER_ID
+  if send(world, "flows.cancel", { id = id, force = world.random:boolean(0.4) }) then
+    world.met.cancel = true
+  end
+end
+
+function steps.retry(world)
+  local has_ended = HAS_ENDED[world.audit.statuses[ORDER_ID]]
+  local _, err = send(world, "flows.retry", { id = ORDER_ID })
+  if not has_ended then return end
+  if err and err.code == "conflict" then world.met["refused retry"] = true end
+  if err then return end
+  world.met.retry = true
+  world.audit:note_retry()
+end
+
+function steps.dismiss(world)
+  local item = world.items[1] and world.random:choice(world.items)
+  if not item or not send(world, "$failures.dismiss", { kind = "flows", id = item.id }) then
+    return
+  end
+  tell(world, "  %s", item.error)
+  world.audit:dismiss(item)
+end
+
+function steps.delete(world)
+  local is_deleted = send(world, "flows.delete", { id = ORDER_ID })
+  if is_deleted == nil then return end
+  world.is_deleted, world.met[is_deleted and "delete" or "postponed delete"] =
+    is_deleted or world.is_deleted, true
+end
+
+function steps.delete_child(world)
+  local list = family(world)
+  local child = list[2] and list[world.random(2, #list)]
+  if child and send(world, "flows.delete", { id = child.id }) then
+    world.met["deleted child"] = true
+  end
+end
+
+local WEIGHTS = {
+  take = 8,
+  answer = 8,
+  pass = 5,
+  signal = 3,
+  cancel = 1,
+  retry = 2,
+  dismiss = 1,
+  delete = 1,
+  delete_child = 1,
+}
+
+-- Each seed leaves out some kinds of steps, so that many orders also end undisturbed.
+---@param random moonclave.sim.random
+---@return { name: string, weight: number }[]
+local function choose_steps(random)
+  local list = {}
+  for name in ("take answer pass signal cancel retry dismiss delete delete_child"):gmatch "%S+" do
+    if WEIGHTS[name] > 2 or random:boolean(0.6) then
+      list[#list + 1] = { name = name, weight = WEIGHTS[name] }
+    end
+  end
+  return list
+end
+
+-- ---- a seed ----
+
+---@param world search.world
+---@param chosen { name: string, weight: number }[]
+---@param total integer
+local function take_steps(world, chosen, total)
+  for _ = 1, total do
+    local told = #world.story
+    local step = world.random:weighted(chosen) --[[@as { name: string }]]
+    steps[step.name](world)
+    if #world.story > told then observe(world) end
+  end
+end
+
+---Ends the faults, and lets all work finish. The operator resumes suspended workflows.
+---@param world search.world
+local function finish(world)
+  world.is_calm = true
+  for _ = 1, CALM_ROUNDS_MAX do
+    local counts = world.app:query "flows.counts"
+    local open = counts.running + counts.compensating + counts.suspended + counts.calls
+    if open + #world.attempts == 0 then return end
+    if counts.suspended > 0 then send(world, "flows.retry", { name = "order" }) end
+    steps.take(world)
+    while world.attempts[1] do
+      steps.answer(world)
+      observe(world)
+    end
+    world.app:pass(20000)
+    observe(world)
+  end
+  world.audit:complain "never ends"
+end
+
+---@param world search.world
+local function check_erasure(world)
+  local state = world.app.machine:encode()
+  if world.is_deleted and state:find("PERSONAL", 1, true) then
+    world.audit:complain "not erased"
+  end
+end
+
+---Returns an app whose workers have already taken each action.
+---@param bundle string
+---@return table
+local function new_app(bundle)
+  local app = { machine = machines.new(), index = 0, time = 1700000000000 }
+  assert(app.machine:load(bundle, {}, setmetatable(app, workflows):entry()) == "ok")
+  for _, action in ipairs(ACTIONS) do
+    app:must("flows.start", { id = action, name = "opening", input = action })
+    app:answer(app:take(action)[1], { result = true })
+  end
+  return app
+end
+
+---Takes steps, and then deploys `bundle`. Returns false if a workflow has ended or restarted before
+---that, because the older module has then decided what is listed.
+---@param world search.world
+---@param bundle string
+---@param chosen { name: string, weight: number }[]
+---@return boolean
+local function upgrade_midway(world, bundle, chosen)
+  take_steps(world, chosen, world.random(8))
+  for _, status in pairs(world.audit.statuses) do
+    if HAS_ENDED[status] or world.met.retry then return false end
+  end
+  if world.program.kinds.restart then
+    local input = world.app:get(ORDER_ID).input
+    if input.keep or input.drop then return false end
+  end
+  -- The older module has not recorded whether a payout that it has abandoned had begun.
+  if not world.program.is_ordinary then world.audit.has_trouble = true end
+  tell(world, "a deploy brings the current module")
+  assert(world.app.machine:upgrade(bundle, world.app:entry()) == "ok")
+  return true
+end
+
+---Plays a seed with the app in `bundle`, which `upgrade` may replace while the order is open.
+---Returns the outcomes of the effects and the world, or nil if the seed cannot be judged.
+---@param seed integer
+---@param bundle string
+---@param upgrade string?
+---@return string[]?, search.world
+return function(seed, bundle, upgrade)
+  local random, ledger = randoms.new(seed), ledgers.new()
+  local app = new_app(bundle)
+  ---@type search.world
+  local world = {
+    app = app,
+    random = random,
+    program = programs.new(random),
+    ledger = ledger,
+    audit = audits.new(ledger, ORDER_ID),
+    attempts = {},
+    items = {},
+    story = {},
+    met = {},
+  }
+
+  tell(world, "%s", programs.text(world.program.node))
+  app:must(
+    "flows.start",
+    { id = ORDER_ID, name = "order", input = { node = world.program.node } }
+  )
+  observe(world)
+  local chosen = choose_steps(random)
+  if upgrade and not upgrade_midway(world, upgrade, chosen) then return nil, world end
+  take_steps(world, chosen, random(10, 60))
+  finish(world)
+  if random:boolean(0.5) then
+    take_steps(world, { { name = "dismiss", weight = 1 } }, random(0, 1))
+    take_steps(world, { { name = "retry", weight = 1 } }, 1)
+    finish(world)
+  end
+
+  -- A delete must not wait for keep_ms, and an item must outlast it.
+  if random:boolean(0.3) then steps.delete(world) end
+  app:pass(60000)
+  app:pass(60000)
+  check_erasure(world)
+  app:pass(2 * DAY_MS)
+  observe(world)
+  for _, item in ipairs(world.items) do
+    tell(world, "listed: %s: %s", item.id, item.error)
+  end
+  return world.audit:close(world.items, world.was_listed == true), world
+end
