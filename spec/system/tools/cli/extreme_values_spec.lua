@@ -34,7 +34,7 @@ local function depth(value) return type(value) == "table" and 1 + depth(value.a)
 function fsm.commands.echo(_, value) assert(depth(value) < 128, "the deepest") end]]
 local MOVES = [[
 function fsm.migrate(state)
-  state.moved, state.deep = state.deep, state.large
+  state.moved, state.deep = state.deep, copy(state.large)
   return state
 end]]
 
