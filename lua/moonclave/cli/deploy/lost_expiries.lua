@@ -16,9 +16,9 @@ local M = {}
 
 local SAMPLES_MAX = 100 -- the keys of one table that are searched for in the added data
 local NEVER_MS = (1 << 53) - 1
-local TEXT = "%s expires, but after the deploy %s would stay for ever. Assigning or copying a value "
-  .. "drops its expiry: read `local time = expires(t, k)` first, and call `expire(u, k, time)` "
-  .. "afterwards, or `expire(u, k, nil)` if the key is meant to stay"
+local TEXT = "%s expires, but after the deploy %s would stay for ever. Assigning or copying a "
+  .. "value drops its expiry: read `local time = expires(t, k)` first, and call "
+  .. "`expire(u, k, time)` afterwards, or `expire(u, k, nil)` if the key is meant to stay"
 
 -- ---- expiries as a tree ----
 
@@ -79,15 +79,16 @@ end
 -- Visits the expiries of the old state within the table at `path`. `noted` counts its expiring keys
 -- that are gone, and the others.
 local function visit_old(search, path, old, new)
-  local noted, wanted = { [true] = 0, [false] = 0 }, nil
+  local noted, wanted = { gone = 0, others = 0 }, nil
   for _, key in ipairs(old.expiries[KEYS] or NONE) do
     if search.kept then return end
     local is = child(new, key)
     if old.expiries[key][TIME] then
       local is_gone = is.value == nil
       if not is_gone and is.expiries == NONE then search.kept = extended(path, key) end
-      noted[is_gone] = noted[is_gone] + 1
-      if noted[is_gone] <= SAMPLES_MAX then
+      local kind = is_gone and "gone" or "others"
+      noted[kind] = noted[kind] + 1
+      if noted[kind] <= SAMPLES_MAX then
         wanted = note_wanted(search, path, key, old, is_gone)
       end
     elseif not is.expiries[TIME] then
@@ -95,7 +96,7 @@ local function visit_old(search, path, old, new)
     end
   end
 
-  local are_renamed = noted[true] == old.count and new.count == old.count
+  local are_renamed = noted.gone == old.count and new.count == old.count
   if are_renamed and new.expiries == NONE then
     wanted.found = false
     table.insert(search.found, wanted)

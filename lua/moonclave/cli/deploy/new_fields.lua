@@ -27,9 +27,6 @@ local TEXT =
   "%s, because a deploy does not call `init`: raise `version`, and %s in `migrate` too"
 local IGNORE = ". If only new clusters need it, end its line with `-- check: ignore`"
 
----A part of each finding's text.
-M.CAUSE = "a deploy does not call `init`"
-
 -- Returns a machine with the first state of an app, or nil if `init` fails.
 local function started(job, bundle, entry)
   local machine = fsm.new(job.about.settings, job.about.level)
@@ -98,8 +95,8 @@ local function is_default(node, side)
   return side.value == (node.type == "number" and tonumber(node.value) or node.value)
 end
 
--- Returns true if the code treats a missing field like the value that `init` gives it: that value is
--- false, or each function that reads the field supplies it, as in `state.tags or {}`.
+-- Returns true if the code treats a missing field like the value that `init` gives it: that value
+-- is false, or each function that reads the field supplies it, as in `state.tags or {}`.
 local function is_optional(files, key, side)
   local supplies, is_compared = {}, false
   each_mention(files, key, function(node, parent)

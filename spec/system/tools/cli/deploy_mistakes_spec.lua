@@ -8,7 +8,7 @@ local FSM = [[
 local fsm = require "moonclave.fsm" { version = %d }
 function fsm.init(_, ctx) return { sessions = {}, timer = ctx.every(3600000, "sweep"), %s } end
 function fsm.commands.sweep() end
-function fsm.commands.sign_in(s, _, ctx) s.sessions.k = 1 expire(s.sessions, "k", ctx.time + 1e9) end
+function fsm.commands.sign_in(s) s.sessions.k = 1 expire(s.sessions, "k", 1 << 50) end
 %s
 return fsm]]
 local STEP = "function fsm.migrate(s) s.limit = 5 return s end"

@@ -86,7 +86,7 @@ describe("a deploy that keeps the version", function()
     }
   end
   local function module(version, body)
-    return ("fsm.use('m', { version = %d, commands = {}, migrate = function(s) %s return s end })\n"):format(
+    return ("fsm.use('m', { version = %d, migrate = function(s) %s return s end })\n"):format(
       version,
       body
     )
@@ -381,7 +381,9 @@ describe("a deploy with keys that expire", function()
   keeps(
     "renamed keys with their times",
     migrate [[local old = s.sessions s.sessions = {}
-    for id, user in pairs(old) do s.sessions[user] = id expire(s.sessions, user, expires(old, id)) end]]
+    for id, user in pairs(old) do
+      s.sessions[user] = id expire(s.sessions, user, expires(old, id))
+    end]]
   )
 
   it("only warns of a loss that the running version shares", function()
@@ -429,12 +431,14 @@ describe("a deploy that sets timers", function()
   keeps("a timer that runs once", TICK .. on_deploy "ctx.after(50, 'tick')")
   keeps(
     "an old timer that ends itself",
-    "function fsm.commands.tick(s, _, ctx) if ctx.timer ~= s.t then return ctx.cancel(ctx.timer) end end\n"
+    "function fsm.commands.tick(s, _, ctx) if ctx.timer ~= s.t "
+      .. "then return ctx.cancel(ctx.timer) end end\n"
       .. on_deploy "s.t = ctx.every(50, 'tick')"
   )
   keeps(
     "a chain of timers that ends",
-    "function fsm.commands.tick(s, _, ctx) s.n = s.n - 1 if s.n > 0 then ctx.after(50, 'tick') end end\n"
+    "function fsm.commands.tick(s, _, ctx) s.n = s.n - 1 if s.n "
+      .. "> 0 then ctx.after(50, 'tick') end end\n"
       .. on_deploy "s.n = 20 ctx.after(50, 'tick')"
   )
   accepts(
