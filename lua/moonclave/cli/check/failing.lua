@@ -93,7 +93,7 @@ local function may_set(nodes, key, definition, line)
   return false
 end
 
--- Returns true if the error is about nil, and its line reads a field of the state that nothing sets.
+-- Returns true if the error is about nil, and its line reads a state field that nothing sets.
 local function reads_unset_field(nodes, definition, failure)
   local state, named =
     definition.scope.parameters[1], failure.text:match "nil value %(%a+ '(.*)'%)"

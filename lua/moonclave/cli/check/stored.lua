@@ -50,8 +50,8 @@ local function calls(node, name)
   return target and target.key == name and target.base.name == "table" and node.arguments[1]
 end
 
--- Returns a list of { node, body, list, place, value, target }: the statements that put a value, or nil,
--- into the table `list` of the state.
+-- Returns a list of { node, body, list, place, value, target }: the statements that put a value,
+-- or nil, into the table `list` of the state.
 local function writes_of(file)
   local writes = {}
   local function add(node, list, value, target)

@@ -160,7 +160,9 @@ describe("a finding that predicts a wrong result", function()
       0,
       [[local flows = fsm.use("flows", require "moonclave.workflows")
       function flows.define.order(flow) flow:call "pay" end
-      function fsm.commands.buy(_, _, ctx) flows.start { type = "order", id = "" .. ctx.new_id() } end]]
+      function fsm.commands.buy(_, _, ctx)
+        flows.start { type = "order", id = "" .. ctx.new_id() }
+      end]]
     )
     assert.is_nil(io.open(c.folder .. "/ran"))
   end)

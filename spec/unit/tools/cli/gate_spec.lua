@@ -14,7 +14,9 @@ local APP = [[
 local fsm = require "moonclave.fsm" { version = 1 }
 local commands, queries, helpers = fsm.commands, fsm.queries, {}
 fsm.sql.tables.rates = { key = { "id" }, columns = { id = "integer", value = "integer?" } }
-function fsm.init() return { a = {}, b = {}, list = { { id = 1 }, { id = 2 }, { id = 3 } }, n = 0 } end
+function fsm.init()
+  return { a = {}, b = {}, list = { { id = 1 }, { id = 2 }, { id = 3 } }, n = 0 }
+end
 %s
 return fsm]]
 -- Made-up arguments never reach `%s`, so only the source can show a mistake.
@@ -65,7 +67,8 @@ describe("the rule about a table in two places", function()
     { "a move from a list", "local u = {} table.insert(s.a, u) table.remove(s.a) s.b.u = u" },
     { "a table that is stored again", "local u = {} s.a[a.id] = u u.n = 1 s.a[a.id] = u" },
     { "a new table in each round", "for _, to in ipairs(a.to) do\nlocal m = {} s.a[to] = m end" },
-    { "the first free place", "local m = {}\nfor i = 1, 9 do if not s.a[i] then s.a[i] = m break end end" },
+    { "the first free place",
+      "local m = {}\nfor i = 1, 9 do if not s.a[i] then s.a[i] = m break end end" },
     { "a result", "local u, out = {}, {} s.a[a.id] = u out[1] = u return out" },
     { "a new value of the local", "local u = {} s.a.u = u u = {} s.b.u = u" },
   })
@@ -78,23 +81,33 @@ end)
 
 describe("the rule about holes", function()
   cases("holes", GUARDED, {
-    { "a removal in ipairs", "for i, x in ipairs(s.list) do if x.id == a.id then s.list[i] = nil end end" },
-    { "a removal with break", "for i, x in ipairs(s.list) do if x.id == a.id then s.list[i] = nil break end end" },
-    { "a removal in a numeric loop", "for i = 1, #s.list do if s.list[i].done then s.list[i] = nil end end" },
+    { "a removal in ipairs",
+      "for i, x in ipairs(s.list) do if x.id == a.id then s.list[i] = nil end end" },
+    { "a removal with break",
+      "for i, x in ipairs(s.list) do if x.id == a.id then s.list[i] = nil break end end" },
+    { "a removal in a numeric loop",
+      "for i = 1, #s.list do if s.list[i].done then s.list[i] = nil end end" },
     { "a removal in pairs", "for i, x in pairs(s.list) do if x.done then s.list[i] = nil end end" },
     { "a removal at a given position", "s.list[a.at] = nil" },
     { "a removal through locals", "local list, i = s.list, a.at list[i] = nil" },
   }, {
-    { "table.remove", "for i, x in ipairs(s.list) do if x.id == a.id then table.remove(s.list, i) end end" },
+    { "table.remove",
+      "for i, x in ipairs(s.list) do if x.id == a.id then table.remove(s.list, i) end end" },
     { "a removal of the last element", "s.list[#s.list] = nil" },
-    { "a swap with the last element", "local n = #s.list s.list[a.at] = s.list[n] s.list[n] = nil" },
+    { "a swap with the last element",
+      "local n = #s.list s.list[a.at] = s.list[n] s.list[n] = nil" },
     { "a loop that clears the list", "for i in ipairs(s.list) do s.list[i] = nil end" },
-    { "a loop that cuts the list", "for i in ipairs(s.list) do if i > a.max then s.list[i] = nil end end" },
-    { "a loop from the end", "for i = #s.list, 1, -1 do if s.list[i].done then s.list[i] = nil else break end end" },
+    { "a loop that cuts the list",
+      "for i in ipairs(s.list) do if i > a.max then s.list[i] = nil end end" },
+    { "a loop from the end",
+      "for i = #s.list, 1, -1 do if s.list[i].done then s.list[i] = nil else break end "
+        .. "end" },
     { "a removal from a map", "s.a[a.id] = nil" },
     { "a stack with a count", "s.list[s.n] = nil s.n = s.n - 1" },
     { "an element that is false", "s.list[a.at] = false" },
-    { "a list that is compacted", "local n = 0 for i, x in ipairs(s.list) do if x.done then s.list[i] = nil else n = n + 1 s.list[i] = nil s.list[n] = x end end" },
+    { "a list that is compacted",
+      "local n = 0 for i, x in ipairs(s.list) do if x.done then s.list[i] = nil else n = "
+        .. "n + 1 s.list[i] = nil s.list[n] = x end end" },
   })
   cases("holes", "function commands.run(s, a) %s end", {
     { "a hole that a later call meets", "table.insert(s.list, 1) s.list[1] = nil" },
@@ -106,32 +119,49 @@ end)
 describe("the rule about functions that always fail", function()
   cases("never done", "%s", {
     { "a misspelled field of the state", "function queries.q(s, a) return s.typo[a.user] end" },
-    { "a field that init lacks", "function commands.c(s, a) s.total = s.total + 1 s.a.x = a.x end" },
+    { "a field that init lacks",
+      "function commands.c(s, a) s.total = s.total + 1 s.a.x = a.x end" },
     { "a missing list", "function commands.c(s, a) table.insert(s.log, a.x) end" },
-    { "a missing table behind a local", "function queries.q(s, a) local t = s.typo\nreturn t[a.k] end" },
+    { "a missing table behind a local",
+      "function queries.q(s, a) local t = s.typo\nreturn t[a.k] end" },
     { "a missing function", "function commands.c(s, a) s.a.x = helpers.clean(a.x) end" },
     { "a query that writes", "function queries.q(s, a) s.n = s.n + 1 return a.x end" },
-    { "a misspelled SQL table", "function queries.q(_, a, ctx) return ctx.sql.get('rate', { id = a.id }) end" },
-    { "a misspelled column", "function commands.c(_, a, ctx) ctx.sql.put('rates', { id = 1, valeu = a.v or 1 }) end" },
+    { "a misspelled SQL table",
+      "function queries.q(_, a, ctx) return ctx.sql.get('rate', { id = a.id }) end" },
+    { "a misspelled column",
+      "function commands.c(_, a, ctx) ctx.sql.put('rates', { id = 1, valeu = a.v or 1 }) "
+        .. "end" },
     { "a wrong type in the state", "function queries.q(s) return s.a + 1 end" },
     { "an unconditional error", "function commands.c(_, a) error('to do: ' .. tostring(a.x)) end" },
     { "a result that cannot be sent", "function queries.q(s, a) return { a.x, pairs(s.a) } end" },
   }, {
     { "a lookup of a made-up key", "function queries.q(s, a) return s.a[a.id].name end" },
     { "nested arguments", "function commands.c(s, a) s.n = a.order.lines.count end" },
-    { "an assertion about arguments", "function commands.c(_, a) assert(a.mail:find '@x.org') end" },
+    { "an assertion about arguments",
+      "function commands.c(_, a) assert(a.mail:find '@x.org') end" },
     { "a field of the user", "function queries.q(s, _, ctx) return s.a[ctx.user.org.id] end" },
-    { "a row that is imported", "function queries.q(_, _, ctx) return ctx.sql.get('rates', { id = 1 }).value end" },
+    { "a row that is imported",
+      "function queries.q(_, _, ctx) return ctx.sql.get('rates', { id = 1 }).value end" },
     { "an assertion about the state", "function commands.c(s) assert(s.n > 0, 'empty') end" },
     { "a rejection", "function commands.c() error { code = 'retired' } end" },
     { "a rejection with a given code", "function commands.c(_, a) error { code = a.code } end" },
     { "a function that an argument chooses", "function commands.c(_, a) helpers[a.kind]() end" },
-    { "a state that another command prepares", "function commands.setup(s, a) assert(a.key == 'secret') s.cfg = { rate = 1 } end function queries.q(s) return s.cfg.rate end" },
-    { "a state that a guarded command prepares", "function commands.setup(s, a) if a.key == 'secret' then s.cfg = { rate = 1 } end end function queries.q(s) return s.cfg.rate end" },
-    { "a state from an unknown config", "function fsm.init(c) return { rate = c.rate } end function queries.q(s) return s.rate * 2 end" },
-    { "a state that is the config", "function fsm.init(c) return c end function queries.q(s, a) return s.rates[a.k] end" },
-    { "an optional flag in the failing line", "function queries.q(s, a) return s.closed or s.a[a.id].name end" },
-    { "seconds that become a time", "fsm.declare.c = { arguments = { ttl = 'integer' } } function commands.c(_, a, ctx) ctx.at(ctx.time + a.ttl * 1000, 'd') end function commands.d() end" },
+    { "a state that another command prepares",
+      "function commands.setup(s, a) assert(a.key == 'secret') s.cfg = { rate = 1 } end "
+        .. "function queries.q(s) return s.cfg.rate end" },
+    { "a state that a guarded command prepares",
+      "function commands.setup(s, a) if a.key == 'secret' then s.cfg = { rate = 1 } end "
+        .. "end function queries.q(s) return s.cfg.rate end" },
+    { "a state from an unknown config",
+      "function fsm.init(c) return { rate = c.rate } end function queries.q(s) return "
+        .. "s.rate * 2 end" },
+    { "a state that is the config",
+      "function fsm.init(c) return c end function queries.q(s, a) return s.rates[a.k] end" },
+    { "an optional flag in the failing line",
+      "function queries.q(s, a) return s.closed or s.a[a.id].name end" },
+    { "seconds that become a time",
+      "fsm.declare.c = { arguments = { ttl = 'integer' } } function commands.c(_, a, ctx) "
+        .. "ctx.at(ctx.time + a.ttl * 1000, 'd') end function commands.d() end" },
   })
 end)
 
