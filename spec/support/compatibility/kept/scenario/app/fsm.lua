@@ -82,8 +82,9 @@ fsm.sql = {
       columns = {
         path = "string",
         body = types.map "any",
+        labels = types.list("string", { default = { "new" } }),
         plain = {
-          type = "string",
+          type = "string?",
           computed = function(row) return json.encode_plain(row.body) end,
         },
       },
@@ -276,6 +277,9 @@ function commands.revise(_, args, ctx)
   page.plain = nil
   ctx.sql.put("pages", page)
   local plain = json.encode_plain(page.body)
+  assert(
+    ctx.sql.range("pages.by_plain", "all", { from = null, to = plain })().labels[1] == "new"
+  )
   return ctx.sql.range("pages.by_plain", { plain = plain })().body.title
 end
 
