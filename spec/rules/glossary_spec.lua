@@ -4,7 +4,9 @@ local shell = require "support.shell"
 
 -- The files and folders whose identifiers may contain the noun.
 local EXCEPTIONS = {
+  "lua/moonclave/cli/command/deploy.lua", -- for the flag --same-answers
   "lua/moonclave/cli/command/inspect/replay.lua", -- for a field of the output of --json
+  "lua/moonclave/cli/repl/functions/data.lua", -- for the option same_answers
   "lua/moonclave/modules/",
   "lua/moonclave/node/monitor/health.lua", -- for the public code no_answer
   "lua/moonclave/worker/attempts.lua",

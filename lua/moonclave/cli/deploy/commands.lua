@@ -2,6 +2,7 @@
 -- may load without errors, and then fail in every write. Both machines get the same inputs in the
 -- same order. A call that neither version accepts changes nothing, so it is tried again with other
 -- arguments (variants.lua), until it reaches the code behind the command's checks.
+local replies = require "moonclave.cli.deploy.replies"
 local collections = require "moonclave.base.collections"
 local samples = require "moonclave.cli.deploy.sample"
 local variants = require "moonclave.cli.deploy.variants"
@@ -10,87 +11,56 @@ local M = {}
 
 local SEARCHES_MAX = 10 -- A command is no longer varied after this many calls in a row have failed.
 
-local function is_rejection(code) return code == "rejected" or code == "bad_request" end
-
--- Runs a variant of a call on both machines. Returns { code, reply, error_code, old_code,
--- is_varied }, as from sample:try. `old_code` is nil if the new version has skipped the call.
+-- Runs a variant of a call on both machines, and returns the result of replies.compare.
 local function attempt(replay, call, variant)
   local arguments = variants.apply(call.arguments, variant)
   local function try(sample, machine)
-    local code, reply, error_code = sample:try(
+    local reply = sample:reply_of(
       call.name,
       function() return machine:apply(call.entry, call.name, arguments, call.user, call.caller) end
     )
-    replay.check_outcome(code)
-    return code, reply, error_code
+    replay.check_outcome(reply.code)
+    return reply
   end
 
-  local code, reply, error_code = try(replay.new_sample, replay.new)
-  local outcome =
-    { code = code, reply = reply, error_code = error_code, is_varied = next(variant) ~= nil }
-  if code == "skipped" then return outcome end
+  local new = try(replay.new_sample, replay.new)
+  local old = new.code ~= "skipped" and try(replay.old_sample, replay.old) or nil
+  local outcome = replies.compare(old, new)
+  outcome.arguments, outcome.is_varied = arguments, next(variant) ~= nil
+  if not old then return outcome end
 
-  local old_code, old_reply, old_error_code = try(replay.old_sample, replay.old)
-  outcome.old_code = old_code
-  if old_code == "ok" then
+  -- Once a write has reached only one machine, other replies may differ for that reason alone.
+  if replay.is_uneven then outcome.difference = nil end
+  replay.is_uneven = replay.is_uneven or old.code == "skipped" and new.code == "ok"
+
+  if old.code == "ok" then
     replay.is_always_duplicate[call.name] = false
-  elseif old_error_code == "duplicate" and replay.is_always_duplicate[call.name] == nil then
+  elseif old.error_code == "duplicate" and replay.is_always_duplicate[call.name] == nil then
     replay.is_always_duplicate[call.name] = true
   end
 
-  if code == "ok" or old_code == "ok" then
+  if new.code == "ok" or old.code == "ok" then
     -- An id that differs between the versions would lead later calls to different data.
-    local is_shared = code == old_code and collections.equal(reply, old_reply)
-    replay.variants:keep(variant, arguments, is_shared and old_reply or nil)
+    local is_shared = new.code == old.code and collections.equal(new.body, old.body)
+    replay.variants:keep(variant, arguments, is_shared and old.body or nil)
   end
   return outcome
 end
 
--- The verdicts on a call, from the most serious to the least. "fails" means an error other than a
--- rejection.
-local VERDICTS = {
-  "breaks", -- The new version fails, and the running version succeeds.
-  "fails_for_rejection", -- The new version fails, and the running version rejects the call.
-  "fails_uncompared", -- The new version fails, and the running version has skipped the call.
-  "rejects", -- The new version rejects the call, and the running version succeeds.
-  "fails_in_both",
-  "succeeds",
-  "is_rejected", -- The new version rejects the call, and the running version does not succeed.
-  "skipped",
-}
-local RANKS = {}
-for rank, verdict in ipairs(VERDICTS) do
-  RANKS[verdict] = rank
-end
-
-local function verdict_of(outcome)
-  local code, old_code = outcome.code, outcome.old_code
-  if code == "ok" then return "succeeds" end
-  if code == "skipped" then return "skipped" end
-  if is_rejection(code) then return old_code == "ok" and "rejects" or "is_rejected" end
-  if old_code == "ok" then return "breaks" end
-  if old_code == "skipped" then return "fails_uncompared" end
-  return is_rejection(old_code) and "fails_for_rejection" or "fails_in_both"
-end
-
--- Runs a variant, and updates call.outcome, which is the most serious one so far. `counts` is nil,
--- or the set of the verdicts that may do so. Returns true if no further variant is needed, because
--- a version has succeeded or has skipped the call.
+-- Runs a variant, and records it in `call`. `counts` is nil, or the set of the verdicts that may
+-- become the call's outcome. Returns true if no further variant is needed, because a version has
+-- succeeded or has skipped the call.
 local function try_variant(replay, call, variant, counts)
   local outcome = attempt(replay, call, variant)
-  outcome.verdict = verdict_of(outcome)
-  if outcome.code == "ok" then replay.succeeded[call.name] = true end
-  local is_worse = not call.outcome or RANKS[outcome.verdict] < RANKS[call.outcome.verdict]
-  if is_worse and (not counts or counts[outcome.verdict]) then call.outcome = outcome end
-  return outcome.code == "ok"
-    or outcome.code == "skipped"
-    or outcome.old_code == "ok"
-    or outcome.old_code == "skipped"
+  local code, old_code = outcome.new.code, (outcome.old or {}).code
+  if code == "ok" then replay.succeeded[call.name] = true end
+  replies.note(call, outcome, counts)
+  return code == "ok" or code == "skipped" or old_code == "ok" or old_code == "skipped"
 end
 
 -- A failure of both versions on made-up arguments says nothing about the app's real traffic.
 local OF_FURTHER = collections.set { "breaks", "fails_for_rejection", "rejects", "succeeds" }
-local OF_UNUSED = collections.set { "breaks", "fails_for_rejection" }
+local OF_UNUSED = collections.set { "breaks", "fails_for_rejection", "succeeds" }
 
 local function try_call(replay, call)
   local searches = replay.searches[call.name] or 0
@@ -128,12 +98,12 @@ end
 local function rejections(calls)
   local groups, list = {}, {}
   for _, call in ipairs(calls) do
-    local outcome = call.outcome
-    if outcome.verdict == "is_rejected" then
-      local code = tostring(outcome.error_code or outcome.code)
+    local reply = call.outcome.new
+    if call.outcome.verdict == "is_rejected" then
+      local code = tostring(reply.error_code or reply.code)
       local key = call.name .. " " .. code
       groups[key] = groups[key]
-        or { name = call.name, code = code, count = 0, error = tostring(outcome.reply or code) }
+        or { name = call.name, code = code, count = 0, error = tostring(reply.body or code) }
       groups[key].count = groups[key].count + 1
     end
   end
@@ -143,58 +113,18 @@ local function rejections(calls)
   return list
 end
 
--- Returns the result of M.try, without `rejections` and `untested`.
-local function summarize(calls)
-  local result, tried, findings = { commands = 0, succeeded = 0, findings = {} }, {}, {}
-  for _, call in ipairs(calls) do
-    local name, outcome = call.name, call.outcome
-    local verdict = outcome.verdict
-    if verdict == "skipped" then
-      samples.note_skipped(result, name, outcome.reply)
-    else
-      result.commands, tried[name] = result.commands + 1, (tried[name] or 0) + 1
-    end
-
-    if verdict == "succeeds" then
-      result.succeeded = result.succeeded + 1
-    elseif verdict ~= "skipped" and verdict ~= "is_rejected" then
-      local key = RANKS[verdict] .. name
-      findings[key] = findings[key]
-        or {
-          name = name,
-          kind = verdict,
-          count = 0,
-          error = outcome.reply,
-          is_varied = true,
-          has_users = true,
-        }
-      findings[key].count = findings[key].count + 1
-      findings[key].is_varied = findings[key].is_varied and outcome.is_varied
-      findings[key].has_users = findings[key].has_users and call.user ~= nil
-    end
-  end
-
-  for i, key in ipairs(collections.keys(findings)) do
-    result.findings[i], findings[key].tried = findings[key], tried[findings[key].name]
-  end
-  return result
-end
-
 -- Tries `calls`, a list of { name, entry, arguments, user, caller }, on the machines `job.old` and
 -- `job.new`, which read from `job.cache`. job.check_outcome(code) raises if a call has no outcome.
--- Returns:
---   commands   the number of calls that were tried
---   succeeded  the number of those that have succeeded with the new version, without a finding
---   skipped    nil, or the calls that were not tried (sample.lua)
---   findings   a list of { name, kind, count, tried, error, is_varied, has_users }, the most
---              serious first. `count` of the `tried` calls of a command have the verdict `kind`.
---              `error` is the first error. `is_varied` says that none of those calls had its real
---              arguments, and `has_users` that each had a ctx.user
+-- Returns the result of replies.summarize for `job.shows_calls`, with these fields:
+--   commands   instead of `calls`
+--   is_uneven  true if the running version was too slow for a call that the new one has applied.
+--              The replies of later calls were not compared
 --   rejections a list of { name, code, count, error }, by command and error code, for the calls
 --              that the new version rejects, and that the running version does not accept either
 --   untested   the names of the new version's commands that have never succeeded
 --   stops_at_duplicate  true if the running version has rejected a command with `duplicate`, and
 --              has never succeeded with it. Rows that are newer than the state may be the cause
+-- Also returns the object of variants.lua, which knows the identifiers that were replaced.
 function M.try(calls, job)
   local replay = collections.merge(
     { variants = variants.new(), searches = {}, succeeded = {}, is_always_duplicate = {} },
@@ -210,20 +140,22 @@ function M.try(calls, job)
 
   for _, call in ipairs(calls) do
     if is_removed[call.name] then
-      call.outcome = { verdict = "skipped", reply = "the new version has no such command" }
+      local reply = samples.reply("skipped", "the new version has no such command")
+      replies.note(call, replies.compare(nil, reply))
     else
       try_call(replay, call)
     end
   end
   try_unused(replay, calls)
 
-  local result = summarize(calls)
+  local result = replies.summarize(calls, { shows_calls = job.shows_calls })
+  result.commands, result.calls, result.is_uneven = result.calls, nil, replay.is_uneven or nil
   result.rejections, result.untested = rejections(calls), names
   M.note_tested(result, replay.succeeded)
   for _, is_always in pairs(replay.is_always_duplicate) do
     result.stops_at_duplicate = result.stops_at_duplicate or is_always
   end
-  return result
+  return result, replay.variants
 end
 
 -- Removes a set of commands that have succeeded from `untested` in a result of M.try.

@@ -1,5 +1,5 @@
--- Limits the work of trying recent commands or pending timers. A single call may read many
--- thousands of rows over the network, and must neither delay a rollback nor crowd out other calls.
+-- Limits the work of trying recent calls or pending timers. A single call may read many thousands
+-- of rows over the network, and must neither delay a rollback nor crowd out other calls.
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsmcore"
 
@@ -9,6 +9,30 @@ M.__index = M
 M.TOTAL_S = 5 -- After this time, no call begins.
 M.CALL_S = 4 -- After this time, a call ends at its next lookup.
 M.LOOKUPS_MAX = 5000 -- A command is not repeated once its successful calls have made as many.
+
+M.OUT_OF_TIME, M.UNSTEADY = "out of time", "its rows have changed meanwhile"
+local MANY_ROWS = "reads many rows, and has already worked"
+
+-- Returns true if a reason for skipping a call is a limit of the dry run, and not the new version.
+function M.is_limit(why) return why == M.OUT_OF_TIME or why == M.UNSTEADY or why == MANY_ROWS end
+
+-- Converts the list [name, arguments, user?, caller?] to { name, arguments, user, caller }.
+function M.call(list)
+  local name, arguments, user, caller = table.unpack(list, 1, 4)
+  if arguments == nil then arguments = channel.null end
+  if type(user) == "string" then
+    user, caller = nil, user
+  end
+  return { name = name, arguments = arguments, user = user, caller = caller }
+end
+
+-- Converts the results of a machine's call to a reply, as in replies.lua. A message may repeat a
+-- client's text, which must not begin a line of the report.
+function M.reply(code, body)
+  if code == "ok" or type(body) ~= "table" then return { code = code, body = body } end
+  local message = tostring(body.message or body.code):gsub("\n", "\\n")
+  return { code = code, body = message, error_code = body.code, error = body }
+end
 
 local function new(cache, total_s, version)
   local deadline = channel.clock() + total_s
@@ -21,39 +45,44 @@ end
 
 -- Begins the samples of the new version and the running one, whose machines read from `cache`
 -- (../rows/cache.lua). The second has no deadline, since it only repeats the calls of the first.
--- The sandbox's warnings are added to the lists cache.warned.new and cache.warned.old, if they exist.
+-- The sandbox's warnings are added to cache.warned.new and cache.warned.old, if those lists exist.
 function M.pair(cache) return new(cache, M.TOTAL_S, "new"), new(cache, math.huge, "old") end
 
 -- Returns true during the first half of the time. Optional calls must leave the rest to the others.
 function M:has_spare_time() return channel.clock() + M.TOTAL_S / 2 <= self.deadline end
 
--- Calls call(), which runs the command `name` on a machine. Returns its code, and then its result,
--- or the message and the code of its error. If a limit prevents or ends the call, or if it needs an
--- index that a dry run does not build, returns "skipped" and the reason.
-function M:try(name, call)
+-- Calls call(), which runs the command or query `name` on a machine, and returns the reply. If a
+-- limit prevents or ends the call, or if it needs an index that a dry run does not build, its code
+-- is "skipped", and its body is the reason.
+function M:reply_of(name, call)
   local cache, used, now = self.cache, self.lookups[name] or 0, channel.clock()
-  if used >= M.LOOKUPS_MAX then return "skipped", "reads many rows, and has already worked" end
-  if now > self.deadline or self.is_slow[name] then return "skipped", "out of time" end
+  if used >= M.LOOKUPS_MAX then return M.reply("skipped", MANY_ROWS) end
+  if now > self.deadline or self.is_slow[name] then return M.reply("skipped", M.OUT_OF_TIME) end
   local before = cache.lookups
   cache.deadline = now + M.CALL_S
-  local code, reply
+  local code, body
   table.insert(
     self.warned,
     fsm.warnings(function()
-      code, reply = call()
+      code, body = call()
     end)
   )
   cache.deadline = nil
   if code == "timeout" and not cache.failure then
     self.is_slow[name] = true
-    return "skipped", "out of time"
+    return M.reply("skipped", M.OUT_OF_TIME)
   end
   if code == "ok" then self.lookups[name] = used + cache.lookups - before end
-  if code == "ok" or type(reply) ~= "table" then return code, reply end
-  if code == "rejected" and reply.code == "index_not_ready" then
-    return "skipped", "needs an index that is not ready"
+  if code == "rejected" and body.code == "index_not_ready" then
+    return M.reply("skipped", "needs an index that is not ready")
   end
-  return code, reply.message or reply.code, reply.code
+  return M.reply(code, body)
+end
+
+-- Like reply_of, but returns the reply's code and body.
+function M:try(name, call)
+  local reply = self:reply_of(name, call)
+  return reply.code, reply.body
 end
 
 -- Counts a skipped call in result.skipped, which is nil or a list of { name, why, count }.

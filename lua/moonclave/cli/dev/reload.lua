@@ -8,6 +8,7 @@ local credentials = require "moonclave.client.credentials"
 local fsm = require "moonclave.fsmcore"
 local inexact = require "moonclave.cli.deploy.inexact"
 local process = require "moonclave.process"
+local queries = require "moonclave.cli.deploy.queries"
 local shell_word = require "moonclave.base.format".shell_word
 
 local reload = {}
@@ -90,7 +91,7 @@ end
 function reload:work(addresses, send)
   local options =
     { self.app, bundle = self.bundle, addr = addresses, yes = true, json = true, timeout = 60 }
-  options.skips_source = true
+  options.skips_source, options.only_shows_queries = true, true
   local done, result = pcall(self.deploy, options)
   -- Retry if the deploy of the previous save was committed first.
   if not done and result.code == "conflict" then
@@ -110,6 +111,9 @@ function reload:work(addresses, send)
 
   send(result.same and "same " or "reloaded " .. summary(result))
   if result.left_out then send("omitted " .. result.left_out) end
+  for _, text in ipairs(result.asked and queries.objections(result.asked) or {}) do
+    send("finding " .. text)
+  end
 
   local flags = { app = self.app, app_config = self.app_config, entries = ENTRIES, seed = 1 }
   for _, one in ipairs((require "moonclave.cli.check.command".find(self.bundle, flags))) do

@@ -443,7 +443,8 @@ describe("moonclave deploy", function()
     )
     assert.not_matches("ctx.user", complaint)
     assert.matches(
-      '"tried":{"commands":12,"findings":%[{"count":12,"error":"fsm.lua:6: .-"untested":%["put"%]',
+      '"tried":{"commands":12,"compared":12,"differences":%[%],'
+        .. '"findings":%[{"count":12,"error":"fsm.lua:6: .-"untested":%["put"%]',
       select(2, deploy(forgotten, "--dry-run", "--json"))
     )
     assert.equal(0, (deploy(forgotten, "--dry-run", "--force")))

@@ -175,8 +175,8 @@ return {
     "deploy a new version of the app, after confirmation",
     details = "The new version is first tested on a copy of the state, and is not sent if it "
       .. "fails. With dry_run = true, the function only shows what would change. With "
-      .. "force, keep_data and shorten_retention, it acts as with those flags: "
-      .. "see `moonclave help deploy`.",
+      .. "force, keep_data, same_answers, shorten_retention and show_calls, it acts as with "
+      .. "those flags: see `moonclave help deploy`.",
     examples = { 'deploy "examples/kv"', 'deploy("examples/kv", { dry_run = true })' },
     arguments_max = 2,
     run = function(session, app, options)
@@ -186,7 +186,7 @@ return {
       check_options(
         "deploy",
         options,
-        { "dry_run", "force", "shorten_retention", "keep_data" },
+        { "dry_run", "force", "shorten_retention", "keep_data", "same_answers", "show_calls" },
         0
       )
 
@@ -204,6 +204,8 @@ return {
         json = json,
         shorten_retention = options and options.shorten_retention,
         keep_data = options and options.keep_data,
+        same_answers = options and options.same_answers,
+        show_calls = options and options.show_calls,
       })
 
       if not dry then session:ask_app { timeout = 2.0 } end

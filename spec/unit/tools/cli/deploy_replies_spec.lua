@@ -1,0 +1,65 @@
+-- The comparison of two versions' replies (lua/moonclave/cli/deploy/replies.lua).
+local replies = require "moonclave.cli.deploy.replies"
+local null = require "moonclave.channel".null
+local object = require "moonclave.fsmcore".object
+local samples = require "moonclave.cli.deploy.sample"
+
+local function ok(value) return samples.reply("ok", value) end
+local function rejected(message, more)
+  return samples.reply("rejected", { code = "no", message = message, more = more })
+end
+
+-- Returns the kind and the text of the difference between two replies to a query, or "same".
+local function difference(old, new, arguments, user)
+  local call = { name = "q", arguments = arguments, user = user }
+  replies.note(call, replies.compare(old, new))
+  local one = replies.summarize({ call }, { has_secrets = true }).differences[1]
+  return one and one.kind .. " " .. one.text or "same"
+end
+
+describe("the comparison of two answers", function()
+  it("takes only another key of a record for a new field", function()
+    for expected, pair in pairs {
+      ["adds result[1].b  nil -> 2"] = { { { a = 1 } }, { { a = 1, b = 2 } } },
+      ["differs result.c  1 -> 2"] = { { c = 1 }, { b = 2, c = 2 } },
+      ["differs result.b  2 -> nil"] = { { a = 1, b = 2 }, { a = 1 } },
+      ["differs result[2]  nil -> 2"] = { { 1 }, { 1, 2 } },
+      ["differs result  {} -> { eve = true }"] = { object {}, { eve = true } },
+      ["differs result  null -> { a = 1 }"] = { null, { a = 1 } },
+    } do
+      assert.equal(expected, difference(ok(pair[1]), ok(pair[2])))
+    end
+  end)
+
+  it("notices another JSON type, also beside a new field", function()
+    assert.equal("differs result  2 -> 2.0", difference(ok(2), ok(2.0)))
+    assert.equal("differs result  false -> null", difference(ok(false), ok(null)))
+    assert.equal(
+      "differs result.b  [] -> {}",
+      difference(ok { b = {} }, ok { a = 1, b = object {} })
+    )
+    assert.equal("same", difference(ok { 0 / 0 }, ok { 0 / 0 }))
+  end)
+
+  it("compares rejections, except for the lines that they name", function()
+    assert.equal("same", difference(rejected "fsm.lua:3: taken", rejected "fsm.lua:9: taken"))
+    assert.equal("differs error.more  1 -> 2", difference(rejected("x", 1), rejected("x", 2)))
+    assert.equal("accepts not yours", difference(rejected "not yours", ok(1)))
+  end)
+
+  it(
+    "hides the arguments and the user, even in keys and in the middle of long texts",
+    function()
+      local token, user = "t-0123456789-0123456789-0123456789", { id = "ann@example.com" }
+      local function hidden(old, new)
+        return difference(ok(old), ok(new), { token = token }, user)
+      end
+      assert.equal(
+        'differs result["<token>"]  "<user>" -> 1',
+        hidden({ [token] = user.id }, { [token] = 1 })
+      )
+      local text = hidden(("x"):rep(200) .. token .. "a", ("x"):rep(200) .. token .. "b")
+      assert.matches('x<token>a" -> "... x', text, 1, true)
+    end
+  )
+end)
