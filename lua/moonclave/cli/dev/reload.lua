@@ -104,6 +104,9 @@ function reload:work(addresses, send)
       :gsub(": the file does not load on this machine", "")
       :gsub(";? %-%-force sends.*", "")
       :gsub("\nstack traceback:.*", "")
+    if why:find " %[init%]" or why:find " %[timer%]" then
+      why = why .. "\nOr type `reset` in the REPL, to start again with a new state."
+    end
     -- No edit of the files removes the objection to a migration after an inexact rollback.
     local must_force = why:find(inexact.REMEDY, 1, true)
     return send("rejected " .. why .. (must_force and force_advice(self.app, addresses) or ""))

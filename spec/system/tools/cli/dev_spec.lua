@@ -159,6 +159,7 @@ describe("moonclave dev", function()
       author.sees "state kept"
       author.edit("fsm.lua", "items = {}", "items = {}, limit = 5")
       author.sees "state.limit would stay nil"
+      author.sees "Or type `reset`"
     end)
   end)
 
