@@ -41,7 +41,8 @@ describe("a renamed schedule", function()
   for change, bodies in pairs {
     ["nothing else"] = { 'set "old"', 'set "new"' },
     ["the order of its arguments"] = {
-      'cron.set { name = "old", cron = "@daily", command = "pay", arguments = { to = "ann", name = "a" } }',
+      [[cron.set { name = "old", cron = "@daily", command = "pay",
+        arguments = { to = "ann", name = "a" } }]],
       'set "new"',
     },
     ["its line"] = { 'set "old"', 'set("new", "ann", "@hourly")' },

@@ -2,8 +2,8 @@
 -- then run. The module of 1.1.0 neither writes nor reads these fields:
 --
 --   state.deploy          { index, previous }: the ctx.index of the last two deploys. After a
---                         rollback, `undone` maps the work of each schedule that the previous deploy
---                         has set to its name
+--                         rollback, `undone` maps the work of each schedule that the previous
+--                         deploy has set to its name
 --   schedule.set_index    the ctx.index of the last `set`, unless a timer has called it
 --   schedule.first_index  the same for the `set` that has added the name
 --   schedule.successor    the name under which a rollback has set the same work
