@@ -66,13 +66,3 @@ uint64_t live_next_repeat_us(const struct live *live)
     const struct live_result *result = live->queues[STAGE_CLOCKED].first;
     return result == NULL ? 0 : result->since_us + REPEAT_US;
 }
-
-void live_repeat_selects(struct host *host)
-{
-    struct live *live = host->requests->live;
-    while (live_next_repeat_us(live) != 0 && host->now_us >= live_next_repeat_us(live)) {
-        struct live_result *result = live->queues[STAGE_CLOCKED].first;
-        result->dirty = true;
-        live_settle(host, result);
-    }
-}

@@ -9,7 +9,7 @@
  *   runs.c      runs a query, and separates the results of different users
  *   selects.c   runs a SELECT
  *   watch.c     decides which writes concern a SELECT
- *   clock.c     keeps the replicated time moving, and repeats the SELECTs that read the clock
+ *   clock.c     keeps the replicated time moving, and decides when a SELECT is outdated
  *   serving.c   decides whether this node may serve live queries
  */
 #ifndef MOONCLAVE_NODE_HOST_REQUESTS_LIVE_INTERNAL_H
@@ -182,8 +182,6 @@ bool live_is_outdated(const struct host *host, const struct live_result *result,
                       const struct waiter *waiter);
 /* Returns when the next such SELECT must run again, or 0. */
 uint64_t live_next_repeat_us(const struct live *live);
-/* Makes the results dirty whose time for that has come. */
-void live_repeat_selects(struct host *host);
 
 /* ---- replies.c ---- */
 /* Returns the number by which this process recognizes the tags that it has issued. */

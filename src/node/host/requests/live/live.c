@@ -117,7 +117,12 @@ bool live_poll(struct host *host, uint64_t until_us)
             live_settle(host, result);
     }
 
-    live_repeat_selects(host);
+    while ((result = live->queues[STAGE_CLOCKED].first) != NULL &&
+           host->now_us >= live_next_repeat_us(live)) {
+        result->dirty = true;
+        live_settle(host, result);
+    }
+
     while ((result = live->queues[STAGE_UNUSED].first) != NULL &&
            host->now_us >= result->since_us + UNUSED_US)
         live_result_free(host, result);
