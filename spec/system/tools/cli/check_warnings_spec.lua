@@ -210,7 +210,7 @@ describe("the clock of moonclave check", function()
     function fsm.init() return {} end
     function fsm.commands.tick(state, _, ctx)
       if ctx.timer then
-        if ctx.time - state.began > 3600000 then local t = {} state.a = t state.b = t return end
+        if ctx.time - state.began > 3600000 then state.a = {} state.b = state.a return end
         ctx.at(ctx.%s + 1000, "tick", {})
       elseif not state.began then
         state.began = ctx.time
