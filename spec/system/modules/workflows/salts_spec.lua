@@ -42,7 +42,7 @@ describe("the keys of workflows and jobs", function()
     assert.not_equal(original.call, other.call)
     assert.not_equal(original.job, other.job)
 
-    tool(second, "restore", backup, "--yes")
+    tool(second, "restore", backup, "--yes", "--release")
     assert.same(original, keys_of(second))
 
     local third <close> = cluster.started { nodes = 1, app = app }
