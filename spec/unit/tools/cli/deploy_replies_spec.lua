@@ -41,6 +41,17 @@ describe("the comparison of two answers", function()
     assert.equal("same", difference(ok { 0 / 0 }, ok { 0 / 0 }))
   end)
 
+  it("objects to a changed SELECT whose rows have changed during each of its calls", function()
+    local result = { findings = {}, differences = {}, untested = { "always", "slow" } }
+    samples.note_skipped(result, "always", samples.UNSTEADY)
+    samples.note_skipped(result, "sometimes", samples.UNSTEADY)
+    samples.note_skipped(result, "slow", samples.OUT_OF_TIME)
+    assert.same(
+      { "the answers of always cannot be compared: " .. samples.UNSTEADY },
+      replies.changes(result)
+    )
+  end)
+
   it("compares rejections, except for the lines that they name", function()
     assert.equal("same", difference(rejected "fsm.lua:3: taken", rejected "fsm.lua:9: taken"))
     assert.equal("differs error.more  1 -> 2", difference(rejected("x", 1), rejected("x", 2)))
