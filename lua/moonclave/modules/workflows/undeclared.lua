@@ -2,7 +2,8 @@
 -- run. Listed workflows never expire, so an app must declare its harmless calls before that rule
 -- applies: otherwise the mail of each unconfirmed sign-up would fill the state.
 --
---   state.lists_effects  "new" from the deploy that brings the rule until the next, and then true
+--   state.upgrade  "migrated" during the deploy that brings the rule, and then "deployed" until
+--                  the next deploy
 local effects = require "moonclave.workflows.effects"
 local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
@@ -19,9 +20,26 @@ local STATUSES = {
 }
 local NAMES_MAX = 100
 
----Call this in each deploy.
+---Call this when the module's data is migrated from the version `from`.
 ---@param state table
-function M.note_deploy(state) state.lists_effects = state.lists_effects ~= nil or "new" end
+---@param from integer
+---@return table state
+function M.note_migration(state, from)
+  state.upgrade = from < 5 and "migrated" or nil
+  return state
+end
+
+---Call this in each deploy, after the migration.
+---@param state table
+function M.note_deploy(state) state.upgrade = state.upgrade == "migrated" and "deployed" or nil end
+
+---Call this in a rollback to version 4, which ignores the other new fields.
+---@param state table
+---@return table state
+function M.forget(state)
+  state.upgrade = nil
+  return state
+end
 
 ---Adds the undeclared calls of the workflows with one name and status to `lines`, newest first.
 ---Only the first workflow with the same calls is replayed.
@@ -33,14 +51,17 @@ local function search(world, source, budget, lines)
   local seen, name = {}, source.name
   for id in listing.ids(world, { source.status }, { name = name, order = "newest" }) do
     local run = world.state.runs[source.status][id]
-    local found = effects.find(history.decode_folded(run.steps), source.with_succeeded)
-    local shape = { run.version }
-    for i, call in ipairs(found) do
-      shape[i + 1] = key(call.step.place, call.step.name)
+    local found, shape = {}, { run.version }
+    for _, call in
+      ipairs((effects.find(history.decode_folded(run.steps), source.with_succeeded)))
+    do
+      if not history.is_pending(call.step) then
+        found[#found + 1], shape[#shape + 1] = call, key(call.step.place, call.step.name)
+      end
     end
 
     local text = table.concat(shape)
-    if found[1] and not seen[text] then
+    if found[1] and not seen[text] and run.examined ~= run.round then
       seen[text] = true
       for _, call in ipairs(effects.without_declared(world, run, found, budget // 2 + 1)) do
         local at = call.source
@@ -58,7 +79,7 @@ end
 ---@param world table
 ---@return string[]
 function M.find(world)
-  if world.state.lists_effects ~= "new" then return {} end
+  if world.state.upgrade ~= "deployed" then return {} end
   local sources, lines, sorted = {}, {}, {}
   for _, row in ipairs(STATUSES) do
     for _, group in ipairs(listing.by_name(world.state, row[1], NAMES_MAX, 1)) do

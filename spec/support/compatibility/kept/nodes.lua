@@ -208,6 +208,10 @@ function M.continue(folder, source, upgrades, rolls_back)
     -- The additional file makes this a new app, even if no module has changed.
     local app = c.folder .. "/app"
     shell.must("cp -r '%s/scenario/app' '%s' && echo >'%s/new.lua'", folder, app, app)
+    -- This is the upgrade step of 1.2.0 for a call after which a kept workflow has failed.
+    local text = shell.read(app .. "/fsm.lua")
+    local declared = '"manual", 1, { attempts = 1, compensation = false }'
+    shell.write(app .. "/fsm.lua", (text:gsub('"manual", 1, { attempts = 1 }', declared)))
     assert(json.decode(ask(c, "deploy", app, "--yes", "--json")).deployed)
     -- The current modules list the failed work that those of the release have left.
     assert(assert(client:query("$failures", { kind = "jobs" })).count == 1)
