@@ -5,10 +5,9 @@
 --   state.groups[key(id, origin, round, place)]  the children of one flow:child or flow:map
 --   state.children[key(parent's id, id)]         true for each child, until it expires
 --
--- A child is an ordinary workflow, whose record also has `parent`, `root`, `depth`, `group` and
--- `item` (its position in the group). A child that is done and has compensations is `held`: it
--- keeps them, and does not expire, until its parent has either run or released them. A group has
--- these fields:
+-- A child is an ordinary workflow, whose record also has `parent`, `depth`, `group` and `item` (its
+-- position in the group). A child that is done and has compensations is `held`: it keeps them, and
+-- does not expire, until its parent has either run or released them. A group has these fields:
 --
 --   parent, place, name, depth  the parent's id, its step, and the name and depth of the children
 --   id, is_map                  the id of the child; a map appends the position of each item
@@ -27,7 +26,6 @@
 --   blocks                      the parent is compensating, and waits until the group is deleted
 --   awaits                      the next child's id, while a group with `for_held` still uses it
 --   is_awaited                  another group waits for such an id, until this group is deleted
---   root                        the id of the topmost ancestor, if that is not the parent
 --   timer                       the pending timer of supervisor.lua
 --
 -- A group that does not deliver its result is compensated at once, even if the parent continues.
@@ -80,7 +78,6 @@ function M.add(world, run, step, inputs, given)
   local seed = sha256.digest(key(run.origin, run.round, step.label, step.name)):sub(1, 16)
   local group = {
     parent = run.id,
-    root = run.root or run.parent,
     place = step.place,
     name = step.name,
     depth = (run.depth or 0) + 1,

@@ -3,6 +3,7 @@
 --
 --   run.examined  the round in which effects.lua and signals.lua have seen the workflow fail or be
 --                 cancelled. It is missing or outdated if an older module has ended the workflow
+local children = require "moonclave.workflows.children"
 local effects = require "moonclave.workflows.effects"
 local history = require "moonclave.workflows.history"
 local kept = require "moonclave.workflows.kept"
@@ -11,6 +12,8 @@ local M = {}
 
 local LISTED = "`moonclave failures %s` lists %s, and a retry would repeat its calls under new keys: "
   .. "%s. Settle that, dismiss the entry, and then retry"
+local UNEXAMINED = "the workflow %s has ended before calls without a compensation were listed, and a "
+  .. "retry would repeat %s: check what has had its effect"
 local START_AGAIN = ". Then use %s.delete, and %s.start with the same id and input"
 
 ---Returns the reason why an ended workflow without a parent must not start again, or nil.
@@ -31,7 +34,22 @@ function M.objection(world, run, find_run)
     end
   end
 
-  local is_examined = run.examined == run.round
+  local is_examined, steps = run.examined == run.round, history.decode_folded(run.steps)
+  for _, step in ipairs(steps) do
+    if step.done and step.place:find "^%-" then -- flow:restart has kept this compensation.
+      local text = "the workflow %s has compensated its earlier rounds, and a retry would repeat only "
+        .. "the last: use %s.delete, and %s.start with the input of the first round"
+      return text:format(run.id, module, module)
+    elseif children.is_step(step) and not is_examined then
+      return (UNEXAMINED .. START_AGAIN):format(
+        run.id,
+        "the calls of its children",
+        module,
+        module
+      )
+    end
+  end
+
   if run.unread and not (is_examined and run.signals) then
     local text = "the workflow %s has not kept its %d unread signals, so a retry would miss them: "
       .. "prepare to send them again"
@@ -39,13 +57,16 @@ function M.objection(world, run, find_run)
   end
   if is_examined then return nil end
 
-  local found = effects.find(history.decode_folded(run.steps), true)
+  local found = effects.find(steps, true)
   local budget = world.options.instructions_max // 8 + 1
   local call = found[1] and effects.without_declared(world, run, found, budget)[1]
   if not call then return nil end
-  local text = "the workflow %s has ended before such calls were listed, and a retry would repeat "
-    .. "its call of %s, which has no compensation: check its steps with %s.get"
-  return (text .. START_AGAIN):format(run.id, call.step.name, module, module, module)
+  return (UNEXAMINED .. START_AGAIN):format(
+    run.id,
+    "its call of " .. call.step.name,
+    module,
+    module
+  )
 end
 
 return M

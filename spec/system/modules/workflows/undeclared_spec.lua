@@ -8,6 +8,7 @@ local workflows = require "support.units.workflows"
 local SOURCE = [[
   local function fail() error { code = "not_confirmed" } end
   function fsm.commands.undo() end
+  function flows.define.nest(flow, depth) flow:child(depth > 1 and "nest" or "main", depth - 1) end
   function flows.define.main(flow, how)
     local function mail() flow:call("mail", nil, %s) end
     local function timed(work) flow:first { work, function() flow:sleep(5000) end } end
@@ -69,7 +70,7 @@ describe("with the workflows of 1.1.0,", function()
       local problem = upgrade "nil"
       assert.equal("critical", problem.severity)
       assert.matches("compensation = false.*%-%-force", problem.message)
-      assert.equal('the call "mail" in the workflow main (fsm.lua:4)', problem.detail)
+      assert.equal('the call "mail" in the workflow main (fsm.lua:5)', problem.detail)
       assert.is_nil(upgrade "nil")
     end)
 
@@ -98,6 +99,7 @@ describe("with the workflows of 1.1.0,", function()
 
   case("an open workflow does not stop the deploy, and is listed when it fails", function()
     local call = start "w"
+    start("calling", "race")
     assert.is_nil(upgrade "nil")
     app:pass(10000)
     assert.matches(call.key, listed()[1].error)
@@ -120,6 +122,25 @@ describe("with the workflows of 1.1.0,", function()
     upgrade(HARMLESS)
     assert.equal("running", app:must("flows.retry", { id = "w" }).status)
   end)
+
+  for what, is_open in pairs { ["are listed after the deploy"] = true, ["had ended"] = false } do
+    case("a retry is rejected if descendants " .. what, function()
+      app:must("flows.start", { id = "w", name = "nest", input = 3 })
+      app:pass(10)
+      app:pass(10)
+      app:answer(app:take "mail"[1], { result = true })
+      if is_open then upgrade "nil" end
+      for _ = 1, 4 do
+        app:pass(10000)
+      end
+      upgrade "nil"
+      local _, err = app:command("flows.retry", { id = "w" })
+      assert.matches(
+        is_open and "lists the child w/" or "the calls of its children",
+        err.message
+      )
+    end)
+  end
 
   case("a retry is rejected if it would miss a signal that was not kept", function()
     start("w", "stock")

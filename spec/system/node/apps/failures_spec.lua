@@ -147,7 +147,10 @@ describe("background work that fails", function()
     await_kinds(c, "cron")
     has(run(c, "failures", "cron"), "a retry starts the workflow again")
     for _, which in ipairs { "a", "--all" } do
-      assert.matches("compensated.*add %-%-yes", (run(c, "failures", "cron", which, "--retry")))
+      assert.matches(
+        "listed calls are dismissed.*add %-%-yes",
+        (run(c, "failures", "cron", which, "--retry"))
+      )
     end
     has(run(c, "failures", "cron", "other", "--retry"), "no failed item other")
     shell.write(folder.path .. "/fsm.lua", app .. " -- changed")
@@ -184,7 +187,7 @@ describe("background work that fails", function()
       function() return run(c, "failures", "cron"):find "2 of 2 shown" end
     )
 
-    local warning = "signals that it or its children had received must be sent again"
+    local warning = "that its children had received, must be sent again"
     local question = run(c, "failures", "cron", "--all", "--retry")
     has(question, "add --yes")
     assert.equal(1, select(2, question:gsub(warning, "")))

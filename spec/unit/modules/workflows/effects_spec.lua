@@ -231,17 +231,16 @@ describe("a call whose second attempt is rejected", function()
   end)
 
   for whose, body in pairs { ["its workflow"] = "try()", ["its parent"] = 'flow:child "pay"' } do
-    it(("stays listed after the deletion of %s"):format(whose), function()
+    it(("postpones the deletion of %s until it is dismissed"):format(whose), function()
       begin(body)
       local key = answer_twice()
       local id = listed()[1].id
-      assert.is_true(app:command("flows.delete", { id = "w" }))
+      assert.equal(id ~= "w", app:command("flows.delete", { id = "w" }))
       app:pass(1000)
       assert_is_listed(key)
-      assert.equal("not_found", select(2, app:query("flows.get", { id = id })).code)
 
       dismiss()
-      assert.same({}, app:query("flows.list").workflows)
+      assert.equal("not_found", select(2, app:query("flows.get", { id = id })).code)
     end)
   end
 end)

@@ -72,6 +72,10 @@ local LOSSES = {
     "a caught failure of a parallel branch",
     'try("all", { function() pay(flow) end, function() flow:sleep(1000) fail() end })',
   },
+  {
+    "a caught failure of its branch in a race",
+    "moonclave.try(timed, function() pay(flow) fail() end)",
+  },
   { "a caught failure of its child", 'try("child", "failing")' },
   { "a timeout of its child", 'timed(function() flow:child "waiting" end)' },
   { "a failure of its parent", 'flow:child "pay" fail()' },
@@ -167,6 +171,22 @@ describe("flows.retry", function()
       assert.not_equal(key, app:take "pay"[1].key)
     end)
   end
+
+  it("is rejected until the note of a deleted child is dismissed", function()
+    run 'flow:child("failing", nil, { id = "c" })'
+    app:must("flows.delete", { id = "c" })
+    assert.equal("conflict", app:rejection("flows.retry", { id = "w" }))
+    dismiss()
+    assert.equal("running", app:must("flows.retry", { id = "w" }).status)
+  end)
+
+  it("is rejected if the compensations of earlier rounds have run", function()
+    run [[if input then fail() end
+      flow:call("pay", nil, { compensation = "undo" })
+      flow:restart(true, { compensations = "keep" })]]
+    local _, err = app:command("flows.retry", { id = "w" })
+    assert.matches("flows.start with the input of the first round", err.message)
+  end)
 end)
 
 describe("flows.delete", function()
