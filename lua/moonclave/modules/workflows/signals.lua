@@ -1,6 +1,6 @@
--- The signals that a workflow has not read when it ends. One is *late* if the last wait for its name
--- has timed out: its sender was told that it has arrived, so kept.lua lists the workflow. That is
--- decided at the end, because until then the workflow may wait again.
+-- The signals that a workflow has not read when it ends. One is *late* if the last wait for its
+-- name has timed out: its sender was told that it has arrived, so kept.lua lists the workflow. That
+-- is decided at the end, because until then the workflow may wait again.
 --
 --   run.unread           the number of unread signals of an ended workflow
 --   run.signals          their events, if flows.retry can start the workflow again

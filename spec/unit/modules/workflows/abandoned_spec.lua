@@ -245,7 +245,8 @@ describe("an abandoned call is not listed", function()
   end
 
   it("if its first attempt was rejected before the workflow has seen that", function()
-    start 'flow:first { function() flow:call "pay" end, function() flow:wait "bug" error "a bug" end }'
+    start [[local function fault() flow:wait "bug" error "a bug" end
+      flow:first { function() flow:call "pay" end, fault }]]
     local call = app:take "pay"[1]
     app:signal("w", "bug")
     app:answer(call, { error = { code = "declined" } })

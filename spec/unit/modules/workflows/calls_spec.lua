@@ -160,7 +160,9 @@ describe("a workflow's call", function()
     function()
       local app = apps.new(
         [[
-      function flows.define.main(flow, is_brief) return is_brief or flow:call("x", nil, { compensation = false }) end
+      function flows.define.main(flow, is_brief)
+        return is_brief or flow:call("x", nil, { compensation = false })
+      end
       function fsm.commands.many(_, name, ctx)
         for _ = 1, 100 do flows.start { id = "w" .. ctx.new_id(), name = name, input = 1 } end
       end]],

@@ -31,7 +31,8 @@ describe("a signal that arrives after its wait has timed out", function()
     ["with a timeout"] = 'flow:wait("paid", 1000) mail()',
     ["in a long history"] = 'flow:now() flow:wait("paid", 1000) flow:now() flow:sleep(0) mail()',
     ["in a race"] = "flow:first { wait, function() flow:sleep(1000) end } mail()",
-    ["in an earlier round"] = 'if input then return mail() end flow:wait("paid", 1000) flow:restart(1)',
+    ["in an earlier round"] = [[if input then return mail() end
+      flow:wait("paid", 1000) flow:restart(1)]],
     ["before a failure"] = 'flow:wait("paid", 1000) mail() error { code = "expired" }',
   } do
     it("is listed without its value, for a wait " .. how, function()
@@ -57,7 +58,7 @@ describe("a signal is not listed", function()
   for why, body in pairs {
     ["if the workflow waits again"] = 'flow:wait("paid", 1000) mail() wait()',
     ["if the workflow never waits for it"] = 'flow:wait("other", 1000) mail()',
-    ["if its wait has lost to other work"] = "flow:first { wait, function() flow:now() end } mail()",
+    ["if its wait has lost to work"] = "flow:first { wait, function() flow:now() end } mail()",
   } do
     it(why, function()
       start(body)

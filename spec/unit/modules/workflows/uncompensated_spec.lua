@@ -13,7 +13,7 @@ local SOURCE = [[
   end
   function flows.define.failing(flow) pay(flow) fail() end
   function flows.define.waiting(flow) pay(flow) flow:wait "never" end
-  function flows.define.held(flow) flow:command("undo", nil, { compensation = "undo" }) pay(flow) end
+  function flows.define.held(flow) flow:add_compensation "undo" pay(flow) end
   function flows.define.rounds(flow, again) if not again then pay(flow) flow:restart(true) end end
   function flows.define.parent(flow, name) flow:child(name) end
   function flows.define.main(flow, input)
@@ -29,7 +29,7 @@ local function listed() return app:query("$failures", { kind = "flows" }).items 
 
 local function dismiss() app:must("$failures.dismiss", { kind = "flows", all = true }) end
 
--- Runs the workflow "w" to its end, and cancels it if it still waits. Returns the keys of its calls.
+-- Runs the workflow "w" to its end, and cancels it if it still waits. Returns its calls' keys.
 local function run(body, answer, compensation, input)
   app = workflows.new(SOURCE:format(compensation or "nil", body))
   app:start("w", input)
