@@ -8,7 +8,8 @@
 --   - A signal that comes after its timeout is listed, and a retry delivers an unread one.
 --   - Nothing is listed without a reason. An *ordinary* workflow, whose calls all have a
 --     compensation or are declared harmless, has none but an unread signal.
---   - After flows.delete, the state has none of the workflow's data.
+--   - After flows.delete, the state has none of the workflow's data. One that is listed for a
+--     rejected call must be dismissed first.
 --
 -- Usage: scripts/verify/workflows/run search [NAME=VALUE ...], with the names in `options`.
 local machines = require "native.machine"

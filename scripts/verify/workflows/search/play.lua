@@ -190,24 +190,27 @@ function steps.retry(world)
   if not has_ended then return end
   if err and err.code == "conflict" then world.met["refused retry"] = true end
   if err then return end
-  world.met.retry = true
+  world.met.retry, world.is_deleted = true, false
   world.audit:note_retry()
 end
 
-function steps.dismiss(world)
-  local item = world.items[1] and world.random:choice(world.items)
-  if not item or not send(world, "$failures.dismiss", { kind = "flows", id = item.id }) then
-    return
-  end
+---@param world search.world
+---@param item { id: string, error: string }
+local function dismiss(world, item)
+  if not send(world, "$failures.dismiss", { kind = "flows", id = item.id }) then return end
   tell(world, "  %s", item.error)
   world.audit:dismiss(item)
 end
 
+function steps.dismiss(world)
+  if world.items[1] then dismiss(world, world.random:choice(world.items)) end
+end
+
 function steps.delete(world)
   local is_deleted = send(world, "flows.delete", { id = ORDER_ID })
-  if is_deleted == nil then return end
-  world.is_deleted, world.met[is_deleted and "delete" or "postponed delete"] =
-    is_deleted or world.is_deleted, true
+  if is_deleted ~= nil then
+    world.is_deleted, world.met.delete = true, true
+  end
 end
 
 function steps.delete_child(world)
@@ -277,10 +280,20 @@ local function finish(world)
   world.audit:complain "never ends"
 end
 
+---The guide lets a workflow that is listed for a rejected call stay until it is dismissed.
 ---@param world search.world
 local function check_erasure(world)
-  local state = world.app.machine:encode()
-  if world.is_deleted and state:find("PERSONAL", 1, true) then
+  world.app:pass(60000)
+  observe(world)
+  if not world.is_deleted then return end
+  for _, item in ipairs(world.items) do
+    if world.audit.statuses[item.id] and item.error:find "was rejected" then
+      world.met["erasure after a dismissal"] = true
+      dismiss(world, item)
+    end
+  end
+  world.app:pass(60000)
+  if world.app.machine:encode():find("PERSONAL", 1, true) then
     world.audit:complain "not erased"
   end
 end
@@ -360,8 +373,6 @@ return function(seed, bundle, upgrade)
 
   -- A delete must not wait for keep_ms, and an item must outlast it.
   if random:boolean(0.3) then steps.delete(world) end
-  app:pass(60000)
-  app:pass(60000)
   check_erasure(world)
   app:pass(2 * DAY_MS)
   observe(world)

@@ -15,8 +15,14 @@ describe("random workflows with children, branches, cancels and retries", functi
     assert.matches("\nordinary workflows: listed 0, played [1-9]", report)
   end)
 
+  it("pass the seeds that have found gaps in the listing and in retries", function()
+    for _, seed in ipairs { 407, 925, 943, 1036 } do
+      assert.matches("\npassed", shell.must(SEARCH .. "seed=%d", seed))
+    end
+  end)
+
   it_with_1_1(
-    "do so if they have begun with the module of 1.1.0",
+    "lose nothing if they have begun with the module of 1.1.0",
     function()
       assert.matches("\npassed", shell.must(SEARCH .. "from=1.1.0 seeds=%d", depth(40, 3000)))
     end
