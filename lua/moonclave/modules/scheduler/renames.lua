@@ -1,5 +1,5 @@
 -- Finds the schedules that a deploy leaves behind when it sets them under another name. Both would
--- then run. The module of 1.1.0 neither writes nor reads these fields:
+-- then run. It keeps these fields:
 --
 --   state.deploy          { index, previous }: the ctx.index of the last two deploys. After a
 --                         rollback, `undone` maps the work of each schedule that the previous
