@@ -75,10 +75,10 @@ describe("the kept backup of 1.0.0-rc1", function()
       local kept <close> = releases.unpack(RELEASE)
       local scenario = kept.path .. "/scenario"
       local app = scenario .. "/app"
-      shell.write(
-        app .. "/fsm.lua",
-        (shell.read(app .. "/fsm.lua"):gsub("return fsm\n$", COUNTING))
-      )
+      local source = shell.read(app .. "/fsm.lua"):gsub("return fsm\n$", COUNTING)
+      -- A kept workflow has failed after this call, so the restore would also stop for that.
+      local declared = '"manual", 1, { attempts = 1, compensation = false }'
+      shell.write(app .. "/fsm.lua", (source:gsub('"manual", 1, { attempts = 1 }', declared)))
       local _ <close> = nodes.use_zones(kept.path .. "/zones")
       local c <close> = cluster.new { nodes = 3, wrap = shim.wrap }
       nodes.set_clocks_back(c)
