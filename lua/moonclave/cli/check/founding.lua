@@ -1,5 +1,7 @@
 -- Checks the app with which `moonclave start` would found a cluster, as `deploy --first` does.
 local channel = require "moonclave.channel"
+local collections = require "moonclave.base.collections"
+local doubled_timers = require "moonclave.cli.check.doubled_timers"
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
 local process = require "moonclave.process"
@@ -9,6 +11,9 @@ local M = {}
 
 local API_S = 5 -- how long api.lua may take to load
 local ENOENT = 2
+-- These give no wrong result in a new cluster. Its level rejects the range, and only a deploy would
+-- set the timer a second time.
+local WARNINGS = collections.set { "null in range", "timer" }
 
 ---Returns true if no node has ever run in a data folder. The node reports one that it cannot read.
 ---@param path string
@@ -43,13 +48,26 @@ local function declarations_of(app)
   return { route_types = report and report.route_types }
 end
 
----Returns the texts of the findings that stop an app. The node reports an app that does not load.
+local function texts_of_findings(app)
+  local texts = { objections = {}, warnings = {} }
+  for _, one in ipairs(collections.append(gate.find(app), doubled_timers.in_app(app))) do
+    if WARNINGS[one.rule] then
+      table.insert(texts.warnings, gate.text_of(one))
+    elseif gate.stops(one) then
+      table.insert(texts.objections, gate.text_of(one))
+    end
+  end
+  return texts
+end
+
+---Returns the texts of an app's findings. The node reports an app that does not load.
 ---@param path string  of the app
 ---@param config? string  the app_config, as msgpack
 ---@param loads_api boolean  false if api.lua must not run with this process's rights
----@return string[]
+---@return string[] objections  the findings that stop the app
+---@return string[] warnings
 function M.objections(path, config, loads_api)
-  return in_child(function()
+  local texts = in_child(function()
     local bundle = fsm.bundle(path)
     if not bundle or fsm.verify(bundle) ~= "ok" then return {} end
     local app = gate.load {
@@ -60,8 +78,9 @@ function M.objections(path, config, loads_api)
     if loads_api and app.files["api.lua"] then
       app.api = in_child(function() return declarations_of(app) end, API_S)
     end
-    return gate.objections(app)
+    return texts_of_findings(app)
   end, math.huge) or {}
+  return texts.objections or {}, texts.warnings or {}
 end
 
 return M

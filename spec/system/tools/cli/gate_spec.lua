@@ -141,6 +141,20 @@ describe("a finding that predicts a wrong result", function()
     joining:start()
   end)
 
+  cluster.it(
+    "is only a warning for a new cluster if it predicts harm in a later deploy",
+    function()
+      local code = "function fsm.on_deploy(_, ctx) ctx.every(60000, 'tick') end\n"
+        .. "function fsm.commands.tick() end"
+      local _ <close> = start(code, { wrap = checking })
+      assert.matches("start: warning: fsm.lua:4: [^\n]*%[timer%]", c:log "n1")
+      has(
+        deploy(1, "\n" .. code),
+        "nothing was sent: fsm.lua:5: a deploy sets a repeating timer"
+      )
+    end
+  )
+
   cluster.it("leaves a new cluster of nodes with --auto-join waiting for an app", function()
     local _ <close> =
       start(false, { wrap = checking, flags = { "--auto-join", write(SHARES) } })
