@@ -86,6 +86,35 @@ describe("a renamed schedule", function()
     assert.is_nil(deploy(app, RENAME))
     assert.equal(1, payments_in_a_day(app))
   end)
+
+  it_with_1_1("is named by a rollback to the module of 1.1.0, which cannot stop it", function()
+    local first = version('set "old" set("other", "bob")', "1.1.0")
+    local app = scheduled.new(first)
+    deploy(app, RENAME .. ' set("other", "bob")')
+    app:deploy(first, true)
+    assert.matches("the rollback keeps the schedules .* added: new%. If", app.machine:logged())
+  end)
+end)
+
+describe("the fields that find renamed schedules", function()
+  it("leave a schedule unchanged in a deploy that sets it again", function()
+    local app = scheduled.new(version 'set "old"')
+    app:must("cron.set", scheduled.schedule("@daily", { name = "client", to = "cy" }))
+    local before = app.machine:state().cron.schedules
+    deploy(app, 'set "old"')
+    assert.same(before, app.machine:state().cron.schedules)
+  end)
+
+  it_with_1_1("are as before after a rollback to 1.1.0 and another migration", function()
+    local app = scheduled.new(version 'set "old"')
+    local before = app.machine:state().cron
+    for _, bundle in ipairs { version('set "old"', "1.1.0"), version 'set "old"' } do
+      local entry = app:entry()
+      entry.skips_on_deploy = true -- as in the dry run's test of a rollback
+      assert.equal("ok", (app.machine:upgrade(bundle, entry)))
+    end
+    assert.same(before, app.machine:state().cron)
+  end)
 end)
 
 describe("a deploy that renames no schedule", function()
