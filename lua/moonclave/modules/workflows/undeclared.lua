@@ -2,8 +2,8 @@
 -- run. Listed workflows never expire, so an app must declare its harmless calls before that rule
 -- applies: otherwise the mail of each unconfirmed sign-up would fill the state.
 --
---   state.upgrade  "migrated" during the deploy that brings the rule, and then "deployed" until
---                  the next deploy
+--   state.is_upgrading  true from the migration that brings the rule until its timer has run. The
+--                       review of that deploy comes in between
 local effects = require "moonclave.workflows.effects"
 local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
@@ -23,21 +23,20 @@ local NAMES_MAX = 100
 ---Call this when the module's data is migrated from the version `from`.
 ---@param state table
 ---@param from integer
+---@param ctx table
 ---@return table state
-function M.note_migration(state, from)
-  state.upgrade = from < 5 and "migrated" or nil
+function M.note_migration(state, from, ctx)
+  if from >= 5 then return state end
+  state.is_upgrading = true
+  ctx.after(0, "suspend_unfit") -- An older module has this command too, in case of a rollback.
   return state
 end
 
----Call this in each deploy, after the migration.
----@param state table
-function M.note_deploy(state) state.upgrade = state.upgrade == "migrated" and "deployed" or nil end
-
----Call this in a rollback to version 4, which ignores the other new fields.
+---Call this in that timer, and in a rollback to version 4, which ignores the other new fields.
 ---@param state table
 ---@return table state
-function M.forget(state)
-  state.upgrade = nil
+function M.end_upgrade(state)
+  state.is_upgrading = nil
   return state
 end
 
@@ -79,7 +78,7 @@ end
 ---@param world table
 ---@return string[]
 function M.find(world)
-  if world.state.upgrade ~= "deployed" then return {} end
+  if not world.state.is_upgrading then return {} end
   local sources, lines, sorted = {}, {}, {}
   for _, row in ipairs(STATUSES) do
     for _, group in ipairs(listing.by_name(world.state, row[1], NAMES_MAX, 1)) do

@@ -20,17 +20,20 @@ local HARMLESS = "{ compensation = false }"
 
 local folder, has_release, old, app
 
-local function deploy(bundle, is_rollback)
+-- Returns the problem that would stop the deploy, if there is one.
+local function deploy(bundle, is_rollback, skips_on_deploy)
   local entry = app:entry()
-  entry.is_rollback = is_rollback
+  entry.is_rollback, entry.skips_on_deploy = is_rollback, skips_on_deploy
   assert.equal("ok", (app.machine:upgrade(bundle, entry)))
+  local problem = app:review "deploy".undeclared_calls
   app:pass()
+  return problem
 end
 
--- Deploys the current module. Returns the problem that would stop that deploy, if there is one.
-local function upgrade(options)
-  deploy(assert(machines.bundle { ["fsm.lua"] = workflows.source(SOURCE:format(options)) }))
-  return app:review "deploy".undeclared_calls
+-- Deploys the current module.
+local function upgrade(options, skips_on_deploy)
+  local source = workflows.source(SOURCE:format(options))
+  return deploy(assert(machines.bundle { ["fsm.lua"] = source }), nil, skips_on_deploy)
 end
 
 -- Starts a workflow, and answers its call unless that is in a race. Returns the call.
@@ -93,8 +96,24 @@ describe("with the workflows of 1.1.0,", function()
     end
     app:pass(10000)
     local source = workflows.source(SOURCE:format "nil", "{ instructions_max = 20000 }")
-    deploy(assert(machines.bundle { ["fsm.lua"] = source }))
-    assert.equal(1, app:review "deploy".undeclared_calls.count)
+    assert.equal(1, deploy(assert(machines.bundle { ["fsm.lua"] = source })).count)
+  end)
+
+  case("the first deploy after a rollback stops again", function()
+    upgrade "nil"
+    deploy(old, true)
+    start "w"
+    app:pass(10000)
+    assert.equal(1, upgrade "nil".count)
+  end)
+
+  case("the dry run's round trip finds a rollback exact", function()
+    start "w"
+    upgrade "nil"
+    local before = app.machine:state().flows
+    deploy(old, true, true)
+    upgrade("nil", true)
+    assert.same(before, app.machine:state().flows)
   end)
 
   case("an open workflow does not stop the deploy, and is listed when it fails", function()
