@@ -122,8 +122,7 @@ function flows.define.bill(flow, period)
   local end_ms = timezones.time(period.zone, next_month) * 1000
   flow:sleep(math.max(end_ms - flow:now(), 0))
   local cents = flow:command("close_month", { tenant = period.tenant, month = period.month })
-  local invoice = { tenant = period.tenant, month = period.month, cents = cents }
-  flow:call("send_invoice", invoice, { compensation = false }) -- It stays due after a cancel.
+  flow:call("send_invoice", { tenant = period.tenant, month = period.month, cents = cents })
   period.month = month_at(period.zone, end_ms)
   return flow:restart(period)
 end
