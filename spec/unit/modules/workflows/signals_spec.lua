@@ -57,6 +57,7 @@ end)
 describe("a signal is not listed", function()
   for why, body in pairs {
     ["if the workflow waits again"] = 'flow:wait("paid", 1000) mail() wait()',
+    ["if the last step discards it"] = 'flow:wait("paid", 1000) mail() flow:wait("paid", 0)',
     ["if the workflow never waits for it"] = 'flow:wait("other", 1000) mail()',
     ["if its wait has lost to work"] = "flow:first { wait, function() flow:now() end } mail()",
   } do
