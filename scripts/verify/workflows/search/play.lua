@@ -280,14 +280,14 @@ local function finish(world)
   world.audit:complain "never ends"
 end
 
----The guide lets a workflow that is listed for a rejected call stay until it is dismissed.
+---The guide lets an order that is listed for a rejected call stay until it is dismissed.
 ---@param world search.world
 local function check_erasure(world)
   world.app:pass(60000)
   observe(world)
   if not world.is_deleted then return end
   for _, item in ipairs(world.items) do
-    if world.audit.statuses[item.id] and item.error:find "was rejected" then
+    if item.id == ORDER_ID and item.error:find "was rejected" then
       world.met["erasure after a dismissal"] = true
       dismiss(world, item)
     end

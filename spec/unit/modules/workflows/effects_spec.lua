@@ -230,19 +230,28 @@ describe("a call whose second attempt is rejected", function()
     assert.equal("w", listed()[1].id)
   end)
 
-  for whose, body in pairs { ["its workflow"] = "try()", ["its parent"] = 'flow:child "pay"' } do
-    it(("postpones the deletion of %s until it is dismissed"):format(whose), function()
-      begin(body)
-      local key = answer_twice()
-      local id = listed()[1].id
-      assert.equal(id ~= "w", app:command("flows.delete", { id = "w" }))
-      app:pass(1000)
-      assert_is_listed(key)
+  it("postpones the deletion of its workflow until it is dismissed", function()
+    begin "try()"
+    local key = answer_twice()
+    assert.is_false(app:command("flows.delete", { id = "w" }))
+    app:pass(1000)
+    assert_is_listed(key)
 
-      dismiss()
-      assert.equal("not_found", select(2, app:query("flows.get", { id = id })).code)
-    end)
-  end
+    dismiss()
+    assert.equal("not_found", select(2, app:query("flows.get", { id = "w" })).code)
+  end)
+
+  it("stays listed in a note if its workflow is erased with its parent", function()
+    begin 'flow:child("pay", "ann@example.com", { id = "order: ann@example.com" })'
+    local key = answer_twice()
+    assert.is_true(app:command("flows.delete", { id = "w" }))
+    app:pass(1000)
+    assert.not_matches("ann@", app.machine:encode())
+    assert_is_listed(key)
+
+    dismiss()
+    assert.same({}, app:query("flows.list").workflows)
+  end)
 end)
 
 describe("an action suspends its workflow, and is compensated by a cancel, after", function()
