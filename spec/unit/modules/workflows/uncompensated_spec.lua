@@ -139,6 +139,15 @@ describe("a call without a compensation", function()
     assert.equal(100, select(2, app.machine:logged():gsub("nothing undoes a call", "")))
   end)
 
+  it("points to the log if the list has no space for the keys of all rounds", function()
+    local body = "moonclave.try(pay, flow) if input < 20 then flow:restart(input + 1) end"
+    local keys = run(body, LOST, "nil", 1)
+    assert.equal(20, #keys)
+    assert.not_matches(keys[20], all_errors())
+    assert.matches("the log of a node has further calls", all_errors())
+    assert.matches(keys[20], app.machine:logged())
+  end)
+
   it("is listed together with the outage that has failed its workflow", function()
     run("pay(flow)", LOST)
     assert.matches("outcome is unknown. Also compensated after call_failed", all_errors())
