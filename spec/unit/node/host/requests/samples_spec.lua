@@ -90,6 +90,26 @@ describe("the samples of queries", function()
     assert.same({ get = { 2 } }, kept(w.n1))
   end)
 
+  it("do not get the user who has begun a shared live query back after a purge", function()
+    local w <close> = world.lone()
+    local function follow(id, tag)
+      local body = base.pack { "get", 1, { id = id } } .. base.pack(tag) .. base.pack(600000)
+      local request = w.n1:submit(body, { kind = "live" })
+      w:advance(200)
+      return w.n1.replies[request]
+    end
+    follow("ann", "")
+    local tag = follow("bob", "").body:match "\xA3tag[\xA0-\xBF](.*)$"
+    assert.equal("ok", (w.n1:run_admin "purge"))
+    follow("bob", tag)
+    w.n1:submit "x"
+    w:advance(200)
+
+    local samples = w.n1.host:query_samples()
+    assert.matches("bob", samples)
+    assert.not_matches("ann", samples)
+  end)
+
   it("are cleared and stay empty when query_samples is turned off", function()
     local w <close> = world.lone()
     ask(w, "get", 1)
