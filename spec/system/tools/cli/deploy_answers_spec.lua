@@ -26,6 +26,10 @@ function fsm.queries.total(state, _, ctx) return { state.total, ctx.time, math.r
 -- more
 return fsm]]
 local API = "return { authenticate = function() end }"
+local TOTAL_API = [[
+local cluster = require "moonclave.cluster"
+local route = { access = "public", handler = function() return 200, cluster.query("total", 1) end }
+return { authenticate = function() end, routes = { ["GET /total"] = route } }]]
 -- This fails only for a real key, so `moonclave check` does not find it.
 local BROKEN = { "state.keys[a.key]", "#(a.key or {}) == 9 and state.kyes[a.key]" }
 local HARMLESS = { "-- more", "-- a comment" }
@@ -112,6 +116,27 @@ describe("the dry run of a deploy", function()
     local _ <close> = start()
     call("rpc", "live/owner", { { key = "sk_live_1" } })
     has(try(1, BROKEN), "the query owner fails")
+  end)
+
+  cluster.it("does not stop for a client that the new access rule keeps out", function()
+    local _ <close> = start()
+    local function deploy(code, rule, result, flag)
+      local declared = ("fsm.declare.total = { access = %q }"):format(rule)
+      write { "-- more", declared, "return { state.total,", "return { " .. result .. "," }
+      shell.write(folder.path .. "/api.lua", TOTAL_API)
+      return tool(code, "deploy", folder.path, flag or "--dry-run")
+    end
+    deploy(0, "public", "state.total", "--yes")
+    cluster.eventually(
+      "anybody may ask",
+      function() return c:http("n1", "GET", "/v1/query/total").status == 200 end
+    )
+    has(deploy(1, "public", "ctx.user.id"), "the query total fails")
+    has(deploy(0, "user", "ctx.user.id"), "! total", "keep these callers out")
+
+    -- No rule applies to the query of a handler.
+    assert.equal(200, c:http("n1", "GET", "/total").status)
+    has(deploy(1, "user", "ctx.user.id"), "the query total fails")
   end)
 
   cluster.it("gives both versions the same time, ids and random numbers", function()
