@@ -186,7 +186,9 @@ local function draw_index_range(declared, name)
   for _, option in ipairs(column and { "from", "to", "after" } or {}) do
     if random(5) == 1 then options[option] = column_value(column) end
   end
-  if options.to ~= nil and options.from == nil then options.from = "NULL" end
+  if options.to ~= nil and options.from == nil and declared.columns[column].type:find "?" then
+    options.from = "NULL" -- Only an optional column needs it.
+  end
   return {
     kind = "range",
     index = name,
