@@ -79,7 +79,7 @@ function M.objections(path, config, loads_api)
       app.api = in_child(function() return declarations_of(app) end, API_S)
     end
     return texts_of_findings(app)
-  end, math.huge) or {}
+  end, math.huge) or { objections = { "the source cannot be checked: run `moonclave check`" } }
   return texts.objections or {}, texts.warnings or {}
 end
 

@@ -1,5 +1,6 @@
 -- Collects the mistakes that show only when a new version is compared with the running one, or with
 -- the cluster's data. Each function returns texts that say what is wrong and what to do.
+local bounded = require "moonclave.cli.check.bounded"
 local collections = require "moonclave.base.collections"
 local doubled_timers = require "moonclave.cli.check.doubled_timers"
 local fsm = require "moonclave.fsmcore"
@@ -47,7 +48,8 @@ end
 ---@param to table<string, integer>  those of the new app
 ---@return string[]
 function M.in_source(running, bundle, from, to)
-  return (texts_of(new_steps.find(trees_of(running), trees_of(bundle), from, to)))
+  local old, new = trees_of(running), trees_of(bundle)
+  return (texts_of(bounded.run("migrations", new_steps.find, old, new, from, to)))
 end
 
 ---Examines a deploy, and changes neither of its machines.

@@ -1,4 +1,6 @@
 -- Which apps the findings about shared tables, holes and failing functions stop, and which not.
+local bounded = require "moonclave.cli.check.bounded"
+local doubled_timers = require "moonclave.cli.check.doubled_timers"
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
 local replay = require "moonclave.cli.check.replay"
@@ -174,10 +176,33 @@ describe("the rule about times", function()
 end)
 -- stylua: ignore end
 
-it("a timer that each deploy would set again stops the first app too", function()
+describe("a rule that takes too long", function()
+  local limit = bounded.instructions_max
+  before_each(function() bounded.instructions_max = 100 end)
+  after_each(function() bounded.instructions_max = limit end)
+
+  it("stops the app, and hides no other finding", function()
+    local found = table.concat(objections "function queries.q() return os.time() end", "\n")
+    assert.matches(
+      "fsm.lua:1: the rules about keys [^\n]* take too long[^\n]*%[unchecked%]",
+      found
+    )
+    assert.matches("[not there]", found, 1, true)
+  end)
+
+  it("blocks no hotfix, and no app whose first line is ignored", function()
+    local function app(text) return gate.load { bundle = fsm.bundle { ["fsm.lua"] = text } } end
+    local old = APP:format ""
+    assert.same({}, gate.objections(app(APP:format "function commands.c() end"), app(old)))
+    assert.same({}, gate.objections(app("-- check: ignore\n" .. old)))
+  end)
+end)
+
+it("a timer that each deploy would set again is found in the first app too", function()
   local code =
     "function commands.tick() end function fsm.on_deploy(_, ctx) ctx.every(1000, 'tick') end"
-  assert.matches("tick", objections(code)[1])
+  local found = doubled_timers.in_app { bundle = fsm.bundle { ["fsm.lua"] = APP:format(code) } }
+  assert.matches("tick", found[1].text)
 end)
 
 it("the replay leaves out a command or query that has used up its time", function()
