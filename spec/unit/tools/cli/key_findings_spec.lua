@@ -82,6 +82,22 @@ describe(
       function c.touch(s, a, ctx) touch(s, a.id, ctx) end
       function c.x(s, a, ctx) put(s.sessions, a.id) put(s.users, a.id) touch(s, a.id, ctx) end
       function c.y(s, a) s.sessions[a.id] = {} fsm.command("touch", a) end]],
+        ["an expiry in a method"] = [[local Store = {} Store.__index = Store
+      function Store:touch(k, ctx) expire(self.t, k, ctx.time + 9) end
+      function c.x(s, a, ctx) s.sessions[a.id] = {}
+      setmetatable({ t = s.sessions }, Store):touch(a.id, ctx) end]],
+        ["an expiry in a function that an argument chooses"] = [[
+      local TTL = { short = function(t, k, ctx) expire(t, k, ctx.time + 9) end }
+      function c.x(s, a, ctx) s.sessions[a.id] = {} TTL[a.kind](s.sessions, a.id, ctx) end]],
+        ["an expiry in xpcall"] = [[function c.x(s, a, ctx) s.sessions[a.id] = {}
+      xpcall(expire, tostring, s.sessions, a.id, ctx.time + 9) end]],
+        ["a value that many branches choose"] = "function c.x(_, a) local v = a.v "
+          .. ("if a.deeper then v = v.next end "):rep(40)
+          .. "v.seen = true end",
+        ["deeply nested loops"] = "function c.x(s) "
+          .. ("for _, n in ipairs { 1, 2, 3, 4, 5, 6, 7, 8 } do "):rep(9)
+          .. "s.last = n "
+          .. ("end "):rep(10),
         ["a key that does not exist"] = [[function c.x(s, a)
       if s.sessions[a.id] then error { code = "exists" } end s.sessions[a.id] = {} end]],
         ["a new id"] = [[function c.x(s, _, ctx) s.sessions[ctx.new_id()] = {} end
@@ -180,6 +196,8 @@ describe("check, for the prefix of a range,", function()
   local function read(user)
     return ('ctx.sql.range("notes", { user = %s, tenant = a.tenant })'):format(user)
   end
+  local WHO = [[local function who() local id = s.tokens[a.token]
+    if not id then return nil, "unknown" end return id end local user, err = who() ]]
   local OPTIONAL = '{ tenant = "string", user = "string?" }'
 
   cases(
@@ -198,6 +216,13 @@ describe("check, for the prefix of a range,", function()
       ["a local that a branch sets"] = query(
         "local id if ctx.user then id = ctx.user.id end " .. read "id" .. " --!"
       ),
+      ["a predicate that nil passes"] = query(
+        "local function fits(x) if x == nil then return true end return #x < 9 end "
+          .. "assert(fits(a.user)) "
+          .. read "a.user"
+          .. " --!"
+      ),
+      ["an error that is not tested"] = query(WHO .. read "user" .. " --!"),
       ["a test that nil passes"] = query(
         "if a.user and a.user ~= me(ctx) then reject 'no' end " .. read "a.user" .. " --!",
         OPTIONAL
@@ -220,6 +245,22 @@ describe("check, for the prefix of a range,", function()
       ["a required argument"] = query(read "a.user", '{ tenant = "string", user = "string" }'),
       ["a test of the type"] = query(
         "if type(a.user) ~= 'string' then reject 'no' end " .. read "a.user"
+      ),
+      ["an error that is tested"] = query(WHO .. "if err then reject(err) end " .. read "user"),
+      ["a predicate with several returns"] = query(
+        "local function fits(x) if type(x) ~= 'string' then return false end return #x < 9 end "
+          .. "if not fits(a.user) then reject 'no' end "
+          .. read "a.user"
+      ),
+      ["a validator"] = query(
+        "local function need(...) for _, name in ipairs { ... } do assert(a[name]) end end "
+          .. "need('tenant', 'user') "
+          .. read "a.user"
+      ),
+      ["a pattern"] = query("assert(string.match(a.user, '^%w+$')) " .. read "a.user"),
+      ["a number"] = query("if not math.type(a.user) then return end " .. read "a.user"),
+      ["an element in a numeric loop"] = query(
+        "for i = 1, #s.users do " .. read "s.users[i]" .. " end"
       ),
       ["a lookup of the value"] = query(
         "if not s.users[a.user] then reject 'no' end " .. read "a.user"
@@ -345,7 +386,8 @@ describe("check, for the limits of a rate limiter,", function()
       ),
       ["two limiters"] = command("x", BURST .. "other.take { name = ctx.user.id, limit = 9 }"),
       ["one window in two spellings"] = command("x", take("a.id", "60 * 1000"))
-        .. command("y", take("a.id", 60000)),
+        .. command("y", take("a.id", 60000))
+        .. command("z", take("a.id", "6e4")),
       ["a window for each plan"] = command(
         "x",
         "if s.pro[a.id] then " .. take("a.id", 100) .. "else " .. take("a.id", 9000) .. "end"

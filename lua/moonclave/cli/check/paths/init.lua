@@ -96,7 +96,12 @@ end
 
 local function first(_, value) return value end
 library["moonclave.array"], library["moonclave.object"] = first, first
-library.setmetatable = first
+
+function library.setmetatable(_, value, metatable)
+  local class = field(metatable, "__index")
+  if value.fields and class and class.fields then value.class = class end
+  return value
+end
 
 -- ---- running the app ----
 

@@ -5,6 +5,8 @@ local values = require "moonclave.cli.check.paths.values"
 
 local M = {}
 
+local CONVERSIONS = collections.set { "math.tointeger", "math.type", "tonumber" }
+
 ---@class moonclave.cli.check.path
 ---@field facts table<moonclave.cli.check.value, boolean>  whether a value counts as true
 ---@field variables table<table, moonclave.cli.check.value>  of the locals that are assigned again
@@ -48,7 +50,7 @@ function M.join(a, b)
     a.variables[variable] = values.choice(a.variables[variable], value)
   end
   collections.merge(a.marks, b.marks)
-  a.tested = shared_test(a.tested, b.tested)
+  a.tested, a.declared = shared_test(a.tested, b.tested), a.declared or b.declared
   return a
 end
 
@@ -71,6 +73,21 @@ local function assume_equality(path, a, b, are_equal)
   end
 end
 
+-- Notes the facts on which all those `return`s agree that can have given a result this outcome.
+local function assume_cases(path, cases, is_true)
+  local common
+  for _, case in ipairs(cases) do
+    if M.truth(case.path, case.value) ~= not is_true then
+      local one = M.copy(case.path)
+      M.assume(one, case.value, is_true)
+      common = M.join(common, one)
+    end
+  end
+  for value, fact in pairs(common and common.facts or {}) do
+    if path.facts[value] == nil then path.facts[value] = fact end
+  end
+end
+
 ---Notes that a value counts as true or as false, and what follows from that.
 ---@param path moonclave.cli.check.path
 ---@param value moonclave.cli.check.value
@@ -79,7 +96,14 @@ function M.assume(path, value, is_true)
   if path.facts[value] == is_true then return end
   path.facts[value] = is_true
   local kind, a, b = value.kind, value[1], value[2]
-  if kind == "not" then
+  if value.cases then
+    local cases = value.cases
+    value.cases = nil -- A function may return the result of its earlier call.
+    assume_cases(path, cases, is_true)
+    value.cases = cases
+  elseif kind == "call" and is_true and b and CONVERSIONS[values.name_of(a)] then
+    M.assume(path, b, true)
+  elseif kind == "not" then
     M.assume(path, a, not is_true)
   elseif kind == (is_true and "and" or "or") or kind == "index" and is_true then
     M.assume(path, a, is_true)
@@ -88,6 +112,34 @@ function M.assume(path, value, is_true)
     assume_equality(path, a, b, is_true == (kind == "=="))
     assume_equality(path, b, a, is_true == (kind == "=="))
   end
+end
+
+---Returns the results of a call. Each remembers its `return`s, so that a test of one result, as in
+---`if err then`, tells about the other results and about the arguments.
+---@param returns { values: table, path: moonclave.cli.check.path }[]
+---@return table  a list of values
+function M.results_of(returns)
+  if not returns[2] then return returns[1] and returns[1].values or {} end
+  local results, count = { is_open = returns[#returns].values.is_open }, 0
+  for _, one in ipairs(returns) do
+    count = math.max(count, #one.values)
+  end
+
+  for i = 1, count do
+    local cases, result = {}, nil
+    for at, one in ipairs(returns) do
+      cases[at] = { value = values.nth(one.values, i), path = one.path }
+      result = values.choice(result, cases[at].value)
+    end
+    results[i] = result
+    if result ~= cases[1].value and result ~= cases[#cases].value then
+      result.cases = cases
+      for _, case in ipairs(cases) do
+        case.path.facts[result] = M.truth(case.path, case.value)
+      end
+    end
+  end
+  return results
 end
 
 -- Returns the declared type of an argument or of its field, or false if it has none. Returns nil
@@ -113,7 +165,7 @@ function M.may_be_nil(path, value, seen)
   if kind == "choice" or kind == "and" then
     return M.may_be_nil(path, a, seen) or M.may_be_nil(path, b, seen)
   end
-  if kind ~= "index" then return value == values.NIL end
+  if kind ~= "index" or b.is_position then return value == values.NIL end
 
   local declared = type_of(path, value)
   if declared then return declared.optional == true and declared.default == nil end

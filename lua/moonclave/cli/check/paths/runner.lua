@@ -6,10 +6,13 @@ local values = require "moonclave.cli.check.paths.values"
 
 local M = {}
 
-local NIL, constant, formula = values.NIL, values.constant, values.formula
+local NIL, constant, formula, nth = values.NIL, values.constant, values.formula, values.nth
 local STEPS_MAX = 20000 -- After so many expressions, a command's further calls are not followed.
+-- With a longer table, or after more steps, one round of a loop stands for all.
+local ITEMS_MAX, ROUNDS_STEPS_MAX = 16, 2000
 local WORDS = { ["nil"] = NIL, ["true"] = constant(true), ["false"] = constant(false) }
 local ACCEPT_NIL = { ["not"] = true, ["=="] = true, ["~="] = true }
+local PROTECTORS = { pcall = 2, xpcall = 3, ["moonclave.try"] = 2 } -- where the arguments begin
 local ITERATORS = { ipairs = true, pairs = true, range = true }
 
 ---@class moonclave.cli.check.run
@@ -43,7 +46,7 @@ function M.invoke(run, callee, arguments)
   end
 
   local locals = setmetatable({}, { __index = callee.locals })
-  local frame = { file = callee.file, locals = locals }
+  local frame = { file = callee.file, locals = locals, returns = {} }
   frame.rest = { table.unpack(arguments, #node.scope.parameters + 1) }
   run.frame, node.is_running, node.has_run = frame, true, true
   for i, parameter in ipairs(node.scope.parameters) do
@@ -53,7 +56,7 @@ function M.invoke(run, callee, arguments)
   run_body(run, node.body)
   run_body(run, { { kind = "return", values = {} } })
   run.frame, run.path, node.is_running = outer, frame.returned, false
-  return frame.results or {}
+  return paths.results_of(frame.returns)
 end
 
 -- Returns the values of a list of expressions. With `is_open`, further values may follow.
@@ -70,6 +73,14 @@ local function evaluate_all(run, nodes)
   return list
 end
 
+-- Returns true for one of the app's functions that is chosen at run time, as in `RULES[kind]`.
+local function is_chosen_function(callee)
+  for _, one in ipairs(values.alternatives(callee)) do
+    if one.kind == "function" or one.kind == "index" and one[1].fields then return true end
+  end
+  return false
+end
+
 local function call(run, node, callee, arguments)
   local name = values.name_of(callee)
   if not run.path or name == "error" then
@@ -77,9 +88,10 @@ local function call(run, node, callee, arguments)
     return {}
   elseif callee.kind == "function" then
     return M.invoke(run, callee, arguments)
-  elseif (name == "pcall" or name == "moonclave.try") and arguments[1] then
+  elseif PROTECTORS[name] and arguments[1] then
     local before = paths.copy(run.path)
-    call(run, node, table.remove(arguments, 1), arguments)
+    local rest = { is_open = arguments.is_open, table.unpack(arguments, PROTECTORS[name]) }
+    call(run, node, arguments[1], rest)
     run.path = paths.join(before, run.path)
     return { is_open = true }
   elseif name == "assert" and arguments[1] then
@@ -87,7 +99,11 @@ local function call(run, node, callee, arguments)
     return arguments
   end
 
+  if is_chosen_function(callee) then run.path.marks = {} end -- It may do what a rule waits for.
   run.tell("call", node, name, arguments, callee)
+  if name and name:find "^string%." and arguments[1] then
+    paths.assume(run.path, arguments[1], true)
+  end
   local result = run.library(callee, arguments)
   return { result or formula("call", callee, table.unpack(arguments)), is_open = true }
 end
@@ -132,7 +148,8 @@ end
 local expression = {}
 
 function expression.value(_, node)
-  return constant(node.type == "number" and tonumber(node.value) or node.value)
+  local number = node.type == "number" and tonumber(node.value)
+  return constant(number and (math.tointeger(number) or number) or node.value)
 end
 
 function expression.name(run, node)
@@ -146,7 +163,14 @@ local function base_and_key(run, node)
   return base, node.subscript and evaluate(run, node.subscript) or constant(node.key)
 end
 
-function expression.index(run, node) return values.index(base_and_key(run, node)) end
+function expression.index(run, node)
+  local base, key = base_and_key(run, node)
+  -- Code that reads arguments by computed names is a validator, which stands for a declaration.
+  if base == values.ARGUMENTS and not node.key and run.path then
+    run.path.declared = run.path.declared or {}
+  end
+  return values.index(base, key)
+end
 
 function expression.call(run, node)
   local callee = evaluate(run, node.target)
@@ -156,7 +180,7 @@ function expression.call(run, node)
     callee = values.index(callee, node.method)
   end
   local results = call(run, node, callee, arguments)
-  return results[1] or results.is_open and values.unknown() or NIL, results
+  return nth(results, 1), results
 end
 
 function expression.table(run, node)
@@ -207,8 +231,6 @@ end
 
 local statement = { call = evaluate }
 
-local function nth(list, i) return list[i] or list.is_open and values.unknown() or NIL end
-
 statement["local"] = function(run, node)
   local list = evaluate_all(run, node.values)
   for i, variable in ipairs(node.variables) do
@@ -243,11 +265,8 @@ end
 statement["return"] = function(run, node)
   local list, frame = evaluate_all(run, node.values), run.frame
   if not run.path then return end
-  local earlier = frame.results
-  for i = 1, earlier and math.max(#earlier, #list) or 0 do
-    list[i] = values.choice(nth(earlier, i), nth(list, i))
-  end
-  frame.results, frame.returned, run.path = list, paths.join(frame.returned, run.path), nil
+  table.insert(frame.returns, { values = list, path = paths.copy(run.path) })
+  frame.returned, run.path = paths.join(frame.returned, run.path), nil
 end
 
 -- The state and the rows may have changed since an earlier test, but the request has not.
@@ -304,21 +323,25 @@ end
 
 statement["for"] = function(run, node)
   local walk, locals = evaluate_all(run, node.values)[1] or NIL, run.frame.locals
-  local walked = walk.kind == "call" and ITERATORS[values.name_of(walk[1])] and walk[2]
+  local walked = not node.values[2]
+    and walk.kind == "call"
+    and ITERATORS[values.name_of(walk[1])]
+    and walk[2]
   -- A table that the code has written out, such as a list of rules, is walked item by item.
   local keys = walked
     and walked.keys
     and walked.keys[1]
-    and run.steps < STEPS_MAX
+    and #walked.keys <= ITEMS_MAX
+    and run.steps < ROUNDS_STEPS_MAX
     and walked.keys
   for _, key in ipairs(keys and { table.unpack(keys) } or { values.unknown() }) do
+    if node.values[2] then key.is_position = true end -- of a numeric loop
     local item = walked and values.index(walked, key) or nil
     run.frame.locals = setmetatable({}, { __index = locals })
     for i, variable in ipairs(node.variables) do
       declare(run, variable, i == 1 and key or i == 2 and item or values.unknown())
     end
     iterate(run, node, item)
-    if run.steps > STEPS_MAX then break end
   end
   run.frame.locals = locals
 end

@@ -10,6 +10,8 @@ local M = {}
 ---@field fields? table<moonclave.cli.check.value, moonclave.cli.check.value>  of a table
 ---@field keys? moonclave.cli.check.value[]  of a table, in the order of their first assignment
 ---@field home? moonclave.cli.check.value  where a table is stored
+---@field class? moonclave.cli.check.value  of a table: the `__index` of its metatable
+---@field cases? table[]  of a function's result: { value, path } for each `return`
 ---@field [any] any
 
 local DEPTH_MAX = 12
@@ -49,7 +51,8 @@ M.NIL, M.STATE, M.ARGUMENTS, M.CONTEXT = M.constant(nil), M.unknown(), M.unknown
 ---@return moonclave.cli.check.value
 function M.index(base, key)
   if type(key) ~= "table" then key = M.constant(key) end
-  return base.fields and base.fields[key] or M.formula("index", base, key)
+  local inherited = base.class and base.class.fields[key]
+  return base.fields and base.fields[key] or inherited or M.formula("index", base, key)
 end
 
 M.USER_ID = M.index(M.index(M.CONTEXT, "user"), "id")
@@ -64,6 +67,12 @@ function M.field(base, name) return base and base.fields and base.fields[M.const
 ---@param b moonclave.cli.check.value
 ---@return moonclave.cli.check.value
 function M.choice(a, b) return (a == b or not a) and b or M.formula("choice", a, b) end
+
+---Returns an element of a list of values. With `is_open`, the list may have further values.
+---@param list table
+---@param i integer
+---@return moonclave.cli.check.value
+function M.nth(list, i) return list[i] or list.is_open and M.unknown() or M.NIL end
 
 ---Returns the values that a value may be, for example both of `a or b`.
 ---@param value moonclave.cli.check.value
@@ -121,16 +130,17 @@ end
 ---Returns a text such as "state.users[*].sessions" that is the same for all values that are stored
 ---in the same kind of place. Returns nil for a value that is not part of the state.
 ---@param value moonclave.cli.check.value
----@param depth? integer
+---@param seen? table
 ---@return string?
-function M.place_of(value, depth)
-  depth = (depth or 0) + 1
-  if depth > DEPTH_MAX then return nil end
+function M.place_of(value, seen)
+  seen = seen or {}
+  if seen[value] then return nil end
+  seen[value] = true
   for _, one in ipairs(M.alternatives(value)) do
     if one == M.STATE then return "state" end
-    local place = one.home and M.place_of(one.home, depth)
+    local place = one.home and M.place_of(one.home, seen)
     if place then return place end
-    place = one.kind == "index" and M.place_of(one[1], depth) or nil
+    place = one.kind == "index" and M.place_of(one[1], seen) or nil
     if place then
       local pattern = pattern_of(one[2], 0)
       return (pattern:find "^[%a_][%w_]*$" and "%s.%s" or "%s[%s]"):format(place, pattern)
