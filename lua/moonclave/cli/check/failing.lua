@@ -1,7 +1,6 @@
 -- Judges the errors of commands and queries. Made-up arguments, users and states cause many errors
 -- in a correct app, so a function counts as broken only if no data could have avoided its error.
 local collections = require "moonclave.base.collections"
-local names = require "moonclave.base.names"
 local source = require "moonclave.cli.check.source"
 local tree = require "moonclave.cli.check.tree"
 
@@ -56,21 +55,6 @@ function M.never_done(one, advice)
   return finding
 end
 
-local function last_name(node) return node.key or node.name end
-
--- Returns the function that the source defines as this command or query, or nil.
-local function definition_of(nodes, what)
-  local kind, name = what:match "^(%a+) (.*)$"
-  local list = kind == "query" and "queries" or "commands"
-  for _, node in ipairs(nodes) do
-    local target, value = (node.targets or {})[1], (node.values or {})[1]
-    local literal = target and last_name(target) == list and value or (node.fields or {})[list]
-    local is_member = target and target.key == name and last_name(target.base) == list
-    local found = is_member and value or literal and (literal.fields or {})[name]
-    if found and tree.value_of(found).kind == "function" then return tree.value_of(found) end
-  end
-end
-
 local function is_within(node, root)
   while node and node ~= root do
     node = node.parent
@@ -103,7 +87,7 @@ local function reads_unset_field(nodes, definition, failure)
     return (failure.line == 0 or node.line == failure.line)
       and value.key
       and value.base.variable == state
-      and (named or last_name(node)) == last_name(node)
+      and (not named or named == (node.key or node.name))
       and (named or not (node.parent.operator or ""):find "^%l" and node.parent.condition ~= node)
       and not may_set(nodes, value.key, definition, failure.line)
   end)
@@ -173,16 +157,17 @@ end
 ---@param has_config boolean  whether the first state was made from the real app_config
 ---@param findings moonclave.cli.check.finding[]
 function M.check(never, files, has_config, findings)
-  local nodes, own = {}, never[1] and source.own_files(files) or {}
-  for _, path in ipairs(names.of(source.reached(own, "fsm.lua"))) do
-    collections.append(nodes, (tree.parse(path, own[path]) or {}).nodes or {})
+  local nodes = {}
+  for _, file in ipairs(never[1] and source.trees(files, "fsm.lua") or {}) do
+    collections.append(nodes, file.nodes)
   end
+  local definitions = tree.handlers(nodes)
   local reads_config, passes_config = use_of_config(nodes)
 
   -- A command that has not accepted its made-up arguments may be the one that prepares the state.
   local is_state_complete = has_config or not reads_config
   for _, one in ipairs(never) do
-    local definition = definition_of(nodes, one.what)
+    local definition = definitions[one.what]
     if one.what:find "^command" and not (definition and uses_only_state(definition)) then
       is_state_complete = false
     end
@@ -190,7 +175,7 @@ function M.check(never, files, has_config, findings)
 
   local function is_certain(one)
     local failure = source.finding_of("fsm.lua", "", one.text)
-    local text, definition = failure.text, definition_of(nodes, one.what)
+    local text, definition = failure.text, definitions[one.what]
     if text:find "^a query cannot " or text:find "a function is not plain data$" then
       return true
     end

@@ -18,16 +18,6 @@ local function is_parameter(variable, position)
   return variable and variable.scope.parameters[position] == variable
 end
 
--- Returns true if a function is a field of a table named `commands` or `queries`.
-local function takes_state(node)
-  local owner = node.parent or {}
-  for _, list in ipairs { "commands", "queries" } do
-    local is_named = (node.scope.name or ""):find("%f[%w_]" .. list .. "%.")
-    if is_named or ((owner.parent or {}).fields or {})[list] == owner then return true end
-  end
-  return false
-end
-
 -- Returns a text such as "state.users.*" for an expression within the state, or nil.
 local function place_of(node)
   local value = tree.value_of(node)
@@ -37,12 +27,16 @@ local function place_of(node)
     return base and base .. "." .. (value.key or "*")
   end
 
-  local variable, owner = value.variable, value
-  if not is_parameter(variable, 1) then return nil end
-  repeat
-    owner = tree.function_of(owner)
-  until owner.scope == variable.scope
-  return takes_state(owner) and "state" or nil
+  return value.variable and value.variable.is_state and "state" or nil
+end
+
+-- Marks the first parameter of each command and query, and that of a helper if it is named `state`.
+local function mark_state(file)
+  local _, is_handler = tree.handlers(file.nodes)
+  for _, node in ipairs(file.nodes) do
+    local first = node.scope and node.scope.parameters[1]
+    if first then first.is_state = is_handler[node] or first.name == "state" end
+  end
 end
 
 local function calls(node, name)
@@ -88,10 +82,18 @@ end
 
 -- ---- a table in two places ----
 
+-- Returns true for a constructor, or a call of a local function that only returns one.
+local function is_new_table(node)
+  local body = node.kind == "call" and not node.method and tree.value_of(node.target).body
+  local only = body and not body[2] and body[1]
+  if only and only.kind == "return" then node = only.values[1] or node end
+  return node.kind == "table"
+end
+
 -- Returns the variable of a new table that a value is, or has as an item.
 local function new_table_in(value)
   if not value then return nil end
-  if value.variable and tree.value_of(value).kind == "table" then
+  if value.variable and is_new_table(tree.value_of(value)) then
     return value.variable.scope.parent and value.variable or nil -- A constant is always copied.
   end
   for _, item in ipairs(value.items or {}) do
@@ -203,6 +205,7 @@ end
 return function(path, text)
   local file, findings = tree.parse(path, text), {}
   if not file then return findings end
+  mark_state(file)
   local writes = writes_of(file)
   check_sharing(file, writes, findings)
   check_holes(file, writes, findings)

@@ -1,23 +1,16 @@
 -- Turns the warnings of a running state machine (src/replicated/vm/sandbox/warnings.h) into
 -- findings.
 local finding_of = require "moonclave.cli.check.source".finding_of
-local reader = require "moonclave.cli.check.reader"
+local tree = require "moonclave.cli.check.tree"
 
 local M = {}
 
 local UNIGNORABLE = { loading = true, syntax = true }
 
 local function is_ignored(finding, files)
-  local text = files[finding.file] or ""
-  if UNIGNORABLE[finding.rule] or not (text:find "check: ignore" and load(text, "=", "t")) then
-    return false
-  end
-  for line, comment in pairs(reader.read(text, {})) do
-    if comment:find(line == finding.line and "check: ignore" or "check: ignore file") then
-      return true
-    end
-  end
-  return false
+  local text = not UNIGNORABLE[finding.rule] and files[finding.file] or ""
+  local file = text:find "check: ignore" and tree.parse(finding.file, text)
+  return file and tree.is_ignored(file.comments, finding.line)
 end
 
 ---Returns the findings that no comment in the app suppresses.

@@ -9,7 +9,6 @@ local lost_expiries = require "moonclave.cli.deploy.lost_expiries"
 local new_fields = require "moonclave.cli.deploy.new_fields"
 local new_steps = require "moonclave.cli.deploy.new_steps"
 local source = require "moonclave.cli.check.source"
-local tree = require "moonclave.cli.check.tree"
 
 local M = {}
 
@@ -25,13 +24,7 @@ local M = {}
 ---@field is_rollback? boolean
 
 -- Returns the trees of the state machine's own files.
-local function trees_of(bundle)
-  local files, trees = source.own_files((fsm.files(bundle))), {}
-  for _, path in ipairs(collections.keys(source.reached(files, "fsm.lua"))) do
-    trees[#trees + 1] = tree.parse(path, files[path])
-  end
-  return trees
-end
+local function trees_of(bundle) return source.trees(fsm.files(bundle), "fsm.lua") end
 
 local function texts_of(findings)
   local texts, shared = {}, {}

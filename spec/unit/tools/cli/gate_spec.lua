@@ -58,6 +58,10 @@ describe("the rule about a table in two places", function()
     { "two keys of one map", "local u = {} s.a[a.id] = u s.a[a.mail] = u" },
     { "one assignment to two places", "local u = {} s.a.x, s.b.x = u, u" },
     { "a message for each reader", "local m = {}\nfor _, to in ipairs(a.to) do s.a[to] = m end" },
+    { "a record from a constructor function",
+      "local function new() return {} end local u = new() s.a[a.id] = u s.b[a.mail] = u" },
+    { "a record in a helper",
+      "local function add(state) local u = {} state.a.u = u state.b.u = u end add(s)" },
     { "a record as the latest one", "local u = {} table.insert(s.b, u) s.last = u" },
   }, {
     { "a copy", "local u = {} s.a[a.id] = u s.b[a.mail] = copy(u)" },
@@ -116,11 +120,15 @@ describe("the rule about holes", function()
   }, {
     { "arguments in a list", "return #{ a.x, a.y, a.z, a.u, a.v, a.w, a.k, a.l }" },
   })
+  cases("holes", "local c = fsm.commands " .. GUARDED:gsub("commands", "c"), {
+    { "a removal in a command of a renamed table", "s.list[a.at] = nil" },
+  }, {})
 end)
 
 describe("the rule about functions that always fail", function()
   cases("never done", "%s", {
     { "a misspelled field of the state", "function queries.q(s, a) return s.typo[a.user] end" },
+    { "a query of a renamed table", "local q = fsm.queries function q.q(s) return #s.typo end" },
     { "a field that init lacks",
       "function commands.c(s, a) s.total = s.total + 1 s.a.x = a.x end" },
     { "a missing list", "function commands.c(s, a) table.insert(s.log, a.x) end" },

@@ -49,12 +49,6 @@ function M.file_of(node) return node.parent and M.file_of(node.parent) or node.f
 
 -- ---- names ----
 
-local function required_by(node)
-  return node.kind == "call"
-    and node.target.name == "require"
-    and (node.arguments[1] or {}).value
-end
-
 local function member_of(self, owner, key)
   return key and ((self.members[owner] or {})[key] or (owner.fields or {})[key])
 end
@@ -74,9 +68,7 @@ local function only_assignment(variable)
     and definition(statement.values[1])
 end
 
-local function export_of(self, module)
-  local base = module:gsub("%.", "/")
-  local root = self.roots[base .. ".lua"] or self.roots[base .. "/init.lua"]
+local function export_of(root)
   local last = root and root.body[#root.body]
   return last and last.kind == "return" and last.values[1]
 end
@@ -88,9 +80,10 @@ function Program:resolve(node)
   node = tree.value_of(node)
   if self.resolving[node] then return node end
   self.resolving[node] = true
-  local module, value = required_by(node), nil
+  local module, root = tree.required_by(node, self.roots)
+  local value
   if module then
-    value = export_of(self, module)
+    value = export_of(root)
   elseif node.kind == "name" then
     value = node.variable and only_assignment(node.variable)
       or not node.variable and self.globals[node.name]
@@ -109,7 +102,7 @@ local function library_name(self, node)
   if node.kind == "name" then return not node.variable and node.name or nil end
   local base = node.kind == "index" and node.key and self:resolve(node.base)
   if not base then return nil end
-  local library = (required_by(base) or ""):match "^moonclave%.(.*)"
+  local library = (tree.required_by(base) or ""):match "^moonclave%.(.*)"
     or not base.variable and GLOBAL_LIBRARIES[base.name] and base.name
   return library and library .. "." .. node.key or nil
 end
@@ -243,12 +236,11 @@ local function note_assignment(self, target, value)
   end
 end
 
-local function parse(self, own, first)
+local function parse(self, files, first)
   local nodes = {}
-  for _, path in ipairs(names.of(source.reached(own, first))) do
-    local file = not self.roots[path] and tree.parse(path, own[path])
-    if file then
-      self.roots[path], file.root.file = file.root, file
+  for _, file in ipairs(source.trees(files, first)) do
+    if not self.roots[file.path] then
+      self.roots[file.path], file.root.file = file.root, file
       collections.append(nodes, file.nodes)
     end
   end
@@ -263,9 +255,8 @@ function M.read(files, declare, route_types)
   local self = setmetatable({ declare = declare, route_types = route_types }, Program)
   self.roots, self.members, self.globals, self.resolving = {}, {}, {}, {}
   self.uses, self.calls, self.callers = {}, {}, {}
-  local own = source.own_files(files)
-  self.nodes = parse(self, own, "api.lua")
-  self.fsm_nodes = parse(self, own, "fsm.lua")
+  self.nodes = parse(self, files, "api.lua")
+  self.fsm_nodes = parse(self, files, "fsm.lua")
   local all = collections.append(collections.append({}, self.nodes), self.fsm_nodes)
 
   -- The second pass knows the tables that a later file assigns.
