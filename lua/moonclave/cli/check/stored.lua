@@ -72,9 +72,9 @@ end
 -- Returns true if the function has another write that may replace or remove what `write` has done.
 local function is_revised(write, writes, is_revision)
   for _, other in ipairs(writes) do
-    local covers = (write.place .. "."):sub(1, #other.place + 1) == other.place .. "."
-    if other ~= write and other.body == write.body and covers and is_revision(other) then
-      return true
+    if other ~= write and other.body == write.body then
+      local covers = (write.place .. "."):sub(1, #other.place + 1) == other.place .. "."
+      if covers and is_revision(other) then return true end
     end
   end
   return false
@@ -139,10 +139,33 @@ local function is_repeated(write, variable)
   return tree.has(target, function(node) return own[node.variable] end)
 end
 
+-- Returns the new table that a write stores: its variable, or else its constructor. The write may
+-- also read the table from where an earlier one has stored it, as in `b[mail] = a[id]`.
+local function table_of(write, writes)
+  local read = write.value and tree.value_of(write.value)
+  if not (read and read.base) then
+    return new_table_in(write.value) or read == write.value and read and read.items and read
+  end
+
+  -- If the function writes to that place twice, the table may have moved.
+  local only
+  for _, other in ipairs(writes) do
+    if other.body == write.body and is_same(other.target, read) then
+      if only then return nil end
+      only = other
+    end
+  end
+  local is_before = only
+    and only.node ~= write.node
+    and (read == write.value or only.node.line < read.line)
+  return is_before and only.stored
+end
+
 local function check_sharing(file, writes, findings)
   local stores = {}
   for _, write in ipairs(writes) do
-    local variable = new_table_in(write.value)
+    local variable = table_of(write, writes)
+    write.stored = variable
     local function removes(other)
       local is_later = other.node.line >= write.node.line
       return is_later

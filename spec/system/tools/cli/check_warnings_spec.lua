@@ -207,10 +207,10 @@ describe("the clock of moonclave check", function()
   -- After a long pause, the timers cause a finding about a shared table.
   local APP = [[
     local fsm = require "moonclave.fsm" { version = 1 }
-    function fsm.init() return {} end
+    function fsm.init() return { a = {} } end
     function fsm.commands.tick(state, _, ctx)
       if ctx.timer then
-        if ctx.time - state.began > 3600000 then state.a = {} state.b = state.a return end
+        if ctx.time - state.began > 3600000 then state.b = state.a return end
         ctx.at(ctx.%s + 1000, "tick", {})
       elseif not state.began then
         state.began = ctx.time

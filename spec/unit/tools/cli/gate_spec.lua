@@ -62,6 +62,8 @@ describe("the rule about a table in two places", function()
       "local function new() return {} end local u = new() s.a[a.id] = u s.b[a.mail] = u" },
     { "a record in a helper",
       "local function add(state) local u = {} state.a.u = u state.b.u = u end add(s)" },
+    { "a record that is read back", "s.a[a.id] = { n = 1 } s.b[a.mail] = s.a[a.id]" },
+    { "a record that is read into a local", "s.a[a.id] = {}\nlocal u = s.a[a.id] s.b.u = u" },
     { "a record as the latest one", "local u = {} table.insert(s.b, u) s.last = u" },
   }, {
     { "a copy", "local u = {} s.a[a.id] = u s.b[a.mail] = copy(u)" },
@@ -75,6 +77,10 @@ describe("the rule about a table in two places", function()
     { "a new table in each round", "for _, to in ipairs(a.to) do\nlocal m = {} s.a[to] = m end" },
     { "the first free place",
       "local m = {}\nfor i = 1, 9 do if not s.a[i] then s.a[i] = m break end end" },
+    { "a record that was replaced", "local old = s.a[a.id]\ns.a[a.id] = {} s.b[a.id] = old" },
+    { "a record that is read back and moved", "s.a.u = {} s.b.u = s.a.u s.a.u = nil" },
+    { "a field that is read back", "s.a.u = { n = 1 } s.b.n = s.a.u.n" },
+    { "a record that makes room", "s.a.u = {} s.b.u = s.a.u s.a.u = {}" },
     { "a result", "local u, out = {}, {} s.a[a.id] = u out[1] = u return out" },
     { "a new value of the local", "local u = {} s.a.u = u u = {} s.b.u = u" },
   })
