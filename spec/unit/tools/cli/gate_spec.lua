@@ -212,6 +212,16 @@ describe("a rule that takes too long", function()
   end)
 end)
 
+it("a hotfix may edit the line of a finding although another line looks the same", function()
+  local function app(value)
+    local code = "function commands.c(s, a) local u = {} s.a.u = u\ns.b.u = %s\nend\n"
+      .. "function commands.d(s) local u = {}\ns.b.u = u\nend"
+    return gate.load { bundle = fsm.bundle { ["fsm.lua"] = APP:format(code:format(value)) } }
+  end
+  assert.matches("[shared]", gate.objections(app "{ u }")[1], 1, true)
+  assert.same({}, gate.objections(app "{ u }", app "u"))
+end)
+
 it("a timer that each deploy would set again is found in the first app too", function()
   local code =
     "function commands.tick() end function fsm.on_deploy(_, ctx) ctx.every(1000, 'tick') end"
