@@ -33,6 +33,7 @@ finding with its file, its line and advice. These are the kinds of findings:
   too large     an app that exceeds entry_bytes_max, which --config can set
   body          a route that allows a larger body than entry_bytes_max or http_body_bytes_max
   diverges      machines that disagree
+  unchecked     a rule that has failed on this app, or has taken too long
 
 To test that the app is deterministic, the check generates commands as `moonclave sim` does, and
 applies them to three copies of the state machine. The first copy only applies the commands, the
