@@ -20,6 +20,17 @@ finding with its file, its line and advice. These are the kinds of findings:
   kept outside  a variable outside the state that a function changes after loading
   shared        a table that is stored in two places in the state, where it becomes two copies
   holes         a nil element in a stored list, or the length of a table with nil elements
+  expiry        an assignment that makes an expiring key permanent
+  expiring element   an element of a stored list that expires, and so leaves a hole
+  prefix        a range whose prefix can be nil, so that it reads other users' data
+  bound         a `to` or `after` that has fewer parts than the table's keys
+  null in range a `to` without a `from` on an optional column of an index
+  limit         two rate limits that have the same name and different windows
+  timer         a repeating timer that each deploy would set again
+  response      a response of http.request whose status is never read
+  late status   a 429 or 503 that a handler or middleware returns after a command was applied
+  decode        json.decode of a request, which lets NaN through
+  patch         a PATCH route that cannot tell null from an omitted field
   syntax, loading, sim.lua, raises   code that does not compile or load; errors raised by commands of sim.lua
   never done    a command or query that always fails (one note for all whose arguments were guessed)
   health        a health function that raises an error, or does not return a list of problems
