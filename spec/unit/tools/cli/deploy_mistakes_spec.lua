@@ -114,6 +114,11 @@ describe("a deploy that keeps the version", function()
     module(2, "") .. migrate(A)
   )
 
+  accepts(
+    "a local for a field that a step has spelled out",
+    init "a = {}" .. migrate "s.a.x = 1",
+    init "a = {}" .. migrate "local a = s.a a.x = 1"
+  )
   accepts("a new step with a new version", migrate(A), migrate(A .. B), 2)
   accepts("a step of a module with a new version", module(1, ""), module(2, "s.a = 1"))
   accepts("a new module", "", module(1, "s.a = 1"))
