@@ -49,8 +49,8 @@ local MISTAKES = {
   },
   ["a dismissal forgets the action that it abandons"] = {
     "an action may have had its effect, and is not listed",
-    "workflows/abandoned",
-    "if texts[1] then kept.note_abandoned(state, run, texts) end",
+    "workflows/effects",
+    "list(state, run, unknown, hidden)",
     "",
   },
   ["a timeout forgets a child's bug"] = {
