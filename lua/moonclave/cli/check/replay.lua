@@ -52,7 +52,8 @@ end
 -- Returns true if timers would run for every few seconds of a pause after the entry `last`, as
 -- those of a schedule with missed = "all" do. `copy` is a restored machine, which this changes.
 local function catches_up(copy, last)
-  copy:follow_rows(function() end, last.index)
+  -- The copy has no rows, so the timers find empty tables.
+  copy:follow_rows(function(lookup) return lookups.with_rows(lookup, {}, false) end, last.index)
   local function count_timers(step, ms)
     local entry =
       { index = last.index + step, term = last.term, time = last.time + ms, seed = 1 }

@@ -207,9 +207,11 @@ describe("the clock of moonclave check", function()
   -- After a long pause, the timers cause a finding about a shared table.
   local APP = [[
     local fsm = require "moonclave.fsm" { version = 1 }
+    fsm.sql.tables.t = { key = { "id" }, columns = { id = "integer" } }
     function fsm.init() return { a = {} } end
     function fsm.commands.tick(state, _, ctx)
       if ctx.timer then
+        %s
         if ctx.time - state.began > 3600000 then state.b = state.a return end
         ctx.at(ctx.%s + 1000, "tick", {})
       elseif not state.began then
@@ -219,15 +221,21 @@ describe("the clock of moonclave check", function()
     end
     return fsm]]
 
-  local function output(base)
+  local function output(base, code)
     local folder <close> = shell.folder()
-    shell.write(folder.path .. "/fsm.lua", APP:format(base))
+    shell.write(folder.path .. "/fsm.lua", APP:format(code or "", base))
     return (select(2, shell.run("'%s' check '%s' --entries 110", shell.program, folder.path)))
   end
 
   it("skips a day, unless timers would run for every second of it", function()
     assert.matches("%[shared%]", output "time")
     local text = output "due"
+    assert.matches("110 entries applied alike", text)
+    assert.not_matches("%[shared%]", text)
+  end)
+
+  it("skips no day either if those timers read rows", function()
+    local text = output("due", 'ctx.sql.get("t", { id = 1 })')
     assert.matches("110 entries applied alike", text)
     assert.not_matches("%[shared%]", text)
   end)
