@@ -485,7 +485,7 @@ describe("the dashboard #extra", function()
       page:eval "window.confirm = text => window.question = text"
       page:choose "Retry all"
       page:sees("#failures-outcome", "Retried 1 item")
-      assert.matches("compensated", page:eval "String(window.question)")
+      assert.matches("again with new idempotency keys", page:eval "String(window.question)")
     end, app)
   end)
 
