@@ -17,7 +17,9 @@ local UNSEEN = "%s of the action %s failed while the workflow was already suspen
 local UNDECLARED = "from this deploy on, `moonclave failures` keeps each workflow that fails, is "
   .. "cancelled or times out after a call without a compensation, until you dismiss it. Workflows "
   .. "in the cluster would have been listed for %s. Give each a compensation, or the option "
-  .. "{ compensation = false } if its effect is harmless. To have them listed, deploy with --force"
+  .. "{ compensation = false } if its effect is harmless. To keep a call as it is, deploy with "
+  .. "--force. That does not list the workflows that have already ended, so check their effects "
+  .. "before they expire"
 local KEYS = "a repeated call keeps its idempotency key only if the code makes the same calls as "
   .. "before. Otherwise another service may execute the call twice"
 

@@ -4,6 +4,7 @@
 --
 --   state.is_upgrading  true from the migration that brings the rule until its timer has run. The
 --                       review of that deploy comes in between
+local calls = require "moonclave.workflows.calls"
 local effects = require "moonclave.workflows.effects"
 local history = require "moonclave.workflows.history"
 local listing = require "moonclave.workflows.listing"
@@ -18,7 +19,7 @@ local STATUSES = {
   { "running", false },
   { "suspended", false },
 }
-local NAMES_MAX = 100
+local NAMES_MAX, EXAMPLES_MAX = 100, 3
 
 ---Call this when the module's data is migrated from the version `from`.
 ---@param state table
@@ -45,7 +46,7 @@ end
 ---@param world table
 ---@param source { status: string, name: string, with_succeeded: boolean }
 ---@param budget integer
----@param lines table<string, boolean>
+---@param lines table<string, { count: integer }> Each also lists its first workflows and keys.
 local function search(world, source, budget, lines)
   local seen, name = {}, source.name
   for id in listing.ids(world, { source.status }, { name = name, order = "newest" }) do
@@ -60,14 +61,28 @@ local function search(world, source, budget, lines)
     end
 
     local text = table.concat(shape)
-    if found[1] and not seen[text] and run.examined ~= run.round then
-      seen[text] = true
+    local counts = found[1] and run.examined ~= run.round
+    if counts and not seen[text] then
+      seen[text] = {}
       for _, call in ipairs(effects.without_declared(world, run, found, budget // 2 + 1)) do
         local at = call.source
         local where = at and ("%s:%d"):format(at.short_src, at.currentline)
           or "a step that the new code does not reach in the same way"
-        lines[('the call "%s" in the workflow %s (%s)'):format(call.step.name, name, where)] =
-          true
+        seen[text][call.step.place] = ('the call "%s" in the workflow %s (%s)'):format(
+          call.step.name,
+          name,
+          where
+        )
+      end
+    end
+    for _, call in ipairs(counts and found or {}) do
+      local line = seen[text][call.step.place]
+      local examples = line and (lines[line] or { count = 0 })
+      if examples then
+        if examples.count < EXAMPLES_MAX then
+          examples[#examples + 1] = ("%s (key %s)"):format(id, calls.key(run, call.step))
+        end
+        examples.count, lines[line] = examples.count + 1, examples
       end
     end
   end
@@ -92,8 +107,9 @@ function M.find(world)
     ---@diagnostic disable-next-line: undefined-field
     moonclave._limited(budget, search, tostring, world, source, budget, lines)
   end
-  for line in pairs(lines) do
-    sorted[#sorted + 1] = line
+  for line, examples in pairs(lines) do
+    local text = "%s, %d found: %s"
+    sorted[#sorted + 1] = text:format(line, examples.count, table.concat(examples, ", "))
   end
   table.sort(sorted)
   return sorted

@@ -68,12 +68,13 @@ describe("with the workflows of 1.1.0,", function()
 
   for what, how in pairs { ["a failed workflow"] = "wait", ["an open race"] = "race" } do
     case(("only the first deploy stops for the call of %s"):format(what), function()
-      start("w", how)
+      local call = start("w", how)
       app:pass(10000)
       local problem = upgrade "nil"
       assert.equal("critical", problem.severity)
       assert.matches("compensation = false.*%-%-force", problem.message)
-      assert.equal('the call "mail" in the workflow main (fsm.lua:5)', problem.detail)
+      local detail = 'the call "mail" in the workflow main (fsm.lua:5), 1 found: w (key %s)'
+      assert.equal(detail:format(call.key), problem.detail)
       assert.is_nil(upgrade "nil")
     end)
 
