@@ -9,8 +9,8 @@ local REMEDY = "%s.get shows why. Deploy a correction, or use %s.retry (with `sk
   .. "compensation that cannot succeed) or %s.cancel (with `force` if the bug stops that too)"
 local KEPT = "workflows have ended after a step could not succeed, have a call that nothing "
   .. "undoes, or have missed a signal: `moonclave failures %s` shows why. Correct the cause, and "
-  .. "dismiss each there. One that has failed and is not a child can also be started again with "
-  .. "%s.retry, which uses new idempotency keys"
+  .. "dismiss each there. One that has failed and is not a child or deleted can also be "
+  .. "started again with %s.retry, which uses new idempotency keys"
 
 local function add_suspended(problems, state, ctx)
   local remedy, left = REMEDY:format(ctx.name, ctx.name, ctx.name), count(state.runs.suspended)

@@ -11,7 +11,7 @@ local kept = require "moonclave.workflows.kept"
 local M = {}
 
 local LISTED = "`moonclave failures %s` lists %s, and a retry would repeat its calls under new "
-  .. "keys: %s. Settle that, dismiss the entry, and then retry"
+  .. "keys: %s. Settle that, dismiss the entry, and then use %s.retry"
 local UNEXAMINED = "the workflow %s has ended before calls without a compensation were listed, "
   .. "and a retry would repeat %s: check what has had its effect"
 local START_AGAIN = ". Then use %s.delete, and %s.start with the same id and input"
@@ -24,13 +24,13 @@ local START_AGAIN = ". Then use %s.delete, and %s.start with the same id and inp
 function M.objection(world, run, find_run)
   local state, module = world.state, world.ctx.name
   if kept.unreversed(run) then
-    return LISTED:format(module, "the workflow " .. run.id, kept.unreversed(run))
+    return LISTED:format(module, "the workflow " .. run.id, kept.unreversed(run), module)
   end
   for id in kept.descendants(state, run) do
     local child = find_run(state, id)
     -- An id may have been used before, and an older module does not update that index.
     if child and child.started >= run.started and kept.unreversed(child) then
-      return LISTED:format(module, "the child " .. id, kept.unreversed(child))
+      return LISTED:format(module, "the child " .. id, kept.unreversed(child), module)
     end
   end
 

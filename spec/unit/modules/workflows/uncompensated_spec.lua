@@ -148,6 +148,11 @@ describe("a call without a compensation", function()
     assert.matches(keys[20], app.machine:logged())
   end)
 
+  it("is listed together with the code of its workflow's error", function()
+    run "pay(flow) fail()"
+    assert.matches("has succeeded. Also ended with sold_out", all_errors())
+  end)
+
   it("is listed together with the outage that has failed its workflow", function()
     run("pay(flow)", LOST)
     assert.matches("outcome is unknown. Also compensated after call_failed", all_errors())
