@@ -1159,7 +1159,7 @@ describe("every client library #extra", function()
     ask("command/add", args)
     local first = t.start("feed", "events", args)
     first:await("row", 2)
-    t.together(function() operate("restore", file, address, "--yes") end)
+    t.together(function() operate("restore", file, address, "--yes", "--release") end)
     ask("command/add", args)
     local err = first:await "error"
     assert.same({ "cursor_invalid", 2 }, { err.code, #first:events "row" })

@@ -23,7 +23,7 @@ function fsm.commands.caller(_, _, ctx) return ctx.user or "nobody" end
 function fsm.commands.sweep(state, _, ctx) state.swept_by = ctx.user and ctx.user.id or "nobody" end
 function fsm.commands.sweep_soon(_, _, ctx) ctx.after(0, "sweep") end
 function fsm.commands.visit(_, _, ctx) return ctx.index end
-function fsm.commands.crash() error "private words" end
+function fsm.commands.crash() error "private words" end -- check: ignore
 
 function fsm.queries.inbox(state, _, ctx) return state.inboxes[ctx.user.id] or {} end
 function fsm.queries.inbox_of(state, of) return state.inboxes[of.id] or {} end
@@ -31,7 +31,7 @@ function fsm.queries.me(_, _, ctx) return ctx.user or "nobody" end
 function fsm.queries.echo(_, arguments) return arguments end
 function fsm.queries.get(state, setting) return state[setting.key] end
 function fsm.queries.session(state, session) return state.sessions[session.token] end
-function fsm.queries.broken() error "private words" end
+function fsm.queries.broken() error "private words" end -- check: ignore
 
 -- It reads ctx.user only while `personal` is set.
 function fsm.queries.notice(state, _, ctx)

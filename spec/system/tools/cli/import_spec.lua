@@ -371,6 +371,7 @@ describe("an import", function()
     post("command/locks.acquire", { name = "kept", owner = "o", ttl_ms = 86400000 })
     must("import", path "jobs", "--mode=replace", "--yes")
     assert.matches('{"end":{"modules":{"locks":1},"timers":1}}', must "export", 1, true)
+    must("restore", "--release", "--yes") -- Other tests restore this cluster.
     assert.equal(id, post("command/jobs.take").id)
   end)
 

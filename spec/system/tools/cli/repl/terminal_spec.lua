@@ -486,9 +486,9 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
       local screen <close> = open(c)
       assert.matches("revision", (ask(screen, 'put{ key = "ä", value = "日ö" }')))
       assert.matches('\n"日ö"', (ask(screen, 'get{ key = "ä" }.value')))
-      assert.matches(
+      assert.matches( -- This app's `get` rejects the call above, which needs `force`.
         "dry run: nothing has changed",
-        (ask(screen, 'deploy("examples/counter", { dry_run = true })'))
+        (ask(screen, 'deploy("examples/counter", { dry_run = true, force = true })'))
       )
     end
   )
