@@ -16,10 +16,12 @@ local function give_up() error("they take too long", 0) end
 ---@param ... any
 ---@return moonclave.cli.check.finding[]
 function M.run(topic, find, ...)
-  local hook, mask, count = debug.gethook()
-  debug.sethook(give_up, "", M.instructions_max)
-  local is_done, result = pcall(find, ...)
-  debug.sethook(type(hook) == "function" and hook or nil, mask, count)
+  -- A coroutine has its own hook, so the caller's stays, such as that of a Ctrl-C in the REPL.
+  local limited = coroutine.wrap(function(...)
+    debug.sethook(give_up, "", M.instructions_max)
+    return find(...)
+  end)
+  local is_done, result = pcall(limited, ...)
   if is_done then return result end
 
   local text = TEXT:format(topic, (tostring(result):gsub("%.$", "")))
