@@ -29,6 +29,7 @@ files["scripts/bench/apps/pages.lua"] = { std = "fsm" }
 files["scripts/bench/apps/ranges.lua"] = { std = "fsm" }
 files["scripts/bench/apps/tpcb"] = { std = "fsm" }
 files["scripts/bench/workflows/fsm.lua"] = { std = "fsm" }
+files["scripts/bench/features/app/fsm.lua"] = { std = "fsm" }
 files["lua/moonclave/modules/workflows"] = { read_globals = { "debug" } }
 files["lua/moonclave/modules/runner/worker.lua"] = { std = "lua54", read_globals = { "moonclave", "sleep" } }
 files["lua/moonclave/modules/runner/sim"] = { std = "lua54" }

@@ -58,6 +58,17 @@ describe("the benchmarks #deep", function()
     end)
   end)
 
+  it("measure every feature beside its floor", function()
+    cluster.in_folder(function(folder)
+      local text = expect.exit(0, run("features", folder, "--against=" .. cluster.program))
+      assert.matches(
+        "\n| rows +| a Lua query of 1 rows +| [%d,.]+ +| [%d.]+ .-| sqlite3 shell",
+        text
+      )
+      assert.matches("\n| longest wait beside a stream[^|]*| %d", text)
+    end)
+  end)
+
   it("measure a short command", function()
     cluster.in_folder(function(folder)
       local text = expect.exit(0, run("operations", folder, "--only=status"))

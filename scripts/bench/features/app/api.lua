@@ -1,0 +1,36 @@
+-- The routes and the action of `make bench WHAT=features`. Each route only passes a call on.
+local cluster = require "moonclave.cluster"
+local types = require "moonclave.types"
+
+local PERSON = {
+  id = "integer",
+  name = "string",
+  email = "string",
+  team = "integer",
+  cents = "integer",
+  note = "string",
+}
+
+---@type table<string, fun(request: table): integer, any>
+local handlers = {}
+
+handlers.query = function(request)
+  return 200, cluster.query(request.params.name, assert(request:json()))
+end
+
+handlers.put = function(request) return 200, cluster.command("put", assert(request:json())) end
+
+handlers.put_typed = function(request) return 200, cluster.command("put", request.data) end
+
+return {
+  routes = {
+    ["POST /query/:name"] = handlers.query,
+    ["POST /put"] = handlers.put,
+    ["POST /put_typed"] = {
+      body = { key = "string", value = types.list(PERSON) },
+      handler = handlers.put_typed,
+    },
+  },
+  ---@type table<string, fun(input: any): integer>
+  actions = { measure = function(input) return #input end },
+}

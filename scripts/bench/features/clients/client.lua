@@ -1,0 +1,43 @@
+-- Runs the task of ../clients.lua, and prints its processor seconds.
+local cjson = require "cjson"
+
+local text = assert(io.open(arg[1])):read "a"
+local task = cjson.decode(text)
+package.path = ("%s/lua/?.lua;%s/lua/?/init.lua;"):format(task.tree, task.tree) .. package.path
+task = require("moonclave_client.json").decode(text) -- This keeps integers.
+
+local client =
+  require("moonclave_client").connect { addresses = { "http://127.0.0.1:" .. task.port } }
+local socket = assert(require("socket").connect("127.0.0.1", task.port))
+
+---@param kind "command"|"query"
+---@param name string
+---@param arguments table
+---@return any
+local function call(kind, name, arguments)
+  if task.library then return assert(client[kind](client, name, arguments)) end
+
+  local body = cjson.encode(arguments)
+  local head = "POST /v1/%s/%s HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: %d\r\n\r\n"
+  assert(socket:send(head:format(kind, name, #body) .. body))
+  local length
+  repeat
+    local line = assert(socket:receive())
+    length = length or line:lower():match "^content%-length: (%d+)"
+  until line == ""
+  return cjson.decode((assert(socket:receive(tonumber(length)))))
+end
+
+---@param count integer
+local function run(count)
+  for _ = 1, count do
+    local size = task.put and call("command", "put", task.arguments)
+      or #call("query", "get", { key = "k" })
+    assert(size == #task.arguments.value)
+  end
+end
+
+run(2)
+local began = os.clock()
+run(task.count)
+print(os.clock() - began)

@@ -1,0 +1,32 @@
+// Runs the task of ../clients.lua, and prints its processor seconds.
+import assert from "node:assert";
+import { readFileSync } from "node:fs";
+import process from "node:process";
+
+const task = JSON.parse(readFileSync(process.argv[2], "utf8"));
+const address = `http://127.0.0.1:${task.port}`;
+const { connect } = await import(`${task.tree}/src/clients/javascript/client.js`);
+const client = connect({ addresses: [address] });
+
+/** @type {(kind: string, name: string, args: unknown) => Promise<any>} */
+async function call(kind, name, args) {
+  if (task.library) return client[kind](name, args);
+  const request = { method: "POST", body: JSON.stringify(args) };
+  return (await fetch(`${address}/v1/${kind}/${name}`, request)).json();
+}
+
+/** @param {number} count */
+async function run(count) {
+  for (let i = 0; i < count; i++) {
+    const size = task.put
+      ? await call("command", "put", task.arguments)
+      : (await call("query", "get", { key: "k" })).length;
+    assert.equal(size, task.arguments.value.length);
+  }
+}
+
+await run(task.count); // The compiler warms up.
+const began = process.cpuUsage();
+await run(task.count);
+const { user, system } = process.cpuUsage(began);
+process.stdout.write(`${(user + system) / 1e6}`, () => process.exit());

@@ -1,0 +1,37 @@
+"""Runs the task of ../clients.lua, and prints its processor seconds."""
+
+import http.client
+import importlib
+import json
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+task = json.loads(Path(sys.argv[1]).read_text())
+sys.dont_write_bytecode = True
+sys.path.insert(0, task["tree"] + "/src/clients/python")
+client = importlib.import_module("moonclave").connect([f"http://127.0.0.1:{task['port']}"])
+connection = http.client.HTTPConnection("127.0.0.1", task["port"])
+
+
+def call(kind: str, name: str, arguments: object) -> Any:
+    if task["library"]:
+        return getattr(client, kind)(name, arguments)
+    connection.request("POST", f"/v1/{kind}/{name}", json.dumps(arguments).encode())
+    return json.loads(connection.getresponse().read())
+
+
+def run(count: int) -> None:
+    for _ in range(count):
+        if task["put"]:
+            size = call("command", "put", task["arguments"])
+        else:
+            size = len(call("query", "get", {"key": "k"}))
+        assert size == len(task["arguments"]["value"])
+
+
+run(2)
+began = time.process_time()
+run(task["count"])
+print(time.process_time() - began)

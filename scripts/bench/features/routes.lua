@@ -1,0 +1,35 @@
+-- Routes that pass a call on, beside the same call without the route.
+local work = require "scripts.bench.features.work"
+
+local each, same = work.each, work.same
+
+---@type fun(path: string): features.Work
+local function page(path)
+  return each(function(site, size)
+    local from = site:next() * 197 % (work.PEOPLE - size + 1) + 1
+    same(#site:send(path, { from = from, count = size }), size)
+  end)
+end
+
+---@type fun(path: string): features.Work
+local function put(path)
+  return each(
+    function(site, size, value) same(site:send(path, { key = "k", value = value }), size) end,
+    function(_, size) return work.people(size) end
+  )
+end
+
+---@type fun(title: string, call: (fun(path: string): features.Work), route: string, direct: string): features.Row
+local function row(title, call, route, direct)
+  local floor = { name = "without the route", work = call(direct) }
+  return { title, sizes = { 10, 1000 }, work = call(route), floor = floor }
+end
+
+---@type features.Section
+return {
+  prepare = work.add_people,
+  row("pass on a Lua query of %s rows", page, "/query/page", "/v1/query/page"),
+  row("pass on a SELECT of %s rows", page, "/query/selected", "/v1/query/selected"),
+  row("pass on a body of %s records", put, "/put", "/v1/command/put"),
+  row("pass on a declared body of %s records", put, "/put_typed", "/v1/command/put"),
+}
