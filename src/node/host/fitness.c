@@ -37,6 +37,9 @@ enum raft_fitness fitness_assess(const struct host *host)
     if (host->space.below) return RAFT_UNFIT_LOW_SPACE;
     if (host->lacks_api) return RAFT_UNFIT_NO_API;
     if (host->now_us < host->apply->backlog.slow_until_us) return RAFT_UNFIT_SLOW_APPLY;
+    if (host->occupancy == OCCUPIED_FOR_LEADER && host->role != RAFT_LEADER &&
+        backlog_lag_us(host) >= host->settings.heartbeat_ms * 1000)
+        return RAFT_UNFIT_LONG_QUERY;
     return RAFT_FIT;
 }
 

@@ -250,6 +250,7 @@ struct raft_persist {
  * server comes before the other broken ones, because only a halted leader can skip an entry. */
 /* clang-format off */
 #define RAFT_FITNESS_TABLE(X) \
+    X(LONG_QUERY,          5, "long_query") \
     X(SLOW_DISK,          10, "slow_disk") \
     X(SLOW_APPLY,         20, "slow_apply") \
     X(NO_API,             30, "no_api") \

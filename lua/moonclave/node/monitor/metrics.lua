@@ -250,6 +250,8 @@ return {
     { "entries_applied_total", "counters.applied", "entries applied to the state machine" },
     { "slow_applies_total", "counters.slow_applies", "entries that took slow_apply_ms or longer" },
     { "forwarded_requests_total", "counters.forwards", "requests passed on to the leader" },
+    { "handed_queries_total", "counters.handoffs",
+      "long queries that this node, as the leader, has handed to another member" },
     { "http_responses_total", "", "HTTP responses by the class of their status",
       each = responses, labels = "class" },
   },

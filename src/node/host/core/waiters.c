@@ -244,8 +244,8 @@ void waiter_move(struct waiters *waiters, struct waiter *waiter, enum waiter_sta
     waiter_move_to(waiters, waiter, state, &waiters->lists[state]);
 }
 
-/* The number is a key only in the states PROPOSED, FORWARDED and SELECTING, so a move removes the
- * waiter from that hash table. */
+/* The number is a key only in the states PROPOSED, FORWARDED, HANDED and SELECTING, so a move
+ * removes the waiter from that hash table. */
 void waiter_move_to(struct waiters *waiters, struct waiter *waiter, enum waiter_state state,
                     struct waiter_list *list)
 {

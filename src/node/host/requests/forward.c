@@ -84,8 +84,8 @@ static void send_request(struct host *host, struct waiter *waiter)
     host->ports.forward(host->ports.context, &waiter->peer, waiter->number, &request);
 }
 
-/* When the leader receives a SELECT again, it adopts the new deadline. Sending the SELECT again
- * with no time left therefore ends it. */
+/* When the leader receives a long query or a SELECT again, it adopts the new deadline. Sending it
+ * again with no time left therefore ends it. */
 void forward_withdraw(struct host *host, struct waiter *waiter)
 {
     waiter_end_by(&host->waiters, waiter, host->now_us);
@@ -170,6 +170,7 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
     } else if (lost(reply, waiter) && waiter->tracked && !disk_blocked(host)) {
         doubt(host, waiter);
     } else {
+        if (waiter->accepts_stale) occupied_note_upgraded_reply(host);
         answer_with(host, waiter, *reply);
     }
 }

@@ -105,6 +105,10 @@ struct live {
         struct live_result *first, **end;
     } queues[STAGE_COUNT];
     struct live_result *running; /* the live result that is running in the background; null: none */
+    struct slow_live_query {     /* the last one that has taken slow_call_ms, for the status */
+        char name[64];
+        uint64_t took_us, ended_us;
+    } slow;
     /* the live results that a command in the background has touched; that thread owns this list and
      * `readers` until the command has ended */
     struct live_result *touched;

@@ -1,0 +1,98 @@
+/*
+ * A follower that a long query occupies. It is occupied from OCCUPIED_US after the query has begun,
+ * until it has applied the entries that have waited for the query.
+ *
+ * Meanwhile it forwards its clients' queries to the leader. Stale queries and ad hoc SELECTs
+ * normally stay on the node that a client has chosen for them. They are forwarded only if the
+ * leader has handed the long query over (handoff.c), because the client cannot foresee that.
+ *
+ * A helper drops the leader's query when that leader is gone, so that it is free to lead.
+ */
+#include "node/host/requests/internal.h"
+
+#include "node/host/core/consistency.h"
+#include "node/host/core/peers.h"
+
+/* ---- queries that the leader has handed over ---- */
+
+static bool is_from_leader(const struct host *host, const struct waiter *waiter)
+{
+    return waiter->fence == host->term && raft_id_equal(&waiter->peer, &host->leader);
+}
+
+void occupied_route_handed(struct host *host, struct waiter *waiter)
+{
+    if (is_from_leader(host, waiter) && state_trusted(host) && reads_can_follow(host) &&
+        host->settings.follower_reads != 0)
+        reads_add(host, waiter);
+    else
+        answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
+}
+
+struct waiter *occupied_find_handed(const struct host *host, const struct raft_id *from,
+                                    uint64_t request_id)
+{
+    struct waiter *waiter =
+        waiter_index_find(&host->waiters, WAITERS_BY_REQUEST_ID, request_id, WAITER_STATES);
+    return waiter != NULL && waiter->handed && raft_id_equal(&waiter->peer, from) ? waiter : NULL;
+}
+
+/* ---- stale queries ---- */
+
+static uint64_t two_heartbeats_us(const struct host *host)
+{
+    return 2 * host->settings.heartbeat_ms * 1000;
+}
+
+/* A stale query must not depend on a leader that may be gone. */
+bool occupied_upgrades_stale(const struct host *host)
+{
+    if (host->occupancy != OCCUPIED_FOR_LEADER &&
+        host->now_us >= host->requests->long_queries.upgrades_until_us)
+        return false;
+    const struct member *leader = member_find(host, host->leader.text);
+    return host->role != RAFT_LEADER && leader != NULL && leader->lost_until_us == 0 &&
+           host->now_us < host->heard_us + two_heartbeats_us(host);
+}
+
+/* The leader's result may be newer than this node's state, until the next commit index arrives. The
+ * client's next stale query should not go back in time. */
+void occupied_note_upgraded_reply(struct host *host)
+{
+    host->requests->long_queries.upgrades_until_us = host->now_us + two_heartbeats_us(host);
+}
+
+/* ---- the occupancy ---- */
+
+/* The leader knows about its own queries, so only the others are reported. */
+static void report(struct host *host, enum occupancy before)
+{
+    struct long_queries *queries = &host->requests->long_queries;
+    const bool is_own = host->occupancy == OCCUPIED_FOR_CLIENT;
+    const bool is_due = is_own ? before != OCCUPIED_FOR_CLIENT || host->now_us >= queries->note_us
+                               : before == OCCUPIED_FOR_CLIENT;
+    if (!is_due || host->role == RAFT_LEADER || raft_id_none(&host->leader)) return;
+    queries->note_us = retry_at(host);
+    struct mp_map note = scratch_map(host);
+    mp_put_boolean(&note, "occupied", is_own);
+    note_send(host, &host->leader);
+}
+
+uint64_t occupied_poll(struct host *host, struct waiter *running)
+{
+    const struct long_queries *queries = &host->requests->long_queries;
+    const enum occupancy before = host->occupancy;
+    const bool runs_query = machine_busy(host) && !applying_long(host) && host->role != RAFT_LEADER;
+    const uint64_t from_us = runs_query ? host->background.began_us + OCCUPIED_US : 0;
+
+    if (runs_query && host->now_us >= from_us)
+        host->occupancy = queries->is_handed ? OCCUPIED_FOR_LEADER : OCCUPIED_FOR_CLIENT;
+    else if (host->replica.applied >= queries->floor || host->role == RAFT_LEADER)
+        host->occupancy = OCCUPIED_NOT;
+    report(host, before);
+
+    if (running != NULL && running->handed && !is_from_leader(host, running))
+        arrive_again(host, running);
+    if (host->occupancy != OCCUPIED_NOT) reads_leave_occupied(host);
+    return host->now_us < from_us ? from_us : 0;
+}
