@@ -5,7 +5,9 @@
 #include "tools/bindings/common/machine.h"
 
 #include "node/tables/tables.h"
+#include "replicated/fsm/core/core.h"
 #include "replicated/vm/bundle.h"
+#include "replicated/vm/sandbox/sandbox.h"
 
 /* check(bundle, config, settings): code, text */
 static int check(lua_State *L)
@@ -275,6 +277,35 @@ static int machine_batch(lua_State *L)
     return push_buffer(L, &out);
 }
 
+static const char old_garbage; /* Its address is the registry's key for a weak table. */
+
+/* machine:plant_old_garbage(): leaves an object in the VM that only a full collection frees. */
+static int machine_plant_old_garbage(lua_State *L)
+{
+    lua_State *vm = check_machine(L, 1)->fsm->L;
+    sandbox_push_registered(vm, &old_garbage, true);
+    lua_newtable(vm);
+    lua_pushvalue(vm, -1);
+    lua_pushboolean(vm, true);
+    lua_rawset(vm, -4);
+    lua_gc(vm, LUA_GCCOLLECT);
+    lua_pop(vm, 2);
+    return 0;
+}
+
+/* machine:heap(): the bytes of the VM, and whether the planted garbage is still there */
+static int machine_heap(lua_State *L)
+{
+    const struct fsm *fsm = check_machine(L, 1)->fsm;
+    const int top = lua_gettop(fsm->L);
+    push_u64(L, fsm->budget.memory_used);
+    sandbox_push_registered(fsm->L, &old_garbage, true);
+    lua_pushnil(fsm->L);
+    lua_pushboolean(L, lua_next(fsm->L, -2));
+    lua_settop(fsm->L, top);
+    return 2;
+}
+
 __attribute__((visibility("default"))) int luaopen_native_machine(lua_State *L);
 
 int luaopen_native_machine(lua_State *L)
@@ -291,6 +322,8 @@ int luaopen_native_machine(lua_State *L)
         {"set_run_limits", machine_set_run_limits},
         {"follow_file", machine_follow_file},
         {"batch", machine_batch},
+        {"plant_old_garbage", machine_plant_old_garbage},
+        {"heap", machine_heap},
         {"stage_begin", machine_stage_begin},
         {"stage_feed", machine_stage_feed},
         {"stage_take", machine_stage_take},

@@ -141,6 +141,7 @@ static void sweep(struct fsm *fsm, struct state_table *spared)
 {
     struct fsm_handles *handles = fsm->handles;
     uint32_t ended = 0;
+    budget_keep_collecting(&fsm->budget);
     state_table_take(spared);
     for (uint32_t number = handles->count; number > 0; number--) {
         struct fsm_handle *handle = &handles->all[number - 1];

@@ -11,8 +11,12 @@
 
 /* Lua collects young objects after the heap has grown by this percentage. */
 #define YOUNG_PERCENT 10
-#define COLLECT_BYTES 262144 /* Less memory is not worth a full collection. */
-#define CHARGED_MAX   16384  /* after this many charged steps, the next instruction ticks */
+#define KEPT_PERCENT  12 /* A larger growth shows that such a collection has freed little. */
+/* The collector pauses while a call's growth of the heap is between these two. */
+#define PAUSE_BYTES_MIN (64u << 10)
+#define PAUSE_BYTES_MAX (2u << 20)
+#define COLLECT_BYTES   262144 /* Less memory is not worth a full collection. */
+#define CHARGED_MAX     16384  /* after this many charged steps, the next instruction ticks */
 /* Lua interns short strings, so whether one is allocated depends on earlier calls. No short string
  * has a larger block than this. */
 #define SHORT_STRING_BYTES 96
@@ -62,6 +66,38 @@ static void collect_all(struct budget *budget)
     budget->collect_at = 2 * budget->memory_used + COLLECT_BYTES;
 }
 
+/* ---- pausing the collector ----
+ *
+ * An object that survives two collections becomes old, and only a traversal of the whole app can
+ * free it. So a call that builds a large result would cause such a traversal each time. Instead,
+ * the collector pauses once in a call that keeps what it allocates, and one collection of young
+ * objects frees the result after the call. Calls that only make garbage never pause it, because
+ * they gain from reusing blocks that are in the processor's cache. */
+
+void budget_keep_collecting(struct budget *budget)
+{
+    if (budget->pause == PAUSE_ON) {
+        lua_gc(budget->L, LUA_GCRESTART);
+        lua_gc(budget->L, LUA_GCSTEP, 0); /* In this mode, a step collects all young objects. */
+    }
+    budget->pause = PAUSE_OVER;
+}
+
+/* A pause must not bring a query near its memory limit, so a low limit ends it earlier. */
+static void pace_collector(struct budget *budget)
+{
+    if (budget->pause == PAUSE_OVER || budget->memory_used <= budget->memory_before) return;
+    const uint64_t growth = budget->memory_used - budget->memory_before;
+
+    if (growth > PAUSE_BYTES_MAX || (budget->memory_max > 0 && growth > budget->memory_max / 16)) {
+        budget_keep_collecting(budget);
+    } else if (budget->pause == PAUSE_POSSIBLE && growth > PAUSE_BYTES_MIN &&
+               growth > budget->memory_before * KEPT_PERCENT / 100) {
+        lua_gc(budget->L, LUA_GCSTOP);
+        budget->pause = PAUSE_ON;
+    }
+}
+
 /* ---- ticks ---- */
 
 static __attribute__((noinline)) bool is_overdue(struct budget *budget)
@@ -106,6 +142,7 @@ static enum budget_stop check_limits(lua_State *L, struct budget *budget)
     budget->charged = 0;
     if (budget->steps_left < 0) return BUDGET_STEPS;
     if (must_interrupt(budget, STEPS_PER_TICK)) return BUDGET_INTERRUPTED;
+    pace_collector(budget);
     /* The check may enlarge the stack, and would mistake a rejected block for an overflow. */
     const uint64_t memory_max = budget->memory_max;
     if (memory_max > 0) collect_near_limit(budget);
@@ -276,6 +313,7 @@ static bool has_too_much_garbage(const struct budget *budget)
 
 void budget_collect(struct budget *budget)
 {
+    if (budget->pause == PAUSE_ON) budget_keep_collecting(budget);
     if (has_too_much_garbage(budget)) collect(budget);
     if (budget->memory_used >= budget->collect_at) collect_all(budget);
 }
@@ -290,6 +328,7 @@ void budget_begin(struct budget *budget)
     budget->steps_left = (int64_t)budget->steps_max;
     budget->charged = budget->memory_held = 0;
     budget->memory_before = budget->memory_used;
+    budget->pause = PAUSE_POSSIBLE;
     budget->warning_count = 0;
     budget->stop = BUDGET_RUNS;
     budget->block_rejected = budget->compiling = false;

@@ -108,6 +108,7 @@ struct budget {
     uint64_t memory_held;   /* Its value after the query's last collection near memory_max, or 0. */
     bool had_large_block;   /* Lua's stack may have become large since the last full collection. */
     uint64_t collect_at;    /* From this memory_used on, a command begins with a full collection. */
+    enum { PAUSE_POSSIBLE, PAUSE_ON, PAUSE_OVER } pause; /* of Lua's collector (budget.c) */
     enum budget_stop stop;
     char violation[256];   /* the message, while `stop` is BUDGET_VIOLATION */
     bool block_rejected;   /* The allocator has rejected a string above block_max. */
@@ -149,6 +150,9 @@ void budget_begin(struct budget *budget); /* Begins a command, with the full bud
 void budget_begin_work(struct budget *budget);
 /* Frees the garbage of a large command. budget_begin does that, too. */
 void budget_collect(struct budget *budget);
+/* Ends a pause of Lua's collector with a collection, and rules out a pause for the rest of the
+ * running call. Call it if garbage holds on to memory outside the VM. */
+void budget_keep_collecting(struct budget *budget);
 /* Limits a part of a command to `steps`, if more are left. Call budget_end_share after the
  * part's protected call, and before budget_rethrow. If the part has run out of steps or stack, it
  * has used its share, and the command continues. */
