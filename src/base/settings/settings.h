@@ -39,7 +39,7 @@
     X(log_cache_bytes_max,     67108864, 0, 1073741824, "bytes", NODE, true, EXPERIMENTAL, "memory for the newest log entries, so that followers catch up without disk reads") \
     X(lease_reads,             0, 0, 1, "0 or 1", NODE, false, STABLE, "1: reads with lease consistency use the leader's lease, if a majority of nodes has this set") \
     X(clock_drift_ppm,         10000, 0, 500000, "millionths", NODE, false, EXPERIMENTAL, "maximum error of any node's clock rate; a higher value shortens the leader's lease") \
-    X(follower_reads,          1, 0, 1, "0 or 1", NODE, true, EXPERIMENTAL, "1: a follower answers queries itself, unless it lags; 0: it forwards them to the leader") \
+    X(follower_reads,          1, 0, 1, "0 or 1", NODE, true, EXPERIMENTAL, "1: a follower answers queries itself, unless it lags; 0: it forwards them to the leader, and no long query is handed to or from this node") \
     X(snapshot_log_bytes,      67108864, 1, 1099511627776, "bytes", NODE, true, STABLE, "take a snapshot when the log since the last snapshot is larger than this and than that snapshot") \
     X(snapshot_idle_entries,   10000, 1, 1000000000, "entries", NODE, true, EXPERIMENTAL, "an idle or stopping node takes a snapshot when a start would replay this many entries, and one per 2 KiB of the last snapshot") \
     X(trailing_entries,        10000, 0, 1000000000, "entries", NODE, true, EXPERIMENTAL, "log entries kept after a snapshot, so that a slow follower can catch up without the snapshot") \
