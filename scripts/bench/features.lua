@@ -27,7 +27,7 @@ local waits = require "scripts.bench.features.waits"
 ---@field prepare? fun(site: features.Site) runs once for each program, and is not measured
 
 local SECTIONS =
-  { "state", "modules", "rows", "writes", "routes", "clients", "tools", "replay" }
+  { "state", "modules", "rows", "writes", "routes", "streams", "clients", "tools", "replay" }
 
 local options = kit.options {
   { "rounds", 3, "how often each figure is measured" },

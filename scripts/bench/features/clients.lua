@@ -24,7 +24,7 @@ local function calls(language, way, operation)
       tree = tree(site),
       port = site.cluster.nodes.n1.http_port,
       library = way == "library",
-      put = operation == "put",
+      operation = operation,
       arguments = arguments,
       count = count,
     }
@@ -47,7 +47,7 @@ local section = {
   end,
 }
 for _, language in ipairs(LANGUAGES) do
-  for _, operation in ipairs { "put", "get" } do
+  for _, operation in ipairs { "put", "get", "follow" } do
     for _, load in ipairs { { size = 10, count = 300 }, { size = 1000, count = 20 } } do
       table.insert(section, {
         ("%s: %s %%s records"):format(language.name, operation),

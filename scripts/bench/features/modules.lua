@@ -42,10 +42,11 @@ end
 ---Returns work that starts something, and waits until a counter has risen by one for each start.
 ---@param start fun(site: features.Site, input: table[])
 ---@param counter fun(site: features.Site): integer
+---@param prepare fun(site: features.Site, size: integer): any returns the input
 ---@return features.Work
-local function background(start, counter)
+local function background(start, counter, prepare)
   return function(site, size, count)
-    local input, wanted = body(site, size), counter(site) + count
+    local input, wanted = prepare(site, size), counter(site) + count
     return site:time(function()
       for _ = 1, count do
         start(site, input)
@@ -54,6 +55,23 @@ local function background(start, counter)
     end)
   end
 end
+
+---@type fun(name: string, input: fun(site: features.Site, size: integer): any): features.Work
+local function workflow(name, input)
+  return background(
+    function(site, prepared)
+      site:command("flows.start", { id = "o" .. site:next(), name = name, input = prepared })
+    end,
+    function(site) return site:query "fired" end,
+    input
+  )
+end
+
+---@type features.Floor
+local job_for_each = {
+  name = "a job of " .. work.PEER .. " for each",
+  work = function(site, size, count) return jobs(size).work(site, 1, count) end,
+}
 
 ---@type features.Section
 return {
@@ -109,19 +127,27 @@ return {
     sizes = { 160, 16000 },
     work = background(
       function(site, input) site:command("mail", { body = input }) end,
-      function(site) return site:query("mails.counts").done end
+      function(site) return site:query("mails.counts").done end,
+      body
     ),
     floor = jobs(1),
   },
   {
     "run a workflow of two calls with %s bytes",
     sizes = { 160, 16000 },
-    work = background(
-      function(site, input)
-        site:command("flows.start", { id = "o" .. site:next(), name = "order", input = input })
-      end,
-      function(site) return site:query "fired" end
-    ),
+    work = workflow("order", body),
     floor = jobs(2),
+  },
+  {
+    "run a workflow of %s calls",
+    sizes = { 3, 300 },
+    work = workflow("long", function(_, size) return size end),
+    floor = job_for_each,
+  },
+  {
+    "run a workflow of %s children",
+    sizes = { 5, 500 },
+    work = workflow("parent", function(_, size) return { ("x"):rep(size):byte(1, -1) } end),
+    floor = job_for_each,
   },
 }

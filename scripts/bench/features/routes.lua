@@ -5,10 +5,11 @@ local each, same = work.each, work.same
 
 ---@type fun(path: string): features.Work
 local function page(path)
-  return each(function(site, size)
-    local from = site:next() * 197 % (work.PEOPLE - size + 1) + 1
-    same(#site:send(path, { from = from, count = size }), size)
-  end)
+  return each(
+    function(site, size)
+      same(#site:send(path, { from = work.first_id(site, size), count = size }), size)
+    end
+  )
 end
 
 ---@type fun(path: string): features.Work
@@ -25,6 +26,21 @@ local function row(title, call, route, direct)
   return { title, sizes = { 10, 1000 }, work = call(route), floor = floor }
 end
 
+local FORM =
+  '--edge\r\ncontent-disposition: form-data; name="file"; filename="a"\r\n\r\n%s\r\n--edge--\r\n'
+
+---@type fun(path: string): features.Work
+local function upload(path)
+  local options = { headers = { ["content-type"] = "multipart/form-data; boundary=edge" } }
+  return each(function(site, size, file)
+    local body = path == "/form" and FORM:format(file) or file
+    same(
+      assert(site.client:request("POST", path, body, options)).body:match "%d+",
+      tostring(size)
+    )
+  end, function(_, size) return ("a line of the file\r\n"):rep(size // 20 + 1):sub(1, size) end)
+end
+
 ---@type features.Section
 return {
   prepare = work.add_people,
@@ -32,4 +48,10 @@ return {
   row("pass on a SELECT of %s rows", page, "/query/selected", "/v1/query/selected"),
   row("pass on a body of %s records", put, "/put", "/v1/command/put"),
   row("pass on a declared body of %s records", put, "/put_typed", "/v1/command/put"),
+  {
+    "receive a form with a file of %s bytes",
+    sizes = { 10000, 1000000 },
+    work = upload "/form",
+    floor = { name = "a plain body", work = upload "/raw" },
+  },
 }

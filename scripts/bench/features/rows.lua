@@ -1,12 +1,8 @@
 -- Reads of SQL tables over HTTP: Lua queries, SELECTs, search, feeds and documents.
 local work = require "scripts.bench.features.work"
 
-local each, same = work.each, work.same
+local each, same, first = work.each, work.same, work.first_id
 local PAGE = "SELECT * FROM people WHERE id >= %d ORDER BY id LIMIT %d"
-
----Returns another first id at each call, so that no cache has the result.
----@type fun(site: features.Site, size: integer): integer
-local function first(site, size) return site:next() * 197 % (work.PEOPLE - size + 1) + 1 end
 
 ---Returns a word that occurs in about `size` rows.
 ---@type fun(site: features.Site, size: integer): string
@@ -53,7 +49,13 @@ return {
     sizes = { 10, 1000 },
     work = each(
       function(site, size)
-        same(#site:query("team", { team = site:next() % work.TEAMS, count = size }), size)
+        same(
+          #site:query(
+            "team",
+            { team = site:next() % work.TEAMS, count = size, serial = site.serial }
+          ),
+          size
+        )
       end
     ),
     floor = work.sqlite(function(site, size)
@@ -74,7 +76,7 @@ return {
   },
   {
     "a feed's page of %s rows",
-    sizes = { 10, 1000 },
+    sizes = { 5, 500 },
     work = each(function(site, size) same(#site:query("arrivals", { limit = size }), size) end),
     floor = pages,
   },
@@ -82,7 +84,7 @@ return {
     "read a field of a document of %s records",
     sizes = { 2, 200 },
     work = each(
-      function(site, size) same(site:query("field", { id = size }), 1) end,
+      function(site, size) same(site:query("field", { id = size, serial = site:next() }), 1) end,
       work.add_document
     ),
     floor = work.sqlite(

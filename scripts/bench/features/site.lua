@@ -97,6 +97,25 @@ function Site:sqlite(script)
   return self:run("sqlite3", "-bail", "-json", self:path "floor.db", read)
 end
 
+---Returns the site's server of Valkey or Redis, which syncs each write as the node does.
+---@return table
+function Site:peer()
+  self.redis = self.redis
+    or systems.redis({ program = systems.current "valkey-server" }):start()
+  return self.redis
+end
+
+---Sends commands to the peer one at a time, and returns the responses. None may be an error.
+---@param lines string
+---@return string
+function Site:redis_cli(lines)
+  local port, path = tostring(self:peer().nodes.n1.port), self:path "commands.txt"
+  shell.write(path, lines)
+  local output = self:run("sh", "-c", 'redis-cli -p "$0" --no-raw <"$1"', port, path)
+  assert(not output:find("(error)", 1, true), output:sub(1, 300))
+  return output
+end
+
 ---Returns the processor seconds of the programs that `body` runs, and of the node with its workers
 ---until it is idle again. The benchmark's own process is left out.
 ---@param body fun()

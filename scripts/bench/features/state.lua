@@ -22,10 +22,11 @@ local function put(command, value)
   )
 end
 
+---The argument `serial` keeps the node from returning a cached result.
 ---@type fun(query: string, value: function): features.Work
 local function get(query, value)
   return each(
-    function(site, size) same(#site:query(query, { key = "k" }), size) end,
+    function(site, size) same(#site:query(query, { key = "k", serial = site:next() }), size) end,
     function(site, size) site:command("put", { key = "k", value = value(site, size) }) end
   )
 end
@@ -73,7 +74,9 @@ return {
   {
     "sum a field of %s records",
     sizes = { 10000 },
-    work = each(function(site, size) assert(site:query("sum", { count = size }) > 0) end),
+    work = each(
+      function(site, size) assert(site:query("sum", { count = size, serial = site:next() }) > 0) end
+    ),
     floor = work.lua("lua5.4", function(size)
       local list = people(size)
       return function()

@@ -152,4 +152,37 @@ return {
     ),
     floor = curl,
   },
+  {
+    "REPL: loop over a map of %s records",
+    sizes = { 40000 },
+    work = printing(
+      function() return "repl", "-e", "for _, p in pairs(state.members) do print(p.email) end" end
+    ),
+    floor = sqlite "-json",
+  },
+  {
+    "REPL: SELECT %s rows",
+    sizes = { 400, 40000 },
+    work = each(
+      function(site, size)
+        assert(site:tool("repl", "-e", SELECT .. size .. ";"):find "@example")
+      end
+    ),
+    floor = sqlite "-column",
+  },
+  {
+    "status",
+    sizes = { 1 },
+    work = each(function(site) assert(site:tool("status"):find "leader") end),
+    floor = curl,
+  },
+  {
+    "restore %s rows and records",
+    sizes = { 40000 },
+    work = each(
+      function(site) site:tool("restore", site:path "backup", "--yes") end,
+      back_up
+    ),
+    floor = sqlite_command(".backup", ".backup %s"),
+  },
 }

@@ -6,6 +6,7 @@ local shell = require "support.shell"
 local systems = require "scripts.bench.support.systems"
 
 local M = { PEOPLE = kit.shrunk(40000), TEAMS = kit.shrunk(40) }
+M.PEER = systems.current "valkey-server" and "Valkey" or "Redis"
 
 ---Raises an error unless a result is the wanted one.
 ---@param found any
@@ -38,6 +39,12 @@ function M.people(count, first)
   end
   return list
 end
+
+---Returns the first id of `size` rows, and another one at each call, so that no cache has them.
+---@param site features.Site
+---@param size integer
+---@return integer
+function M.first_id(site, size) return site:next() * 197 % (M.PEOPLE - size + 1) + 1 end
 
 local SCHEMA = [[
 PRAGMA journal_mode = WAL;
@@ -112,30 +119,23 @@ function M.sqlite(statement)
   return { name = "sqlite3 shell", work = work }
 end
 
----The peer Valkey or Redis, which syncs each write as the node does. Only its server is measured.
+---The peer Valkey or Redis. Only its server is measured.
 ---@param commands fun(site: features.Site, size: integer): string lines for redis-cli
 ---@param success string a pattern that occurs once in the responses to those lines
 ---@return features.Floor
 function M.redis(commands, success)
-  local valkey = systems.current "valkey-server"
   ---@type features.Work
   local function work(site, size, count)
-    site.redis = site.redis or systems.redis({ program = valkey }):start()
-    local lines, path = {}, site:path "commands.txt"
+    local lines = {}
     for i = 1, count do
       lines[i] = commands(site, size) .. "\n"
     end
-    shell.write(path, table.concat(lines))
-
-    local before, port = kit.processor_seconds(site.redis), site.redis.nodes.n1.port
-    local output =
-      site:run("sh", "-c", 'redis-cli -p "$0" --no-raw <"$1"', tostring(port), path)
-    assert(not output:find("(error)", 1, true), output:sub(1, 300))
-    M.same(M.occurrences(output, success), count)
+    local before = kit.processor_seconds(site:peer())
+    M.same(M.occurrences(site:redis_cli(table.concat(lines)), success), count)
     site.overhead = 0
-    return kit.processor_seconds(site.redis) - before
+    return kit.processor_seconds(site:peer()) - before
   end
-  return { name = valkey and "Valkey" or "Redis", work = work }
+  return { name = M.PEER, work = work }
 end
 
 ---A floor that runs in the benchmark's own lua5.4.

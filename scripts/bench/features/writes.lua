@@ -5,7 +5,7 @@ local kit = require "scripts.bench.support.kit"
 local requests = require "scripts.bench.support.requests"
 local work = require "scripts.bench.features.work"
 
-local same = work.same
+local same, first_id = work.same, work.first_id
 local VALUE, STORED, CLIENTS = ("v"):rep(256), kit.shrunk(200000), 64
 
 ---Returns work that calls `operation` from each of so many clients, `count` times in all.
@@ -92,6 +92,19 @@ return {
     floor = work.sqlite(function(site, size)
       local sql = "UPDATE documents SET body = json_set(body, '$[0].cents', %d) WHERE id = %d"
       return sql:format(site:next(), size), 0
+    end),
+  },
+  {
+    "update a number in %s rows with an index and search",
+    sizes = { 10, 1000 },
+    work = writing(1, function(site, size, client)
+      local change = { from = first_id(site, size), count = size, cents = site.serial }
+      same(requests.command(client, "pay", change), size)
+    end),
+    floor = work.sqlite(function(site, size)
+      local sql, first =
+        "UPDATE people SET cents = %d WHERE id BETWEEN %d AND %d", first_id(site, size)
+      return sql:format(site.serial, first, first + size - 1), 0
     end),
   },
 }

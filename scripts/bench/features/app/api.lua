@@ -22,8 +22,24 @@ handlers.put = function(request) return 200, cluster.command("put", assert(reque
 
 handlers.put_typed = function(request) return 200, cluster.command("put", request.data) end
 
+handlers.follow = function()
+  return 200,
+    function(send)
+      for result in cluster.live("get", { key = "k" }) do
+        send(result)
+      end
+    end
+end
+
+handlers.upload = function(request)
+  return 200, { bytes = #(request.data and request.data.file or request.body) }
+end
+
 return {
   routes = {
+    ["GET /follow"] = handlers.follow,
+    ["POST /raw"] = handlers.upload,
+    ["POST /form"] = { multipart = { file = "bytes" }, handler = handlers.upload },
     ["POST /query/:name"] = handlers.query,
     ["POST /put"] = handlers.put,
     ["POST /put_typed"] = {

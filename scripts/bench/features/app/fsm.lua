@@ -38,7 +38,8 @@ commands.put_typed = commands.put
 
 queries.get = function(state, args) return state.values[args.key] end
 
-fsm.declare.get_typed = { arguments = { key = "string" }, result = types.list(PERSON) }
+fsm.declare.get_typed =
+  { arguments = { key = "string", serial = "integer" }, result = types.list(PERSON) }
 queries.get_typed = queries.get
 
 commands.register = function(state, args)
@@ -95,6 +96,27 @@ function flows.define.order(flow, input)
   return total
 end
 
+---@param flow table
+---@param steps integer
+function flows.define.long(flow, steps)
+  for _ = 1, steps do
+    flow:call("measure", "step")
+  end
+  flow:command("fire", {})
+end
+
+---@param _ table
+---@param item integer
+---@return integer
+function flows.define.child(_, item) return item end
+
+---@param flow table
+---@param items integer[]
+function flows.define.parent(flow, items)
+  assert(#flow:map("child", items) == #items)
+  flow:command("fire", {})
+end
+
 -- ---- SQL tables ----
 
 fsm.sql.tables.people = {
@@ -122,6 +144,13 @@ commands.insert = function(_, args, ctx)
     ctx.sql.put(args.table, row)
   end
   return #args.rows
+end
+
+commands.pay = function(_, args, ctx)
+  for id = args.from, args.from + args.count - 1 do
+    ctx.sql.update("people", { id = id }, { cents = args.cents })
+  end
+  return args.count
 end
 
 commands.scatter = function(_, args, ctx)

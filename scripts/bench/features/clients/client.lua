@@ -28,12 +28,27 @@ local function call(kind, name, arguments)
   return cjson.decode((assert(socket:receive(tonumber(length)))))
 end
 
+---@return table
+local function get() return call("query", "get", { key = "k" }) end
+
+---Each returns the number of records. Without the library, the first result of a live query is a get.
+---@type table<string, fun(): integer>
+local operations = {
+  put = function() return call("command", "put", task.arguments) end,
+  get = function() return #get() end,
+  follow = function()
+    if not task.library then return #get() end
+    for result in client:live("get", { key = "k" }) do -- luacheck: ignore 512
+      return #result
+    end
+    return 0
+  end,
+}
+
 ---@param count integer
 local function run(count)
   for _ = 1, count do
-    local size = task.put and call("command", "put", task.arguments)
-      or #call("query", "get", { key = "k" })
-    assert(size == #task.arguments.value)
+    assert(operations[task.operation]() == #task.arguments.value)
   end
 end
 

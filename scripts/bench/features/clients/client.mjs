@@ -15,13 +15,24 @@ async function call(kind, name, args) {
   return (await fetch(`${address}/v1/${kind}/${name}`, request)).json();
 }
 
+/** @returns {Promise<number>} the number of records */
+async function operate() {
+  if (task.operation === "put") return call("command", "put", task.arguments);
+  if (task.operation === "get" || !task.library) {
+    return (await call("query", "get", { key: "k" })).length;
+  }
+  return new Promise((resolve) => {
+    const stop = client.live("get", { key: "k" }, (/** @type {unknown[]} */ result) => {
+      stop();
+      resolve(result.length);
+    });
+  });
+}
+
 /** @param {number} count */
 async function run(count) {
   for (let i = 0; i < count; i++) {
-    const size = task.put
-      ? await call("command", "put", task.arguments)
-      : (await call("query", "get", { key: "k" })).length;
-    assert.equal(size, task.arguments.value.length);
+    assert.equal(await operate(), task.arguments.value.length);
   }
 }
 

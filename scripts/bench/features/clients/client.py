@@ -24,8 +24,10 @@ def call(kind: str, name: str, arguments: object) -> Any:
 
 def run(count: int) -> None:
     for _ in range(count):
-        if task["put"]:
+        if task["operation"] == "put":
             size = call("command", "put", task["arguments"])
+        elif task["operation"] == "follow" and task["library"]:
+            size = len(next(client.live("get", {"key": "k"})))
         else:
             size = len(call("query", "get", {"key": "k"}))
         assert size == len(task["arguments"]["value"])
