@@ -64,6 +64,13 @@ describe("the plain client's JSON", function()
     end
   end)
 
+  it("agrees with the node on each character of a text or a key", function()
+    for code = 1, 255 do
+      local text = "a" .. utf8.char(code) .. "b"
+      there_and_back { { [text] = text }, { [text] = -code } }
+    end
+  end)
+
   it("agrees with the node on tables", function()
     there_and_back {
       n = 3,
@@ -99,6 +106,8 @@ describe("the plain client's JSON", function()
     loop[1] = loop
     for _, row in ipairs {
       { { a = { 1, print } }, "value.a[2] is a function" },
+      { { { a = { b = 1 } }, { a = { print } } }, "value[2].a[1] is a function" },
+      { { print, a = 1 }, "value[1] is a function" },
       { { 1, nil, 3 }, "which JSON cannot carry" },
       { { [7] = 1 }, "value has the key 7" },
       { { 1, a = 2 }, "value has the key 1" },
@@ -114,7 +123,18 @@ describe("the plain client's JSON", function()
     for size = 0, #whole - 1 do
       assert.is_nil((json.decode(whole:sub(1, size))))
     end
-    for _, text in ipairs { "<html>", "ok", "1 2", "[1,]", '{"a"}', "0x10" } do
+    for _, text in ipairs {
+      "<html>",
+      "ok",
+      "1 2",
+      "[1,]",
+      '{"a"}',
+      "0x10",
+      "[1}",
+      '{"a":1,}',
+      "[1 2]",
+      "[-]",
+    } do
       assert.is_nil((json.decode(text)), text)
     end
   end)
