@@ -15,6 +15,8 @@ from typing import Any
 MARK = uuid.uuid4().hex  # The key of a tag passes the json module with this prefix.
 LOOKS_LIKE_TAG = re.compile(r'"\$(?=bytes|float)')
 BEFORE_TAG = re.compile(rb'\{"(?=\$(?:bytes|float)":"[^"\\]*"\})|[{,]"(?=\$bytes:[^"\\]*":)')
+SCALARS = frozenset((str, int, float, bool, type(None)))
+DIGITS_AS_ZEROS = bytes.maketrans(b"123456789", b"000000000")
 
 
 class Tag(str):
@@ -25,16 +27,22 @@ def encode(value: Any) -> bytes:
     """Returns the JSON of a value. Raises TypeError or ValueError if that would change it."""
     text = dump(value, allow_nan=True)
     check_keys(value)
-    if LOOKS_LIKE_TAG.search(text) or "Infinity" in text or "NaN" in text:
+    # A search for one character is many times faster than one for a word, so it comes first.
+    if (
+        ("$" in text and LOOKS_LIKE_TAG.search(text))
+        or ("I" in text and "Infinity" in text)
+        or ("N" in text and "NaN" in text)
+    ):
         text = LOOKS_LIKE_TAG.sub(r'"\\u0024', dump(with_marks(value), allow_nan=False))
-    if re.search("[0-9]{19}", text := text.replace(MARK, "")):
-        json.loads(text, parse_int=check_integer)
-    return text.encode()
+    data = text.replace(MARK, "").encode()
+    if b"0" * 19 in data.translate(DIGITS_AS_ZEROS):  # A pattern would take longer than `dump`.
+        json.loads(data, parse_int=check_integer)
+    return data
 
 
 def parse(text: bytes) -> Any:
     """Returns the value of JSON from a node or from `encode`. Raises ValueError for other text."""
-    if b'"$' not in text:
+    if b"$" not in text or b'"$' not in text:  # The first search is the faster one.
         return json.loads(text)
     return json.loads(BEFORE_TAG.sub(rb"\g<0>" + MARK.encode(), text), object_pairs_hook=with_tags)
 
@@ -77,7 +85,9 @@ def check_keys(value: Any) -> None:
         for key, item in value.items():
             if not isinstance(key, str):
                 raise TypeError(f"JSON cannot carry the key {key!r}: use keys that are strings")
-            check_keys(item)
+            if type(item) not in SCALARS:  # This saves a call for most items.
+                check_keys(item)
     elif isinstance(value, (list, tuple)):
         for item in value:
-            check_keys(item)
+            if type(item) not in SCALARS:
+                check_keys(item)
