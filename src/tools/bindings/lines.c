@@ -1,6 +1,6 @@
 /*
- * moonclave.lines: examines the lines of an import, and makes those of an export, without turning
- * each of them into Lua tables (lua/moonclave/cli/export).
+ * moonclave.lines: examines the lines of an import, without turning each of them into Lua tables
+ * (lua/moonclave/cli/import).
  *
  * A `line` is the canonical msgpack of a line. A *run* is a series of valid lines that differ only
  * in their row, or in their value and the last key of their path. The functions that scan a run
@@ -31,9 +31,6 @@
  *       Scans a run of values without tags or expiries, for the table that holds the key at `path`.
  *       An id is the msgpack of a path. `keys` has the last key of each path, and `shapes` has the
  *       shape of each value (shape.lua).
- *   rows_to_json(bytes, before, after) -> text, count, last row
- *       Takes the msgpack of a list of rows, as a SELECT returns it. The text has the JSON of each
- *       row between two strings, without _index and _number. An empty list has no last row.
  */
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"
@@ -433,48 +430,6 @@ static int scan_records(lua_State *L)
     return 4;
 }
 
-/* ---- exports ---- */
-
-static void copy_without_position(struct mp_reader *row, struct buffer *out)
-{
-    uint32_t count = 0;
-    struct slice name;
-    struct mp_map map = mp_map_begin(out);
-    mp_read_map(row, &count);
-    while (count-- > 0) {
-        const uint8_t *pair = row->at;
-        if (!mp_read_string(row, &name) || !mp_skip(row, NULL)) return;
-        if (slice_is(name, "_index") || slice_is(name, "_number")) continue;
-        buffer_append(mp_put_pair(&map), pair, (size_t)(row->at - pair));
-    }
-}
-
-static int rows_to_json(lua_State *L)
-{
-    struct mp_reader rows = mp_reader_of(check_slice(L, 1));
-    const struct slice before = check_slice(L, 2), after = check_slice(L, 3);
-    struct buffer text = {0}, row = {0};
-    struct slice last = {0};
-    struct error error = {0};
-    uint32_t count = 0;
-    luaL_argexpected(L, mp_read_array(&rows, &count), 1, "a list");
-
-    for (uint32_t i = 0; i < count && error.code == ERROR_OK; i++) {
-        last = mp_rest(&rows);
-        buffer_clear(&row);
-        copy_without_position(&rows, &row);
-        buffer_append_slice(&text, before);
-        error.code = json_from_value(buffer_slice(&row), &text, &error);
-        buffer_append_slice(&text, after);
-    }
-
-    buffer_deinit(&row);
-    push_buffer(L, &text);
-    raise_if_failed(L, &error);
-    push_u64(L, count);
-    return count > 0 ? 2 + push_data(L, last) : 2;
-}
-
 int luaopen_moonclave_lines(lua_State *L)
 {
     static const luaL_Reg methods[] = {{"check", check_row},
@@ -485,7 +440,6 @@ int luaopen_moonclave_lines(lua_State *L)
     static const luaL_Reg functions[] = {{"from_json", from_json},
                                          {"checker", new_checker},
                                          {"scan_records", scan_records},
-                                         {"rows_to_json", rows_to_json},
                                          {NULL, NULL}};
     define_type(L, CHECKER, methods);
     luaL_newlib(L, functions);

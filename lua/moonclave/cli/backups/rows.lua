@@ -5,7 +5,7 @@ local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
-local lines = require "moonclave.lines"
+local output = require "moonclave.output"
 local program = require "moonclave.program"
 local schema = require "moonclave.sandbox.schema"
 
@@ -63,15 +63,16 @@ function rows:complete(options)
   create_wal(self)
 end
 
--- Calls output:write(bytes) with each piece of the file.
-function rows:copy_to(output)
+-- Calls target:write(bytes) with each piece of the file.
+function rows:copy_to(target)
   local file <close> = written(self, io.open(self.paths[1], "rb"))
   for bytes in file:lines(PIECE_BYTES) do
-    output:write(bytes)
+    target:write(bytes)
   end
 end
 
 function rows:__close()
+  if self.reader then self.reader:close() end
   if self.file then self.file:close() end
   for _, path in ipairs(self.paths) do
     os.remove(path)
@@ -84,12 +85,18 @@ local function order_of(declared)
   return schema.has_write_order(declared) and { "_index", "_number" } or declared.key
 end
 
--- Returns the msgpack of a list of rows. `after` has the previous row's values of the columns
--- `order`, or is empty for the first page.
-local function select_page(self, name, order, after, limit)
+-- The file stays open between the SELECTs, so that SQLite keeps its schema and its cache.
+local function run_select(self, ...)
+  self.reader = self.reader or archive.reader(self.folder)
+  return self.reader:select(...)
+end
+
+-- Returns the msgpack of a list of rows, or with `as_lists` that of { columns, rows }. `after` has
+-- the previous row's values of the columns `order`, or is empty for the first page.
+local function select_page(self, name, order, after, limit, as_lists)
   local columns = '"' .. table.concat(order, '", "') .. '"'
   local filter = after[1] and ("(%s) > (%s)"):format(columns, ("?"):rep(#order, ", ")) or "1"
-  return archive.select(self.folder, {
+  return run_select(self, {
     sql = ('SELECT * FROM "%s" WHERE %s ORDER BY %s LIMIT %d'):format(
       name,
       filter,
@@ -97,6 +104,7 @@ local function select_page(self, name, order, after, limit)
       limit
     ),
     arguments = after[1] and after,
+    columns = as_lists,
   }, true)
 end
 
@@ -107,7 +115,7 @@ end
 
 -- Returns the row with this value of a key of one column, or nil.
 function rows:find(name, declared, key)
-  local found, code, text = archive.select(self.folder, {
+  local found, code, text = run_select(self, {
     sql = ('SELECT * FROM "%s" WHERE "%s" = ?'):format(name, declared.key[1]),
     arguments = { key },
   })
@@ -116,10 +124,10 @@ function rows:find(name, declared, key)
 end
 
 -- Calls take(msgpack) for each page of a table. It returns the number of rows, and the last row.
-local function each_page(self, name, declared, take)
+local function each_page(self, name, declared, as_lists, take)
   local order, after, limit = order_of(declared), {}, PAGE_ROWS
   while true do
-    local page, code, text = select_page(self, name, order, after, limit)
+    local page, code, text = select_page(self, name, order, after, limit, as_lists)
     if code == "too_large" and limit > 1 then
       limit = limit // 2
     elseif not page then
@@ -136,7 +144,7 @@ end
 
 -- Calls visit(row) for each row of a table, when the file is complete.
 function rows:each(name, declared, visit)
-  each_page(self, name, declared, function(bytes)
+  each_page(self, name, declared, false, function(bytes)
     local page = channel.unpack(bytes)[1]
     local last = collections.merge({}, page[#page])
     for _, row in ipairs(page) do
@@ -149,8 +157,8 @@ end
 -- Like `each`, but calls write(text, count) with the lines of many rows at a time.
 function rows:each_text(name, declared, write)
   local before = ('{"table":"%s","row":'):format(name)
-  each_page(self, name, declared, function(bytes)
-    local text, count, last = lines.rows_to_json(bytes, before, "}\n")
+  each_page(self, name, declared, true, function(bytes)
+    local text, count, last = output.rows(bytes, before, "}\n")
     write(text, count)
     return count, last
   end)

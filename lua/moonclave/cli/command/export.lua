@@ -152,6 +152,10 @@ such data back.
     if path ~= "-" then outputs.check_replaceable(path, "export") end
   end,
   run = function(options, cluster)
+    -- Large, short-lived strings pass through a small heap. The incremental collector would
+    -- traverse all of the program's code again after every few of them.
+    collectgarbage "generational"
+
     local path, size = options[1] or "-", 0
     local first, feed, counts
     cluster = cluster or terminal.alone(options)

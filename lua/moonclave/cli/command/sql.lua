@@ -93,6 +93,7 @@ instead. It then needs no running node, but enough free space in TMPDIR for a co
     else
       rows, columns = sql.select(cluster, options[1], options.values, options)
     end
+    if options.json then return rows end
     local count = sql.count(rows)
     return rows,
       rows[1] and printer.columns(rows, { columns = columns }) .. "\n" .. count or count

@@ -3,8 +3,8 @@
 -- A table follows the tables that it refers to. If tables refer to themselves or to each other, the
 -- same is done for single rows. A line that can only be applied together with the next one has
 -- "with_next": a row in a cycle, and the emptying of a table that is related to others.
-local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
+local output = require "moonclave.output"
 
 local M = {}
 
@@ -25,7 +25,7 @@ end
 local function write_line(job, name, row, with_next)
   local line = ('{"table":"%s",%s%s}\n'):format(
     name,
-    row and '"row":' .. archive.to_json(channel.pack(row), 1, math.maxinteger) or '"rows":[]',
+    row and '"row":' .. output.json(row) or '"rows":[]',
     with_next and ',"with_next":true' or ""
   )
   write_text(job, line, row and 1 or 0)

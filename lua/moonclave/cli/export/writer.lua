@@ -2,24 +2,17 @@
 -- (src/node/host/snapshot/restore.c), of which the last is the state. Only a window of it is in
 -- memory.
 local system_root = require "moonclave.cli.stored.system_root"
-local to_json = require "moonclave.archive".to_json
 local fail = require "moonclave.base.errors".fail
+local output = require "moonclave.output"
 local pack = require "moonclave.channel".pack
 
-local byte, concat, find, sub, unpack =
-  string.byte, table.concat, string.find, string.sub, string.unpack
+local byte, concat, sub, unpack = string.byte, table.concat, string.sub, string.unpack
 
 local M = {}
 
 local LINE_BYTES = 65536 -- a table with more bytes of msgpack gets a line for each key
--- So does a table that needs tags and has more levels than this, because one level can take three
--- of the 24 levels of JSON that the tools of release 1.0 read.
-local LINE_LEVELS = 6
 local HEAD_BYTES = 9 -- the longest head of a msgpack value
-local LINES_HELD = 1024
-
-local QUOTE, DOLLAR = byte('"$', 1, 2)
-local UNDECIDED = '{"$table":"undecided"}'
+local HELD_BYTES = 65536 -- lines are written once they have this size together
 
 -- ---- msgpack ----
 
@@ -61,52 +54,6 @@ local function head(bytes, at)
   return first == 0xde and number == 0 and "undecided" or KINDS[first], number, at
 end
 
--- ---- JSON ----
-
--- Returns true if a node's JSON (src/replicated/codecs/json.h) might be inexact. That encoder
--- writes integer keys as strings, an undecided table as {}, and a map with the key $bytes as if it
--- were bytes. Parsers also reject NUL in a key. Integer keys come first in a map. Only plain
--- searches are used, because a pattern search would take longer than the exact conversion.
-local function may_be_inexact(text)
-  local at = find(text, "{", 1, true)
-  if not at then return false end
-  repeat
-    if find(text, '^{"?[-%d}\\]', at) then return true end
-    at = find(text, "{", at + 1, true)
-  until not at
-  return find(text, '"$', 1, true) or find(text, "\\u0000", 1, true)
-end
-
--- Returns the value at `at` as exact JSON, and the position after it. Returns nil if the value is
--- nested more than `levels` deep.
-local function convert(bytes, at, levels)
-  local kind, count, after = head(bytes, at)
-  if kind == "undecided" then return UNDECIDED, after end
-  if kind ~= "map" and kind ~= "array" then return to_json(bytes, at, math.maxinteger) end
-  if levels == 0 then return nil end
-
-  local parts, is_plain = {}, true
-  for i = 1, kind == "map" and 2 * count or count do
-    parts[i], after = convert(bytes, after, levels - 1)
-    if not after then return nil end
-  end
-  if kind == "array" then return "[" .. concat(parts, ",") .. "]", after end
-
-  -- A map is written as pairs if a key would not be read back from a JSON object unchanged.
-  for i = 1, 2 * count, 2 do
-    if byte(parts[i]) ~= QUOTE or find(parts[i], "\\u0000", 1, true) then is_plain = false end
-    if find(parts[i], '^"%$bytes:') then is_plain = false end
-  end
-  if count == 1 and byte(parts[1], 2) == DOLLAR then is_plain = false end
-
-  local between = is_plain and ":" or ","
-  for i = 1, count do
-    parts[i] = parts[2 * i - 1] .. between .. parts[2 * i]
-  end
-  if is_plain then return "{" .. concat(parts, ",", 1, count) .. "}", after end
-  return '{"$pairs":[[' .. concat(parts, "],[", 1, count) .. "]]}", after
-end
-
 -- ---- the stream: these methods run in a coroutine, which yields for more data ----
 
 local writer = {}
@@ -136,9 +83,11 @@ function writer:next()
 end
 
 function writer:skip(count)
+  count, self.at = output.skip(self.bytes, self.at, count)
   while count > 0 do
-    local number, kind = self:next()
+    local number, kind = self:next() -- This waits for more bytes.
     count = count - 1 + (kind == "map" and 2 * number or kind == "array" and number or 0)
+    count, self.at = output.skip(self.bytes, self.at, count)
   end
 end
 
@@ -148,42 +97,54 @@ function writer:scalar()
   local kind, size = head(self.bytes, self.at)
   if kind == "string" then self:need(HEAD_BYTES + size) end
   local text
-  text, self.at = convert(self.bytes, self.at, 0)
+  text, self.at = output.value(self.bytes, self.at, math.maxinteger)
   return text
 end
 
 -- Returns key number `i` of a table as JSON.
-function writer:key(kind, i)
-  if kind == "array" then return tostring(i) end
-  self:need(HEAD_BYTES)
-  local text, after = to_json(self.bytes, self.at, math.maxinteger)
-  if not text then return self:scalar() end -- the key has not arrived completely
-  self.at = after
-  return text
-end
+function writer:key(kind, i) return kind == "array" and tostring(i) or self:scalar() end
 
 function writer:flush()
   self.write(concat(self.lines))
-  self.lines = {}
+  self.lines, self.held_bytes = {}, 0
+end
+
+function writer:add(text)
+  self.lines[#self.lines + 1], self.held_bytes = text, self.held_bytes + #text
+  if self.held_bytes >= HELD_BYTES then self:flush() end
 end
 
 function writer:line(path, name, text)
-  self.lines[#self.lines + 1] = '{"path":[' .. path .. '],"' .. name .. '":' .. text .. "}\n"
+  self:add('{"path":[' .. path .. '],"' .. name .. '":' .. text .. "}\n")
   self.counts[name] = self.counts[name] + 1
-  if #self.lines == LINES_HELD or #text > LINE_BYTES // 16 then self:flush() end
 end
 
 local function joined(path, key) return path == "" and key or path .. "," .. key end
+
+-- Writes the entries of a table from number `first` on, as far as each is one line and has arrived.
+-- Returns how many it has written.
+function writer:entries(path, kind, first, last)
+  local text, count
+  text, count, self.at = output.entries(
+    self.bytes,
+    self.at,
+    LINE_BYTES,
+    joined(path, ""),
+    kind == "map",
+    first,
+    last
+  )
+  self:add(text)
+  self.counts.value = self.counts.value + count
+  return count
+end
 
 -- Writes the next value. `path` has its keys as JSON, separated by commas. Tables in the top
 -- `split_levels` levels get a line for each key, however small they are.
 function writer:value(path, split_levels)
   self:need(LINE_BYTES)
   if split_levels <= 0 then
-    local text, after = to_json(self.bytes, self.at, LINE_BYTES)
-    if text and may_be_inexact(text) then
-      text, after = convert(self.bytes, self.at, LINE_LEVELS)
-    end
+    local text, after = output.value(self.bytes, self.at, LINE_BYTES)
     if text then
       self.at = after
       return self:line(path, "value", text)
@@ -198,8 +159,11 @@ function writer:value(path, split_levels)
 
   self.at = after
   if path ~= "" then self:line(path, "value", kind == "map" and "{}" or "[]") end
-  for i = 1, count do
-    self:value(joined(path, self:key(kind, i)), split_levels - 1)
+  local i = 1
+  while i <= count do
+    local written = split_levels <= 1 and self:entries(path, kind, i, count) or 0
+    if written == 0 then self:value(joined(path, self:key(kind, i)), split_levels - 1) end
+    i = i + math.max(written, 1)
   end
 end
 
@@ -235,7 +199,7 @@ function writer:system_root()
   local function hold_expiry(keys, time)
     local path, at = "", 1
     while at <= #keys do
-      local key, after = to_json(keys, at, #keys)
+      local key, after = output.value(keys, at, #keys)
       path, at = path .. key .. ",", after
     end
     if sub(path, 1, #prefix) == prefix then
@@ -296,11 +260,12 @@ function M.new(keys, write)
     at = 1,
     wanted = {},
     lines = {},
+    held_bytes = 0,
     write = write,
     counts = { value = 0, expires = 0, timers = 0, module_timers = {} },
   }, writer)
   for i, key in ipairs(keys) do
-    self.wanted[i] = to_json(pack(key), 1, math.maxinteger)
+    self.wanted[i] = output.json(key)
   end
 
   local thread = coroutine.create(writer.run)

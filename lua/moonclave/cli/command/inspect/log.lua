@@ -180,11 +180,9 @@ local function line_of(entry, width, all)
   local index = (" "):rep(width - #tostring(entry.index)) .. entry.index
   if entry.damaged then return ("%s  damaged: %s"):format(index, entry.damaged) end
   local time = entry.time_ms > 0 and time_of(entry.time_ms) or "-" .. (" "):rep(22)
-  return (
-    ("%s  t%d  %s  %-13s  %s")
-      :format(index, entry.term, time, entry.type, text_of(entry, all))
-      :gsub(" +$", "")
-  )
+  return ("%s  t%d  %s  %-13s  %s")
+    :format(index, entry.term, time, entry.type, text_of(entry, all))
+    :match "^.*[^ ]"
 end
 
 return {

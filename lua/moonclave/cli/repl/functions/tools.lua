@@ -33,7 +33,7 @@ return {
     "json(value)",
     "return a value as JSON text",
     examples = { "json(status())" },
-    run = function(session, value) return printer.json(state.plain(value), session.style) end,
+    run = function(_, value) return printer.json(state.plain(value)) end,
   },
   {
     "null",

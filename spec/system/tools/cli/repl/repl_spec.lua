@@ -194,7 +194,7 @@ describe("REPL output", function()
     )
     assert.equal('{"\\u0024bytes:/w==":1}', printer.json { ["$bytes:/w=="] = 1 })
     assert.equal("[]", printer.json {})
-    assert.equal("{}", printer.json({}, { is_object = function() return true end }))
+    assert.equal("{}", printer.json(require "moonclave.channel".object {}))
     assert.equal('{"1":"a","3":"c"}', printer.json { "a", [3] = "c" })
     assert.equal("null", printer.json(nil))
     local t = {}
