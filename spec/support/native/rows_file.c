@@ -41,6 +41,7 @@ static const struct field owner_fields[] = {
     OWNER(timeout_us),
     OWNER(retry_us),
     OWNER(behind_bytes),
+    OWNER(stretched_bytes_max),
     OWNER(applied),
     OWNER(saving),
     OWNER(purging),
@@ -85,6 +86,8 @@ static void check_report(lua_State *L, struct sql_job *job, struct sql_report *r
     report->size = field_u64(L, 4, "size");
     lua_getfield(L, 4, "has_more");
     report->has_more = lua_toboolean(L, -1);
+    lua_getfield(L, 4, "was_scattered");
+    report->was_scattered = lua_toboolean(L, -1);
 }
 
 static void push_job(lua_State *L, const struct sql_job *job)

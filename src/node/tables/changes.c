@@ -4,6 +4,7 @@
 
 #include "node/tables/expired.h"
 #include "node/tables/indexes.h"
+#include "node/tables/writing/order.h"
 
 #include <assert.h>
 #include <limits.h>
@@ -225,6 +226,8 @@ static int empty_dropped(struct sql_connection *writer, struct slice schema, int
 int sql_change(struct sql_connection *writer, struct slice changes, size_t *done, int64_t rows_max)
 {
     int result = SQLITE_OK;
+    struct sql_deferred deferred = {0};
+    const bool sorts = writer->sorts_rows && rows_max == INT64_MAX;
     for (int64_t left = rows_max; result == SQLITE_OK && *done < changes.size && left > 0;) {
         struct mp_reader reader = mp_reader_of(slice_from(changes, *done));
         struct row_change change;
@@ -232,6 +235,14 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
         assert(valid);
         const enum rows_change kind = change.kind;
         struct mp_reader values = mp_reader_of(change.values);
+
+        const bool puts = kind == ROWS_PUT || kind == ROWS_ADD;
+        if (puts && sorts && sql_defer_row(writer, &deferred, &change)) {
+            *done = (size_t)(reader.at - changes.data);
+            continue;
+        }
+        if (!puts && kind != ROWS_RECORD) result = sql_put_deferred(writer, &deferred);
+        if (result != SQLITE_OK) break;
 
         if (kind == ROWS_SCHEMA && left < INT64_MAX)
             result = empty_dropped(writer, change.values, &left);
@@ -263,6 +274,8 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
         if (left > 0 || !deletes) *done = (size_t)(reader.at - changes.data);
     }
 
+    if (result == SQLITE_OK) result = sql_put_deferred(writer, &deferred);
+    sql_deferred_deinit(&deferred);
     if (result != SQLITE_OK) return result;
     return sql_search_update(writer->db, sql_parsed_tables(writer));
 }

@@ -109,8 +109,9 @@ struct sql_report {
     struct sql_position position;
     /* WRITE: the size of the frozen file; 0: it was not frozen, because a reader blocked that */
     uint64_t size;
-    bool thawed;   /* WRITE: the frozen copy was abandoned for lack of disk space */
-    bool has_more; /* PURGE: it has done a part of its work, and can continue at once */
+    bool thawed;        /* WRITE: the frozen copy was abandoned for lack of disk space */
+    bool was_scattered; /* WRITE: it has rewritten many pages, as rows with random keys do */
+    bool has_more;      /* PURGE: it has done a part of its work, and can continue at once */
     /* reported with the node's position, and by SCAN: the size of all pages, and of the free pages
      * that deleted rows have left */
     uint64_t file_bytes, unused_bytes;

@@ -118,6 +118,78 @@ describe("the SQL file", function()
     expect("write", { bytes = "c" })
   end)
 
+  describe("after a scattered write", function()
+    local function finish_scattered(job)
+      step("report", { job = job, index = job.index, hash = job.hash, was_scattered = true })
+    end
+
+    -- Asserts that a small change is written this long after the last write began.
+    local function expect_interval(us)
+      apply "a"
+      wait(us - 1)
+      expect(nil)
+      wait(1)
+      return expect "write"
+    end
+
+    before_each(function()
+      owner.stretched_bytes_max = 8 * BEHIND_BYTES
+      start(10)
+      compare(true)
+      apply "a"
+      wait(SECOND)
+      finish_scattered(expect "write")
+    end)
+
+    it("collects changes for 5 seconds, until the writes are no longer scattered", function()
+      finish_scattered(expect_interval(5 * SECOND))
+      for _, tenths in ipairs { 50, 12, 3, 1, 1 } do
+        finish(expect_interval(tenths * SECOND // 10))
+      end
+    end)
+
+    it("collects more bytes, and still has a limit for them", function()
+      apply(("a"):rep(4 * BEHIND_BYTES - 1))
+      expect(nil)
+      apply "a"
+      expect "write"
+      apply(("a"):rep(4 * BEHIND_BYTES - 1))
+      assert_status { lets_propose = true }
+      apply "a"
+      assert_status { lets_propose = false, lets_apply = true }
+      apply(("a"):rep(3 * BEHIND_BYTES))
+      assert_status { lets_apply = false }
+    end)
+
+    it("writes at once for a reader, and then keeps its batches short for a minute", function()
+      apply "a"
+      file:want(owner.applied)
+      finish_scattered(expect "write")
+      for _, tenths in ipairs { 12, 3, 1, 1 } do
+        finish_scattered(expect_interval(tenths * SECOND // 10))
+      end
+      wait(60 * SECOND)
+      apply "a"
+      finish_scattered(expect "write")
+      expect_interval(5 * SECOND)
+    end)
+
+    it("does not take a comparison of the rows for a reader", function()
+      apply "a"
+      step "cut"
+      finish_scattered(expect "write")
+      expect_interval(5 * SECOND)
+    end)
+
+    it("shortens its batches on a disk that is too slow for them", function()
+      local job = expect_interval(5 * SECOND)
+      wait(100 * SECOND)
+      finish_scattered(job)
+      apply(("a"):rep(BEHIND_BYTES))
+      assert_status { lets_propose = false }
+    end)
+  end)
+
   it("is created only when an entry has rows", function()
     expect(nil)
     assert_status { state = "unused", lets_apply = true }

@@ -4,11 +4,16 @@
 #ifndef MOONCLAVE_NODE_HOST_SQL_INTERNAL_H
 #define MOONCLAVE_NODE_HOST_SQL_INTERNAL_H
 
+#include "base/memory.h"
 #include "node/host/sql/compare_rows.h"
 #include "node/host/sql/sql.h"
 #include "node/tables/control/rows_file.h"
 #include "node/tables/control/unwritten.h"
 #include "node/tables/control/watch.h"
+
+/* The machine keeps this many bytes of unwritten changes during a long write, such as an index
+ * build. Beyond that it forgets them, and reads wait for the writer. */
+#define UNWRITTEN_BYTES_MAX memory_fraction(32, 32u << 20)
 
 struct row_reads {
     atomic_bool allowed; /* rows_file_is_usable, for the thread of a lookup */
@@ -16,7 +21,8 @@ struct row_reads {
      * failure of the disk. */
     raft_index found_index;
     struct error error;
-    uint64_t retry_us;             /* a suspended entry is not repeated before this time */
+    uint64_t retry_us;    /* a suspended entry is not repeated before this time */
+    raft_index forgotten; /* the machine has forgotten unwritten changes up to this index */
     raft_index snapshot, previous; /* the two newest snapshots that `unneeded` takes into account */
     raft_index unneeded;           /* the read records up to this index may be deleted */
     /* Counts the beginnings and ends of lookups, so it is odd during one. The event loop has seen

@@ -15,14 +15,10 @@
  */
 #include "node/host/sql/internal.h"
 
-#include "base/memory.h"
 #include "node/host/core/consistency.h"
 
 #include <inttypes.h>
 
-/* The machine keeps this many bytes of unwritten changes during a long write, such as an index
- * build. Beyond that it forgets them, and reads wait for the writer. */
-#define UNWRITTEN_BYTES_MAX memory_fraction(32, 32u << 20)
 /* A node whose read has taken this many election timeouts acts as if it lacked the rows. So it
  * gives up leadership, and forwards queries. */
 #define STALLED_TIMEOUTS 30
@@ -52,7 +48,7 @@ void sql_follow(struct host *host)
     if (machine->follow_rows == NULL || !sql_is_used(host)) return;
     host->sql->reads.found_index = 0;
     if (machine->follow_rows(machine->context, &file) <= UNWRITTEN_BYTES_MAX) return;
-    file.base = host->replica.applied;
+    file.base = host->sql->reads.forgotten = host->replica.applied;
     machine->follow_rows(machine->context, &file);
 }
 
@@ -139,6 +135,7 @@ bool row_reads_poll(struct host *host)
 
     const bool is_due = host->now_us >= reads->retry_us || atomic_load(&host->background.interrupt);
     if (applying_long(host) && (!is_due || !atomic_load(&reads->allowed))) return false;
+    rows_file_want(&host->sql->file, reads->forgotten);
     /* A write may take minutes. When it ends, sql_reported allows the next attempt. */
     reads->retry_us = host->sql->file.busy ? UINT64_MAX : retry_at(host);
     background_resume(host);

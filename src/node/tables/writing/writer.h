@@ -61,6 +61,7 @@ struct tables_writer {
     struct sql_packed *packed; /* of the frozen file; null: no backup has asked for it */
     bool unfinished;           /* the file may have a part of a write, so readers are excluded */
     size_t done;               /* the bytes of that write's changes that are committed */
+    bool was_scattered;        /* the last write has rewritten many pages */
     bool is_backup_checked;    /* this process has found SQL_OF_BACKUP complete and sound */
     atomic_bool failed;        /* the disk has failed, so closing must write nothing */
 };

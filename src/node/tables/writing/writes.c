@@ -12,6 +12,7 @@
 #define ROW_PAGES        8    /* that changing one row may write, with its indexes */
 #define LARGE_ROW_PAGES  256  /* the same for a row of 1 MiB */
 #define STEP_PAGES_MIN   LARGE_ROW_PAGES
+#define SCATTERED_BYTES  (1u << 20) /* A scattered write rewrites this much of the file. */
 
 /* ---- writing on a disk that is nearly full ----
  *
@@ -126,6 +127,16 @@ bool sql_is_in_place(struct tables_writer *tables)
     return result == SQLITE_BUSY || pages == 0;
 }
 
+/* Returns true if the last commit has written many pages besides those that it has added to the
+ * file, which had `pages_before`. */
+static bool was_scattered(sqlite3 *db, uint64_t pages_before)
+{
+    const uint64_t written = (uint64_t)pages_written(db, false);
+    const uint64_t many = SCATTERED_BYTES / SQL_PAGE_BYTES;
+    return written >= many &&
+           written + pages_before >= many + sql_select_number(db, "PRAGMA page_count");
+}
+
 static int commit(struct tables_writer *tables, const struct sql_job *job, struct slice changes,
                   struct buffer *slots)
 {
@@ -135,7 +146,8 @@ static int commit(struct tables_writer *tables, const struct sql_job *job, struc
                                                             : "PRAGMA synchronous = NORMAL");
     if (result == SQLITE_OK) result = sql_begin(writer->db);
     tables->checked.stamp = sql_select_number(writer->db, "SELECT commits + 1 FROM _moonclave");
-    tables->checked.pages = (uint32_t)sql_select_number(writer->db, "PRAGMA page_count");
+    const uint64_t pages = sql_select_number(writer->db, "PRAGMA page_count");
+    tables->checked.pages = (uint32_t)pages;
 
     /* After a part of the write, some old values are gone. */
     if (result == SQLITE_OK && job->watched != 0 && !tables->unfinished)
@@ -149,6 +161,7 @@ static int commit(struct tables_writer *tables, const struct sql_job *job, struc
     if (result == SQLITE_OK && tables->separators.moving != NULL)
         result = sql_erase_separators(tables, tables->separators.moving);
     if (result == SQLITE_OK) result = sql_commit(writer->db);
+    tables->was_scattered = result == SQLITE_OK && was_scattered(writer->db, pages);
     tables->checked.stamp = tables->checked.pages = 0;
     return result;
 }
@@ -243,12 +256,16 @@ enum error_code sql_write_own(struct tables_writer *tables, const struct sql_job
                          tables->names[SQL_OWN]);
     if (job->size > 0 && read_queue(tables, job, report) != ERROR_OK) return report->error.code;
 
+    /* Rows in ascending order would gain nothing from sorting. A simulated file is too small for
+     * scattered writes, so its rows are always sorted. */
+    writer->sorts_rows = tables->was_scattered || tables->options.vfs != NULL;
     struct buffer slots = {0};
     int result =
         commit(tables, job, job->size > 0 ? buffer_slice(&report->bytes) : job->bytes, &slots);
     buffer_deinit(&report->bytes);
     report->bytes = slots;
     report->position = job->position;
+    report->was_scattered = tables->was_scattered;
 
     if (result == SQLITE_OK && tables->unfinished) {
         tables->unfinished = false;

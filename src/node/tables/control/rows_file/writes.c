@@ -12,6 +12,11 @@
  * election timeout, as for a new index, later changes go to a queue on the disk and do not count as
  * unwritten. While that queue is written, commands may add half as many bytes as leave it, so it
  * becomes empty under any load.
+ *
+ * Scattered writes. A commit writes every page that it has changed, so a row with a random key
+ * costs a whole page, unless the batch is so large that rows share their pages. After such a write,
+ * the interval and behind_bytes are therefore stretched. A SELECT would have to wait for all of a
+ * large batch, so batches return to their usual length for a while once a reader has waited.
  */
 #include "node/tables/control/rows_file/internal.h"
 
@@ -25,6 +30,48 @@
  * each. So an entry with this many bytes of changes, as in an import, lengthens the interval. */
 #define BULK_BYTES       (32u << 10)
 #define BULK_INTERVAL_US 2000000
+#define STRETCH_MAX      50      /* which makes the interval 5 seconds */
+#define STRETCH_FALL     4       /* each write divides the stretch by this, once it is not wanted */
+#define STRETCH_WRITE_US 2000000 /* a stretched batch should take at most this long to write */
+#define STRETCH_PAUSE_US 60000000 /* how long batches stay short after a reader has waited */
+
+/* ---- the length of a batch ---- */
+
+static uint64_t stretch_of(const struct rows_writes *writes)
+{
+    return writes->stretch > 0 ? writes->stretch : 1;
+}
+
+static uint64_t behind_bytes(const struct rows_file *file, const struct rows_owner *owner)
+{
+    const uint64_t stretched = stretch_of(&file->writes) * owner->behind_bytes;
+    if (owner->stretched_bytes_max <= owner->behind_bytes) return owner->behind_bytes;
+    return stretched < owner->stretched_bytes_max ? stretched : owner->stretched_bytes_max;
+}
+
+/* Lengthens the interval that follows the last write. */
+static void wait_at_least(struct rows_writes *writes, uint64_t interval_us)
+{
+    if (writes->next_us < writes->begun_us + interval_us)
+        writes->next_us = writes->begun_us + interval_us;
+}
+
+/* Call it when a write has ended. The stretch falls in steps, because commands would stall if
+ * behind_bytes fell far below the changes that are already pending. */
+static void adjust_stretch(struct rows_writes *writes, bool was_scattered, uint64_t now_us)
+{
+    const bool has_reader = writes->first != 0 && writes->wanted >= writes->first;
+    if (was_scattered && has_reader) writes->stretch_us = now_us + STRETCH_PAUSE_US;
+
+    if (was_scattered && now_us >= writes->stretch_us) {
+        const uint64_t took_us = now_us - writes->begun_us + 1;
+        const uint64_t affordable = stretch_of(writes) * STRETCH_WRITE_US / took_us;
+        writes->stretch = affordable < STRETCH_MAX ? affordable : STRETCH_MAX;
+    } else {
+        writes->stretch /= STRETCH_FALL;
+    }
+    wait_at_least(writes, stretch_of(writes) * WRITE_INTERVAL_US);
+}
 
 /* ---- unwritten changes ---- */
 
@@ -33,9 +80,7 @@ void writes_append_entry(const struct rows_step *step, struct buffer *out)
     struct rows_writes *writes = &step->file->writes;
     const struct slice record = step->event->record;
     buffer_append_slice(out, step->event->changes);
-    if (step->event->changes.size >= BULK_BYTES &&
-        writes->next_us < writes->begun_us + BULK_INTERVAL_US)
-        writes->next_us = writes->begun_us + BULK_INTERVAL_US;
+    if (step->event->changes.size >= BULK_BYTES) wait_at_least(writes, BULK_INTERVAL_US);
     if (record.size == 0) return;
     change_write_record(out, step->owner->applied, record);
     writes->recorded = step->owner->applied;
@@ -70,12 +115,13 @@ bool rows_file_lets_apply(const struct rows_file *file, const struct rows_owner 
 {
     if (file->state == ROWS_FILE_UNUSED) return true;
     return rows_file_is_usable(file, owner->applied) &&
-           unwritten_bytes(file) < STALL_FACTOR * owner->behind_bytes;
+           unwritten_bytes(file) <
+               (STALL_FACTOR - 1) * owner->behind_bytes + behind_bytes(file, owner);
 }
 
 bool rows_file_lets_propose(const struct rows_file *file, const struct rows_owner *owner)
 {
-    return file->state == ROWS_FILE_UNUSED || unwritten_bytes(file) < owner->behind_bytes;
+    return file->state == ROWS_FILE_UNUSED || unwritten_bytes(file) < behind_bytes(file, owner);
 }
 
 uint64_t rows_file_reached(const struct rows_file *file, const struct rows_owner *owner)
@@ -117,7 +163,8 @@ bool writes_are_due(const struct rows_file *file, const struct rows_owner *owner
     if (syncs || purges || writes_have_backlog(writes)) return true;
     if (writes->first == 0) return false;
     return owner->now_us >= writes->next_us || writes->wanted >= writes->first ||
-           writes->pending.size >= owner->behind_bytes / 2;
+           writes->cut.index >= writes->first ||
+           writes->pending.size >= behind_bytes(file, owner) / 2;
 }
 
 /* Ends a batch. Returns the position of the file once `pending` is written. A file that is ahead of
@@ -138,7 +185,6 @@ void writes_cut(const struct rows_step *step)
     assert(step->file->state == ROWS_FILE_VERIFIED);
     writes->cut = next_position(step);
     writes->cut_bytes = writes->pending.size;
-    rows_file_want(step->file, writes->cut.index);
 }
 
 /* Makes the pending changes the batch, which also deletes old read records. */
@@ -202,6 +248,7 @@ void writes_on_written(const struct rows_step *step)
     const uint64_t index = job->position.index;
     const bool was_queued = job->size > 0;
 
+    adjust_stretch(writes, step->event->report->was_scattered, step->owner->now_us);
     buffer_clear(&writes->batch);
     if (was_queued && writes->queue.size > 0) buffer_consume(&writes->queue, sizeof *job);
 
@@ -229,7 +276,9 @@ void writes_on_written(const struct rows_step *step)
 
 bool rows_file_is_delayed(const struct rows_file *file, uint64_t now_us)
 {
-    return is_long(&file->writes, now_us) || file->writes.queue.size > 0;
+    const struct rows_writes *writes = &file->writes;
+    const bool is_expected = writes->stretch > 1 && now_us < writes->begun_us + STRETCH_WRITE_US;
+    return (is_long(writes, now_us) && !is_expected) || writes->queue.size > 0;
 }
 
 /* SQLite has one writer, and builds an index or deletes a range in one statement. During such a
@@ -241,7 +290,7 @@ void writes_queue_if_due(const struct rows_step *step)
     const uint64_t now_us = step->owner->now_us;
     if (is_long(writes, now_us)) writes->counted = 0;
     if (file->state != ROWS_FILE_VERIFIED || !rows_file_is_delayed(file, now_us)) return;
-    if (writes->queuing || writes->pending.size < step->owner->behind_bytes / 2 ||
+    if (writes->queuing || writes->pending.size < behind_bytes(file, step->owner) / 2 ||
         now_us < file->again_us)
         return;
     writes->queuing = file->exists[SQL_QUEUE] = true;

@@ -1,0 +1,28 @@
+/*
+ * Writes rows in the order of their keys. Each page of a table is then read and changed once, even
+ * if a batch changes more pages than SQLite's cache holds.
+ *
+ * Puts of different keys give the same rows in any order: each row carries its own `_index` and
+ * `_number`, and SQLite enforces no unique index or reference. Deletes, expiry and a new schema do
+ * depend on the rows before them, so the caller first writes the rows that it has deferred.
+ */
+#ifndef MOONCLAVE_NODE_TABLES_WRITING_ORDER_H
+#define MOONCLAVE_NODE_TABLES_WRITING_ORDER_H
+
+#include "node/tables/internal.h"
+
+/* Rows that wait to be written. A struct that is filled with zeros has none. */
+struct sql_deferred {
+    struct buffer rows, keys;
+    struct buffer key; /* This is temporary. */
+};
+
+void sql_deferred_deinit(struct sql_deferred *deferred);
+/* Defers a ROWS_PUT or a ROWS_ADD, whose bytes are borrowed until sql_put_deferred. Returns false
+ * instead if the rows of its table must be written in their original order. */
+bool sql_defer_row(struct sql_connection *writer, struct sql_deferred *deferred,
+                   const struct row_change *row);
+/* Writes the deferred rows, and forgets them. Returns SQLite's result code. */
+int sql_put_deferred(struct sql_connection *writer, struct sql_deferred *deferred);
+
+#endif
