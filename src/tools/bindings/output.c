@@ -52,7 +52,7 @@ static int free_buffer(lua_State *L)
 }
 
 /* The buffer is a userdata, so that the garbage collector frees it if encoding raises an error. */
-static int json(lua_State *L)
+static int convert_json(lua_State *L)
 {
     static const struct value_rules rules = {.depth = VALUE_DEPTH_MAX - MP_SCAN_DEPTH_MAX};
     lua_settop(L, 1);
@@ -121,7 +121,7 @@ static bool append_row(struct mp_reader *reader, struct page *page, struct buffe
     return true;
 }
 
-static int rows(lua_State *L)
+static int convert_rows(lua_State *L)
 {
     struct mp_reader reader = mp_reader_of(check_slice(L, 1));
     const struct slice before = check_slice(L, 2), after = check_slice(L, 3);
@@ -253,7 +253,7 @@ static int push_position(lua_State *L, struct mp_reader reader)
     return push_u64(L, (uint64_t)(reader.at - check_slice(L, 1).data) + 1);
 }
 
-static int value(lua_State *L)
+static int convert_value(lua_State *L)
 {
     struct mp_reader reader = check_reader(L);
     struct buffer text = {0};
@@ -262,7 +262,7 @@ static int value(lua_State *L)
     return is_done ? 1 + push_position(L, reader) : 0;
 }
 
-static int entries(lua_State *L)
+static int convert_entries(lua_State *L)
 {
     struct mp_reader reader = check_reader(L);
     const size_t size = check_u64(L, 3);
@@ -293,7 +293,7 @@ static int entries(lua_State *L)
     return 2 + push_position(L, reader);
 }
 
-static int skip(lua_State *L)
+static int skip_values(lua_State *L)
 {
     struct mp_reader reader = check_reader(L);
     uint64_t count = check_u64(L, 3);
@@ -310,8 +310,9 @@ static int skip(lua_State *L)
 
 int luaopen_moonclave_output(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"json", json},       {"rows", rows}, {"value", value},
-                                         {"entries", entries}, {"skip", skip}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"json", convert_json},   {"rows", convert_rows},
+                                         {"value", convert_value}, {"entries", convert_entries},
+                                         {"skip", skip_values},    {NULL, NULL}};
     define_type(L, BUFFER, (const luaL_Reg[]){{"__gc", free_buffer}, {NULL, NULL}});
     luaL_newlib(L, functions);
     return 1;
