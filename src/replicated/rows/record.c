@@ -87,11 +87,16 @@ void record_end_call(struct read_record *record, bool was_interrupted)
     record->kept_size = record->bytes.size;
 }
 
-struct slice record_first_piece(struct slice record, size_t average_bytes)
+struct slice record_first_piece(struct slice record, size_t average_bytes, struct slice *large_row)
 {
+    *large_row = (struct slice){0};
     for (size_t at = 0; at + HEAD_BYTES <= record.size;) {
         const uint32_t hash = get_u32(record.data + at);
         const size_t size = HEAD_BYTES + (size_t)get_u32(record.data + at + 4);
+        if (size - HEAD_BYTES > average_bytes && size <= record.size - at) {
+            *large_row = slice_of(record.data + at + HEAD_BYTES, size - HEAD_BYTES);
+            return slice_of(record.data, at + HEAD_BYTES);
+        }
         at += size;
         if (at < record.size && hash % average_bytes < size) return slice_of(record.data, at);
     }

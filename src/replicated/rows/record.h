@@ -42,7 +42,10 @@ void record_end_call(struct read_record *record, bool was_interrupted);
 
 /* Returns the first reads of a record, or of the rest of one: `average_bytes` on average, and at
  * least one read. Whether a piece ends with a read depends only on that read, so two records that
- * have a run of reads in common soon split it into the same pieces. */
-struct slice record_first_piece(struct slice record, size_t average_bytes);
+ * have a run of reads in common soon split it into the same pieces. If the last of those
+ * reads has a row of more than `average_bytes`, the result ends before that row, and *large_row
+ * gets it as a piece of its own: it is then the same whichever read has found it. Otherwise
+ * *large_row is empty. */
+struct slice record_first_piece(struct slice record, size_t average_bytes, struct slice *large_row);
 
 #endif

@@ -70,6 +70,16 @@ describe("the writer of the SQL tables", function()
     end
   )
 
+  it("stores a large row once, however many reads have recorded it", function()
+    local row, changes = ("r"):rep(100000), { schema "integer" }
+    for index = 1, 5 do
+      local record =
+        string.pack("<I4s4I4s4I4s4", index, row, 100 + index, row, 0, "a small row")
+      changes[#changes + 1] = channel.pack { 5, "_reads", index, record }
+    end
+    assert.is_true(#write(table.concat(changes)) < 2 * #row)
+  end)
+
   for key_type, id in pairs { integer = 7, string = "seven" } do
     it(
       "writes only the indexes whose columns change, with a key of type " .. key_type,

@@ -88,9 +88,13 @@ static int put_pieces(struct sql_connection *writer, uint64_t index, struct slic
                       struct buffer *list)
 {
     int result = SQLITE_OK;
+    struct slice large_row = {0};
     for (uint64_t number = 0; result == SQLITE_OK && record.size > 0; number++) {
-        const struct slice piece =
-            number < PIECES_MAX - 1 ? record_first_piece(record, writer->piece_bytes) : record;
+        struct slice piece = large_row;
+        large_row.size = 0;
+        if (number == PIECES_MAX - 1) piece = record;
+        if (piece.size == 0) piece = record_first_piece(record, writer->piece_bytes, &large_row);
+
         int64_t id = (int64_t)(index * PIECES_MAX + number);
         result = put_piece(writer, piece, &id);
         buffer_append_byte(list, number == 0 ? '[' : ',');
