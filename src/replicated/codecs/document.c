@@ -2,7 +2,7 @@
 #include "replicated/codecs/document.h"
 
 #include "replicated/codecs/json.h"
-#include "base/msgpack/mp.h"
+#include "base/msgpack/inline.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -24,6 +24,7 @@ struct printer {
     struct error *error;
     uint32_t depth, containers;
     bool is_strict;
+    bool has_converted; /* A value is printed as another type. */
 };
 
 /* ---- errors ---- */
@@ -62,10 +63,9 @@ static bool is_exact_integer(struct mp_item item)
     return item.type == MP_FLOAT && floor(item.number) == item.number && fabs(item.number) < 0x1p53;
 }
 
-static bool is_binary(struct mp_item item)
+static bool is_binary(struct slice string)
 {
-    return item.type == MP_STRING &&
-           (memchr(item.string.data, 0, item.string.size) || !utf8_valid(item.string));
+    return memchr(string.data, 0, string.size) || !utf8_valid(string);
 }
 
 /* Returns null if the item has the type, and otherwise the beginning of a message. Converts an
@@ -108,42 +108,41 @@ static const char *const descriptions[] = {
 };
 
 /* Returns why a document cannot have this scalar, or null. */
-static const char *objection_to(struct mp_item item)
+static const char *objection_to(const struct mp_item *item)
 {
-    if (is_binary(item)) return "it has a zero byte or invalid UTF-8";
-    if (item.type == MP_FLOAT && !isfinite(item.number)) return "it is infinite or NaN";
-    return item.type == MP_UNSIGNED ? "it is an integer above 2^63 - 1" : NULL;
+    if (item->type == MP_STRING && is_binary(item->string))
+        return "it has a zero byte or invalid UTF-8";
+    if (item->type == MP_FLOAT && !isfinite(item->number)) return "it is infinite or NaN";
+    return item->type == MP_UNSIGNED ? "it is an integer above 2^63 - 1" : NULL;
 }
 
 /* ---- values to text ---- */
 
 static bool print_value(struct printer *printer, struct slice type, const struct step *step);
 
-/* Returns the head of the next value, and its bytes in *bytes. */
-static struct mp_item read_item(struct printer *printer, struct slice *bytes)
+/* Reads the head of the next value, and returns its bytes. */
+MP_INLINE struct slice read_item(struct printer *printer, struct mp_item *item)
 {
-    struct mp_item item;
     const uint8_t *start = printer->reader.at;
-    const bool is_read = mp_read(&printer->reader, &item);
+    const bool is_read = mp_read_inline(&printer->reader, item);
     assert(is_read);
-    *bytes = slice_of(start, (size_t)(printer->reader.at - start));
-    return item;
+    return slice_of(start, (size_t)(printer->reader.at - start));
 }
 
 /* A key is printed like a value. The printer of whole maps would escape the $ of "$bytes", and
  * SQLite's paths would then not find that key in every release. */
 static bool print_key(struct printer *printer, struct step *step)
 {
-    struct slice bytes;
-    const struct mp_item key = read_item(printer, &bytes);
+    struct mp_item key;
+    read_item(printer, &key);
     if (key.type != MP_STRING)
         return reject(printer, step->outer, DOCUMENT_UNFIT,
                       "it has integer keys, and is not a list without gaps");
-    if (is_binary(key))
+    if (is_binary(key.string))
         return reject(printer, step->outer, DOCUMENT_UNFIT,
                       "it has a key with a zero byte or invalid UTF-8");
     step->key = key.string;
-    (void)json_from_value(bytes, printer->out, NULL);
+    json_append_string(printer->out, key.string);
     buffer_append_byte(printer->out, ':');
     return true;
 }
@@ -171,17 +170,21 @@ static bool print_elements(struct printer *printer, struct mp_item head, struct 
 
 static bool print_value(struct printer *printer, struct slice type, const struct step *step)
 {
-    struct slice bytes;
-    struct mp_item item = read_item(printer, &bytes);
-    const char *objection = objection_to(item);
+    struct mp_item item;
+    const struct slice bytes = read_item(printer, &item);
+    const char *objection = objection_to(&item);
     if (objection) return reject(printer, step, DOCUMENT_UNFIT, objection);
+    const enum mp_type given = item.type;
     const char *wanted = fit(&type, &item, printer->is_strict);
     if (wanted) return reject(printer, step, wanted, descriptions[item.type]);
+    printer->has_converted |= item.type != given;
 
     if (item.type == MP_ARRAY || item.type == MP_MAP)
         return print_elements(printer, item, type, step);
     if (item.type == MP_INTEGER)
         buffer_append_integer(printer->out, item.integer);
+    else if (item.type == MP_STRING)
+        json_append_string(printer->out, item.string);
     else
         (void)json_from_value(bytes, printer->out, NULL);
     return true;
@@ -190,9 +193,17 @@ static bool print_value(struct printer *printer, struct slice type, const struct
 enum error_code document_to_text(struct slice type, struct slice value, struct buffer *out,
                                  struct error *error)
 {
-    struct printer printer = {mp_reader_of(value), out, error, 0, 0, false};
+    return document_to_text_noting(type, value, &(bool){false}, out, error);
+}
+
+enum error_code document_to_text_noting(struct slice type, struct slice value, bool *converted,
+                                        struct buffer *out, struct error *error)
+{
+    struct printer printer = {.reader = mp_reader_of(value), .out = out, .error = error};
     const size_t size_before = out->size;
-    if (print_value(&printer, type, NULL)) return ERROR_OK;
+    const bool fits = print_value(&printer, type, NULL);
+    *converted = printer.has_converted;
+    if (fits) return ERROR_OK;
     out->size = size_before;
     return ERROR_BAD_REQUEST;
 }
@@ -200,7 +211,8 @@ enum error_code document_to_text(struct slice type, struct slice value, struct b
 enum error_code document_check(struct slice type, struct slice value, struct error *error)
 {
     struct buffer text = {0};
-    struct printer printer = {mp_reader_of(value), &text, error, 0, 0, true};
+    struct printer printer = {
+        .reader = mp_reader_of(value), .out = &text, .error = error, .is_strict = true};
     const bool fits = print_value(&printer, type, NULL);
     buffer_deinit(&text);
     return fits ? ERROR_OK : ERROR_BAD_REQUEST;

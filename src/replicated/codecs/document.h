@@ -27,6 +27,10 @@
  * error is meant to follow a name: "[2].id must be an integer, but it is a string". */
 enum error_code document_to_text(struct slice type, struct slice value, struct buffer *out,
                                  struct error *error);
+/* Like document_to_text, and sets *converted to whether the type has changed any part of the value.
+ * If it has not, document_from_text returns the same bytes for that text. */
+enum error_code document_to_text_noting(struct slice type, struct slice value, bool *converted,
+                                        struct buffer *out, struct error *error);
 /* Fails like document_to_text, and also if an empty table would change its JSON type. */
 enum error_code document_check(struct slice type, struct slice value, struct error *error);
 

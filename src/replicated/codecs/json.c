@@ -59,7 +59,7 @@ static void finish_string(struct buffer *out, struct slice text)
     buffer_append_byte(out, '"');
 }
 
-static void append_string(struct buffer *out, struct slice text)
+void json_append_string(struct buffer *out, struct slice text)
 {
     buffer_append_byte(out, '"');
     finish_string(out, text);
@@ -102,7 +102,7 @@ static bool print_key(struct mp_reader *reader, bool is_alone, struct buffer *ou
         buffer_append_text(out, "\"\\u0024");
         finish_string(out, slice_from(item.string, 1));
     } else {
-        append_string(out, item.string);
+        json_append_string(out, item.string);
     }
     buffer_append_byte(out, ':');
     return true;
@@ -153,7 +153,7 @@ static bool print_value(struct mp_reader *reader, struct buffer *out, int depth)
     case MP_FLOAT: append_number(out, item.number); return true;
     case MP_STRING:
         if (utf8_valid(item.string))
-            append_string(out, item.string);
+            json_append_string(out, item.string);
         else
             append_bytes(out, "{\"$bytes\":\"", item.string, "\"}");
         return true;

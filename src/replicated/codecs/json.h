@@ -61,6 +61,8 @@ bool json_has_too_many_floats(struct slice value);
 /* Appends compact JSON. Map keys that are integers become strings. Fails with BAD_REQUEST if the
  * bytes are not one msgpack value, and `out` is then unchanged. */
 enum error_code json_from_value(struct slice value, struct buffer *out, struct error *error);
+/* Appends text, which must be valid UTF-8, as a JSON string. */
+void json_append_string(struct buffer *out, struct slice text);
 /* Like json_from_value, but also fails if a string or a float would need a tag. */
 enum error_code json_from_plain_value(struct slice value, struct buffer *out, struct error *error);
 

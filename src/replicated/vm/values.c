@@ -209,7 +209,7 @@ static bool is_list_with_methods(lua_State *L, int index)
 bool value_is_plain(lua_State *L, int index)
 {
     static const char *const events[] = {"__index", "__pairs", "__len"};
-    return !has_any_event(L, index, events) || value_has_own_tag(L, index) ||
+    return value_has_own_tag(L, index) || !has_any_event(L, index, events) ||
            is_list_with_methods(L, index);
 }
 
@@ -265,7 +265,7 @@ enum value_tag value_tag_of(lua_State *L, int index)
         return VALUE_UNTAGGED;
     const char *name = lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "";
     enum value_tag tag = VALUE_METATABLE;
-    while (tag > VALUE_UNTAGGED && strcmp(name, tag_names[tag]) != 0)
+    while (tag > VALUE_UNTAGGED && (*name != *tag_names[tag] || strcmp(name, tag_names[tag]) != 0))
         tag--;
     lua_pop(L, 1);
     return tag;

@@ -4,6 +4,7 @@
 #ifndef MOONCLAVE_REPLICATED_FSM_SQL_ROWS_H
 #define MOONCLAVE_REPLICATED_FSM_SQL_ROWS_H
 
+#include "replicated/fsm/sql/document_cache.h"
 #include "replicated/fsm/sql/sql.h"
 #include "replicated/rows/keys.h"
 #include "replicated/rows/overlay.h"
@@ -20,7 +21,8 @@ struct sql_buffers {
     struct buffer value;          /* a column of a key, while it is checked */
     /* Any function of rules.c and builds.c may overwrite these keys. A read does not. */
     struct buffer temporary[3];
-    struct buffer document;        /* the last result of a conversion in documents.c */
+    struct buffer document; /* the last result of a conversion in documents.c */
+    struct document_cache documents;
     struct buffer change, old_row; /* the copies of rows_check_put and rows_check_delete */
     struct fsm_child_scan {        /* the variables of search_column in rules.c */
         struct buffer low, high;   /* the bounds of the rows that it has not visited yet */

@@ -30,6 +30,7 @@ void sql_buffers_free(struct sql_buffers *buffers)
     buffer_deinit(&buffers->row);
     buffer_deinit(&buffers->value);
     buffer_deinit(&buffers->document);
+    document_cache_deinit(&buffers->documents);
     buffer_deinit(&buffers->change);
     buffer_deinit(&buffers->old_row);
     buffer_deinit(&buffers->child_scan.low);

@@ -84,10 +84,11 @@ void budget_keep_collecting(struct budget *budget)
 }
 
 /* A pause must not bring a query near its memory limit, so a low limit ends it earlier. */
-static void pace_collector(struct budget *budget)
+void budget_pace_collector(struct budget *budget, uint64_t expected_bytes)
 {
-    if (budget->pause == PAUSE_OVER || budget->memory_used <= budget->memory_before) return;
-    const uint64_t growth = budget->memory_used - budget->memory_before;
+    const uint64_t used = budget->memory_used + expected_bytes;
+    if (budget->pause == PAUSE_OVER || used <= budget->memory_before) return;
+    const uint64_t growth = used - budget->memory_before;
 
     if (growth > PAUSE_BYTES_MAX || (budget->memory_max > 0 && growth > budget->memory_max / 16)) {
         budget_keep_collecting(budget);
@@ -142,7 +143,7 @@ static enum budget_stop check_limits(lua_State *L, struct budget *budget)
     budget->charged = 0;
     if (budget->steps_left < 0) return BUDGET_STEPS;
     if (must_interrupt(budget, STEPS_PER_TICK)) return BUDGET_INTERRUPTED;
-    pace_collector(budget);
+    budget_pace_collector(budget, 0);
     /* The check may enlarge the stack, and would mistake a rejected block for an overflow. */
     const uint64_t memory_max = budget->memory_max;
     if (memory_max > 0) collect_near_limit(budget);

@@ -153,6 +153,9 @@ void budget_collect(struct budget *budget);
 /* Ends a pause of Lua's collector with a collection, and rules out a pause for the rest of the
  * running call. Call it if garbage holds on to memory outside the VM. */
 void budget_keep_collecting(struct budget *budget);
+/* Begins or ends such a pause, as each tick does. No tick happens within a C function, so call it
+ * before one builds a value of about `expected_bytes`. */
+void budget_pace_collector(struct budget *budget, uint64_t expected_bytes);
 /* Limits a part of a command to `steps`, if more are left. Call budget_end_share after the
  * part's protected call, and before budget_rethrow. If the part has run out of steps or stack, it
  * has used its share, and the command continues. */
