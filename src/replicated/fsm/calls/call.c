@@ -266,7 +266,9 @@ bool fsm_read_body(struct slice body, struct fsm_call *call)
 int fsm_check_arguments(lua_State *L)
 {
     struct fsm_call *call = lua_touserdata(L, 1);
-    const char *objection = fsm_push_declared_arguments(L, call->function, call->arguments);
+    const struct slice arguments =
+        fsm_abridge_arguments(fsm_of(L), call->function->rule, call->arguments);
+    const char *objection = fsm_push_declared_arguments(L, call->function, arguments);
     return objection ? reject_arguments(L, call) : 0;
 }
 

@@ -3,6 +3,7 @@
 #define MOONCLAVE_REPLICATED_FSM_CALLS_CALLS_H
 
 #include "replicated/fsm/core/core.h"
+#include "replicated/vm/type_rules.h"
 
 /* ---- call.c ---- */
 /* Makes a protected call, and returns call->code if the function returns. Otherwise returns
@@ -43,6 +44,12 @@ void fsm_encode_result(lua_State *L, const struct fsm_function *function, int at
                        struct buffer *out);
 /* For nested calls: (is_query, name, result) -> the whole result. Raises as that function does. */
 int fsm_check_result(lua_State *L);
+
+/* ---- abridge.c ---- */
+/* Returns arguments for which a check against `rule` has the same result, but takes less time. They
+ * are either the given ones, or a copy in fsm->scratch. */
+struct slice fsm_abridge_arguments(struct fsm *fsm, const struct type_rule *rule,
+                                   struct slice arguments);
 
 /* ---- mistakes.c ---- */
 /* If the call's arguments have caused the error on top of the Lua stack, appends a rejection to its
