@@ -16,6 +16,7 @@ local values = require "moonclave.runner.values"
 local ACTION = "job" -- the runner's name for all jobs, whichever function runs them
 local DEFAULTS = { attempts = 3, retry_ms = 1000 }
 local EXCESS_PERCENT = 10
+local LARGE_BODY_BYTES = 256 -- of JSON
 local YEAR_MS = 365 * 24 * 60 * 60 * 1000
 
 local function init() return calls.init { dead = {}, pushed = 0, done = 0 } end
@@ -171,16 +172,12 @@ return function(name, given)
   -- Adds a job, and returns its id. No other job gets that id, even after a restore.
   function M.commands.push(state, command, ctx)
     -- A body that `work` cannot return would block all jobs behind it.
-    local _, wrong, code = values.encode(command.body)
+    local text, wrong, code = values.encode(command.body)
     if wrong then reject(code, "the body " .. wrong) end
     local id = ctx.new_id()
-    calls.add(
-      world(state, ctx),
-      key_of(state, id),
-      ACTION,
-      { id = id, input = command.body },
-      command
-    )
+    local job = { id = id, input = command.body }
+    if type(job.input) == "table" and #text > LARGE_BODY_BYTES then job.input_bytes = #text end
+    calls.add(world(state, ctx), key_of(state, id), ACTION, job, command)
     state.pushed = state.pushed + 1
     return id
   end
@@ -228,7 +225,8 @@ return function(name, given)
   function M.commands.retry(state, command, ctx)
     local id = command.id
     local dead = copy(state.dead[id]) or reject("not_found", "there is no such dead letter")
-    local job = claims.carry(dead, { id = id, input = dead.input })
+    local job =
+      claims.carry(dead, { id = id, input = dead.input, input_bytes = dead.input_bytes })
     local own =
       { attempts = 1, timeout_ms = dead.timeout_ms, group = select(2, unkey(dead.lane)) }
     state.dead[id] = nil

@@ -198,8 +198,9 @@ end
 -- ---- for the module that owns the calls ----
 
 ---Queues a call of an action. `call` becomes its record, and has the owner's `id`, the `input`, and
----any other fields that the owner needs. `given` has the options of this call, and may have a
----`delay_ms` before the first attempt.
+---any other fields that the owner needs. If the input is a large table, `input_bytes` saves
+---measuring it for each attempt. `given` has the options of this call, and may have a `delay_ms`
+---before the first attempt.
 function M.add(world, call_key, action, call, given)
   -- A worker may still hold a dropped call with the same key.
   local dropped = world.state.calls[call_key]
@@ -332,7 +333,7 @@ local function begin_attempt(world, batch, action, call_key, is_first)
   local token = call.timer -- The ids of timers increase, even across a restore.
   claims.grant(world, call, token)
 
-  if batch.bytes then batch.bytes = batch.bytes + size_of(input) end
+  if batch.bytes then batch.bytes = batch.bytes + (call.input_bytes or size_of(input)) end
   if world.decode then input = world.decode(input) end
   batch.calls[#batch.calls + 1] = {
     key = call_key,

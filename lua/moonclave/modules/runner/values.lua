@@ -8,9 +8,31 @@ local M = {}
 local BYTES_MAX = 256 << 10
 local MESSAGE_BYTES_MAX = 1000
 local INTEGER_KEY = "%$integer:(%-?%d+)"
+-- At level 5, each search and each string.byte costs steps for its whole text, so long texts are
+-- divided. The pieces overlap by two bytes.
+local PIECE_BYTES = 512
+local MINUS, NINE = ("-9"):byte(1, 2)
+
+-- Returns true if the first key of a map in the JSON looks like an integer. Integer keys precede
+-- all others, so without such a key there is none. This is many times faster than a pattern, or
+-- than a walk over many tables.
+local function has_numeric_key(text)
+  for offset = 0, #text - 1, PIECE_BYTES do
+    local piece = #text > PIECE_BYTES and text:sub(offset + 1, offset + PIECE_BYTES + 2) or text
+    local at = piece:find('{"', 1, true)
+    while at do
+      local first = piece:byte(at + 2) or 0
+      if first <= NINE and first >= MINUS and text:find('^%-?%d+":', offset + at + 2) then
+        return true
+      end
+      at = piece:find('{"', at + 2, true)
+    end
+  end
+  return false
+end
 
 -- Returns true if a table is or contains a map with an integer key. A table that has the key 1 is
--- taken for a list. This costs much less than searching the JSON with a pattern.
+-- taken for a list.
 local function has_integer_map(value)
   if value[1] ~= nil then
     for i = 1, #value do
@@ -62,7 +84,8 @@ local function encode_nested(value)
 
   -- A search for one byte is many times faster than one for two.
   local is_doubtful = text:find("\\u0000", 1, true)
-    or text:find("$", 1, true) and text:find('"$', 1, true)
+    or text:find("$", 1, true)
+      and (text:find('"$integer:', 1, true) or text:find('"$bytes:', 1, true))
   -- A worker's JSON library would not see the escape, and could send the table back as a tag.
   local looks_like_tag = text:find('"\\u0024', 1, true)
   if
@@ -77,7 +100,8 @@ local function encode_nested(value)
     )
   end
 
-  local needs_tags = text:find('"1":', 1, true) or has_integer_map(value)
+  local needs_tags = has_numeric_key(text)
+    and (text:find('"1":', 1, true) or has_integer_map(value))
   return needs_tags and json.encode(tag_keys(value, json.decode(text))) or text
 end
 
@@ -105,6 +129,13 @@ function M.decode(text)
   local value = text and json.decode(text)
   if type(value) == "table" and text:find('"$integer:', 1, true) then untag_keys(value) end
   return value
+end
+
+---Returns true if decoding `text` gives an exact copy of the value from which it was encoded,
+---provided that the value was an argument of a command. Maps with integer keys and NaN may differ.
+function M.is_exact(text)
+  return not text:find("$", 1, true)
+    or not (text:find('"$integer:', 1, true) or text:find('"$float"', 1, true))
 end
 
 ---Returns true for an error with a code, whatever its kind (../failures.lua).
