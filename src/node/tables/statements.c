@@ -80,17 +80,20 @@ int sql_bind_values(sqlite3_stmt *statement, struct mp_reader values, uint32_t c
     return result;
 }
 
+/* sqlite3_column_value finds the column only once. Its result is unprotected, which makes no
+ * difference, because only one thread at a time uses a connection. */
 void sql_write_value(struct buffer *out, sqlite3_stmt *row, int column)
 {
-    int type = sqlite3_column_type(row, column);
+    sqlite3_value *value = sqlite3_column_value(row, column);
+    const int type = sqlite3_value_type(value);
     if (type == SQLITE_NULL) {
         mp_write_nil(out);
     } else if (type == SQLITE_INTEGER) {
-        mp_write_integer(out, sqlite3_column_int64(row, column));
+        mp_write_integer(out, sqlite3_value_int64(value));
     } else if (type == SQLITE_FLOAT) {
-        mp_write_float(out, sqlite3_column_double(row, column));
+        mp_write_float(out, sqlite3_value_double(value));
     } else {
-        const void *bytes = sqlite3_column_blob(row, column);
-        mp_write_string(out, slice_of(bytes, (size_t)sqlite3_column_bytes(row, column)));
+        const void *bytes = sqlite3_value_blob(value);
+        mp_write_string(out, slice_of(bytes, (size_t)sqlite3_value_bytes(value)));
     }
 }
