@@ -83,6 +83,7 @@ struct row_read {
     struct buffer *low, *high;     /* The read may move them past keys that have no row. */
     bool reverse;
     struct row_page *page; /* A scan passes the same page to each of its reads. */
+    struct slice *key;     /* If not null, a scan sets it to the key of its row in its order. */
     bool may_block;        /* false: the caller is the event loop */
     /* Is called before work that takes about as long as this many Lua instructions. It may end the
      * read with longjmp, which leaves the overlay valid. */

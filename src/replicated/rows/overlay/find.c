@@ -222,7 +222,10 @@ static void load_row(struct overlay *overlay, const struct row_read *read, struc
     slot_at(overlay, page->last)->loaded = (struct span){overlay->bytes.size, row.size};
     buffer_append_slice(&overlay->bytes, row);
     overlay->loaded_bytes += row.size + key.size;
-    if (read->index != NULL) load_index_key(overlay, read, key, row);
+    if (read->index == NULL) return;
+    const size_t number = page->last;
+    load_index_key(overlay, read, key, row);
+    slot_at(overlay, page->last)->stored = number;
 }
 
 /* Adds the rows of the last lookup to the map. A range delete or an expiry removes any number of
@@ -314,6 +317,7 @@ static struct row_read by_primary_key(struct overlay *overlay, struct row_read r
     read.high = &overlay->primary_high;
     read.reverse = false;
     read.page = page;
+    read.key = NULL;
     key_set(read.high, buffer_slice(read.low));
     buffer_append_byte(read.high, KEY_ABOVE);
     return read;
@@ -324,9 +328,16 @@ static struct row_read by_primary_key(struct overlay *overlay, struct row_read r
 static enum overlay_result resolve_index_key(struct overlay *overlay, const struct row_read *read,
                                              struct slice *key, size_t number, struct slice *row)
 {
+    /* A row that no change has written still has the index key that it has in the file. */
+    const struct slot *slot = slot_at(overlay, number);
+    if (slot->stored != 0 && slot_at(overlay, slot->stored)->newest == 0) {
+        *row = resolve(overlay, read, bytes_of(overlay, slot->primary), slot->stored);
+        return OVERLAY_DONE;
+    }
+
     key_set(&overlay->candidate, *key);
     *key = buffer_slice(&overlay->candidate);
-    key_set(&overlay->primary_low, bytes_of(overlay, slot_at(overlay, number)->primary));
+    key_set(&overlay->primary_low, bytes_of(overlay, slot->primary));
     struct row_page page = {.size = 1};
     const struct row_read primary = by_primary_key(overlay, *read, &page);
     const enum overlay_result result = overlay_find(overlay, &primary, row);
@@ -468,6 +479,7 @@ enum overlay_result overlay_find(struct overlay *overlay, const struct row_read 
             *row = resolve(overlay, read, key, slot);
 
         if (slot == page->last) page->generation = 0;
+        if (read->key != NULL && row->size > 0) *read->key = key;
         if (result != OVERLAY_DONE || row->size > 0 || page->size == 1) break;
         gaps_pass(&overlay->gaps, start, read->reverse, key, overlay->changes.size);
         passed++;

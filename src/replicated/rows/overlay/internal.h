@@ -54,9 +54,12 @@ struct span { /* of overlay.bytes */
 };
 
 struct slot {
-    size_t newest;       /* a version; 0: none */
-    struct span loaded;  /* the row in the file; empty: there is none, or it is not loaded */
-    struct span primary; /* The slot of an index key has only this: the row's primary key. */
+    size_t newest;      /* a version; 0: none */
+    struct span loaded; /* the row in the file; empty: there is none, or it is not loaded */
+    /* The slot of an index key has only the row's primary key, and the slot of that key if the row
+     * in the file is loaded and has this index key. */
+    struct span primary;
+    size_t stored;
 };
 
 struct version {
