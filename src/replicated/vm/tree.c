@@ -13,7 +13,10 @@ int tree_compare_keys(const void *a, const void *b)
 
 void tree_write_key(struct state_key key, struct buffer *out)
 {
-    state_encode_value(key.is_string ? state_string(key.string) : state_integer(key.integer), out);
+    if (key.is_string)
+        mp_write_string(out, key.string);
+    else
+        mp_write_integer(out, key.integer);
 }
 
 struct state_key tree_read_key(struct mp_reader *path)
