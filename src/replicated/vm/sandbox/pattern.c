@@ -25,6 +25,9 @@
 #define STEPS_AT_ONCE 4096
 /* The step of an item also pays for finding the end of a set of up to this many bytes. */
 #define SHORT_SET 64
+/* A position that lacks a pattern's first byte costs one step for the item, and one for its test.
+ */
+#define MISMATCH_STEPS 2
 
 static const uint8_t *match(struct pattern *p, const uint8_t *s, const uint8_t *t);
 
@@ -41,6 +44,44 @@ void pattern_init(struct pattern *pattern, lua_State *L, bool is_sandboxed, stru
     pattern->count = 0;
 }
 
+/* Returns the byte with which every match begins, or -1 if the first item is not a literal that
+ * must occur. */
+static int first_byte(const struct pattern *p)
+{
+    const uint8_t *t = p->pattern_start;
+    if (t == p->pattern_end) return -1;
+    switch (*t) {
+    case '^':
+    case '$':
+    case '(':
+    case ')':
+    case '.':
+    case '[': return -1;
+    case '%':
+        if (++t == p->pattern_end || isalnum(*t)) return -1;
+        break;
+    default: break;
+    }
+    const uint8_t quantifier = t + 1 < p->pattern_end ? t[1] : 0;
+    return quantifier == '*' || quantifier == '?' || quantifier == '-' ? -1 : *t;
+}
+
+/* Returns the next position that has the byte, or the end of the subject. It charges the positions
+ * between as `match` would have, and in the same portions. */
+static const uint8_t *skip_to(struct pattern *p, const uint8_t *at, int byte)
+{
+    const uint8_t *next = memchr(at, byte, (size_t)(p->subject_end - at));
+    if (!next) next = p->subject_end;
+
+    uint64_t steps = p->steps + MISMATCH_STEPS * (uint64_t)(next - at);
+    for (; steps >= STEPS_AT_ONCE; steps -= STEPS_AT_ONCE) {
+        p->steps = STEPS_AT_ONCE;
+        pattern_finish(p);
+    }
+    p->steps = steps;
+    return next;
+}
+
 /* The spans must stay in this frame, and out of that of gsub. A script can nest almost 200 calls of
  * gsub, and all their spans would take half of the smallest stack that the program accepts. */
 __attribute__((noinline)) const uint8_t *pattern_search(struct pattern *pattern,
@@ -55,7 +96,9 @@ __attribute__((noinline)) const uint8_t *pattern_search(struct pattern *pattern,
     pattern->failed = has_spans ? failed : NULL;
 
     const uint8_t *last_start = is_anchored ? *start : pattern->subject_end, *found = NULL;
+    const int byte = first_byte(pattern);
     for (const uint8_t *at = *start; !found && at <= last_start; at++) {
+        if (byte >= 0) at = skip_to(pattern, at, byte);
         pattern->count = 0;
         pattern->depth = DEPTH_MAX;
         const uint8_t *end = match(pattern, at, pattern->pattern_start + is_anchored);

@@ -53,6 +53,14 @@ describe("counting steps", function()
     )
   end)
 
+  it("charges a search for each position that lacks the pattern's first byte", function()
+    local found = {}
+    for i, call in ipairs { "match 'x%d'", "gsub('%.+', '')", "gmatch 'b'()", "find 'x?y'" } do
+      found[i] = steps_of("local found = (('a'):rep(100000) .. 'b.'):" .. call)
+    end
+    assert.same({ 228000, 240000, 228000, 428000 }, found) -- the counts of release 1.1.0
+  end)
+
   it("charges nothing for a branch that is not taken", function()
     local loop = "local t = {} for i = 1, 200000 do if i < 0 then %s end end return 'done'"
     assert.equal("done", support.value(loop:format(numbered("t.x# = t.y + i * #", 60, " "))))
