@@ -30,8 +30,8 @@
 -- (default 0), and what the program runs next: `{ start = the options of a node }`, which the C
 -- code runs after the Lua state is closed, or `{ repl = the options of the REPL }`.
 --
--- A group is a table with `summary`, `help` and `subcommands`, the list of their names. If a group
--- is `unstable`, so are its subcommands.
+-- A group is a table with `summary` and `help`, to which `load` adds `subcommands`, the list of their
+-- names. If a group is `unstable`, so are its subcommands.
 local collections = require "moonclave.base.collections"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
@@ -74,6 +74,29 @@ local SECTIONS = {
     "repair",
   },
   { heading = "Other commands", "help", "version", "env" },
+}
+
+-- The subcommands of each group. They are listed here, so that listing the names compiles no command.
+local GROUPS = {
+  member = {
+    "list",
+    "add",
+    "remove",
+    "promote",
+    "demote",
+    "set-voters",
+    "unpin",
+    "drain",
+    "undrain",
+    "transfer",
+    "label",
+    "address",
+    "pause",
+    "resume",
+  },
+  upgrade = { "check", "finalize" },
+  inspect = { "log", "replay" },
+  repair = { "doctor", "skip", "choose", "time", "salvage", "recover" },
 }
 
 local UNSTABLE = [[
@@ -152,7 +175,7 @@ local function load_custom(file)
     command = { summary = problem, run = function() flags.usage("%s", problem) end }
   end
   command.summary, command.usage = command.summary or file, command.usage or ""
-  command.help, command.subcommands = command.help or command.summary, nil
+  command.help = command.help or command.summary
   return command
 end
 
@@ -161,8 +184,7 @@ end
 local function is_built_in(name)
   local first, second = name:match "^(%S+) (%S+)$"
   if not first then return collections.contains(BUILT_IN, name) end
-  return collections.contains(BUILT_IN, first)
-    and collections.contains(M.load(first).subcommands, second)
+  return collections.contains(GROUPS[first] or {}, second)
 end
 
 local loaded = {}
@@ -179,6 +201,7 @@ function M.load(name)
     return nil
   end
   if command.connects then command.flags = with_connection_flags(command.flags or {}) end
+  command.subcommands = GROUPS[name]
   if command.subcommands then command.usage = "COMMAND [flags]" end
   local group = name:match "^(%S+) "
   command.unstable = command.unstable or group and M.load(group).unstable
@@ -208,7 +231,7 @@ function M.names()
   local names = {}
   for _, name in ipairs(M.first_words()) do
     names[#names + 1] = name
-    for _, subcommand in ipairs(M.load(name).subcommands or {}) do
+    for _, subcommand in ipairs(GROUPS[name] or {}) do
       names[#names + 1] = name .. " " .. subcommand
     end
   end
@@ -227,7 +250,7 @@ end
 -- Returns the full name of the command that a user may have meant by an unknown `word`, or nil.
 -- `group` is the name of the group that was typed before the word, if any.
 function M.suggest(word, group)
-  local near = program.nearest(word, group and M.load(group).subcommands or M.first_words())
+  local near = program.nearest(word, GROUPS[group] or M.first_words())
   local meant = M.full_name(word) or near and (group and group .. " " .. near or near)
   if meant or group then return meant end
   local subcommands = {}

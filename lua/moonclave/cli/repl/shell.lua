@@ -128,9 +128,9 @@ function M.functions(session)
   local all, globals = {}, {}
   for _, name in ipairs(commands.names()) do
     local group, word = name:match "^(%S+) (%S+)$"
+    if group and type(all[group]) ~= "table" then all[group] = {} end
     local into = group and all[group] or all
-    into[(word or name):gsub("-", "_")] = commands.load(name).subcommands and {}
-      or function(...) return run(session, name, ...) end
+    into[(word or name):gsub("-", "_")] = function(...) return run(session, name, ...) end
   end
   for name, value in pairs(all) do
     globals[name] = not NOT_GLOBAL[name] and value or nil

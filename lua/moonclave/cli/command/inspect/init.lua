@@ -10,5 +10,4 @@ running node.
   moonclave inspect replay data/n1 --key prices.7
   moonclave inspect replay --profile
 ]],
-  subcommands = { "log", "replay" },
 }

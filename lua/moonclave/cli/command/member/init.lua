@@ -8,20 +8,4 @@ leader.
   moonclave member list
   moonclave member remove n4
 ]],
-  subcommands = {
-    "list",
-    "add",
-    "remove",
-    "promote",
-    "demote",
-    "set-voters",
-    "unpin",
-    "drain",
-    "undrain",
-    "transfer",
-    "label",
-    "address",
-    "pause",
-    "resume",
-  },
 }

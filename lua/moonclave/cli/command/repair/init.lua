@@ -8,5 +8,4 @@ for confirmation.
 
   moonclave repair doctor data/n2
 ]],
-  subcommands = { "doctor", "skip", "choose", "time", "salvage", "recover" },
 }

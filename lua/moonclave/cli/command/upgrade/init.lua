@@ -7,5 +7,4 @@ Then restart the nodes with the new program, one at a time, and finally run `upg
 
   moonclave upgrade check --addr 127.0.0.1:5002
 ]],
-  subcommands = { "check", "finalize" },
 }

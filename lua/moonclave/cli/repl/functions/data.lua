@@ -1,10 +1,7 @@
 -- The REPL's functions that read and change the app and its data. init.lua describes the rows.
-local backups = require "moonclave.cli.backups"
 local collections = require "moonclave.base.collections"
-local exec = require "moonclave.cli.exec"
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
-local history = require "moonclave.cli.history"
 local check_options = require("moonclave.base.names").check
 local sql = require "moonclave.cli.sql"
 local state = require "moonclave.cli.repl.state"
@@ -42,6 +39,7 @@ end
 -- Returns the state at a log index. The session caches the history that it has fetched, so that the
 -- history stays available after the node has discarded it.
 local function state_at(session, index)
+  local backups, history = require "moonclave.cli.backups", require "moonclave.cli.history"
   local node, past = backups.one_node(session), session.past
   local status = node:rpc "status"
   local origin = status.cluster .. status.id
@@ -164,6 +162,7 @@ return {
       local is_quiet = session.style.format == "json" and not session.ask_person
       local caller = is_quiet
         and setmetatable({ print = function() end }, { __index = session })
+      local exec = require "moonclave.cli.exec"
       local report, text = exec.run(caller or session, code, state.plain(options or {}))
       session:hint(report, { text = function() return format.printable(text) end })
       return report

@@ -64,6 +64,13 @@ describe("the REPL", function()
     assert.equal("null\n", printed("--json", "-e", "fill{}"))
   end)
 
+  it("compiles a command of the program only when it is called", function()
+    local loaded = 'package.loaded["moonclave.cli.command.%s"] ~= nil'
+    local checks = { "-e", loaded:format "deploy", "-e", loaded:format "member" }
+    assert.equal("false\nfalse\n", printed(table.unpack(checks)))
+    assert.matches("n1", printed("-e", "shell.member.list()"))
+  end)
+
   it("prints a summary of the status, and keeps the whole value", function()
     assert.matches("^cluster %S+ leader n1 .*\nid  address", printed("-e", "status()"))
     assert.matches('"applied_index":', printed("--json", "-e", "status()"))
