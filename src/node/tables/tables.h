@@ -67,6 +67,9 @@ void tables_writer_run(struct tables_writer *tables, const struct sql_job *job,
  * thread may call it during a job. It always waits for the disk. */
 void tables_writer_look_up(void *context, const struct row_lookup *lookup,
                            struct lookup_result *found);
+/* Admits lookups although no job has opened the file, for a tool that only reads it. The file's WAL
+ * must exist, and nothing may write the file until tables_writer_free. */
+void tables_writer_admit_lookups(struct tables_writer *tables);
 /* Answers a lookup without waiting for the disk or for another thread. Returns false, with an empty
  * buffer, if that is not possible or if it meets any error. Use tables_writer_look_up then. */
 bool tables_writer_look_up_cached(struct tables_writer *tables, const struct row_lookup *lookup,

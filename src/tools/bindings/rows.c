@@ -31,6 +31,12 @@
  *       Returns the SELECT for a lookup (common/lookups.h), without a LIMIT. `filter` is nil, or a
  *       further condition in SQL.
  *   lookup_result(rows) -> bytes           encodes that SELECT's rows, which are lists of values
+ *   open(folder) -> file
+ *       Reads the tables.db in a folder, whose WAL must exist. Nothing may write it, and no child
+ *       process may use it, until file:close().
+ *   file:look_up(lookup) -> bytes, has_more
+ *       Answers a lookup as a node does, but at whatever index the file has. Raises { code,
+ *       message }.
  *   is_well_formed(path) -> boolean        see tables_writer_is_well_formed
  *   RECORDS, PIECES                        the names of the SQL tables of read records
  */
@@ -43,6 +49,7 @@
 #include "node/tables/tables.h"
 
 #define BUFFER "moonclave.rows.buffer"
+#define TABLES "moonclave.rows.tables"
 
 static int free_buffer(lua_State *L)
 {
@@ -342,6 +349,54 @@ static int index_keys(lua_State *L)
 
 /* ---- files ---- */
 
+struct file {
+    struct tables_writer *tables; /* null: closed */
+    uint64_t index;               /* that the last lookup has found */
+};
+
+static int open_file(lua_State *L)
+{
+    const struct tables_writer_options options = {.folder = luaL_checkstring(L, 1)};
+    struct file *file = new_object(L, TABLES, sizeof *file, 1);
+    lua_pushvalue(L, 1); /* The tables borrow this string. */
+    lua_setiuservalue(L, -2, 1);
+    *file = (struct file){.tables = tables_writer_new(&options)};
+    tables_writer_admit_lookups(file->tables);
+    return 1;
+}
+
+static int close_file(lua_State *L)
+{
+    struct file *file = luaL_checkudata(L, 1, TABLES);
+    tables_writer_free(file->tables);
+    file->tables = NULL;
+    return 0;
+}
+
+static int look_up(lua_State *L)
+{
+    struct file *file = luaL_checkudata(L, 1, TABLES);
+    luaL_argcheck(L, file->tables != NULL, 1, "it is closed");
+    struct row_lookup lookup = {.applied = INT64_MAX - 1, /* Rows are wanted, never a record. */
+                                .low = field_slice(L, 2, "low"),
+                                .high = field_slice(L, 2, "high"),
+                                .reverse = field_boolean(L, 2, "reverse"),
+                                .limit = (uint32_t)field_u64(L, 2, "limit"),
+                                .may_block = true};
+    struct lookup_result found = {.index = file->index};
+
+    /* The first lookup only finds the file's index. */
+    do {
+        lookup.base = found.index;
+        tables_writer_look_up(file->tables, &lookup, &found);
+    } while (found.error.code == ERROR_OK && found.index != lookup.base);
+    file->index = found.index;
+
+    push_buffer(L, &found.bytes);
+    raise_if_failed(L, &found.error);
+    return 1 + push_boolean(L, found.has_more);
+}
+
 static int is_well_formed(lua_State *L)
 {
     return push_boolean(L, tables_writer_is_well_formed(luaL_checkstring(L, 1)));
@@ -350,6 +405,11 @@ static int is_well_formed(lua_State *L)
 int luaopen_moonclave_rows(lua_State *L)
 {
     static const luaL_Reg buffer_methods[] = {{"__gc", free_buffer}, {NULL, NULL}};
+    static const luaL_Reg file_methods[] = {{"look_up", look_up},
+                                            {"close", close_file},
+                                            {"__close", close_file},
+                                            {"__gc", close_file},
+                                            {NULL, NULL}};
     static const luaL_Reg functions[] = {{"schema_change", schema_change},
                                          {"put_change", put_change},
                                          {"delete_change", delete_change},
@@ -358,6 +418,7 @@ int luaopen_moonclave_rows(lua_State *L)
                                          {"decode_changes", decode_changes},
                                          {"lookup_select", lookup_select},
                                          {"lookup_result", lookup_result},
+                                         {"open", open_file},
                                          {"is_well_formed", is_well_formed},
                                          {"changed_keys", changed_keys},
                                          {"key", encode_key},
@@ -365,6 +426,7 @@ int luaopen_moonclave_rows(lua_State *L)
                                          {NULL, NULL}};
 
     define_type(L, BUFFER, buffer_methods);
+    define_type(L, TABLES, file_methods);
     luaL_newlib(L, functions);
     set_slice(L, "ABOVE", slice_of(&(uint8_t){KEY_ABOVE}, 1));
     set_text(L, "RECORDS", ROWS_RECORDS);

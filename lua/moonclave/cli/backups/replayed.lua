@@ -95,6 +95,7 @@ return function(node, consistency, timeout, scratch)
     if schema ~= "" then replica:write_rows(scratch, row_formats.schema_change(schema)) end
     local done, moment = pcall(replica.advance, replica, rest, LAST, LAST, LAST, scratch, read)
     if not done then error(rows.failure or moment, 0) end
+    if moment.changes then replica:write_rows(scratch, moment.changes) end
     index = moment.index
   end
 

@@ -10,26 +10,23 @@ local storages = require "moonclave.cli.storage"
 
 local M = {}
 
--- Returns a `select` on the tables.db in a temporary folder, and a function that closes the file.
--- Opening takes much longer than a lookup, so the file stays open. Close it before a writer opens
--- it, and before a child process reads it.
+-- A reader treats a missing WAL as damage.
+local function create_wal(folder) storages.create(folder .. "/tables.db-wal"):close() end
+
+-- Opens the tables.db in a temporary folder for lookups. src/tools/bindings/rows.c describes the
+-- result.
 function M.open_folder(folder)
-  storages.create(folder .. "/tables.db-wal"):close() -- A reader treats a missing WAL as damage.
-  local reader = archive.reader(folder)
-  local function select(statement, arguments)
-    local result, code, text =
-      reader:select { sql = statement, arguments = arguments, columns = true }
-    return result and result.rows or fail(code, "%s", text)
-  end
-  return select, function() reader:close() end
+  create_wal(folder)
+  return row_formats.open(folder)
 end
 
 -- Returns a `select` that opens such a file for each statement. No writer may have it open then.
 function M.in_folder(folder)
   return function(statement, arguments)
-    local select, close = M.open_folder(folder)
-    local _ <close> = setmetatable({}, { __close = close })
-    return select(statement, arguments)
+    create_wal(folder)
+    local result, code, text =
+      archive.select(folder, { sql = statement, arguments = arguments, columns = true })
+    return result and result.rows or fail(code, "%s", text)
   end
 end
 

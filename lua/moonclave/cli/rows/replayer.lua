@@ -43,6 +43,7 @@ end
 -- from the time after the entries. It has at most one of these fields:
 --   record(index)   returns an entry's read record, or nil
 --   path            the tables.db of a stopped node
+--   cache           the present rows of a running node (cache.lua), if no entry will be applied
 function M.new(later)
   local self = setmetatable({ later = later }, M)
   self.read = lookups.reader(self, function(lookup) return self:look_up(lookup) end)
@@ -51,8 +52,8 @@ function M.new(later)
 end
 
 local function close_tables(self)
-  if self.select then self.close_select() end
-  self.select, self.close_select = nil, nil
+  if self.file then self.file:close() end
+  self.file = nil
 end
 
 function M:__close()
@@ -68,7 +69,6 @@ local function schema_of(self) return channel.unpack(self.replica:schema())[1] e
 -- Notes that the tables are as of the applied entry.
 local function move_base(self)
   self.base, self.pending, self.pending_bytes = self.index, {}, 0
-  self.schema = self.has_tables and schema_of(self)
 end
 
 -- Starts again from a base: { index, meta, pieces, copy }. `copy` is nil, or copy(write) calls
@@ -78,6 +78,7 @@ function M:restore(base)
   self.replica, self.index, self.copy = replicas.new(), base.index, base.copy
   if base.meta then self.replica:restore(base.meta, base.pieces) end
   self.has_tables = base.copy ~= nil or not schema_of(self)
+  if self.later.cache then self.later.cache.schema = schema_of(self) end
   move_base(self)
 end
 
@@ -115,13 +116,6 @@ function M.before_fork()
   for _, replayer in pairs(scratches) do
     close_tables(replayer)
   end
-end
-
-local function select_of(self)
-  if not self.select then
-    self.select, self.close_select = lookups.open_folder(own_tables(self))
-  end
-  return self.select
 end
 
 -- Returns { index, hash } of a tables.db, or {} if it has the rows of no single index.
@@ -170,8 +164,10 @@ end
 
 function M:look_up(lookup)
   if self.has_tables then
-    return lookups.with_rows(lookup, lookups.find(select_of(self), self.schema, lookup))
+    self.file = self.file or lookups.open_folder(own_tables(self))
+    return lookup.base, self.file:look_up(lookup)
   end
+  if self.later.cache then return self.later.cache:look_up(lookup) end
 
   -- Only read records remain, and they suit only the code that made them.
   if self.method == "query" then

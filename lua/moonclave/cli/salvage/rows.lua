@@ -371,7 +371,7 @@ end
 -- ---- entries that read rows ----
 
 -- Returns true if the new file may lack rows that a lookup should have found.
-local function may_miss(job, lookup, rows)
+local function may_miss(job, lookup, rows, has_more)
   local name = lookup.table
   -- A lost row could be anywhere in an index.
   if lookup.index then return job.incomplete[name] ~= nil or job.has_placeholders[name] end
@@ -382,10 +382,10 @@ local function may_miss(job, lookup, rows)
   end
 
   local low, high = lookup.low:sub(#name + 1), lookup.high:sub(#name + 1)
-  if rows[lookup.limit] and not job.outdated[name] then -- The lookup has ended at this row.
+  if has_more and not job.outdated[name] then -- The lookup has ended at its last row.
     local declared, row = job.schema[name], {}
     for i, column in ipairs(declared.columns) do
-      row[column.name] = rows[lookup.limit][i + 2]
+      row[column.name] = rows[#rows][i + 2]
     end
     local key = ranges.encode(key_of(declared, row))
     if lookup.reverse then
@@ -397,21 +397,25 @@ local function may_miss(job, lookup, rows)
   return low < high and ranges.overlapping(job.incomplete[name] or {}, low, high) ~= nil
 end
 
--- Returns a function that answers lookups until the new file changes.
+-- Returns a function that answers lookups, and the open file. Close that before the file changes.
 local function new_reader(job, plan)
   follow_renames(job)
   local select, schema = lookups.in_folder(job.scratch), schema_of(job)
-  return lookups.reader(job, function(lookup)
+  local file = lookups.open_folder(job.scratch)
+  local read = lookups.reader(job, function(lookup)
     local index = lookup.applied + 1
     -- After an uncertain entry, the others may no longer make the recorded reads.
     local record = not plan.uncertain and job.records[index]
     if record then return lookups.with_record(lookup, record) end
-    local rows, has_more = lookups.find(select, schema, lookup)
-    if not may_miss(job, lookup, rows) then return lookups.with_rows(lookup, rows, has_more) end
+    local bytes, has_more = file:look_up(lookup)
+    if not may_miss(job, lookup, channel.unpack(bytes), has_more) then
+      return lookup.base, bytes, has_more
+    end
     if plan.sources:reach(index) == plan.reach then error { needs_base = index } end
     plan.uncertain = plan.uncertain or { index = index, table = lookup.table }
     return lookups.with_rows(lookup, lookups.find(select, schema, lookup, "_number > 0"))
   end)
+  return read, file
 end
 
 -- ---- backups of other clusters ----

@@ -187,7 +187,8 @@ end
 
 -- Applies the entries after the index `from`, up to `to`, and writes their rows to the tables.db in
 -- the folder `scratch`. Calls restored(index) after each entry that has replaced the rows by a
--- backup's. new_reader() returns the function that answers the lookups of the next entries.
+-- backup's. new_reader() returns the function that answers the lookups of the next entries, and
+-- the file that it has opened.
 function M:replay(replica, from, to, scratch, restored, new_reader)
   while from < to do
     local run, batch, size = run_with(self, from + 1), {}, 0
@@ -201,7 +202,11 @@ function M:replay(replica, from, to, scratch, restored, new_reader)
     if not batch[1] then
       fail("unavailable", "%s has changed meanwhile: try again", run.path)
     end
-    local moment = replica:advance(table.concat(batch), LAST, LAST, LAST, scratch, new_reader())
+    local read, file = new_reader()
+    local _ <close> = file
+    local moment = replica:advance(table.concat(batch), LAST, LAST, LAST, scratch, read)
+    file:close()
+    if moment.changes then replica:write_rows(scratch, moment.changes) end
     if moment.restored then restored(moment.index) end
     from = moment.index
   end

@@ -62,12 +62,15 @@ describe("with commands that read rows,", function()
     return run("sql", "SELECT * FROM sums ORDER BY owner, id", "--json", source, ...)
   end
 
-  local function debug(source, input)
+  local function debug(source, input, what)
     cluster.write_file(path "input", input)
-    local line = "'%s' inspect replay %s --debug %d <%s"
+    local line = "'%s' inspect replay %s --debug %s <%s"
     return select(
       2,
-      cluster.execute("sh", { "-c", line:format(cluster.program, source, added, path "input") })
+      cluster.execute(
+        "sh",
+        { "-c", line:format(cluster.program, source, what or added, path "input") }
+      )
     )
   end
 
@@ -161,7 +164,8 @@ describe("with commands that read rows,", function()
     has(expect.exit(0, replay(path "archive", query)), "sum 4373.0")
     has(expect.exit(0, replay(path "late.backup", query)), "sum 4376.0")
     has(expect.exit(0, replay(path "archive", app)), '"was 100.0", next app: "was 500.0"')
-    has(expect.exit(1, replay(address, query)), "the query reads rows")
+    has(expect.exit(0, replay(address, query, "--profile")), "sum 4376.0")
+    has(expect.exit(1, replay(address, query, "--to=" .. added)), "the query reads rows")
     has(expect.exit(1, replay(address, app)), "--app reads rows")
   end)
 
@@ -171,6 +175,14 @@ describe("with commands that read rows,", function()
     assert.matches(
       "only the rows that the command itself reads.*was 100%.0",
       debug(address, input)
+    )
+  end)
+
+  cluster.it("the debugger can read any row in a query of a node's present state", function()
+    local input = 'n\np ctx.sql.get("sums", { owner = "a", id = 0 }).total\nc\nc\n'
+    assert.matches(
+      "170%.0.*sum 200%.0",
+      debug(address, input, "last --query 'sum { from = 49 }'")
     )
   end)
 

@@ -84,6 +84,11 @@ void tables_writer_look_up(void *context, const struct row_lookup *lookup,
     sqlite3_mutex_leave(lookups->mutex);
 }
 
+void tables_writer_admit_lookups(struct tables_writer *tables)
+{
+    sql_lookups_admit(&tables->lookups, true);
+}
+
 bool tables_writer_look_up_cached(struct tables_writer *tables, const struct row_lookup *lookup,
                                   struct lookup_result *found)
 {
