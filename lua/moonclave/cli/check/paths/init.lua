@@ -153,12 +153,13 @@ local function enter_rest(run, is_api)
     for i, parameter in ipairs(callee.node.scope.parameters) do
       arguments[i] = named[parameter.name] or is_api and i == 1 and CONTEXT or values.unknown()
     end
-    if not callee.node.has_run then enter(run, callee, arguments) end
+    if run.is_running[callee.node] == nil then enter(run, callee, arguments) end
   end
 end
 
 local function new_run(files, rules)
   local run = { files = files, rules = rules, loaded = {}, modules = {}, functions = {} }
+  run.is_running = {}
 
   function run.library(callee, arguments)
     local known = library[values.name_of(callee)]

@@ -19,6 +19,7 @@ local ITERATORS = { ipairs = true, pairs = true, range = true }
 ---@field path moonclave.cli.check.path?  nil after an error, a `return` or a `break`
 ---@field frame table  the running function: its file, its locals, and the paths that have left it
 ---@field steps integer
+---@field is_running table<table, boolean>  by the node of a function; nil if it has never run
 ---@field functions moonclave.cli.check.value[]  all that the code has created
 ---@field library fun(callee: table, arguments: table[]): table?  the result, if it is known
 ---@field tell fun(event: string, node: table, ...)
@@ -40,7 +41,7 @@ end
 ---@return moonclave.cli.check.value[]
 function M.invoke(run, callee, arguments)
   local node, outer = callee.node, run.frame
-  if node.is_running or run.steps > STEPS_MAX then
+  if run.is_running[node] or run.steps > STEPS_MAX then
     run.path.marks = {} -- The function may do whatever a rule waits for.
     return { is_open = true }
   end
@@ -48,14 +49,14 @@ function M.invoke(run, callee, arguments)
   local locals = setmetatable({}, { __index = callee.locals })
   local frame = { file = callee.file, locals = locals, returns = {} }
   frame.rest = { table.unpack(arguments, #node.scope.parameters + 1) }
-  run.frame, node.is_running, node.has_run = frame, true, true
+  run.frame, run.is_running[node] = frame, true
   for i, parameter in ipairs(node.scope.parameters) do
     declare(run, parameter, arguments[i] or arguments.is_open and values.unknown())
   end
 
   run_body(run, node.body)
   run_body(run, { { kind = "return", values = {} } })
-  run.frame, run.path, node.is_running = outer, frame.returned, false
+  run.frame, run.path, run.is_running[node] = outer, frame.returned, false
   return paths.results_of(frame.returns)
 end
 
