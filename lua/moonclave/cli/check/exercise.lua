@@ -34,10 +34,11 @@ end
 ---Adds the findings of the calls. It makes none if the first state cannot be created, as when init
 ---needs a config that is not known.
 ---@param app moonclave.cli.check.subject
----@param effort number  multiplies the number of calls and their time
+---@param options { effort: number?, is_alone: boolean? }  `effort` multiplies the number of calls
+---  and their time. With `is_alone` only one machine runs them, so no divergence is found.
 ---@param findings moonclave.cli.check.finding[]
-return function(app, effort, findings)
-  local files, served = app.files, app.machine:names()
+return function(app, options, findings)
+  local files, served, effort = app.files, app.machine:names(), options.effort or 1
   local scenario =
     { list = requests_of(files, served), settings = {}, user = fields.users(files, served) }
   local entries =
@@ -47,6 +48,7 @@ return function(app, effort, findings)
     config = app.config,
     settings = app.settings,
     level = app.level,
+    is_alone = options.is_alone,
     name_s = NAME_S * effort,
     total_s = TOTAL_S * effort,
     scenario = function() return scenario end,

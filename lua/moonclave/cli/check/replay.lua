@@ -129,7 +129,8 @@ end
 ---Applies `entries` random commands. Returns the first difference or nil, the errors that commands
 ---raised by name (rejections are not errors), and a moonclave.sim.tally of their outcomes.
 ---@param app moonclave.sim.app  may also have the machines' `settings` and `level`, and limits on
----  the processor time: `name_s` for each command and query, and `total_s`
+---  the processor time: `name_s` for each command and query, and `total_s`. With `is_alone`, one
+---  machine gets all calls, and nothing is compared.
 ---@param entries integer
 ---@param seed integer
 ---@param results? moonclave.cli.check.json_types  gets every result
@@ -140,7 +141,9 @@ end
 function M.run(app, entries, seed, results, inspect)
   local list, failures, tally = { command = {}, query = {} }, {}, {}
   local scenario = app:scenario()
-  local plain, asked, moved = loaded(app), loaded(app), loaded(app)
+  local plain = loaded(app)
+  local asked, moved =
+    app.is_alone and plain or loaded(app), app.is_alone and plain or loaded(app)
   local selects = (asked:sql() or {}).queries or {}
 
   local function answered(operation, code, reply)
@@ -188,6 +191,26 @@ function M.run(app, entries, seed, results, inspect)
     end
   end
 
+  -- Applies an entry to the other machines. Returns a text if an outcome differs from `first`.
+  local function compare(first, entry, command)
+    local index, why = entry.index, difference(first, apply(asked, entry, command))
+    if why then
+      local where =
+        " on a node that answers queries: a query changes something outside the state"
+      return found(index, command, why, where)
+    end
+
+    -- A snapshot has no rows. So they come from the read record, as on a node that has restarted.
+    moved:follow_rows(
+      function(lookup) return lookups.with_record(lookup, plain:reads(index)) end,
+      index - 1
+    )
+    why = difference(first, apply(moved, entry, command))
+    local where =
+      " on a node that was restored from a snapshot: something is kept outside the state"
+    return why and found(index, command, why, where)
+  end
+
   local restore_at, paused_ms, last = RESTORE_EVERY_MIN, 0, 1
   local deadline = os.clock() + (app.total_s or math.huge)
   for index = 2, entries + 1 do
@@ -210,35 +233,8 @@ function M.run(app, entries, seed, results, inspect)
       note(tally, "command", timer.command, timer.code, timer.reply)
     end
 
-    local why = difference(first, apply(asked, entry, command))
-    if why then
-      return found(
-        index,
-        command,
-        why,
-        " on a node that answers queries: a query changes something outside the " .. "state"
-      ),
-        failures,
-        tally
-    end
-
-    -- A snapshot has no rows. So they come from the read record, as on a node that has restarted.
-    moved:follow_rows(
-      function(lookup) return lookups.with_record(lookup, plain:reads(index)) end,
-      index - 1
-    )
-    why = difference(first, apply(moved, entry, command))
-    if why then
-      return found(
-        index,
-        command,
-        why,
-        " on a node that was restored from a snapshot: something is kept outside "
-          .. "the state"
-      ),
-        failures,
-        tally
-    end
+    local divergence = not app.is_alone and compare(first, entry, command)
+    if divergence then return divergence, failures, tally end
 
     ask(index)
     if inspect then inspect(asked, time) end
@@ -249,7 +245,7 @@ function M.run(app, entries, seed, results, inspect)
       paused_ms = paused_ms + PAUSE_MS
     end
     if index >= restore_at then
-      moved = restored(app, moved, entry)
+      if not app.is_alone then moved = restored(app, moved, entry) end
       restore_at = index + random(RESTORE_EVERY_MIN, RESTORE_EVERY_MAX)
     end
   end

@@ -241,3 +241,46 @@ it("the replay leaves out a command or query that has used up its time", functio
   local _, _, tally = replay.run(app, 100, 1)
   assert.same({ 1, 1 }, { tally["command c"].tried, tally["query q"].tried })
 end)
+
+describe("the running version", function()
+  local function app(code)
+    return gate.load { bundle = fsm.bundle { ["fsm.lua"] = APP:format(code) } }
+  end
+
+  -- Checks an edit of this code. Returns "three" or "one" for the machines of each series of calls.
+  local function machines_for_edit(code, divergence)
+    local series, run = {}, replay.run
+    function replay.run(job, ...)
+      table.insert(series, job.is_alone and "one" or "three")
+      return divergence, select(2, run(job, ...))
+    end
+    finally(function() replay.run = run end)
+    assert.same({}, gate.objections(app(code .. "\nfunction commands.added() end"), app(code)))
+    assert.is_string(gate.objections(app(code))[1])
+    return { table.unpack(series, 1, #series - 1) }
+  end
+
+  it("is not called if its source excuses all findings", function()
+    local code = GUARDED:format "local u = {} s.a[a.id] = u s.b[a.mail] = u"
+    assert.same({ "three" }, machines_for_edit(code))
+  end)
+
+  it("is called on one machine to excuse a function that always fails", function()
+    local code = "function queries.q(s, a) return s.typo[a.user] end"
+    assert.same({ "three", "one" }, machines_for_edit(code))
+  end)
+
+  it(
+    "is called on three machines to excuse a divergence",
+    function() assert.same({ "three", "three" }, machines_for_edit("", "its state differs")) end
+  )
+end)
+
+it("the same source gives the same findings again, although its tree is shared", function()
+  local code = "local function later(state, a, ctx) state.a[a.id] = 1 "
+    .. "expire(state.a, a.other, ctx.time + 1000) end helpers.later = later\n"
+    .. GUARDED:format "local u = {} s.a[a.id] = u s.b[a.mail] = u"
+  local first = objections(code)
+  assert.is_string(first[1])
+  assert.same(first, objections(code))
+end)
