@@ -1,8 +1,11 @@
 -- scripts/lint, which checks only the files that 1.1.0 did not have.
 local expect = require "support.expect"
+local programs = require "support.compatibility.upgrades.programs"
 local shell = require "support.shell"
 
 local SKIPPED = 77
+local CHECKERS = ".luacheckrc Makefile scripts/lint scripts/linters scripts/needs "
+  .. "spec/rules/releases/COMMITS"
 
 -- For each check: the path of a new file, its text with a mistake, and what the check then prints.
 local MISTAKES = {
@@ -42,15 +45,18 @@ describe("the files that 1.1.0 did not have #plain #extra", function()
 end)
 
 describe("scripts/lint #plain #extra", function()
-  if shell.run("git rev-parse HEAD") ~= 0 then return pending "needs a clone" end
+  local release = shell.read("spec/rules/releases/COMMITS"):match "\n1%.1%.0 %d+ (%x+)"
+  if not programs.has_commit(release) then return pending "needs a full clone" end
 
-  -- A clone with this tree's checkers, which has the planted files. An older script has moved.
+  -- A clone of 1.1.0 with this tree's checkers, in which the planted files are new. An older script
+  -- has moved. The tests above have checked the other new files.
   local folder
   lazy_setup(function()
     folder = shell.folder()
     local clone = shell.quote(folder.path)
-    shell.must("git clone -q --shared . %s", clone)
-    shell.must("cp -R --parents Makefile scripts/lint scripts/linters %s", clone)
+    shell.must("git clone -q --shared --no-checkout . %s", clone)
+    shell.must("git -C %s checkout -q %s", clone, release)
+    shell.must("cp -R --parents %s %s", CHECKERS, clone)
     shell.must('mkdir %s/build && ln -s "$PWD"/build/* %s/build', clone, clone)
     shell.must("cd %s && mv scripts/deps scripts/moved", clone)
     for _, files in ipairs { MISTAKES, UNANNOTATED } do
