@@ -116,19 +116,24 @@ local BUILD_COMMIT = [[
 
 -- Returns the folder of a commit's PRODUCTS, and builds them unless it has the one named `needed`.
 local function products_of(commit, needed)
-  local folder = shell.build .. "/commits/" .. commit .. "-optimized"
+  local folder, flags = shell.build .. "/commits/" .. commit .. "-optimized", OPTIMIZED
   if uv.fs_stat(folder .. "/" .. needed) then return folder end
+  if os.getenv "MOONCLAVE_COMPARES_NO_COSTS" then
+    folder, flags = shell.build .. "/commits/" .. commit .. "-unoptimized", UNOPTIMIZED
+    if uv.fs_stat(folder .. "/" .. needed) then return folder end
+  end
   shell.must("mkdir -p %s", shell.quote(folder))
 
   -- The modules usually cost little beside the program, but with RELEASE each link takes a minute.
   local products = needed == "moonclave" and os.getenv "RELEASE" and { needed } or PRODUCTS
-  local list, make = shell.quote(table.concat(products, " ")), MAKE .. " " .. OPTIMIZED
+  local list, make = shell.quote(table.concat(products, " ")), MAKE .. " " .. flags
   shell.must(BUILD_COMMIT, commit, shell.quote(folder), needed, list, make)
   return folder
 end
 
 -- Returns the path of a commit's program. It is built without sanitizers, and kept for later runs.
--- It is optimized like the build under test, so that their costs can be compared.
+-- It is optimized like the build under test, so that their costs can be compared, unless
+-- scripts/test says that no spec of this run compares them. That halves the time of the build.
 function M.of_commit(commit) return products_of(commit, "moonclave") .. "/moonclave" end
 
 -- Returns a LUA_CPATH with which another Lua process gets the commit's `native.machine`. Modules
