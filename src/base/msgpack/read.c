@@ -147,10 +147,22 @@ INLINE_CALLS bool mp_read(struct mp_reader *reader, struct mp_item *item)
     size_t available = mp_rest(reader).size;
     if (head_at(reader->at, available, &head) != HEAD_WHOLE) return false;
     if (head.string_size > available - head.size) return false;
-    if (head.item.type == MP_STRING)
-        head.item.string = slice_of(reader->at + head.size, head.string_size);
+
+    /* A copy of the whole item would read the fields back in wider pieces than those in which they
+     * were written, which stalls the processor. */
+    item->type = head.item.type;
+    item->string = (struct slice){0};
+    switch (head.item.type) {
+    case MP_NIL: break;
+    case MP_BOOLEAN: item->boolean = head.item.boolean; break;
+    case MP_INTEGER:
+    case MP_UNSIGNED: item->unsigned_integer = head.item.unsigned_integer; break;
+    case MP_FLOAT: item->number = head.item.number; break;
+    case MP_STRING: item->string = slice_of(reader->at + head.size, head.string_size); break;
+    case MP_ARRAY:
+    case MP_MAP: item->count = head.item.count; break;
+    }
     reader->at += head.size + head.string_size;
-    *item = head.item;
     return true;
 }
 
