@@ -65,6 +65,24 @@ void json_append_string(struct buffer *out, struct slice text)
     finish_string(out, text);
 }
 
+/* Appends a short string of ASCII that needs no escape, as most keys and many values are, in one
+ * pass. Returns false, and appends nothing, for any other string, and for one with a $. */
+static bool append_if_simple(struct buffer *out, struct slice text)
+{
+    if (text.size >= 2 * sizeof(uint64_t)) return false; /* Then whole words are faster. */
+    if (out->capacity - out->size < text.size + 2) buffer_reserve(out, text.size + 2);
+    uint8_t *to = out->data + out->size;
+    *to++ = '"';
+    for (size_t i = 0; i < text.size; i++) {
+        const uint8_t byte = text.data[i];
+        if (byte < ' ' || byte >= 0x80 || byte == '"' || byte == '\\' || byte == '$') return false;
+        *to++ = byte;
+    }
+    *to = '"';
+    out->size += text.size + 2;
+    return true;
+}
+
 static void append_bytes(struct buffer *out, const char *before, struct slice bytes,
                          const char *after)
 {
@@ -96,6 +114,8 @@ static bool print_key(struct mp_reader *reader, bool is_alone, struct buffer *ou
         buffer_append_format(out, "\"%" PRId64 "\"", item.integer);
     } else if (item.type != MP_STRING) {
         return false;
+    } else if (append_if_simple(out, item.string)) {
+        /* Such a key is valid text, and looks like no tag. */
     } else if (!utf8_valid(item.string)) {
         append_bytes(out, "\"" JSON_BYTES_KEY, item.string, "\"");
     } else if (looks_like_tag(item.string, is_alone, *reader)) {
@@ -152,6 +172,7 @@ static bool print_value(struct mp_reader *reader, struct buffer *out, int depth)
     case MP_UNSIGNED: buffer_append_format(out, "%" PRIu64, item.unsigned_integer); return true;
     case MP_FLOAT: append_number(out, item.number); return true;
     case MP_STRING:
+        if (append_if_simple(out, item.string)) return true;
         if (utf8_valid(item.string))
             json_append_string(out, item.string);
         else

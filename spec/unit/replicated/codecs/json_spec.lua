@@ -124,6 +124,15 @@ describe("the JSON codec", function()
     rejected "1e400"
   end)
 
+  it("prints a character alike in a short and in a long string or key", function()
+    local PADDING = ("x"):rep(20)
+    for byte = 0, 127 do
+      local short, long = "a" .. string.char(byte), "a" .. string.char(byte) .. PADDING
+      local expected = json_of({ [long] = long }):gsub(PADDING, "")
+      assert.equal(expected, json_of { [short] = short })
+    end
+  end)
+
   it("escapes every control character", function()
     local short = { [8] = "\\b", [9] = "\\t", [10] = "\\n", [12] = "\\f", [13] = "\\r" }
     for byte = 0, 31 do
