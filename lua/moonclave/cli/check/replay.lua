@@ -239,13 +239,15 @@ function M.run(app, entries, seed, results, inspect)
     ask(index)
     if inspect then inspect(asked, time) end
 
-    if
-      (index + 1) % PAUSE_EVERY == 0 and not catches_up(restored(app, moved, entry), entry)
-    then
-      paused_ms = paused_ms + PAUSE_MS
+    if (index + 1) % PAUSE_EVERY == 0 then
+      local copy <close> = restored(app, moved, entry)
+      if not catches_up(copy, entry) then paused_ms = paused_ms + PAUSE_MS end
     end
     if index >= restore_at then
-      if not app.is_alone then moved = restored(app, moved, entry) end
+      if not app.is_alone then
+        local previous <close> = moved
+        moved = restored(app, previous, entry)
+      end
       restore_at = index + random(RESTORE_EVERY_MIN, RESTORE_EVERY_MAX)
     end
   end

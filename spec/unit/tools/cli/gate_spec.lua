@@ -284,3 +284,25 @@ it("the same source gives the same findings again, although its tree is shared",
   assert.is_string(first[1])
   assert.same(first, objections(code))
 end)
+
+it("the replay frees each machine that it has replaced by a restored one", function()
+  local machines, new = {}, fsm.new
+  function fsm.new(...)
+    table.insert(machines, new(...))
+    return machines[#machines]
+  end
+  finally(function() fsm.new = new end)
+  local app = { bundle = fsm.bundle { ["fsm.lua"] = APP:format "function commands.c() end" } }
+  local command = { kind = "command", name = "c", weight = 1, draw = function() return {} end }
+  function app.scenario() return { settings = {}, list = { command } } end
+  assert.is_nil((replay.run(app, 120, 1)))
+
+  local open = 0
+  for _, machine in ipairs(machines) do
+    local is_open, problem = pcall(machine.hash, machine)
+    assert(is_open or problem:find "the machine is closed", problem)
+    open = open + (is_open and 1 or 0)
+  end
+  assert.is_true(#machines > 6)
+  assert.equal(3, open)
+end)

@@ -34,7 +34,9 @@ struct machine_entry check_entry(lua_State *L, int at)
 
 struct machine_object *check_machine(lua_State *L, int at)
 {
-    return luaL_checkudata(L, at, MACHINE);
+    struct machine_object *self = luaL_checkudata(L, at, MACHINE);
+    luaL_argcheck(L, self->fsm != NULL, at, "the machine is closed");
+    return self;
 }
 
 void read_settings(lua_State *L, int at, struct settings *settings)
