@@ -37,8 +37,6 @@
  *   from_json(text) -> bytes, rounded
  *       Parses JSON as a node does (replicated/codecs/json.h). The bytes are its msgpack. `rounded`
  *       is true if an integer of more than 64 bits has become a float.
- *   to_json(bytes, at, size) -> text, after
- *       Converts the msgpack value at a position, if it has at most that size.
  *
  *   contents(meta) -> contents
  *       Begins to decode the snapshot with this encoded meta. Its state stays in memory until
@@ -399,19 +397,6 @@ static int from_json(lua_State *L)
     return code == ERROR_OK ? 2 : push_failure(L, &error);
 }
 
-static int to_json(lua_State *L)
-{
-    struct slice bytes = check_slice(L, 1), value;
-    size_t at = (size_t)luaL_checkinteger(L, 2) - 1, size = (size_t)luaL_checkinteger(L, 3);
-    luaL_argcheck(L, at < bytes.size, 2, "out of range");
-    struct mp_reader reader =
-        mp_reader_of(slice_of(bytes.data + at, size < bytes.size - at ? size : bytes.size - at));
-    struct buffer text = {0};
-    bool done =
-        mp_skip(&reader, &value) && json_from_value(value, &text, &(struct error){0}) == ERROR_OK;
-    return push_buffer(L, &text) && done ? 1 + push_u64(L, at + value.size + 1) : 0;
-}
-
 /* ---- duplicate keys ---- */
 
 #define SEEN_KEYS "moonclave.archive.seen_keys"
@@ -475,7 +460,6 @@ int luaopen_moonclave_archive(lua_State *L)
                                          {"check_tables", check_database},
                                          {"complete_tables", complete_tables},
                                          {"from_json", from_json},
-                                         {"to_json", to_json},
                                          {"check_log", check_log},
                                          {"empty_page", empty_page},
                                          {"pack_tables", pack_tables},
