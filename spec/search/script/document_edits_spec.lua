@@ -14,9 +14,8 @@ local it_with_release = programs.has_commit(old.commit) and it or pending
 
 local function lines_of_release(seed)
   local cpath = shell.quote(programs.machine_of_commit(old.commit))
-  local code = ('print(table.concat(require("search.script.document_edits").play(%d), "\\n"))'):format(
-    seed
-  )
+  local play = ('require("search.script.document_edits").play(%d)'):format(seed)
+  local code = ('print(table.concat(%s, "\\n"))'):format(play)
   return shell.lines(shell.must("LUA_CPATH=%s lua5.4 -e '%s'", cpath, code))
 end
 
