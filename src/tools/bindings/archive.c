@@ -34,6 +34,9 @@
  *       Read each byte once, in order. The last read verifies the file's checksum.
  *   select(folder, select, as_msgpack) -> rows
  *       Runs a SELECT (replicated/rows/select.h) on the tables.db in a folder.
+ *   reader(folder) -> reader
+ *   reader:select(select, as_msgpack) -> rows
+ *       Works like select, but leaves the file open until reader:close().
  *   from_json(text) -> bytes, rounded
  *       Parses JSON as a node does (replicated/codecs/json.h). The bytes are its msgpack. `rounded`
  *       is true if an integer of more than 64 bits has become a float.
@@ -79,6 +82,7 @@
 
 #define CONTENTS    "moonclave.archive.contents"
 #define PACKED      "moonclave.archive.packed"
+#define READER      "moonclave.archive.reader"
 #define PIECE_BYTES (1u << 20)
 /* The limit of a SELECT's result, which is high enough for the largest row. */
 #define RESULT_BYTES (32u << 20)
@@ -260,21 +264,45 @@ static int check_format(lua_State *L)
     return push_outcome(L, format_check(version, "the backup", &error), &error);
 }
 
-static int select_rows(lua_State *L)
+static int new_reader(lua_State *L)
 {
     const char *folder = luaL_checkstring(L, 1);
+    struct sql_reader **reader = new_object(L, READER, sizeof *reader, 0);
+    *reader = sql_reader_new(folder);
+    return 1;
+}
+
+static int close_reader(lua_State *L)
+{
+    struct sql_reader **reader = luaL_checkudata(L, 1, READER);
+    if (*reader != NULL) sql_reader_free(*reader);
+    *reader = NULL;
+    return 0;
+}
+
+static int reader_select(lua_State *L)
+{
+    struct sql_reader **reader = luaL_checkudata(L, 1, READER);
+    luaL_argcheck(L, *reader != NULL, 1, "the reader is closed");
     const bool as_msgpack = lua_toboolean(L, 3);
     struct slice select = push_encoded(L, 2), why = {0};
     struct select_outcome outcome;
     struct error error;
-    struct sql_reader *reader = sql_reader_new(folder);
-    sql_reader_select_in_thread(reader, select, RESULT_BYTES, &outcome);
-    sql_reader_free(reader);
+    sql_reader_select_in_thread(*reader, select, RESULT_BYTES, &outcome);
     push_buffer(L, &outcome.body);
     if (outcome.code == ERROR_OK) return as_msgpack ? 1 : push_data(L, check_slice(L, -1));
     (void)mp_get_string(check_slice(L, -1), "message", &why);
     error_set(&error, outcome.code, "%.*s", SLICE_PRINTF(why));
     return push_failure(L, &error);
+}
+
+static int select_rows(lua_State *L)
+{
+    new_reader(L);
+    lua_replace(L, 1);
+    const int results = reader_select(L);
+    close_reader(L);
+    return results;
 }
 
 static int check_database(lua_State *L)
@@ -452,11 +480,14 @@ int luaopen_moonclave_archive(lua_State *L)
     };
     static const luaL_Reg packed_methods[] = {
         {"read", read_packed}, {"__close", close_packed}, {"__gc", close_packed}, {NULL, NULL}};
+    static const luaL_Reg reader_methods[] = {
+        {"select", reader_select}, {"close", close_reader}, {"__gc", close_reader}, {NULL, NULL}};
     static const luaL_Reg functions[] = {{"contents", new_contents},
                                          {"meta", decode_meta},
                                          {"check_format", check_format},
                                          {"checksum", checksum},
                                          {"select", select_rows},
+                                         {"reader", new_reader},
                                          {"check_tables", check_database},
                                          {"complete_tables", complete_tables},
                                          {"from_json", from_json},
@@ -467,6 +498,7 @@ int luaopen_moonclave_archive(lua_State *L)
                                          {NULL, NULL}};
 
     define_type(L, CONTENTS, methods);
+    define_type(L, READER, reader_methods);
     define_type(L, PACKED, packed_methods);
     define_type(L, SEEN_KEYS, key_methods);
     luaL_newlib(L, functions);
