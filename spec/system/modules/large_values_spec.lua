@@ -98,6 +98,20 @@ describe("a large job", function()
     assert(steps < 15 * #body, steps)
   end)
 
+  it(
+    "may have 256 KiB of JSON, in which integer keys count as a worker receives them",
+    function()
+      local app, map = apps.new(CURRENT), {}
+      for i = 1, 20000 do
+        map[100000 + i] = 1 -- 11 bytes
+      end
+      app:must("jobs.push", { body = map })
+      assert.same(map, take(app)[1].input)
+      map.more = ("x"):rep(50000)
+      assert.equal("too_large", app:rejection("jobs.push", { body = map }))
+    end
+  )
+
   it("ends a worker's batch once that has 1 MiB", function()
     local app = apps.new(CURRENT)
     for _ = 1, 7 do

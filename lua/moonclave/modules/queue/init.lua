@@ -172,11 +172,13 @@ return function(name, given)
   -- Adds a job, and returns its id. No other job gets that id, even after a restore.
   function M.commands.push(state, command, ctx)
     -- A body that `work` cannot return would block all jobs behind it.
-    local text, wrong, code = values.encode(command.body)
+    local text, wrong, code = values.encode(command.body, true)
     if wrong then reject(code, "the body " .. wrong) end
     local id = ctx.new_id()
     local job = { id = id, input = command.body }
-    if type(job.input) == "table" and #text > LARGE_BODY_BYTES then job.input_bytes = #text end
+    if text and #text > LARGE_BODY_BYTES and type(job.input) == "table" then
+      job.input_bytes = #text
+    end
     calls.add(world(state, ctx), key_of(state, id), ACTION, job, command)
     state.pushed = state.pushed + 1
     return id

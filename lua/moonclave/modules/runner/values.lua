@@ -19,7 +19,8 @@ local MINUS, NINE = ("-9"):byte(1, 2)
 local function has_numeric_key(text)
   for offset = 0, #text - 1, PIECE_BYTES do
     local piece = #text > PIECE_BYTES and text:sub(offset + 1, offset + PIECE_BYTES + 2) or text
-    local at = piece:find('{"', 1, true)
+    local has_brace = offset == 0 or piece:find("{", 1, true) -- One byte is found much faster.
+    local at = has_brace and piece:find('{"', 1, true)
     while at do
       local first = piece:byte(at + 2) or 0
       if first <= NINE and first >= MINUS and text:find('^%-?%d+":', offset + at + 2) then
@@ -77,7 +78,7 @@ end
 
 -- A reply nests a value inside up to four tables, so the depth is checked with that nesting.
 -- Otherwise every `work` command that takes the value's call could fail.
-local function encode_nested(value)
+local function encode_nested(value, omits_tags)
   if type(value) ~= "table" then return json.encode(value) end
   local text = json.encode { { { { value } } } }:sub(5, -5)
   if not text:find('{"', 1, true) then return text end -- The rest concerns only keys.
@@ -100,16 +101,18 @@ local function encode_nested(value)
     )
   end
 
-  local needs_tags = has_numeric_key(text)
+  local needs_tags = not omits_tags
+    and has_numeric_key(text)
     and (text:find('"1":', 1, true) or has_integer_map(value))
   return needs_tags and json.encode(tag_keys(value, json.decode(text))) or text
 end
 
 ---Returns the JSON of a value, or nil for nil and null. On failure, returns nil, the end of an
----error message, and an error code.
-function M.encode(value)
+---error message, and an error code. A caller that only checks the value can pass `omits_tags`, and
+---gets the JSON as a client would.
+function M.encode(value, omits_tags)
   if value == nil or value == null then return nil end
-  local fine, text = pcall(encode_nested, value)
+  local fine, text = pcall(encode_nested, value, omits_tags)
   if not fine then
     return nil,
       "is not plain data: " .. M.without_engine(text):gsub("^%[1]%[1]%[1]%[1]:? ?", ""),
