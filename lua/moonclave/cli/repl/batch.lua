@@ -3,6 +3,7 @@
 local commands = require "moonclave.cli.repl.commands"
 local errors = require "moonclave.base.errors"
 local hints = require "moonclave.cli.repl.hints"
+local lines = require "moonclave.cli.repl.lines"
 local printable = require "moonclave.base.format".printable
 local reader = require "moonclave.cli.repl.reader"
 
@@ -101,18 +102,12 @@ end
 
 -- Runs inputs from a pipe, each as soon as it is complete. Returns the exit code.
 function M.lines(session, file)
-  local console, pending = new_console(session), nil
-  for line in file:lines() do
-    pending = pending and pending .. "\n" .. line or line
-    if reader.finished(pending, true) then
-      local text = pending
-      pending = nil
-      if not M.run(console, text) then return 1 end
-      io.stdout:flush()
-      if console.over then return 0 end
-    end
+  local console = new_console(session)
+  for text in lines.inputs(file:lines()) do
+    if not M.run(console, text) then return 1 end
+    io.stdout:flush()
+    if console.over then break end
   end
-  if pending and not M.run(console, pending) then return 1 end
   return 0
 end
 
