@@ -65,7 +65,7 @@ end
 
 function M.hex(bytes)
   check_strings("hex", bytes)
-  return (bytes:gsub(".", function(byte) return ("%02x"):format(byte:byte()) end))
+  return native.hex(bytes)
 end
 
 function M.equal(a, b)

@@ -151,6 +151,14 @@ describe("in api.lua", function()
   end)
 
   describe("moonclave.crypto", function()
+    cluster.it("writes any number of bytes in hexadecimal", function()
+      assert.equal("", run 'return crypto.hex ""')
+      assert.equal(
+        ("000f7f80ff"):rep(2000),
+        run [[return crypto.hex(("\0\15\127\128\255"):rep(2000))]]
+      )
+    end)
+
     cluster.it("matches the test vectors of SHA-256 (FIPS 180) and HMAC (RFC 4231)", function()
       assert.equal(
         "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad",

@@ -35,6 +35,21 @@ static int digest(lua_State *L)
     return push_if(L, made, hash->data, hash->size);
 }
 
+/* hex(bytes) -> text */
+static int hex(lua_State *L)
+{
+    static const char digits[] = "0123456789abcdef";
+    const struct slice bytes = value_text(L, 1);
+    luaL_Buffer out;
+    char *text = luaL_buffinitsize(L, &out, 2 * bytes.size);
+    for (size_t i = 0; i < bytes.size; i++) {
+        text[2 * i] = digits[bytes.data[i] >> 4];
+        text[2 * i + 1] = digits[bytes.data[i] & 15];
+    }
+    luaL_pushresultsize(&out, 2 * bytes.size);
+    return 1;
+}
+
 /* equal(a, b) -> boolean */
 static int equal(lua_State *L)
 {
@@ -113,6 +128,7 @@ static int verify(lua_State *L)
 }
 
 const luaL_Reg crypto_functions[] = {
-    {"hmac", hmac}, {"equal", equal},   {"scrypt", scrypt}, {"read_key", read_key},
-    {"sign", sign}, {"verify", verify}, {"digest", digest}, {NULL, NULL},
+    {"hmac", hmac},         {"equal", equal}, {"scrypt", scrypt},
+    {"read_key", read_key}, {"sign", sign},   {"verify", verify},
+    {"digest", digest},     {"hex", hex},     {NULL, NULL},
 };
