@@ -41,6 +41,15 @@ local function upload(path)
   end, function(_, size) return ("a line of the file\r\n"):rep(size // 20 + 1):sub(1, size) end)
 end
 
+---@type fun(name: string, encoded_size: fun(size: integer): integer): features.Work
+local function encode(name, encoded_size)
+  return each(
+    function(site, size)
+      same(site:send("/encode/" .. name, ("x"):rep(size)).bytes, encoded_size(size + #'""'))
+    end
+  )
+end
+
 ---@type features.Section
 return {
   prepare = work.add_people,
@@ -53,5 +62,14 @@ return {
     sizes = { 10000, 1000000 },
     work = upload "/form",
     floor = { name = "a plain body", work = upload "/raw" },
+  },
+  {
+    "encode a body of %s bytes as hexadecimal",
+    sizes = { 3000, 300000 },
+    work = encode("hex", function(size) return 2 * size end),
+    floor = {
+      name = "as base64",
+      work = encode("base64", function(size) return (size + 2) // 3 * 4 end),
+    },
   },
 }

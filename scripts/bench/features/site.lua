@@ -9,12 +9,14 @@ local shell = require "support.shell"
 local systems = require "scripts.bench.support.systems"
 
 local M = {}
+local IDLE_S = 10 -- The node closes a connection that stays idle for much longer.
 
 ---@class features.Site
 ---@field name "this"|"other"
 ---@field program string
 ---@field cluster table a cluster of spec/support/cluster.lua, with the node n1
 ---@field client table its HTTP client
+---@field sent number the time of that client's last request
 ---@field redis? table
 ---@field serial integer
 ---@field overhead number the seconds that the last measurement waited for the node to become idle
@@ -34,7 +36,7 @@ function M.new(subject, app, flags)
     program = subject.program,
   }
   local site = { name = subject.name, program = subject.program, serial = 0, overhead = 0 }
-  site.cluster, site.client = c, c:client "n1"
+  site.cluster, site.client, site.sent = c, c:client "n1", kit.now()
   return setmetatable(site, Site)
 end
 
@@ -60,6 +62,8 @@ function Site:path(name) return self.cluster.folder .. "/" .. name end
 ---@param body? any
 ---@return any
 function Site:send(path, body)
+  if kit.now() - self.sent > IDLE_S then self.client:close() end
+  self.sent = kit.now()
   return requests.send(self.client, path, body and json.encode(body))
 end
 

@@ -55,6 +55,22 @@ end
 ---@type fun(site: features.Site)
 local function back_up(site) assert(site:tool("backup", site:path "backup"):find "index %d+") end
 
+---@type fun(command: fun(site: features.Site): ...): features.Work
+local function piped(command)
+  return each(
+    function(site, size)
+      same(
+        tonumber(site:run("sh", "-c", 'exec "$@" <"$0"', site:path "input.lua", command(site))),
+        size
+      )
+    end,
+    function(site, size)
+      local line = '  { id = 1, name = "Ann", email = "ann@example.com" },\n'
+      shell.write(site:path "input.lua", "print(#{\n" .. line:rep(size) .. "})\n")
+    end
+  )
+end
+
 ---@type features.Section
 return {
   prepare = function(site)
@@ -171,6 +187,12 @@ return {
     floor = sqlite "-column",
   },
   {
+    "REPL: read a table of %s lines from a pipe",
+    sizes = { 20, 2000 },
+    work = piped(function(site) return site.program, "repl", site.cluster:address "n1" end),
+    floor = { name = "lua5.4", work = piped(function() return "lua5.4", "-" end) },
+  },
+  {
     "status",
     sizes = { 1 },
     work = each(function(site) assert(site:tool("status"):find "leader") end),
@@ -179,10 +201,7 @@ return {
   {
     "restore %s rows and records",
     sizes = { 40000 },
-    work = each(
-      function(site) site:tool("restore", site:path "backup", "--yes") end,
-      back_up
-    ),
-    floor = sqlite_command(".backup", ".backup %s"),
+    work = each(function(site) site:tool("restore", site:path "backup", "--yes") end, back_up),
+    floor = sqlite_command("check and copy", "PRAGMA integrity_check;\n.backup %s"),
   },
 }

@@ -1,5 +1,7 @@
 -- The routes and the action of `make bench WHAT=features`. Each route only passes a call on.
+local base64 = require "moonclave.base64"
 local cluster = require "moonclave.cluster"
+local crypto = require "moonclave.crypto"
 local types = require "moonclave.types"
 
 local PERSON = {
@@ -35,8 +37,14 @@ handlers.upload = function(request)
   return 200, { bytes = #(request.data and request.data.file or request.body) }
 end
 
+handlers.encode = function(request)
+  local encode = request.params.as == "hex" and crypto.hex or base64.encode
+  return 200, { bytes = #encode(request.body) }
+end
+
 return {
   routes = {
+    ["POST /encode/:as"] = handlers.encode,
     ["GET /follow"] = handlers.follow,
     ["POST /raw"] = handlers.upload,
     ["POST /form"] = { multipart = { file = "bytes" }, handler = handlers.upload },
