@@ -88,6 +88,7 @@ static void on_role(struct host *host, const struct raft_effect *effect)
         members_begin_leading(host);
     } else if (was_leader && host->role != RAFT_LEADER) {
         host_log(host, LOG_LEVEL_INFO, "no longer leads; term %" PRIu64, host->term);
+        clock_end_leading(host);
     } else if (host->role == RAFT_FOLLOWER && new_leader && !raft_id_none(&host->leader)) {
         host_log(host, LOG_LEVEL_INFO, "follows %s in term %" PRIu64, host->leader.text,
                  host->term);

@@ -107,6 +107,14 @@ void clock_note(struct host *host, uint64_t stamp_ms)
 
 /* ---- on the leader ---- */
 
+/* A new cluster may lose all entries of its first leader, and then begin at any other time. */
+void clock_end_leading(struct host *host)
+{
+    if (host->replica.system.clock_ms != 0) return;
+    rebase(host);
+    host->clock->time_ms = 0;
+}
+
 void clock_correct(struct host *host)
 {
     assert(host->role == RAFT_LEADER);

@@ -414,6 +414,32 @@ describe("a new leader", function()
     assert.equal(last + 1, status.last_index)
   end)
 
+  it(
+    "forgets the time of a new cluster's first leader, if all its entries were lost",
+    function()
+      local w <close> = world.new({ nodes = 3 }):bootstrap()
+      local deliver = w.deliver
+      function w:deliver(packet)
+        if packet.from ~= "n1" or not w.n1.host:is_leader() or #w.n2.disk.entries == 0 then
+          return deliver(self, packet)
+        end
+      end
+      w:elect "n1"
+      w:advance(100)
+      w:isolate "n1"
+      w.deliver = nil
+      w.wall = w.wall - 20 * YEAR_MS
+      w:advance(5000)
+      w:heal "n1"
+      w:advance(1000)
+      near(w:time(), stamped(w[w.n1.leader]))
+
+      assert.equal("ok", (w.n1:run_admin("transfer", { id = "n1" })))
+      w:advance(200)
+      near(w:time(), stamped(w.n1))
+    end
+  )
+
   it("proposes commands at once if its own clock agrees with the replicated time", function()
     local w <close> = world.cluster()
     stamped(w.n1)
