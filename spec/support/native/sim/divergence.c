@@ -92,6 +92,18 @@ bool divergence_is_open(struct sim *sim)
 
 /* ---- checks ---- */
 
+/* A node that has not received its promotion yet rightly believes the only voter that it knows. */
+static bool knows_only_wrong_voters(struct sim_node *node)
+{
+    const struct raft_configuration *configuration = node_status(node).configuration;
+    for (size_t i = 0; i < configuration->server_count; i++) {
+        const struct raft_server *server = &configuration->servers[i];
+        if (server->role == RAFT_VOTER && !machine_is_wrong(node_find(node->sim, &server->id)))
+            return false;
+    }
+    return true;
+}
+
 static void divergence_see_event(void *context, enum event_type type, struct slice data)
 {
     struct sim_node *node = context;
@@ -104,6 +116,10 @@ static void divergence_see_event(void *context, enum event_type type, struct sli
     if (consistency == HOST_DIVERGED) COUNT(sim, divergences_found);
     if (consistency == HOST_DIVERGED && node->extra->machine.skew)
         node->disk.extra->knows_divergence = true;
+    if (consistency == HOST_DIVERGED && !machine_is_wrong(node) && knows_only_wrong_voters(node)) {
+        sim->result.cut = sim->over = true; /* as in divergence_see_node */
+        return;
+    }
     /* A restart may put the chosen node right before the others hear of it. They follow the
      * operator all the same. */
     bool ordered = sim->extra->counts.divergences_chosen > 0;
