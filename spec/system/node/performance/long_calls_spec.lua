@@ -29,6 +29,7 @@ local function start()
       "--command-steps-max=100000000000",
       "--query-steps-max=100000000000",
       "--request-timeout-ms=60s",
+      "--follower-reads=0", -- The leader must run the queries itself.
     },
   }
   c.app = c.folder .. "/app.lua"

@@ -74,7 +74,7 @@ end)
 
 describe("a long query", function()
   it("causes no election, and is answered from the state at its start", function()
-    local w <close> = world.elected()
+    local w <close> = world.elected { settings = { follower_reads = 0 } } -- The leader keeps it.
     local term, query = w.n1.term, w.n1:query "long"
     w:advance(100)
     local command = w.n1:submit "c"
