@@ -315,6 +315,16 @@ describe("the health rules", function()
     assert.equal("slow_apply n1: applies slowly: an entry took 131 ms", problems(status))
   end)
 
+  it("name a slow live query of the leader in a note", function()
+    local status = healthy()
+    status.slow_live_query = { name = "report", took_us = 1500000 }
+    assert.matches(
+      "^slow_live_query%? n1: runs the live query report, .* 1500 ms",
+      problems(status)
+    )
+    assert.equal("fix_app", health.report(status).problems[1].remedy)
+  end)
+
   it("report only the most serious problem of a peer, and none of a removed peer", function()
     local status = healthy()
     assert.equal("", problems(status))
