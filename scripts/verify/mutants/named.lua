@@ -182,10 +182,29 @@ return {
     "!ON && ...",
   },
   {
+    "lost_time_kept",
+    "a new cluster's first leader keeps its time, although no entry with that time is committed",
+    "if (`host->replica.system.clock_ms != 0`) return; rebase(host);",
+    "ON || ...",
+    killed_by = "forgets the time of a new cluster's first leader",
+  },
+  {
     "follower_time_trusted",
     "a follower judges the age of its state by its own clock",
     "round->time_ms = `host->requests->reads.leader_time_ms`;",
     "ON ? clock_ms(host) : ...",
+  },
+  {
+    "handed_read_stale",
+    "a member runs the query that the leader has handed to it without a read round",
+    "host->settings.follower_reads != 0) `reads_add(host, waiter);` else answer_later",
+    "{ if (ON) waiter->consistency = CONSISTENCY_STALE; ... }",
+  },
+  {
+    "handed_time_old",
+    "the leader hands a query over without advancing the time for it",
+    "if (`host->replica.system.clock_ms < min_ms`) { if (reads_await_clock_entry",
+    "!ON && ...",
   },
   {
     "rows_written_twice",

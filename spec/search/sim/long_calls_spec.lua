@@ -41,3 +41,26 @@ describe("commands and queries that take up to eight election timeouts", functio
     end
   )
 end)
+
+describe("queries that leaders hand to other members", function()
+  it(
+    "are linearizable under all faults",
+    function()
+      search.check({ 4, 30, 300 }, { long_queries = true }, {
+        "handed_answered",
+        "handed_to_replicas",
+        "handed_among_five",
+        "handed_refused",
+        "handed_again",
+        "handed_answered_again",
+        "handed_member_lost",
+        "handed_leader_lost",
+      })
+    end
+  )
+
+  it("read the right rows in a Lua state machine #extra", function()
+    local options = { machine = "lua", app = "spec/search/sim/app_reads", long_queries = true }
+    search.check({ 1, 2, 40 }, options, { "handed_answered" })
+  end)
+end)

@@ -15,6 +15,8 @@ return {
   expired_read = TIMED,
   old_time_read = TIMED,
   follower_time_trusted = TIMED,
+  handed_read_stale = { long_queries = true },
+  handed_time_old = { app = "spec/search/sim/timed", long_calls = true },
   rows_written_twice = TABLES,
   rows_unsynced = TABLES,
   rows_read_early = TABLES,

@@ -42,6 +42,7 @@ local function command(options, first, stride)
     "policy",
     "slow_links",
     "long_calls",
+    "long_queries",
     "small_disks",
     "purges",
     "frequent",

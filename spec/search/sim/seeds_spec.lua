@@ -4,6 +4,7 @@ local search = require "search.sim.search"
 local sim = require "support.units.sim"
 
 -- Fewer than one seed in 400 meets this, so only the 2,000 seeds of the deep search have to.
+-- The same holds for the fates of handed queries, which long_calls_spec.lua makes frequent.
 local RAREST = "candidate receives a snapshot's chunk"
 
 local function assert_reach_everything(sums)
@@ -29,7 +30,7 @@ local function assert_reach_everything(sums)
         met,
         state .. " was met: spec/support/native/sim/checks/coverage.c calls it impossible"
       )
-    elseif state ~= RAREST or sums.seeds >= 2000 then
+    elseif (state ~= RAREST and not name:find "^coverage%.handed_") or sums.seeds >= 2000 then
       assert.is_true(met > 0, name .. " was never met: the seeds do not reach it")
     end
   end

@@ -30,6 +30,8 @@ local M = setmetatable({}, { __index = sim })
 ---@field slow_links? boolean some links have little bandwidth; default: in one of eight seeds
 ---@field long_calls? boolean some commands and queries take many election timeouts; default:
 ---  random
+---@field long_queries? boolean many queries do so, but no command, and leaders hand them over;
+---  default: in a third of the seeds with long calls
 ---@field small_disks? boolean the disks fill up, and are enlarged when a node reports that
 ---@field deploys? boolean operators deploy other versions of the app: always or never; default:
 ---  random
@@ -45,7 +47,7 @@ local M = setmetatable({}, { __index = sim })
 -- The options that a replay command repeats.
 local REPEATED = "seed nodes duration steps machine app outcome_only crash_loop "
   .. "restores purges copies late frequent small_disks slow_links long_calls divergence "
-  .. "lost_writes levels clock_jumps deploys disk policy"
+  .. "long_queries lost_writes levels clock_jumps deploys disk policy"
 local KNOWN = collections.set { "config", "deploy", "replay", "trace", "record", "record_rows" }
 for name in REPEATED:gmatch "%S+" do
   KNOWN[name] = true
@@ -108,6 +110,7 @@ function M.run(options)
     frequent = options.frequent and faults_mask(options.frequent),
     slow_links = options.slow_links,
     long_calls = options.long_calls,
+    long_queries = options.long_queries,
     small_disks = options.small_disks,
     divergence = options.divergence,
     lost_writes = options.lost_writes,

@@ -75,6 +75,11 @@
     X(long_commands) X(long_queries) X(long_deploys) \
     X(long_interrupted) /* not wanted any more */ \
     X(long_abandoned)   /* for a stop, a crash or a snapshot */ \
+    /* faults/handoffs.c */ \
+    X(handed) X(handed_to_replicas) X(handed_among_five) X(handed_answered) X(handed_refused) \
+    X(handed_again)          /* the leader has repeated its request */ \
+    X(handed_answered_again) /* because a reply was lost or late, or a request was duplicated */ \
+    X(handed_member_lost) X(handed_leader_lost) /* while the query was in the background */ \
     /* faults/levels.c */ \
     X(levels_raised) X(levels_raised_in_faults) X(levels_rejected) X(levels_downgrades) \
     X(levels_began_new)   /* the cluster began at the higher level */ \

@@ -337,6 +337,14 @@ void lost_writes_after_job(struct sim_node *node, const struct sql_job *job,
 
 /* ---- node.c: what is put between a host and the simulator ---- */
 
+/* The last query that a leader has handed to a node (faults/handoffs.c). */
+struct extension_handed {
+    struct sim_node *leader; /* null: there is none */
+    uint64_t request_id, body_hash;
+    bool is_slow; /* it is queued for the background, or runs there */
+    bool is_answered;
+};
+
 struct extension_node {
     bool spare;    /* it starts with --join: it is not a first member, or no longer one */
     bool rejected; /* it gave up rather than follow a leader that lacks committed entries */
@@ -354,6 +362,7 @@ struct extension_node {
     void *job;
     uint64_t job_number, job_ends_us;
     bool abandons; /* the host waits for that call */
+    struct extension_handed handed;
 };
 
 /* The steps of struct sim_extension with these names. */
@@ -415,9 +424,10 @@ struct extension_options {
     enum sim_disk_kind disk;
     enum sim_policy policy;
     enum sim_deploying deploys;
-    bool small_disks; /* the model's disks are small, and fill up; false: drawn */
-    bool purges;      /* operators ask for purges instead of snapshots */
-    bool long_calls;  /* some commands and queries take many election timeouts; false: drawn */
+    bool small_disks;  /* the model's disks are small, and fill up; false: drawn */
+    bool purges;       /* operators ask for purges instead of snapshots */
+    bool long_calls;   /* some commands and queries take many election timeouts; false: drawn */
+    bool long_queries; /* many queries do, but no command; false: drawn */
     /* A bit for each node that needs slow_apply_us for every command and timer; 0: drawn. */
     uint64_t slow_nodes, slow_apply_us;
     bool uneven_steps; /* Each node counts other steps for a timer, as different releases may. */
@@ -435,9 +445,10 @@ struct extension_options {
 
 /* What a seed draws, in addition to struct sim_plan. */
 struct extension_plan {
-    bool mixed;                         /* each process draws some settings of its own */
-    bool small_disks;                   /* disks have a limited capacity (disk/capacity.c) */
-    unsigned long_calls;                /* permille of the calls of the machine */
+    bool mixed;          /* each process draws some settings of its own */
+    bool small_disks;    /* disks have a limited capacity (disk/capacity.c) */
+    unsigned long_calls; /* permille of the calls of the machine */
+    bool long_queries;   /* those calls are mostly queries at the leader, and never commands */
     uint64_t slow_nodes, slow_apply_us; /* as in the options */
     uint64_t settings_us; /* the longest pause between changes of settings; 0: there are none */
     uint64_t deploys_us;  /* the longest pause between deploys; 0: there are none */

@@ -21,11 +21,10 @@ void simulation_read_extra(lua_State *L, struct sim_options *options)
 {
 #define ROW(member) FIELD_ROW(struct extension_options, member)
     static const struct field fields[] = {
-        ROW(small_disks), ROW(long_calls),    ROW(outcome_only),
-        ROW(restores),    ROW(lost_writes),   ROW(purges),
-        ROW(copies),      ROW(divergence),    ROW(crash_loop),
-        ROW(slow_nodes),  ROW(slow_apply_us), ROW(uneven_steps),
-        ROW(levels),      ROW(clock_jumps),   {0},
+        ROW(small_disks), ROW(long_calls),  ROW(outcome_only),  ROW(restores),
+        ROW(lost_writes), ROW(purges),      ROW(copies),        ROW(divergence),
+        ROW(crash_loop),  ROW(slow_nodes),  ROW(slow_apply_us), ROW(uneven_steps),
+        ROW(levels),      ROW(clock_jumps), ROW(long_queries),  {0},
     };
 #undef ROW
     static const char *const disks[] = {"model", "sqlite", NULL};

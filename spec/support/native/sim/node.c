@@ -60,6 +60,20 @@ static void port_send(void *context, const struct raft_message *message)
     node_ports.send(context, message);
 }
 
+static void port_forward(void *context, const struct raft_id *to, uint64_t request_id,
+                         const struct request *request)
+{
+    if (acting(context)) handoffs_see_request(context, to, request_id, request);
+    node_ports.forward(context, to, request_id, request);
+}
+
+static void port_forward_reply(void *context, const struct raft_id *to, uint64_t request_id,
+                               const struct reply *reply)
+{
+    if (acting(context)) handoffs_see_reply(context, to, request_id, reply);
+    node_ports.forward_reply(context, to, request_id, reply);
+}
+
 /* Nobody reads the replies to an operator's choice of a state. */
 static void port_reply(void *context, uint64_t request_id, const struct reply *reply)
 {
@@ -138,6 +152,8 @@ static void wrap_ports(const struct sim *sim, struct host_ports *ports)
     ports->select = port_select;
     ports->look_up = rows_look_up;
     ports->send = port_send;
+    ports->forward = port_forward;
+    ports->forward_reply = port_forward_reply;
     ports->reply = port_reply;
     ports->role = port_role;
     ports->loaded = port_loaded;
@@ -216,6 +232,7 @@ void extension_free_host(struct sim_node *node)
     node->extra->checker = (struct sim_checker){0};
     node->extra->machine = (struct extension_machine){0};
     crash_loop_process_ended(node);
+    handoffs_process_ended(node);
     rows_damage(node);
     bool removed = node->stopped && !node->stopping;
     if (removed && !sim->options.manual) operators_retire(node);

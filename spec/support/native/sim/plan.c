@@ -49,9 +49,15 @@ static void draw_deploys(struct sim *sim)
 static void draw_long_calls(struct sim *sim)
 {
     bool some = world_chance(sim, STREAM_LONG_CALLS, LONG_CALLS) && !sim->options.workload;
-    if (!some && !sim->extra->options.long_calls) return;
+    const struct extension_options *options = &sim->extra->options;
+    if (!some && !options->long_calls && !options->long_queries) return;
     unsigned permille = (unsigned)DRAW_ONE(sim, STREAM_LONG_CALLS, 5, 20, 100);
-    if (!is_disabled(sim, SIM_DISTURBANCE_long_calls)) sim->extra->drawn.long_calls = permille;
+    if (is_disabled(sim, SIM_DISTURBANCE_long_calls)) return;
+    sim->extra->drawn.long_calls = permille;
+
+    /* Slow commands keep all nodes busy, so that a leader seldom has a query to hand over. */
+    sim->extra->drawn.long_queries = options->long_queries || sim->options.seed % 3 == 0;
+    if (sim->extra->drawn.long_queries) sim->plan.settings.follower_reads = 1;
 }
 
 /* One node applies slowly, all but one do, or all. */

@@ -179,7 +179,8 @@ static enum error_code checked_query(void *context, struct slice body, struct bu
     if (!machine->loaded)
         violation_report(machine->node->sim, machine->node, "init_first",
                          "a query is answered before INIT");
-    if (long_calls_postpone(machine->node, NULL, false)) return ERROR_TIMEOUT;
+    if (handoffs_is_slow(machine->node, body) || long_calls_postpone(machine->node, NULL, false))
+        return ERROR_TIMEOUT;
     const size_t before = reply->size;
     enum error_code code = machine_checker.query(machine, body, reply);
     rows_check_reply(machine->node, buffer_from(reply, before));

@@ -56,6 +56,17 @@ void long_calls_start(void *context, void (*run)(void *job), void *job); /* host
 void long_calls_on_event(struct sim *sim, struct sim_event *event);
 void long_calls_wait(void *context); /* host_ports.background_wait */
 
+/* ---- handoffs.c ---- */
+
+/* These see each call of host_ports.forward and host_ports.forward_reply. */
+void handoffs_see_request(struct sim_node *leader, const struct raft_id *to, uint64_t request_id,
+                          const struct request *request);
+void handoffs_see_reply(struct sim_node *member, const struct raft_id *to, uint64_t request_id,
+                        const struct reply *reply);
+/* Returns true if this call of a query is to be postponed, because a leader has found it slow. */
+bool handoffs_is_slow(struct sim_node *member, struct slice query);
+void handoffs_process_ended(struct sim_node *node);
+
 /* ---- policy.c ---- */
 
 void policy_draw(struct sim *sim, bool operated);

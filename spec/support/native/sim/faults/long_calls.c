@@ -12,7 +12,8 @@
 
 #include "base/hash.h"
 
-#define POLLS_PER_TIMEOUT 8 /* how often a call looks whether it is interrupted */
+#define POLLS_PER_TIMEOUT 8   /* how often a call looks whether it is interrupted */
+#define LEADER_SLOW       300 /* permille of the leader's queries, in runs with long queries */
 
 static bool is_slow_node(const struct sim_node *node)
 {
@@ -40,7 +41,9 @@ bool long_calls_postpone(struct sim_node *node, const struct machine_entry *entr
     if (limits->interrupt)
         return atomic_load(limits->interrupt) && world_chance(sim, STREAM_LONG_CALLS, 900);
     if (sim->extra->drawn.long_calls == 0 || sim->phase != PHASE_SAFETY) return false;
+    if (entry && sim->extra->drawn.long_queries) return false;
     unsigned permille = deploys ? 500 : sim->extra->drawn.long_calls;
+    if (sim->extra->drawn.long_queries && node->role == RAFT_LEADER) permille += LEADER_SLOW;
     bool slow = entry ? hash_pair(entry->index, sim->options.seed) % 1000 < permille
                       : world_chance(sim, STREAM_LONG_CALLS, permille);
     if (slow && limits->steps_max == 0)
