@@ -265,6 +265,27 @@ describe("the running version", function()
     assert.same({ "three" }, machines_for_edit(code))
   end)
 
+  it("has its keys followed only to excuse a finding about keys", function()
+    local run = spy.on(bounded, "run")
+    finally(function() run:revert() end)
+    local function follows(code)
+      run:clear()
+      assert.same({}, gate.objections(app(code .. " -- edited"), app(code)))
+      local count = 0
+      for _, call in ipairs(run.calls) do
+        count = count + (call.refs[1] == "keys" and 1 or 0)
+      end
+      return count
+    end
+    assert.equal(1, follows(GUARDED:format "local u = {} s.a[a.id] = u s.b[a.mail] = u"))
+    assert.equal(
+      2,
+      follows [[
+function commands.open(s, a, ctx) s.a[a.id] = {} expire(s.a, a.id, ctx.time + 9000) end
+function commands.theme(s, a) s.a[a.id] = { theme = a.theme } end]]
+    )
+  end)
+
   it("is called on one machine to excuse a function that always fails", function()
     local code = "function queries.q(s, a) return s.typo[a.user] end"
     assert.same({ "three", "one" }, machines_for_edit(code))
