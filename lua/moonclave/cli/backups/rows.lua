@@ -11,7 +11,8 @@ local schema = require "moonclave.sandbox.schema"
 
 local M = {}
 
-local PAGE_ROWS = 1000
+-- A page has as many rows as would have fitted into PAGE_BYTES on the page before it.
+local FIRST_PAGE_ROWS, PAGE_ROWS_MAX, PAGE_BYTES = 16, 1000, 1 << 19
 local PIECE_BYTES = 1 << 20
 
 local rows = {}
@@ -125,7 +126,7 @@ end
 
 -- Calls take(msgpack) for each page of a table. It returns the number of rows, and the last row.
 local function each_page(self, name, declared, as_lists, take)
-  local order, after, limit = order_of(declared), {}, PAGE_ROWS
+  local order, after, limit = order_of(declared), {}, FIRST_PAGE_ROWS
   while true do
     local page, code, text = select_page(self, name, order, after, limit, as_lists)
     if code == "too_large" and limit > 1 then
@@ -135,6 +136,7 @@ local function each_page(self, name, declared, as_lists, take)
     else
       local count, last = take(page)
       if count < limit then return end
+      limit = math.max(1, math.min(count * PAGE_BYTES // #page, PAGE_ROWS_MAX))
       for i, column in ipairs(order) do
         after[i] = last[column]
       end
