@@ -55,6 +55,25 @@ describe("reading an index", function()
     assert.equal(9, run(RENAME .. "sql.put('t', { id = 9, name = 'ärger' })" .. GET))
   end)
 
+  -- An iterator keeps a short bound in itself, and a long one in a string, which may cost steps.
+  it("passes keys of all lengths in both directions, in the steps of level 6", function()
+    local machine = fsm.new(nil, 6)
+    assert.same({ "ok" }, { machine:load(fsm.bundle { ["fsm.lua"] = APP }, {}, { index = 1 }) })
+    local code = [[for id = 10, 99 do
+      sql.put('t', { id = id, name = id .. ('x'):rep(id * 37 % 90) })
+    end
+    return { ids('t.by_name', 'all', { from = '10', to = '9z' }),
+      ids('t.by_name', 'all', { from = '10', to = '9z', reverse = true }) }]]
+    machine:steps()
+    local _, reply = machine:apply({ index = 2 }, "run", code)
+    local up, down = {}, {}
+    for i = 1, 90 do
+      up[i], down[i] = 9 + i, 100 - i
+    end
+    assert.same({ table.concat(up, " "), table.concat(down, " ") }, reply)
+    assert.equal(32976, machine:steps())
+  end)
+
   it("finds a row again after its deletion was read and then undone", function()
     local code = [[moonclave._savepoint(function()
       sql.delete('t', { id = 1 })
