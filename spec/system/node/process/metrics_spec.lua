@@ -292,7 +292,7 @@ describe("the health rules", function()
   -- A rule that reads a missing key would never fire. These keys are absent while all is well.
   local OPTIONAL = " error long_entry rejected_token rejected_user slow_apply snapshot_transfer "
     .. "dormant tables_copy tables_damage tables_delay tables_fills tables_indexes "
-    .. "tables_wait waiting warning "
+    .. "slow_live_query tables_wait waiting warning "
 
   -- Removes the nulls as the node does, and makes it an error to read a key that was not there.
   local function strict(map)
