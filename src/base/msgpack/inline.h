@@ -66,23 +66,6 @@ MP_INLINE bool mp_try_container(struct mp_reader *reader, bool *map, uint32_t *c
     return true;
 }
 
-/* Works like mp_read, which it calls only for the less common values. */
-MP_INLINE bool mp_read_inline(struct mp_reader *reader, struct mp_item *item)
-{
-    bool is_map;
-    if (mp_try_string(reader, &item->string))
-        item->type = MP_STRING;
-    else if (mp_try_integer(reader, &item->integer))
-        item->type = MP_INTEGER;
-    else if (mp_try_container(reader, &is_map, &item->count))
-        item->type = is_map ? MP_MAP : MP_ARRAY;
-    else if (mp_try_boolean(reader, &item->boolean))
-        item->type = MP_BOOLEAN;
-    else
-        return mp_read(reader, item);
-    return true;
-}
-
 /* Skips one whole value. Unlike mp_skip it does not check short values, so the bytes must be ones
  * that this program has written. */
 MP_INLINE void mp_skip_valid(struct mp_reader *reader)

@@ -2,7 +2,7 @@
 #include "replicated/codecs/document.h"
 
 #include "replicated/codecs/json.h"
-#include "base/msgpack/inline.h"
+#include "base/msgpack/mp.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -121,10 +121,10 @@ static const char *objection_to(const struct mp_item *item)
 static bool print_value(struct printer *printer, struct slice type, const struct step *step);
 
 /* Reads the head of the next value, and returns its bytes. */
-MP_INLINE struct slice read_item(struct printer *printer, struct mp_item *item)
+static struct slice read_item(struct printer *printer, struct mp_item *item)
 {
     const uint8_t *start = printer->reader.at;
-    const bool is_read = mp_read_inline(&printer->reader, item);
+    const bool is_read = mp_read(&printer->reader, item);
     assert(is_read);
     return slice_of(start, (size_t)(printer->reader.at - start));
 }

@@ -5,7 +5,7 @@
  */
 #include "replicated/fsm/sql/rows.h"
 
-#include "base/msgpack/inline.h"
+#include "base/msgpack/mp.h"
 #include "replicated/codecs/json.h"
 #include "replicated/codecs/document.h"
 #include "replicated/vm/values.h"
@@ -24,7 +24,7 @@ static void charge_printing(lua_State *L, struct slice value)
 {
     uint64_t steps = DOCUMENT_STEPS + value.size / BYTES_PER_STEP;
     struct mp_item item;
-    for (struct mp_reader reader = mp_reader_of(value); mp_read_inline(&reader, &item);)
+    for (struct mp_reader reader = mp_reader_of(value); mp_read(&reader, &item);)
         steps += item.type == MP_FLOAT ? DOCUMENT_FLOAT_STEPS : DOCUMENT_ITEM_STEPS;
     budget_charge(L, steps);
 }
@@ -99,7 +99,7 @@ static void push_tagged(lua_State *L, struct mp_reader *reader, struct mp_item h
 static inline void push_next(lua_State *L, struct mp_reader *reader)
 {
     struct mp_item item;
-    const bool is_read = mp_read_inline(reader, &item);
+    const bool is_read = mp_read(reader, &item);
     assert(is_read);
     switch (item.type) {
     case MP_NIL: value_push_null(L); break;
