@@ -10,23 +10,13 @@
  */
 #include "node/host/requests/internal.h"
 
-#include "node/host/core/consistency.h"
 #include "node/host/core/peers.h"
 
 /* ---- queries that the leader has handed over ---- */
 
-static bool is_from_leader(const struct host *host, const struct waiter *waiter)
+bool occupied_is_from_leader(const struct host *host, const struct waiter *waiter)
 {
     return waiter->fence == host->term && raft_id_equal(&waiter->peer, &host->leader);
-}
-
-void occupied_route_handed(struct host *host, struct waiter *waiter)
-{
-    if (is_from_leader(host, waiter) && state_trusted(host) && reads_can_follow(host) &&
-        host->settings.follower_reads != 0)
-        reads_add(host, waiter);
-    else
-        answer_later(host, waiter, ERROR_NOT_LEADER, NULL);
 }
 
 struct waiter *occupied_find_handed(const struct host *host, const struct raft_id *from,
@@ -91,8 +81,7 @@ uint64_t occupied_poll(struct host *host, struct waiter *running)
         host->occupancy = OCCUPIED_NOT;
     report(host, before);
 
-    if (running != NULL && running->handed && !is_from_leader(host, running))
+    if (running != NULL && running->handed && !occupied_is_from_leader(host, running))
         arrive_again(host, running);
-    if (host->occupancy != OCCUPIED_NOT) reads_leave_occupied(host);
     return host->now_us < from_us ? from_us : 0;
 }
