@@ -286,6 +286,22 @@ function commands.theme(s, a) s.a[a.id] = { theme = a.theme } end]]
     )
   end)
 
+  it("gets three times as many calls only if the first series excuses too little", function()
+    local run, broken = spy.on(replay, "run"), "function queries.q(s) return s.typo.x end"
+    finally(function() run:revert() end)
+    local function entries(old)
+      run:clear()
+      gate.objections(app(broken), app(old))
+      local list = {}
+      for i, call in ipairs(run.calls) do
+        list[i] = call.refs[2]
+      end
+      return list
+    end
+    assert.same({ 200, 200 }, entries(broken))
+    assert.same({ 200, 200, 600 }, entries "function queries.q() end")
+  end)
+
   it("is called on one machine to excuse a function that always fails", function()
     local code = "function queries.q(s, a) return s.typo[a.user] end"
     assert.same({ "three", "one" }, machines_for_edit(code))
