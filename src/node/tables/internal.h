@@ -102,6 +102,9 @@ int sql_put_row(struct sql_connection *writer, const struct row_change *row);
 int sql_find_watched(struct sql_connection *writer, struct slice changes, uint64_t columns,
                      struct buffer *slots);
 
+/* ---- reader.c ---- */
+int sql_set_reader_cache(sqlite3 *db); /* Lets its cache of pages grow to READER_CACHE_BYTES. */
+
 /* ---- functions.c ---- */
 /* Returns FORBIDDEN, with advice, unless a SELECT may call this function. Ignores the case. */
 enum error_code sql_check_function(const char *name, struct error *error);

@@ -48,14 +48,14 @@ describe("a node in a small container", function()
     end
   )
 
-  cluster.it("counts the caches for SELECTs as 1/64 of its memory, if it has tables", function()
+  cluster.it("counts the caches for reads as 5/256 of its memory, if it has tables", function()
     local function needed_bytes(source)
       local c <close> = cluster.new { nodes = 1, wrap = container.wrap(640) }
       start(c, source)
       assert.not_matches("limits add up", health(c))
       return tonumber(c:status("n1"):match '"memory_needed_bytes":(%d+)')
     end
-    assert.equal(10 << 20, needed_bytes(container.FSM) - needed_bytes "")
+    assert.equal((640 << 20) // 256 * 5, needed_bytes(container.FSM) - needed_bytes "")
   end)
 
   cluster.it("limits queries and warns, if the cluster was created with more memory", function()

@@ -31,10 +31,13 @@ static int ensure_transaction(struct sql_lookups *lookups, const char *name)
     if (has_transaction(lookups)) return SQLITE_OK;
     lookups->index = UINT64_MAX;
     if (*db == NULL) {
-        const int result = sql_open_database(name, db, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX,
-                                             lookups->checked.name);
+        int result = sql_open_database(name, db, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX,
+                                       lookups->checked.name);
         if (result != SQLITE_OK) return result;
         sqlite3_busy_timeout(*db, LOCK_WAIT_MS);
+        /* The rows of an index are scattered, so each may need another page. */
+        result = sql_set_reader_cache(*db);
+        if (result != SQLITE_OK) return result;
     }
     return sql_execute(*db, "BEGIN");
 }
