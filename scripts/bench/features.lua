@@ -1,6 +1,6 @@
--- `make bench WHAT=features`: the processor time of each feature, beside a release and beside a floor
--- or a peer that does the same work. Each section is the file of that name in features/, and returns
--- a features.Section.
+-- `make bench WHAT=features`: the processor time of each feature, beside a release and beside a
+-- floor or a peer that does the same work. Each section is the file of that name in features/, and
+-- returns a features.Section.
 local baseline = require "scripts.bench.support.baseline"
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"

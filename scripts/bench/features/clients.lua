@@ -1,5 +1,5 @@
--- The three client libraries, beside the plainest HTTP and JSON of their languages. Only the client's
--- process is measured, without its start. The other program gets the libraries of release 1.1.0.
+-- The three client libraries, beside the plainest HTTP and JSON of their languages. Only the
+-- client's process is measured, without its start. The other program gets the libraries of 1.1.0.
 local json = require "moonclave.json"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
@@ -48,7 +48,7 @@ local section = {
 }
 for _, language in ipairs(LANGUAGES) do
   for _, operation in ipairs { "put", "get", "follow" } do
-    for _, load in ipairs { { size = 10, count = 300 }, { size = 1000, count = 20 } } do
+    for _, load in ipairs { { size = 10, count = 100 }, { size = 1000, count = 8 } } do
       table.insert(section, {
         ("%s: %s %%s records"):format(language.name, operation),
         sizes = { load.size },

@@ -9,8 +9,8 @@ local LOCK = "SET lock me NX PX 10000\n"
   .. "EVAL \"return redis.call('GET', 'lock') == 'me' and redis.call('DEL', 'lock')\" 0"
 local LIMIT =
   "EVAL \"local n = redis.call('INCR', 'n') redis.call('PEXPIRE', 'n', 1e4, 'NX') return n\" 0"
-local LEASE = "EVAL \"for k, v in pairs(cjson.decode(ARGV[1])) do redis.call('HSET', 'l', k, v) end "
-  .. "redis.call('PEXPIRE', 'l', 1e4)\" 0 '%s'\nDEL l"
+local LEASE = 'EVAL "for k, v in pairs(cjson.decode(ARGV[1])) do '
+  .. "redis.call('HSET', 'l', k, v) end redis.call('PEXPIRE', 'l', 1e4)\" 0 '%s'\nDEL l"
 local JOB = "LPUSH ready '%s'\nLMOVE ready taken RIGHT LEFT\n"
   .. "EVAL \"redis.call('LTRIM', 'taken', 1, 0) return 'done'\" 0"
 
@@ -140,13 +140,13 @@ return {
   },
   {
     "run a workflow of %s calls",
-    sizes = { 3, 300 },
+    sizes = { 2, 200 },
     work = workflow("long", function(_, size) return size end),
     floor = job_for_each,
   },
   {
     "run a workflow of %s children",
-    sizes = { 5, 500 },
+    sizes = { 2, 200 },
     work = workflow("parent", function(_, size) return { ("x"):rep(size):byte(1, -1) } end),
     floor = job_for_each,
   },

@@ -20,7 +20,11 @@ local function put(path)
   )
 end
 
----@type fun(title: string, call: (fun(path: string): features.Work), route: string, direct: string): features.Row
+---@param title string
+---@param call fun(path: string): features.Work
+---@param route string
+---@param direct string
+---@return features.Row
 local function row(title, call, route, direct)
   local floor = { name = "without the route", work = call(direct) }
   return { title, sizes = { 10, 1000 }, work = call(route), floor = floor }

@@ -7,9 +7,11 @@ local uv = require "luv"
 local work = require "scripts.bench.features.work"
 
 local FILE_SIZES = { 2000, 200000 }
+local PUBLISH = "EVAL \"redis.call('SET', 'k', ARGV[1]) "
+  .. "redis.call('PUBLISH', 'k', ARGV[1])\" 0 '%s'\n"
 
----Opens connections that each send `request`, and calls `publish` `count` times. Each call must make
----all of them receive its mark. Returns the processor seconds that `server` uses for those calls.
+---Opens connections that each send `request`, and calls `publish` `count` times. All of them
+---must receive each call's mark. Returns the processor seconds that `server` uses for those calls.
 ---@param server table a cluster
 ---@param port integer
 ---@param request string
@@ -78,11 +80,7 @@ local function published(shape)
     local server = site:peer()
     local function publish(mark)
       local text = json.encode(value(records, mark))
-      site:redis_cli(
-        ("EVAL \"redis.call('SET', 'k', ARGV[1]) redis.call('PUBLISH', 'k', ARGV[1])\" 0 '%s'\n"):format(
-          text
-        )
-      )
+      site:redis_cli(PUBLISH:format(text))
     end
     return broadcast(server, server.nodes.n1.port, "SUBSCRIBE k\r\n", clients, count, publish)
   end

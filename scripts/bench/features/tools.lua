@@ -188,7 +188,7 @@ return {
   },
   {
     "REPL: read a table of %s lines from a pipe",
-    sizes = { 20, 2000 },
+    sizes = { 10, 1000 },
     work = piped(function(site) return site.program, "repl", site.cluster:address "n1" end),
     floor = { name = "lua5.4", work = piped(function() return "lua5.4", "-" end) },
   },

@@ -1,4 +1,4 @@
--- Writes to SQL tables over HTTP. The time runs until the node has written the rows to its database.
+-- Writes to SQL tables over HTTP. The time runs until the node has written the rows to disk.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local kit = require "scripts.bench.support.kit"

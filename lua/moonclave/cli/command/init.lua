@@ -30,8 +30,8 @@
 -- (default 0), and what the program runs next: `{ start = the options of a node }`, which the C
 -- code runs after the Lua state is closed, or `{ repl = the options of the REPL }`.
 --
--- A group is a table with `summary` and `help`, to which `load` adds `subcommands`, the list of their
--- names. If a group is `unstable`, so are its subcommands.
+-- A group is a table with `summary` and `help`, to which `load` adds `subcommands`, the list of
+-- their names. If a group is `unstable`, so are its subcommands.
 local collections = require "moonclave.base.collections"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
@@ -76,7 +76,7 @@ local SECTIONS = {
   { heading = "Other commands", "help", "version", "env" },
 }
 
--- The subcommands of each group. They are listed here, so that listing the names compiles no command.
+-- The subcommands of each group. They are here, so that listing the names compiles no command.
 local GROUPS = {
   member = {
     "list",

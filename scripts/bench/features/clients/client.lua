@@ -31,7 +31,7 @@ end
 ---@return table
 local function get() return call("query", "get", { key = "k" }) end
 
----Each returns the number of records. Without the library, the first result of a live query is a get.
+---Each returns the number of records. Without the library, a get stands for a live query.
 ---@type table<string, fun(): integer>
 local operations = {
   put = function() return call("command", "put", task.arguments) end,
