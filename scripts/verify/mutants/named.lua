@@ -203,7 +203,7 @@ return {
   {
     "handed_time_old",
     "the leader hands a query over without advancing the time for it",
-    "if (`host->replica.system.clock_ms < min_ms`) { if (reads_await_clock_entry",
+    "const bool needs_time = `host->replica.system.clock_ms < min_ms`;",
     "!ON && ...",
   },
   {

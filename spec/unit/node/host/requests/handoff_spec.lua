@@ -1,4 +1,4 @@
--- Tests that the leader hands long queries to other members, so that it can go on applying commands.
+-- Tests that the leader hands long queries to other members, and goes on applying commands.
 local base = require "native.base"
 local merged = require "support.merged"
 local world = require "unit.node.host.world"
