@@ -313,6 +313,24 @@ static int compare_members(const void *one, const void *other)
     return order ? order : (a->offset > b->offset) - (a->offset < b->offset);
 }
 
+/* Sorts the members of an object, and returns false for a duplicate key. JSON that was written by
+ * json.encode, such as the input of a workflow, is sorted already. */
+static bool sort_members(struct reader *reader, struct member *members, uint32_t count)
+{
+    uint32_t ascending = 1;
+    while (ascending < count &&
+           slice_compare(members[ascending - 1].key, members[ascending].key) < 0)
+        ascending++;
+    if (ascending == count) return true;
+
+    qsort(members, count, sizeof *members, compare_members);
+    for (uint32_t i = 1; i < count; i++) {
+        if (slice_equal(members[i].key, members[i - 1].key))
+            return reject(reader, members[i].offset, "duplicate object key");
+    }
+    return true;
+}
+
 static bool is_left_out(const struct reader *reader, const struct member *member)
 {
     return member->type == JSON_NULL && !reader->how.nulls;
@@ -336,13 +354,10 @@ static bool write_object(struct reader *reader, struct member *members, uint32_t
         mp_read_string(&key, &members[i].key);
     }
 
-    qsort(members, count, sizeof *members, compare_members);
+    if (!sort_members(reader, members, count)) return false;
     uint32_t kept = 0;
-    for (uint32_t i = 0; i < count; i++) {
-        if (i > 0 && slice_equal(members[i].key, members[i - 1].key))
-            return reject(reader, members[i].offset, "duplicate object key");
+    for (uint32_t i = 0; i < count; i++)
         kept += !is_left_out(reader, &members[i]);
-    }
 
     mp_write_map(reader->out, kept);
     for (const struct member *member = members; member < members + count; member++) {
