@@ -14,7 +14,7 @@ return {
 }]]
 
 describe("the check of large arguments", function()
-  local large = {}
+  local large, text = {}, ("x"):rep(1000)
   for i = 1, 200 do
     large[i] = { id = i }
   end
@@ -38,6 +38,10 @@ describe("the check of large arguments", function()
         { body = large, list = { { name = large, value = large }, { name = "b" } } },
         { map = { a = large } },
         { large },
+        { body = text, map = { a = text }, list = { { name = text, value = text } } },
+        { body = text, count = text },
+        { body = text, list = { text } },
+        { body = text, list = { { name = text .. "\xff", value = text } } },
       } do
         bodies[i] = fsm.body("run", arguments)
       end
@@ -53,7 +57,7 @@ describe("the check of large arguments", function()
         assert.same(code ~= "ok" and reply or nil, (machine:rejects(body)))
         accepted = accepted + (code == "ok" and 1 or 0)
       end
-      assert.equal(3, accepted)
+      assert.equal(4, accepted)
     end)
   end
 end)

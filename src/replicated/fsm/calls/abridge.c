@@ -73,8 +73,8 @@ static void copy_since(const uint8_t *start, const struct mp_reader *reader, str
     buffer_append(out, start, (size_t)(reader->at - start));
 }
 
-/* Copies a value, with `true` in place of each table that the check ignores. Returns false as
- * skip_value does. */
+/* Copies a value, with `true` in place of each table or string that the check ignores. Returns
+ * false as skip_value does. */
 static bool copy_value(struct mp_reader *reader, const struct type_rule *rule, unsigned levels,
                        struct buffer *out)
 {
@@ -83,7 +83,7 @@ static bool copy_value(struct mp_reader *reader, const struct type_rule *rule, u
     if (!mp_read(reader, &head)) return false;
     const bool is_map = head.type == MP_MAP, is_table = is_map || head.type == MP_ARRAY;
 
-    if (is_table && (!rule || rule->kind == TYPE_ANY)) {
+    if ((is_table || head.type == MP_STRING) && (!rule || rule->kind == TYPE_ANY)) {
         mp_write_boolean(out, true);
         *reader = before;
         return skip_value(reader, levels);
