@@ -13,13 +13,16 @@ local INTEGER_KEY = "%$integer:(%-?%d+)"
 local PIECE_BYTES = 512
 local MINUS, NINE = ("-9"):byte(1, 2)
 
+-- Here and below, a search for one byte comes first, because it is many times faster.
+local function has_tag(text, tag) return text:find("$", 1, true) and text:find(tag, 1, true) end
+
 -- Returns true if the first key of a map in the JSON looks like an integer. Integer keys precede
 -- all others, so without such a key there is none. This is many times faster than a pattern, or
 -- than a walk over many tables.
 local function has_numeric_key(text)
   for offset = 0, #text - 1, PIECE_BYTES do
     local piece = #text > PIECE_BYTES and text:sub(offset + 1, offset + PIECE_BYTES + 2) or text
-    local has_brace = offset == 0 or piece:find("{", 1, true) -- One byte is found much faster.
+    local has_brace = offset == 0 or piece:find("{", 1, true)
     local at = has_brace and piece:find('{"', 1, true)
     while at do
       local first = piece:byte(at + 2) or 0
@@ -83,12 +86,12 @@ local function encode_nested(value, omits_tags)
   local text = json.encode { { { { value } } } }:sub(5, -5)
   if not text:find('{"', 1, true) then return text end -- The rest concerns only keys.
 
-  -- A search for one byte is many times faster than one for two.
-  local is_doubtful = text:find("\\u0000", 1, true)
-    or text:find("$", 1, true)
-      and (text:find('"$integer:', 1, true) or text:find('"$bytes:', 1, true))
+  local has_escape = text:find("\\", 1, true)
+  local is_doubtful = has_escape and text:find("\\u0000", 1, true)
+    or has_tag(text, '"$integer:')
+    or has_tag(text, '"$bytes:')
   -- A worker's JSON library would not see the escape, and could send the table back as a tag.
-  local looks_like_tag = text:find('"\\u0024', 1, true)
+  local looks_like_tag = has_escape and text:find('"\\u0024', 1, true)
   if
     looks_like_tag
     or is_doubtful and text:find('[{,]"' .. INTEGER_KEY .. '":')
@@ -130,15 +133,14 @@ end
 ---The reverse of encode.
 function M.decode(text)
   local value = text and json.decode(text)
-  if type(value) == "table" and text:find('"$integer:', 1, true) then untag_keys(value) end
+  if type(value) == "table" and has_tag(text, '"$integer:') then untag_keys(value) end
   return value
 end
 
 ---Returns true if decoding `text` gives an exact copy of the value from which it was encoded,
 ---provided that the value was an argument of a command. Maps with integer keys and NaN may differ.
 function M.is_exact(text)
-  return not text:find("$", 1, true)
-    or not (text:find('"$integer:', 1, true) or text:find('"$float"', 1, true))
+  return not has_tag(text, '"$integer:') and not has_tag(text, '"$float"')
 end
 
 ---Returns true for an error with a code, whatever its kind (../failures.lua).
