@@ -141,6 +141,12 @@ static bool lost(const struct reply *reply, const struct waiter *waiter)
     return !error_is_definite(reply->code) || (waiter->uncertain && full);
 }
 
+bool forward_is_refusal(enum error_code code)
+{
+    return code == ERROR_NOT_LEADER || code == ERROR_SHUTTING_DOWN || code == ERROR_UNAVAILABLE ||
+           code == ERROR_OVERLOADED;
+}
+
 /*
  * After NOT_LEADER or SHUTTING_DOWN, the request goes to the next leader, and waiter->term keeps it
  * from going to the same leader again. UNAVAILABLE means that the leader was unreachable or could
@@ -155,7 +161,9 @@ void forward_answered(struct host *host, const struct identity *from, uint64_t r
     /* A late reply, or a reply to an abandoned attempt, matches no waiter. */
     if (waiter == NULL || strcmp(waiter->peer.text, from->id) != 0) return;
 
-    if (reply->code == ERROR_NOT_LEADER || reply->code == ERROR_SHUTTING_DOWN) {
+    if (waiter->accepts_stale && forward_is_refusal(reply->code)) {
+        occupied_keep_stale(host, waiter);
+    } else if (reply->code == ERROR_NOT_LEADER || reply->code == ERROR_SHUTTING_DOWN) {
         waiter_move(&host->waiters, waiter, WAITER_ARRIVED);
     } else if (reply->code == ERROR_UNAVAILABLE && app_rules_is_outdated(host, waiter)) {
         arrive_again(host, waiter);
@@ -279,7 +287,9 @@ void forward_slow(struct host *host, const char *id)
 void forward_overdue(struct host *host, struct waiter *waiter)
 {
     const struct member *member = member_find(host, waiter->peer.text);
-    if (member != NULL && member->slow_until_us > host->now_us) {
+    if (waiter->accepts_stale && !occupied_hears_leader(host)) {
+        occupied_keep_stale(host, waiter); /* A non-voter never forgets a silent leader. */
+    } else if (member != NULL && member->slow_until_us > host->now_us) {
         waiter_wake_at(&host->waiters, waiter, member->slow_until_us);
     } else if (may_ask_again(host, waiter) && host_runs(host) &&
                raft_id_equal(&waiter->peer, &host->leader)) {

@@ -34,15 +34,26 @@ static uint64_t two_heartbeats_us(const struct host *host)
     return 2 * host->settings.heartbeat_ms * 1000;
 }
 
-/* A stale query must not depend on a leader that may be gone. */
-bool occupied_upgrades_stale(const struct host *host)
+bool occupied_hears_leader(const struct host *host)
 {
-    if (host->occupancy != OCCUPIED_FOR_LEADER &&
-        host->now_us >= host->requests->long_queries.upgrades_until_us)
-        return false;
     const struct member *leader = member_find(host, host->leader.text);
     return host->role != RAFT_LEADER && leader != NULL && leader->lost_until_us == 0 &&
            host->now_us < host->heard_us + two_heartbeats_us(host);
+}
+
+/* A stale query must not depend on a leader that may be gone. */
+bool occupied_upgrades_stale(const struct host *host)
+{
+    return (host->occupancy == OCCUPIED_FOR_LEADER ||
+            host->now_us < host->requests->long_queries.upgrades_until_us) &&
+           occupied_hears_leader(host);
+}
+
+void occupied_keep_stale(struct host *host, struct waiter *waiter)
+{
+    waiter->accepts_stale = false;
+    waiter->consistency = CONSISTENCY_STALE;
+    arrive_again(host, waiter);
 }
 
 /* The leader's result may be newer than this node's state, until the next commit index arrives. The
@@ -77,7 +88,7 @@ uint64_t occupied_poll(struct host *host, struct waiter *running)
 
     if (runs_query && host->now_us >= from_us)
         host->occupancy = queries->is_handed ? OCCUPIED_FOR_LEADER : OCCUPIED_FOR_CLIENT;
-    else if (host->replica.applied >= queries->floor || host->role == RAFT_LEADER)
+    else if (!long_awaits_entries(host) || host->role == RAFT_LEADER)
         host->occupancy = OCCUPIED_NOT;
     report(host, before);
 

@@ -279,6 +279,33 @@ describe("a follower's stale query", function()
     assert.equal("ok answer 0 q", w.n2:answer(query))
   end)
 
+  it("is answered by a replica if the leader falls silent after it was forwarded", function()
+    local w <close> = cluster { nodes = 4, replicas = 1 }
+    ask(w.n1)
+    w:isolate "n4"
+    local query = w.n4:query("q", { stale = true, timeout_ms = 5000 })
+    advance(w, 4000)
+    assert.equal("ok answer 0 q", w.n4:answer(query))
+  end)
+
+  it("is answered by the follower if the cluster halts during the handed query", function()
+    local w <close> = handed_over()
+    local index = w.n1.host:status().last_index + 1
+    for _, node in ipairs(w.nodes) do
+      assert.equal("ok", (node:run_admin("halt", { index = index, force = true })))
+    end
+    w.n1:submit "c"
+    advance(w, 300)
+    local during = w.n2:query("q", { stale = true })
+    advance(w, 10)
+    finish(w, w.n2)
+    advance(w, 10)
+    assert.equal("ok answer 0 q", w.n2:answer(during))
+    local forwards = w.n2:counters().forwards
+    assert.equal("ok answer 0 q", w.n2:request("q", STALE))
+    assert.equal(forwards, w.n2:counters().forwards)
+  end)
+
   it("waits for a long query that a client has sent to that follower", function()
     local w <close> = cluster()
     ask(w.n2, "long", { stale = true })
