@@ -6,17 +6,30 @@
  * normally stay on the node that a client has chosen for them. They are forwarded only if the
  * leader has handed the long query over (handoff.c), because the client cannot foresee that.
  *
- * A helper drops the leader's query when that leader is gone, so that it is free to lead.
+ * A helper drops the leader's query when that leader is gone, so that it is free to lead. It also
+ * drops a query that the leader no longer repeats, because the note that withdraws it may be lost.
  */
 #include "node/host/requests/internal.h"
 
 #include "node/host/core/peers.h"
 
+#define KEPT_TIMEOUTS 3 /* The leader repeats a query once per election timeout. */
+
 /* ---- queries that the leader has handed over ---- */
 
-bool occupied_is_from_leader(const struct host *host, const struct waiter *waiter)
+bool occupied_keeps(const struct host *host, const struct waiter *waiter)
 {
-    return waiter->fence == host->term && raft_id_equal(&waiter->peer, &host->leader);
+    return waiter->fence == host->term && raft_id_equal(&waiter->peer, &host->leader) &&
+           host->now_us < waiter->handed_until_us && host->stop.stage == STOP_NONE;
+}
+
+/* A queued query may wait for entries that this node cannot apply. */
+void occupied_renew(struct host *host, struct waiter *waiter)
+{
+    waiter->handed_until_us = host_now(host) + timeouts_us(host, KEPT_TIMEOUTS);
+    const bool is_queued = waiter->state == WAITER_READING ||
+                           (waiter->state == WAITER_LONG && waiter != long_running(host));
+    if (is_queued && !reads_can_follow(host)) arrive_again(host, waiter);
 }
 
 struct waiter *occupied_find_handed(const struct host *host, const struct raft_id *from,
@@ -92,7 +105,9 @@ uint64_t occupied_poll(struct host *host, struct waiter *running)
         host->occupancy = OCCUPIED_NOT;
     report(host, before);
 
-    if (running != NULL && running->handed && !occupied_is_from_leader(host, running))
-        arrive_again(host, running);
-    return host->now_us < from_us ? from_us : 0;
+    const uint64_t wake_us = host->now_us < from_us ? from_us : 0;
+    if (running == NULL || !running->handed) return wake_us;
+    if (occupied_keeps(host, running)) return sooner(wake_us, running->handed_until_us);
+    arrive_again(host, running);
+    return wake_us;
 }

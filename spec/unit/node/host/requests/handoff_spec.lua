@@ -326,7 +326,7 @@ describe("a handed query", function()
     it("moves to another member if its member " .. fault, function()
       local w <close>, query = handed_over()
       strike(w)
-      advance(w, 5500) -- A node that stops may go on for half of stop_timeout_ms.
+      advance(w, 1500)
       assert.equal("ok done 1 c", w.n1:request "c")
       finish(w, w.n3)
       assert.same({ "ok answer 0 long", 1 }, { w.n1:answer(query), handed(w.n1) })
@@ -390,6 +390,34 @@ describe("a handed query", function()
     assert.equal("", running(w))
     advance(w, 2000)
     assert.same({ "" }, { running(w), w.n1:answer(query) })
+  end)
+
+  it("ends on its member even if the note that withdraws it is lost", function()
+    local w <close>, query = handed_over()
+    w.n1.host:cancel(query)
+    assert.equal(1, #w:take(function(packet) return packet.kind == "state_note" end))
+    advance(w, 3200)
+    assert.equal("", running(w))
+  end)
+
+  it("leaves the queue of a member that can no longer apply", function()
+    local w <close> = cluster { nodes = 2, replicas = 1 }
+    ask(w.n1)
+    local queued = ask(w.n1, "long 2")
+    w.n1:submit "c"
+    advance(w, 200)
+    w.n2.held = true -- Its disk stalls.
+    w.n1:submit "c"
+    advance(w, 3000)
+    finish(w, w.n1)
+    assert.equal("ok answer 2 long 2", w.n1:answer(queued))
+  end)
+
+  it("does not delay the stop of its member", function()
+    local w <close> = handed_over()
+    w.n2.host:stop()
+    advance(w, 50)
+    assert.same({ 1, "n3" }, { w.n2.stopped, running(w) })
   end)
 
   it("ends on its member when the client of a forwarding follower has gone", function()
