@@ -222,6 +222,41 @@ describe("several long queries at the leader", function()
     assert.same({ "ok answer 0 long 2", "n2" }, { w.n1:answer(medium), running(w) })
   end)
 
+  it("return to a minority of the voters after both followers have been busy", function()
+    local w <close> = handed_over()
+    ask(w.n3, "long own")
+    local function ask_beside_commands()
+      ask(w.n1)
+      w.n1:submit "c"
+      advance(w, 400)
+    end
+    for _ = 1, 4 do
+      ask_beside_commands()
+    end
+    for _ = 1, 6 do -- Each query that ends is followed by a new one.
+      for id in running(w):gmatch "%S+" do
+        finish(w, w[id])
+        ask_beside_commands()
+      end
+      advance(w, 1000)
+    end
+    assert.equal("n2", running(w))
+  end)
+
+  it("do not begin again because their member has rejected another one", function()
+    local w <close> = cluster { nodes = 2, replicas = 1 }
+    assert.equal("ok", (w.n2:run_admin("config", { waiting_requests_max = 1 })))
+    local first, second = ask(w.n1), ask(w.n1, "long 2")
+    w.n1:submit "c"
+    advance(w, 500)
+    finish(w, w.n2)
+    finish(w, w.n1)
+    assert.same(
+      { "ok answer 0 long", "ok answer 1 long 2" },
+      { w.n1:answer(first), w.n1:answer(second) }
+    )
+  end)
+
   describe("while both followers run their own", function()
     local w, query
     before_each(function()
