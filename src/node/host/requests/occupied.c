@@ -13,23 +13,12 @@
 
 #include "node/host/core/peers.h"
 
-#define KEPT_TIMEOUTS 3 /* The leader repeats a query once per election timeout. */
-
 /* ---- queries that the leader has handed over ---- */
 
 bool occupied_keeps(const struct host *host, const struct waiter *waiter)
 {
     return waiter->fence == host->term && raft_id_equal(&waiter->peer, &host->leader) &&
            host->now_us < waiter->handed_until_us && host->stop.stage == STOP_NONE;
-}
-
-/* A queued query may wait for entries that this node cannot apply. */
-void occupied_renew(struct host *host, struct waiter *waiter)
-{
-    waiter->handed_until_us = host_now(host) + timeouts_us(host, KEPT_TIMEOUTS);
-    const bool is_queued = waiter->state == WAITER_READING ||
-                           (waiter->state == WAITER_LONG && waiter != long_running(host));
-    if (is_queued && !reads_can_follow(host)) arrive_again(host, waiter);
 }
 
 struct waiter *occupied_find_handed(const struct host *host, const struct raft_id *from,
