@@ -85,6 +85,8 @@ enum error_code apply_purge(struct replica *replica)
 {
     if (!replica->system.initialised) return outcome_reject_without_app(replica, ERROR_UNAVAILABLE);
     if (!sessions_erase(&replica->system.sessions)) return reply_number(replica, "index", 0);
+    if (replica->machine.empty_caches != NULL)
+        replica->machine.empty_caches(replica->machine.context);
     system_purge(&replica->system, replica->entry.index);
     return reply_number(replica, "index", replica->entry.index);
 }

@@ -194,6 +194,12 @@ void rows_expire(struct fsm *fsm, uint64_t index, struct machine_timer *timer)
     fsm_end_transaction(fsm, true);
 }
 
+static void machine_empty_caches(void *context)
+{
+    struct fsm *fsm = context;
+    document_cache_deinit(&fsm->sql->documents);
+}
+
 void fsm_machine_rows(struct machine *machine)
 {
     machine->build = fills_step;
@@ -202,4 +208,5 @@ void fsm_machine_rows(struct machine *machine)
     machine->replaced_schema = machine_replaced_schema;
     machine->reads = machine_reads;
     machine->follow_rows = machine_follow_rows;
+    machine->empty_caches = machine_empty_caches;
 }
