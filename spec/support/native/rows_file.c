@@ -41,7 +41,6 @@ static const struct field owner_fields[] = {
     OWNER(timeout_us),
     OWNER(retry_us),
     OWNER(behind_bytes),
-    OWNER(stretched_bytes_max),
     OWNER(applied),
     OWNER(saving),
     OWNER(purging),

@@ -133,7 +133,6 @@ describe("the SQL file", function()
     end
 
     before_each(function()
-      owner.stretched_bytes_max = 8 * BEHIND_BYTES
       start(10)
       compare(true)
       apply "a"
@@ -149,11 +148,11 @@ describe("the SQL file", function()
     end)
 
     it("collects more bytes, and still has a limit for them", function()
-      apply(("a"):rep(4 * BEHIND_BYTES - 1))
+      apply(("a"):rep(3 * BEHIND_BYTES - 1))
       expect(nil)
       apply "a"
       expect "write"
-      apply(("a"):rep(4 * BEHIND_BYTES - 1))
+      apply(("a"):rep(3 * BEHIND_BYTES - 1))
       assert_status { lets_propose = true }
       apply "a"
       assert_status { lets_propose = false, lets_apply = true }
@@ -161,18 +160,43 @@ describe("the SQL file", function()
       assert_status { lets_apply = false }
     end)
 
-    it("writes at once for a reader, and then keeps its batches short for a minute", function()
+    it("writes at once for a reader, and then keeps its batches short for an hour", function()
       apply "a"
       file:want(owner.applied)
       finish_scattered(expect "write")
       for _, tenths in ipairs { 12, 3, 1, 1 } do
         finish_scattered(expect_interval(tenths * SECOND // 10))
       end
-      wait(60 * SECOND)
+      wait(3590 * SECOND)
+      apply "a"
+      finish_scattered(expect "write")
+      finish_scattered(expect_interval(SECOND // 10))
+      wait(10 * SECOND)
       apply "a"
       finish_scattered(expect "write")
       expect_interval(5 * SECOND)
     end)
+
+    for readers, tenths in ipairs { 50, 1 } do
+      it(
+        "stretches again after one reader of small writes, but not two: " .. readers,
+        function()
+          for _ = 1, readers do
+            apply "a"
+            wait(5 * SECOND)
+            local job = expect "write"
+            apply "a"
+            file:want(owner.applied)
+            finish(job)
+            finish(expect "write")
+          end
+          wait(600 * SECOND)
+          apply "a"
+          finish_scattered(expect "write")
+          expect_interval(tenths * SECOND // 10)
+        end
+      )
+    end
 
     it("does not take a comparison of the rows for a reader", function()
       apply "a"

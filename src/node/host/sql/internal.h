@@ -4,16 +4,11 @@
 #ifndef MOONCLAVE_NODE_HOST_SQL_INTERNAL_H
 #define MOONCLAVE_NODE_HOST_SQL_INTERNAL_H
 
-#include "base/memory.h"
 #include "node/host/sql/compare_rows.h"
 #include "node/host/sql/sql.h"
 #include "node/tables/control/rows_file.h"
 #include "node/tables/control/unwritten.h"
 #include "node/tables/control/watch.h"
-
-/* The machine keeps this many bytes of unwritten changes during a long write, such as an index
- * build. Beyond that it forgets them, and reads wait for the writer. */
-#define UNWRITTEN_BYTES_MAX memory_fraction(32, 32u << 20)
 
 struct row_reads {
     atomic_bool allowed; /* rows_file_is_usable, for the thread of a lookup */

@@ -15,10 +15,14 @@
  */
 #include "node/host/sql/internal.h"
 
+#include "base/memory.h"
 #include "node/host/core/consistency.h"
 
 #include <inttypes.h>
 
+/* The machine keeps this many bytes of unwritten changes during a long write, such as an index
+ * build. Beyond that it forgets them, and reads wait for the writer. */
+#define UNWRITTEN_BYTES_MAX memory_fraction(32, 32u << 20)
 /* A node whose read has taken this many election timeouts acts as if it lacked the rows. So it
  * gives up leadership, and forwards queries. */
 #define STALLED_TIMEOUTS 30

@@ -13,22 +13,17 @@
 #include <assert.h>
 
 /* A leader proposes nothing while this many bytes of changes are unwritten. */
-#define BEHIND_BYTES    (4u << 20)
-#define BEHIND_SHARE    16 /* that limit is at most uncommitted_bytes_max divided by this */
-#define STRETCHED_SHARE 2  /* the same for that limit when scattered writes have stretched it */
+#define BEHIND_BYTES (4u << 20)
+#define BEHIND_SHARE 16 /* that limit is at most uncommitted_bytes_max divided by this */
 
 static struct rows_owner owner_of(const struct host *host)
 {
     const uint64_t share_bytes = host->settings.uncommitted_bytes_max / BEHIND_SHARE;
-    const uint64_t stretched_bytes = host->settings.uncommitted_bytes_max / STRETCHED_SHARE;
-    const uint64_t held_bytes = UNWRITTEN_BYTES_MAX;
     return (struct rows_owner){
         .now_us = host->now_us,
         .timeout_us = timeouts_us(host, 1),
         .retry_us = host->settings.disk_retry_ms * 1000,
         .behind_bytes = share_bytes < BEHIND_BYTES ? (size_t)share_bytes : BEHIND_BYTES,
-        .stretched_bytes_max =
-            (size_t)(stretched_bytes < held_bytes ? stretched_bytes : held_bytes),
         .applied = host->replica.applied,
         .saving = host->saving_index,
         .purging = host->purging,

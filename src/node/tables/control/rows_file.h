@@ -48,6 +48,8 @@ struct rows_writes {
     unsigned long_count;      /* long writes since the writer last kept up */
     uint64_t stretch;         /* batches are this many times their usual length; 0 counts as 1 */
     uint64_t stretch_us;      /* they are not stretched before this time, because of readers */
+    uint64_t reader;          /* the index that the last reader has waited for */
+    uint64_t reader_us;       /* when that reader is forgotten */
     uint64_t recorded;        /* the last entry with a read record */
     uint64_t expired; /* the read records up to this index are deleted by a write that has begun */
 };
@@ -103,19 +105,18 @@ struct rows_file {
 /* The owner's settings and situation at the time of a call. */
 struct rows_owner {
     uint64_t now_us;
-    uint64_t timeout_us;        /* the election timeout */
-    uint64_t retry_us;          /* the pause after a job has met a full disk or a lock */
-    size_t behind_bytes;        /* a leader proposes nothing while this many bytes are unwritten */
-    size_t stretched_bytes_max; /* the most that behind_bytes grows to for scattered writes */
-    uint64_t applied;           /* the index of the state */
-    uint64_t saving;            /* the index of the snapshot that is being taken; 0: none */
-    uint64_t purging;           /* the index of the purge that is not complete; 0: none */
-    uint64_t unneeded;          /* the read records up to this index may be deleted */
-    bool has_tables;            /* the app has or has had SQL tables */
-    bool is_loading;            /* the state is being loaded from a snapshot */
-    bool is_trusted;            /* the state is neither disputed nor known to be wrong */
-    bool is_unchecked;          /* the state is being replayed towards a recorded hash */
-    bool is_fetching;           /* a copy is being received into SQL_INCOMING */
+    uint64_t timeout_us; /* the election timeout */
+    uint64_t retry_us;   /* the pause after a job has met a full disk or a lock */
+    size_t behind_bytes; /* a leader proposes nothing while this many bytes are unwritten */
+    uint64_t applied;    /* the index of the state */
+    uint64_t saving;     /* the index of the snapshot that is being taken; 0: none */
+    uint64_t purging;    /* the index of the purge that is not complete; 0: none */
+    uint64_t unneeded;   /* the read records up to this index may be deleted */
+    bool has_tables;     /* the app has or has had SQL tables */
+    bool is_loading;     /* the state is being loaded from a snapshot */
+    bool is_trusted;     /* the state is neither disputed nor known to be wrong */
+    bool is_unchecked;   /* the state is being replayed towards a recorded hash */
+    bool is_fetching;    /* a copy is being received into SQL_INCOMING */
 };
 
 enum rows_event_type {

@@ -16,7 +16,8 @@
  * Scattered writes. A commit writes every page that it has changed, so a row with a random key
  * costs a whole page, unless the batch is so large that rows share their pages. After such a write,
  * the interval and behind_bytes are therefore stretched. A SELECT would have to wait for all of a
- * large batch, so batches return to their usual length for a while once a reader has waited.
+ * large batch, so they keep their usual length on a node that has readers. A single SELECT, such as
+ * an operator's, counts only if it has waited for a scattered write.
  */
 #include "node/tables/control/rows_file/internal.h"
 
@@ -28,12 +29,13 @@
 #define LONG_DOUBLINGS    16 /* the most times that the limit for a long write is doubled */
 /* Each commit writes every page that it has changed, and scattered rows change a page of an index
  * each. So an entry with this many bytes of changes, as in an import, lengthens the interval. */
-#define BULK_BYTES       (32u << 10)
-#define BULK_INTERVAL_US 2000000
-#define STRETCH_MAX      50      /* which makes the interval 5 seconds */
-#define STRETCH_FALL     4       /* each write divides the stretch by this, once it is not wanted */
-#define STRETCH_WRITE_US 2000000 /* a stretched batch should take at most this long to write */
-#define STRETCH_PAUSE_US 60000000 /* how long batches stay short after a reader has waited */
+#define BULK_BYTES        (32u << 10)
+#define BULK_INTERVAL_US  2000000
+#define STRETCH_MAX       50 /* which makes the interval 5 seconds */
+#define STRETCH_FALL      4  /* each write divides the stretch by this, once it is not wanted */
+#define STRETCH_WRITE_US  2000000    /* a stretched batch should take at most this long to write */
+#define STRETCH_BYTES_MAX 6          /* the most that behind_bytes is multiplied by */
+#define READER_US         3600000000 /* how long a reader is remembered */
 
 /* ---- the length of a batch ---- */
 
@@ -44,9 +46,8 @@ static uint64_t stretch_of(const struct rows_writes *writes)
 
 static uint64_t behind_bytes(const struct rows_file *file, const struct rows_owner *owner)
 {
-    const uint64_t stretched = stretch_of(&file->writes) * owner->behind_bytes;
-    if (owner->stretched_bytes_max <= owner->behind_bytes) return owner->behind_bytes;
-    return stretched < owner->stretched_bytes_max ? stretched : owner->stretched_bytes_max;
+    const uint64_t stretch = stretch_of(&file->writes);
+    return owner->behind_bytes * (stretch < STRETCH_BYTES_MAX ? stretch : STRETCH_BYTES_MAX);
 }
 
 /* Lengthens the interval that follows the last write. */
@@ -56,13 +57,21 @@ static void wait_at_least(struct rows_writes *writes, uint64_t interval_us)
         writes->next_us = writes->begun_us + interval_us;
 }
 
+/* Call it when a write has ended. A reader may wait for two writes, and then counts once. */
+static void note_reader(struct rows_writes *writes, bool was_scattered, uint64_t now_us)
+{
+    if (writes->first == 0 || writes->wanted < writes->first) return;
+    const bool is_another = writes->wanted > writes->reader && now_us < writes->reader_us;
+    writes->reader = writes->wanted;
+    writes->reader_us = now_us + READER_US;
+    if (was_scattered || is_another) writes->stretch_us = writes->reader_us;
+}
+
 /* Call it when a write has ended. The stretch falls in steps, because commands would stall if
  * behind_bytes fell far below the changes that are already pending. */
 static void adjust_stretch(struct rows_writes *writes, bool was_scattered, uint64_t now_us)
 {
-    const bool has_reader = writes->first != 0 && writes->wanted >= writes->first;
-    if (was_scattered && has_reader) writes->stretch_us = now_us + STRETCH_PAUSE_US;
-
+    note_reader(writes, was_scattered, now_us);
     if (was_scattered && now_us >= writes->stretch_us) {
         const uint64_t took_us = now_us - writes->begun_us + 1;
         const uint64_t affordable = stretch_of(writes) * STRETCH_WRITE_US / took_us;
