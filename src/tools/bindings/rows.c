@@ -31,6 +31,8 @@
  *       Returns the SELECT for a lookup (common/lookups.h), without a LIMIT. `filter` is nil, or a
  *       further condition in SQL.
  *   lookup_result(rows) -> bytes           encodes that SELECT's rows, which are lists of values
+ *   split_rows(schema, lookup, rows) -> list, keys
+ *       Like lookup_result, but encodes each row by itself. Also returns their primary keys.
  *   open(folder) -> file
  *       Reads the tables.db in a folder, whose WAL must exist. Nothing may write it, and no child
  *       process may use it, until file:close().
@@ -164,7 +166,7 @@ static void set_row(lua_State *L, const struct sql_table *table, struct mp_reade
 {
     mp_skip(values, NULL); /* _index */
     mp_skip(values, NULL); /* _number */
-    lua_newtable(L);
+    lua_createtable(L, 0, (int)table->column_count);
     for (uint32_t i = 0; i < table->column_count; i++)
         set_next_column(L, &table->columns[i], values);
     lua_setfield(L, -2, "row");
@@ -238,7 +240,7 @@ static int list_changes(lua_State *L, void (*describe)(lua_State *L, const struc
         const struct sql_table *table = rows_find_table(tables, change.table);
         if (table == NULL)
             return luaL_error(L, "the schema has no table '%s'", value_push_text(L, change.table));
-        lua_newtable(L);
+        lua_createtable(L, 0, 4);
         describe(L, table, &change);
         append_item(L);
     }
@@ -324,6 +326,39 @@ static int lookup_result(lua_State *L)
     return push_slice(L, mp_rest(&rows));
 }
 
+/* Returns an encoded row without the head of its list. */
+static struct slice values_of(struct slice row)
+{
+    struct mp_reader values = mp_reader_of(row);
+    mp_read_array(&values, &(uint32_t){0});
+    return mp_rest(&values);
+}
+
+static int split_rows(lua_State *L)
+{
+    struct buffer *tables = new_buffer(L), *key = new_buffer(L);
+    rows_parse_schema(push_encoded(L, 1), tables);
+    const struct sql_table *table = rows_find_table(tables, field_slice(L, 2, "table"));
+    luaL_argcheck(L, table != NULL, 2, "the schema has no such table");
+    struct mp_reader rows = mp_reader_of(push_encoded(L, 3));
+    uint32_t count;
+    luaL_argexpected(L, mp_read_array(&rows, &count), 3, "a list");
+
+    lua_createtable(L, (int)count, 0);
+    lua_createtable(L, (int)count, 0);
+    struct slice row;
+    for (lua_Integer i = 1; mp_skip(&rows, &row); i++) {
+        push_slice(L, row);
+        lua_rawseti(L, -3, i);
+        key_of_row(key, table, values_of(row));
+        push_slice(L, buffer_slice(key));
+        lua_rawseti(L, -2, i);
+    }
+
+    buffer_deinit(tables);
+    return 2;
+}
+
 static int index_keys(lua_State *L)
 {
     struct mp_reader rows = mp_reader_of(check_slice(L, 3));
@@ -336,9 +371,7 @@ static int index_keys(lua_State *L)
 
     lua_newtable(L);
     for (struct slice row; mp_skip(&rows, &row);) {
-        struct mp_reader values = mp_reader_of(row);
-        mp_read_array(&values, &(uint32_t){0});
-        if (!index_key_of_row(key, table, index, mp_rest(&values))) buffer_clear(key);
+        if (!index_key_of_row(key, table, index, values_of(row))) buffer_clear(key);
         push_slice(L, buffer_slice(key));
         append_item(L);
     }
@@ -418,6 +451,7 @@ int luaopen_moonclave_rows(lua_State *L)
                                          {"decode_changes", decode_changes},
                                          {"lookup_select", lookup_select},
                                          {"lookup_result", lookup_result},
+                                         {"split_rows", split_rows},
                                          {"open", open_file},
                                          {"is_well_formed", is_well_formed},
                                          {"changed_keys", changed_keys},

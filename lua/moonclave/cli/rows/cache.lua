@@ -13,7 +13,6 @@ local sorted = require "moonclave.cli.rows.sorted"
 
 local ABOVE = row_formats.ABOVE
 local PAGE_BYTES = 8192 -- A smaller lookup reads ahead up to about this size.
-local HIDDEN_COLUMNS = 2 -- _index and _number
 
 local M = {}
 M.__index = M
@@ -31,16 +30,6 @@ function M.new(select)
   self.rows, self.bytes, self.seconds, self.lookups = 0, 0, 0, 0
   self.read = lookups.reader(self, function(lookup) return self:look_up(lookup) end)
   return self
-end
-
-local function key_of(name, declared, row)
-  local values = {}
-  for i, wanted in ipairs(declared.key) do
-    for position, column in ipairs(declared.columns) do
-      if column.name == wanted then values[i] = row[HIDDEN_COLUMNS + position] end
-    end
-  end
-  return row_formats.key(name, values)
 end
 
 -- Returns the page with the keys from `bound` on, or with `reverse` those just below it. If there
@@ -105,11 +94,12 @@ local function fetch(self, lookup, low, high)
     { low = low, high = high, reverse = reverse, limit = limit }
   )
 
-  local page, bytes = { low = low, high = high, keys = {}, rows = {} }, 0
+  for i = 1, reverse and #rows // 2 or 0 do
+    rows[i], rows[#rows + 1 - i] = rows[#rows + 1 - i], rows[i]
+  end
+  local page, bytes = { low = low, high = high }, 0
+  page.rows, page.keys = row_formats.split_rows(self.schema, lookup, rows)
   for i = 1, #rows do
-    local row = rows[reverse and #rows + 1 - i or i]
-    page.keys[i] = key_of(name, self.schema[name], row)
-    page.rows[i] = row_formats.lookup_result { row }
     bytes = bytes + #page.keys[i] + #page.rows[i]
   end
 

@@ -58,6 +58,14 @@ describe("moonclave.rows", function()
     )
   end)
 
+  it("splits the rows of a SELECT, and gives each its primary key", function()
+    local first, second = { 1, 1, 9, "a", channel.null }, { 1, 2, -3, "b", 1 }
+    local rows, keys = formats.split_rows(schema, { table = "t" }, { first, second })
+    assert.same({ formats.lookup_result { first }, formats.lookup_result { second } }, rows)
+    assert.same({ formats.key("t", { "a", 9 }), formats.key("t", { "b", -3 }) }, keys)
+    assert.same({ {}, {} }, { formats.split_rows(schema, { table = "t" }, {}) })
+  end)
+
   it("turns a lookup into a SELECT, and its rows into the answer", function()
     local name, statement, arguments
     machine:follow_rows(function(lookup)

@@ -14,7 +14,7 @@ static void look_up(void *context, const struct row_lookup *lookup, struct looku
     key_decode(lookup->low, &low);
 
     lua_pushvalue(L, 1);
-    lua_newtable(L);
+    lua_createtable(L, 0, 8);
     set_u64(L, "applied", lookup->applied);
     set_u64(L, "base", lookup->base);
     set_slice(L, "high", lookup->high);
