@@ -16,7 +16,9 @@ local program = require "moonclave.program"
 local replicas = require "moonclave.replica"
 local storages = require "moonclave.cli.storage"
 
-local PENDING_BYTES = 1 << 20
+-- A write of rows with random keys changes most pages of the file, so few large writes are cheaper.
+-- A node lets its writer fall behind by as much. Small rows take ten times this size in memory.
+local PENDING_BYTES = 4 << 20
 local NEEDS_TABLES = "%s reads rows, and this replay lacks the SQL tables as of index %d: "
   .. "replay an archive, or a data folder with an earlier --backup%s"
 

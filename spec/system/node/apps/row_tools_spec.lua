@@ -22,7 +22,7 @@ function fsm.commands.add(state, a, ctx)
   if a.again then ctx.after(0, "add", { id = a.id }) end
   return "was " .. row.total
 end
--- These changes are more than a replay keeps in memory.
+-- The changes of four calls are more than a replay keeps in memory.
 function fsm.commands.churn(_, _, ctx)
   local raw = ("x"):rep(100000)
   for _ = 1, 11 do ctx.sql.put("sums", { owner = "z", id = 1, total = 0, odd = true, raw = raw }) end
@@ -125,7 +125,7 @@ describe("with commands that read rows,", function()
       end)
     end
     wait_for_archive()
-    call "command.add { id = 1, again = true } command.churn {} command.add { id = 2 }"
+    call "command.add { id = 1, again = true } for _ = 1, 4 do command.churn {} end command.add { id = 2 }"
     added = tonumber(
       run("sql", "SELECT _index FROM sums WHERE id = 2", "--json", address):match "%d+"
     )
