@@ -31,7 +31,6 @@
 
 #include <stdlib.h>
 
-#define BUFFER "moonclave.output.buffer"
 /* With tags, one level can take three of the 24 levels of JSON that the tools of 1.0 read. */
 #define LEVELS_MAX 6
 /* The SELECT of a page may add _index and _number. */
@@ -45,18 +44,11 @@ static bool append_json(struct buffer *out, struct slice value)
 
 /* ---- Lua values ---- */
 
-static int free_buffer(lua_State *L)
-{
-    buffer_deinit(luaL_checkudata(L, 1, BUFFER));
-    return 0;
-}
-
-/* The buffer is a userdata, so that the garbage collector frees it if encoding raises an error. */
 static int convert_json(lua_State *L)
 {
     static const struct value_rules rules = {.depth = VALUE_DEPTH_MAX - MP_SCAN_DEPTH_MAX};
     lua_settop(L, 1);
-    struct buffer *bytes = new_object(L, BUFFER, sizeof *bytes, 0), text = {0};
+    struct buffer *bytes = new_buffer(L), text = {0};
     value_encode_with(L, 1, bytes, &rules);
     const bool is_valid = append_json(&text, buffer_slice(bytes));
     buffer_deinit(bytes);
@@ -313,7 +305,6 @@ int luaopen_moonclave_output(lua_State *L)
     static const luaL_Reg functions[] = {{"json", convert_json},   {"rows", convert_rows},
                                          {"value", convert_value}, {"entries", convert_entries},
                                          {"skip", skip_values},    {NULL, NULL}};
-    define_type(L, BUFFER, (const luaL_Reg[]){{"__gc", free_buffer}, {NULL, NULL}});
     luaL_newlib(L, functions);
     return 1;
 }

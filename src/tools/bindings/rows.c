@@ -50,20 +50,7 @@
 #include "replicated/vm/values.h"
 #include "node/tables/tables.h"
 
-#define BUFFER "moonclave.rows.buffer"
 #define TABLES "moonclave.rows.tables"
-
-static int free_buffer(lua_State *L)
-{
-    buffer_deinit(lua_touserdata(L, 1));
-    return 0;
-}
-
-/* Pushes an empty buffer, which is freed even if the caller raises an error. */
-static struct buffer *new_buffer(lua_State *L)
-{
-    return new_object(L, BUFFER, sizeof(struct buffer), 0);
-}
 
 /* ---- encoding changes ---- */
 
@@ -437,7 +424,6 @@ static int is_well_formed(lua_State *L)
 
 int luaopen_moonclave_rows(lua_State *L)
 {
-    static const luaL_Reg buffer_methods[] = {{"__gc", free_buffer}, {NULL, NULL}};
     static const luaL_Reg file_methods[] = {{"look_up", look_up},
                                             {"close", close_file},
                                             {"__close", close_file},
@@ -459,7 +445,6 @@ int luaopen_moonclave_rows(lua_State *L)
                                          {"index_keys", index_keys},
                                          {NULL, NULL}};
 
-    define_type(L, BUFFER, buffer_methods);
     define_type(L, TABLES, file_methods);
     luaL_newlib(L, functions);
     set_slice(L, "ABOVE", slice_of(&(uint8_t){KEY_ABOVE}, 1));

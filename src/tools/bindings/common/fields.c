@@ -7,6 +7,8 @@
 
 #include <string.h>
 
+#define BUFFER "moonclave.buffer"
+
 void define_type(lua_State *L, const char *name, const luaL_Reg *methods)
 {
     luaL_newmetatable(L, name);
@@ -21,6 +23,22 @@ void *new_object(lua_State *L, const char *type, size_t size, int user_values)
     void *object = memset(lua_newuserdatauv(L, size, user_values), 0, size);
     luaL_setmetatable(L, type);
     return object;
+}
+
+static int free_buffer(lua_State *L)
+{
+    buffer_deinit(lua_touserdata(L, 1));
+    return 0;
+}
+
+struct buffer *new_buffer(lua_State *L)
+{
+    if (luaL_newmetatable(L, BUFFER)) {
+        lua_pushcfunction(L, free_buffer);
+        lua_setfield(L, -2, "__gc");
+    }
+    lua_pop(L, 1);
+    return new_object(L, BUFFER, sizeof(struct buffer), 0);
 }
 
 uint64_t check_u64(lua_State *L, int argument)

@@ -18,6 +18,8 @@
 void define_type(lua_State *L, const char *name, const luaL_Reg *methods);
 /* Pushes and returns a userdata of such a type, filled with zeros. */
 void *new_object(lua_State *L, const char *type, size_t size, int user_values);
+/* Pushes an empty buffer, which is freed even if the caller raises an error. */
+struct buffer *new_buffer(lua_State *L);
 
 /* Returns the bytes of a string argument. They are valid while the string is on the stack. */
 struct slice check_slice(lua_State *L, int argument);
