@@ -121,12 +121,18 @@ end
 function fsm.commands.read(_, rows, ctx)
   for id = 1, rows do assert(ctx.sql.get("t", { id = id })) end
 end
+function fsm.commands.scan(_, times, ctx)
+  for _ = 1, times do
+    assert(ctx.sql.get("t", { id = 1 }))
+    for _ in ctx.sql.range("t", "all", { from = 2 }) do end
+  end
+end
 return fsm]],
   }
 
   -- Runs a command that reads so many rows. Returns how many lookups it has made in the foreground
   -- and in the background. Each lookup in the foreground takes at least `delay_us`.
-  local function count_lookups(rows, limit_us, delay_us)
+  local function count_lookups(rows, limit_us, delay_us, command)
     local folder <close> = shell.folder()
     local file <close>, machine = sql_file.new(folder.path), fsm.new()
     assert.equal("ok", machine:load(ROWS, {}, { index = 1 }))
@@ -143,7 +149,7 @@ return fsm]],
       until channel.clock() >= ready
       return file
     end)
-    assert.equal("ok", machine:apply({ index = 3 }, "read", rows))
+    assert.equal("ok", machine:apply({ index = 3 }, command or "read", rows))
     return counts[false], counts[true]
   end
 
@@ -155,6 +161,11 @@ return fsm]],
   it("moves to the background if it makes 1,000 lookups", function()
     local foreground, background = count_lookups(1000)
     assert.is_true(foreground < 250 and background > 750, foreground)
+  end)
+
+  it("keeps a row that it has read while it scans other rows again and again", function()
+    local function lookups(times) return select(2, count_lookups(times, nil, nil, "scan")) end
+    assert.equal(100 * (lookups(51) - lookups(50)), lookups(150) - lookups(50))
   end)
 
   it(

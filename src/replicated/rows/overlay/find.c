@@ -219,9 +219,12 @@ static void load_row(struct overlay *overlay, const struct row_read *read, struc
     struct row_page *page = read->page;
     const struct slice key = key_of_stored(overlay, read, stored, row);
     page->last = overlay_make_slot(overlay);
-    slot_at(overlay, page->last)->loaded = (struct span){overlay->bytes.size, row.size};
-    buffer_append_slice(&overlay->bytes, row);
-    overlay->loaded_bytes += row.size + key.size;
+    struct slot *slot = slot_at(overlay, page->last);
+    if (slot->loaded.size == 0) { /* The map is cleared whenever the file changes. */
+        slot->loaded = (struct span){overlay->bytes.size, row.size};
+        buffer_append_slice(&overlay->bytes, row);
+        overlay->loaded_bytes += row.size + key.size;
+    }
     if (read->index == NULL) return;
     const size_t number = page->last;
     load_index_key(overlay, read, key, row);
