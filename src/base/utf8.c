@@ -28,6 +28,7 @@ static size_t sequence_size(const uint8_t *at, size_t available)
 static bool is_ascii(const uint8_t *at, size_t size)
 {
     uint64_t bits = 0;
+    if (size >= 4 && size < 8) return ((get_u32(at) | get_u32(at + size - 4)) & HIGH_BITS) == 0;
     if (size < 8) {
         while (size > 0)
             bits |= at[--size];

@@ -313,6 +313,15 @@ end)
 describe("UTF-8 validation", function()
   local function valid(text) return base.utf8_valid(unhex(text)) end
 
+  it("finds an invalid byte at any position of a text of any length", function()
+    for size = 1, 70 do
+      assert.is_true(base.utf8_valid(("a"):rep(size)))
+      for at = 1, size do
+        assert.is_false(base.utf8_valid(("a"):rep(at - 1) .. "\x80" .. ("a"):rep(size - at)))
+      end
+    end
+  end)
+
   it("rejects overlong forms, surrogates, excessive code points and truncation", function()
     for _, good in ipairs {
       "",

@@ -1,9 +1,9 @@
 /*
  * Reading msgpack: a cursor over borrowed bytes. Nothing here allocates, recurses, or trusts a
- * length before checking that the bytes are there. Only head_at and any_head_at know the first
- * bytes; all other functions use it.
+ * length before checking that the bytes are there. Only head_at, any_head_at and the readers of
+ * inline.h know the first bytes; all other functions use them.
  */
-#include "base/msgpack/mp.h"
+#include "base/msgpack/inline.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -143,6 +143,16 @@ bool mp_at_end(const struct mp_reader *reader)
 
 INLINE_CALLS bool mp_read(struct mp_reader *reader, struct mp_item *item)
 {
+    if (mp_try_string(reader, &item->string)) {
+        item->type = MP_STRING;
+        return true;
+    }
+    int64_t integer;
+    if (mp_try_integer(reader, &integer)) {
+        *item = (struct mp_item){.type = MP_INTEGER, .integer = integer};
+        return true;
+    }
+
     struct head head = {0};
     size_t available = mp_rest(reader).size;
     if (head_at(reader->at, available, &head) != HEAD_WHOLE) return false;
