@@ -163,6 +163,7 @@ static void *take_unused(size_t list)
 {
     void **block = unused.lists[list];
     unused.lists[list] = *block;
+    __builtin_prefetch(*block, 1); /* The blocks of a long list are scattered. */
     unused.bytes -= list * 16 + 8;
     return block;
 }
