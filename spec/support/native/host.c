@@ -642,6 +642,13 @@ static int cancel(lua_State *L)
     return finish(world, 0);
 }
 
+static int client_ended(lua_State *L)
+{
+    struct world *world = check_world(L);
+    host_client_ended(world->host, (uint64_t)luaL_checkinteger(L, 2));
+    return finish(world, 0);
+}
+
 /* ---- what it says of itself ---- */
 
 static int push_described(struct world *world,
@@ -829,6 +836,7 @@ int luaopen_native_host(lua_State *L)
         {"receive", receive},
         {"forwarded", forwarded},
         {"cancel", cancel},
+        {"client_ended", client_ended},
         {"forward_reply", forward_reply},
         {"receive_state_note", receive_state_note},
         {"receive_clock_request", receive_clock_request},

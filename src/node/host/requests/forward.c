@@ -284,6 +284,14 @@ void forward_slow(struct host *host, const char *id)
     if (member != NULL) member->slow_until_us = host->now_us + timeouts_us(host, 1);
 }
 
+/* Only the leader knows whether the query is long, and should therefore end. */
+static void report_input_ended(struct host *host, const struct waiter *waiter)
+{
+    struct mp_map note = scratch_map(host);
+    mp_put_u64(&note, "input_ended", waiter->number);
+    note_send(host, &waiter->peer);
+}
+
 void forward_overdue(struct host *host, struct waiter *waiter)
 {
     const struct member *member = member_find(host, waiter->peer.text);
@@ -297,6 +305,7 @@ void forward_overdue(struct host *host, struct waiter *waiter)
          * running, or its reply may be on the way. */
         if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
         send_request(host, waiter);
+        if (waiter->input_ended) report_input_ended(host, waiter);
     } else if (may_ask_again(host, waiter)) {
         if (waiter->kind != REQUEST_QUERY) waiter->uncertain = true;
         arrive_again(host, waiter);

@@ -520,3 +520,47 @@ describe("a handed query", function()
     assert.matches("^ok answer %d long", w.n1:answer(query))
   end)
 end)
+
+describe("a query whose client has stopped sending", function()
+  for where, case in pairs {
+    ["on a single node"] = { nodes = 1, at = "n1" },
+    ["on the follower that it was sent to"] = { at = "n2" },
+    ["on the member that it was handed to"] = { at = "n1" },
+    ["elsewhere, because its follower is busy"] = { at = "n2", beside = "n2" },
+  } do
+    for when, delay_ms in pairs { ["at once"] = 0, later = 100 } do
+      it(("ends if it runs long %s, and the client stopped %s"):format(where, when), function()
+        local w <close> = cluster { nodes = case.nodes }
+        if case.beside then ask(w[case.beside], "long 2") end
+        local node = w[case.at]
+        local query = node:query("long", { timeout_ms = 60000 })
+        if delay_ms > 0 then advance(w, delay_ms) end
+        node.host:client_ended(query)
+        advance(w, 800)
+        assert.is_nil(node:answer(query))
+        advance(w, 300)
+        local code, body = node:reply_to(query)
+        assert.same({ "timeout", case.beside or "" }, { code, running(w) })
+        assert.matches("had shut down its side", body.message)
+      end)
+    end
+  end
+
+  it("is answered if it is short, although it waits for a long command", function()
+    local w <close> = cluster()
+    w.n1:request "long"
+    local queries = {}
+    for _, node in ipairs(w.nodes) do
+      queries[node] = node:query("q", { timeout_ms = 60000 })
+      node.host:client_ended(queries[node])
+    end
+    advance(w, 2500)
+    for _, node in ipairs(w.nodes) do
+      finish(w, node)
+    end
+    advance(w, 200)
+    for node, query in pairs(queries) do
+      assert.equal("ok answer 1 q", node:answer(query))
+    end
+  end)
+end)
