@@ -176,15 +176,16 @@ end
 ---every release. Returns its index.
 function Blocked:halt_by_kills(...)
   local index
-  for _ = 1, 2 do
+  for kills = 0, 1 do
     for _, name in ipairs { ... } do
-      local last
+      local last, crashes
       cluster.eventually(name .. " waits at a gate", function()
-        -- The second field of this file is the entry that is being applied.
+        -- The second field of this file is the entry that is being applied. It is the killed
+        -- process's until the next one has counted that crash in the fourth field.
         local page = cluster.read_file(self.c.nodes[name].data .. "/applying")
-        last, index = index, string.unpack("<I8", page, 9)
+        last, index, crashes = index, string.unpack("<I8 xxxxxxxx I8", page, 9)
         cluster.sleep(500)
-        return index > 0 and index == last
+        return index > 0 and index == last and crashes >= kills
       end)
     end
     self.c:kill(...)
