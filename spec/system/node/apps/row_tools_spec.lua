@@ -125,7 +125,8 @@ describe("with commands that read rows,", function()
       end)
     end
     wait_for_archive()
-    call "command.add { id = 1, again = true } for _ = 1, 4 do command.churn {} end command.add { id = 2 }"
+    call "command.add { id = 1, again = true }"
+    call "for _ = 1, 4 do command.churn {} end command.add { id = 2 }"
     added = tonumber(
       run("sql", "SELECT _index FROM sums WHERE id = 2", "--json", address):match "%d+"
     )
