@@ -205,6 +205,16 @@ describe("the SQL file", function()
       expect_interval(5 * SECOND)
     end)
 
+    it("stretches fully after a write of up to half a second", function()
+      for _, tenths in ipairs { 50, 12, 3 } do
+        finish(expect_interval(tenths * SECOND // 10))
+      end
+      local job = expect_interval(SECOND // 10)
+      wait(SECOND * 4 // 10)
+      finish_scattered(job)
+      finish(expect_interval(5 * SECOND - SECOND * 4 // 10))
+    end)
+
     it("shortens its batches on a disk that is too slow for them", function()
       local job = expect_interval(5 * SECOND)
       wait(100 * SECOND)

@@ -34,6 +34,7 @@
 #define STRETCH_MAX       50 /* which makes the interval 5 seconds */
 #define STRETCH_FALL      4  /* each write divides the stretch by this, once it is not wanted */
 #define STRETCH_WRITE_US  2000000    /* a stretched batch should take at most this long to write */
+#define STRETCH_QUICK_US  500000     /* a write this short says little about a stretched one */
 #define STRETCH_BYTES_MAX 6          /* the most that behind_bytes is multiplied by */
 #define READER_US         3600000000 /* how long a reader is remembered */
 
@@ -75,7 +76,8 @@ static void adjust_stretch(struct rows_writes *writes, bool was_scattered, uint6
     if (was_scattered && now_us >= writes->stretch_us) {
         const uint64_t took_us = now_us - writes->begun_us + 1;
         const uint64_t affordable = stretch_of(writes) * STRETCH_WRITE_US / took_us;
-        writes->stretch = affordable < STRETCH_MAX ? affordable : STRETCH_MAX;
+        const bool is_limited = took_us > STRETCH_QUICK_US && affordable < STRETCH_MAX;
+        writes->stretch = is_limited ? affordable : STRETCH_MAX;
     } else {
         writes->stretch /= STRETCH_FALL;
     }
