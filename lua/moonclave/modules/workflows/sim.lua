@@ -51,6 +51,7 @@ local function crypto_module(missing)
   end
   return api_module("crypto", {
     hmac = crypto.hmac,
+    hex = crypto.hex,
     equal = rawequal,
     random = function(size) return (("."):rep(size):gsub(".", next_byte)) end,
     digest = function(name) missing("moonclave.crypto." .. name:lower()) end,
