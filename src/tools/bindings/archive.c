@@ -482,20 +482,14 @@ int luaopen_moonclave_archive(lua_State *L)
         {"read", read_packed}, {"__close", close_packed}, {"__gc", close_packed}, {NULL, NULL}};
     static const luaL_Reg reader_methods[] = {
         {"select", reader_select}, {"close", close_reader}, {"__gc", close_reader}, {NULL, NULL}};
-    static const luaL_Reg functions[] = {{"contents", new_contents},
-                                         {"meta", decode_meta},
-                                         {"check_format", check_format},
-                                         {"checksum", checksum},
-                                         {"select", select_rows},
-                                         {"reader", new_reader},
-                                         {"check_tables", check_database},
-                                         {"complete_tables", complete_tables},
-                                         {"from_json", from_json},
-                                         {"check_log", check_log},
-                                         {"empty_page", empty_page},
-                                         {"pack_tables", pack_tables},
-                                         {"seen_keys", new_seen_keys},
-                                         {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"contents", new_contents},       {"meta", decode_meta},
+        {"check_format", check_format},   {"checksum", checksum},
+        {"select", select_rows},          {"reader", new_reader},
+        {"check_tables", check_database}, {"complete_tables", complete_tables},
+        {"from_json", from_json},         {"check_log", check_log},
+        {"empty_page", empty_page},       {"pack_tables", pack_tables},
+        {"seen_keys", new_seen_keys},     {NULL, NULL}};
 
     define_type(L, CONTENTS, methods);
     define_type(L, READER, reader_methods);
