@@ -245,6 +245,12 @@ INLINE_CALLS bool mp_read_string(struct mp_reader *reader, struct slice *value)
 
 INLINE_CALLS bool mp_read_array(struct mp_reader *reader, uint32_t *count)
 {
+    bool is_map;
+    uint32_t short_count;
+    if (mp_try_container(reader, &is_map, &short_count)) {
+        if (!is_map) *count = short_count;
+        return !is_map;
+    }
     struct mp_item item;
     if (!mp_read(reader, &item) || item.type != MP_ARRAY) return false;
     *count = item.count;
