@@ -44,6 +44,20 @@ local function keyed(number)
   end)
 end
 
+---A node that has run SELECTs keeps its batches of rows short, until it is restarted.
+---@type fun(measured: features.Work): features.Work
+local function restarted(measured)
+  return function(site, size, count)
+    site.client:close()
+    site.cluster:stop "n1"
+    site.cluster:start "n1"
+    return measured(site, size, count)
+  end
+end
+
+local random_keys = keyed(function() return math.random(STORED) end)
+local ascending_keys = keyed(function() return STORED + 1 end)
+
 ---@type fun(site: features.Site, size: integer): table[]
 local function new_people(site, size) return work.people(size, site:next() * 1000) end
 
@@ -74,11 +88,18 @@ return {
     end),
   },
   {
-    "insert a row under a random key, from 64 clients",
+    "insert under a random key, 64 clients, after SELECTs",
     sizes = { 1 },
     count = 30000,
-    work = keyed(function() return math.random(STORED) end),
-    floor = { name = "ascending keys", work = keyed(function() return STORED + 1 end) },
+    work = random_keys,
+    floor = { name = "ascending keys", work = ascending_keys },
+  },
+  {
+    "insert under a random key, 64 clients, no SELECTs",
+    sizes = { 1 },
+    count = 30000,
+    work = restarted(random_keys),
+    floor = { name = "ascending keys", work = restarted(ascending_keys) },
   },
   {
     "edit a field of a document of %s records",
