@@ -78,6 +78,8 @@ static void report(struct host *host, enum occupancy before)
     queries->note_us = retry_at(host);
     struct mp_map note = scratch_map(host);
     mp_put_boolean(&note, "occupied", is_own);
+    if (queries->yield_until_us > host->now_us)
+        mp_put_u64(&note, "rest_us", queries->yield_until_us - host->now_us);
     note_send(host, &host->leader);
 }
 
