@@ -4,6 +4,8 @@
 --
 --   { lines, first, tagged }  the lines from the number `first` on, as from_json in
 --                             moonclave.lines returns them
+--   { table, rows }           rows that a reader has found (formats.lua)
+--   { note }                  a line for the summary
 --   { progress }              a text for the progress bar
 --   { number, why }           the error that has stopped the child at that line
 local archive = require "moonclave.archive"
@@ -11,6 +13,7 @@ local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local documents = require "moonclave.cli.import.documents"
 local fail = require "moonclave.base.errors".fail
+local formats = require "moonclave.cli.import.formats"
 local line_formats = require "moonclave.lines"
 local process = require "moonclave.process"
 
@@ -82,6 +85,17 @@ local function send_file(path, tables, send)
   if not fine then send(channel.pack { number = first, why = why }) end
 end
 
+local function send_rows(read, options, schema, send)
+  local sink = {
+    rows = function(name, rows) send(channel.pack { rows = rows, table = name }) end,
+    note = function(text) send(channel.pack { note = text }) end,
+    reject = function(number, why) error({ number = number or 0, why = why }) end,
+    display = { wait_text = function(_, text) send(channel.pack { progress = text }) end },
+  }
+  local fine, why = pcall(read, options[1], schema, options, sink)
+  if not fine then send(channel.pack(why.why and why or { number = 0, why = why })) end
+end
+
 -- ---- the parent ----
 
 -- Returns the next message, or nil if the child has read the whole file.
@@ -104,6 +118,7 @@ local function receive(child)
 end
 
 local function add_lines(plan, message)
+  if message.rows then return plan:add_rows(message.table, message.rows) end
   local lines, tagged, before = channel.unpack(message.lines), message.tagged, message.first - 1
   local i = 1
   while lines[i] do
@@ -118,9 +133,13 @@ end
 -- Gives each line of a file that is not blank to plan:add or plan:add_run.
 -- The path "-" is stdin. Stops at the first invalid line, and returns its number and a message.
 -- Raises an error if the file cannot be read.
-function M.read(cluster, path, plan)
+function M.read(cluster, options, plan)
   local tables = next(plan.documents) and plan.documents
-  local child = process.start(function(send) send_file(path, tables, send) end)
+  local read = formats.reader(options)
+  local child = process.start(function(send)
+    if read then return send_rows(read, options, plan.sql_tables, send) end
+    send_file(options[1], tables, send)
+  end)
   local _ <close> = setmetatable({}, {
     __close = function()
       child:kill()
@@ -129,7 +148,9 @@ function M.read(cluster, path, plan)
   })
 
   for message in receive, child do
-    if message.lines then
+    if message.note then
+      table.insert(plan.notes, message.note)
+    elseif message.lines or message.rows then
       local fine, why = pcall(add_lines, plan, message)
       if type(why) == "table" then error(why, 0) end
       if not fine then return plan.number, why end

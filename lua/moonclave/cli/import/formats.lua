@@ -1,0 +1,26 @@
+-- Chooses how `moonclave import` reads a file.
+
+--- Receives what a reader finds in a file.
+---
+--- `rows` takes the name of an SQL table, and some of its rows in the order of the file. Each row
+--- is a msgpack array: the number of its line, and then a value for each declared column, in the
+--- order of the schema. A nil stands for a value that the file lacks.
+---@class ImportSink
+---@field rows fun(table_name: string, rows: string)
+---@field note fun(text: string) adds a line to the summary
+---@field reject fun(number: integer?, why: string) raises the error of a line, or of the whole file
+---@field display table the first argument of backups.each_piece and backups.progress
+
+--- Reads a file, or stdin for "-". It runs in a child process (parser.lua).
+---@alias ImportReader fun(path: string, schema: table<string, table>, options: table, sink: ImportSink)
+
+local M = {}
+
+--- Returns the reader for the command's options, or nil for the lines of an export.
+---@param options table
+---@return ImportReader?
+function M.reader(options)
+  if (options[1] or ""):lower():find "%.[ct]sv$" then return require "moonclave.cli.import.csv" end
+end
+
+return M
