@@ -1,4 +1,5 @@
 -- Chooses how `moonclave import` reads a file.
+local flags = require "moonclave.cli.shell.flags"
 
 --- Receives what a reader finds in a file.
 ---
@@ -16,11 +17,20 @@
 
 local M = {}
 
+local EXTENSIONS = { csv = "csv", tsv = "tsv" }
+
+--- Sets options.format from the file's extension, unless --format has given it.
+---@param options table
+function M.choose(options)
+  options.format = options.format or EXTENSIONS[options[1]:lower():match "%.(%w+)$"] or "export"
+  if M.reader(options) and not options.table then flags.usage "--table is missing" end
+end
+
 --- Returns the reader for the command's options, or nil for the lines of an export.
 ---@param options table
 ---@return ImportReader?
 function M.reader(options)
-  if (options[1] or ""):lower():find "%.[ct]sv$" then return require "moonclave.cli.import.csv" end
+  if options.format:find "^[ct]sv$" then return require "moonclave.cli.import.csv" end
 end
 
 return M
