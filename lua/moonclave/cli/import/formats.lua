@@ -1,4 +1,5 @@
 -- Chooses how `moonclave import` reads a file.
+local backups = require "moonclave.cli.backups"
 local flags = require "moonclave.cli.shell.flags"
 
 --- Receives what a reader finds in a file.
@@ -9,6 +10,7 @@ local flags = require "moonclave.cli.shell.flags"
 ---@class ImportSink
 ---@field rows fun(table_name: string, rows: string)
 ---@field note fun(text: string) adds a line to the summary
+---@field places fun(fields: table) sets fields of the plan's ImportPlaces
 ---@field reject fun(number: integer?, why: string) raises the error of a line, or of the whole file
 ---@field display table the first argument of backups.each_piece and backups.progress
 
@@ -31,6 +33,17 @@ end
 ---@return ImportReader?
 function M.reader(options)
   if options.format:find "^[ct]sv$" then return require "moonclave.cli.import.csv" end
+end
+
+--- Calls `take` with each piece of the text of the command's file, and then with nil.
+---@param display table
+---@param options table
+---@param take fun(text: string?)
+function M.each_piece(display, options, take)
+  backups.each_piece(display, "checking", options[1], function(bytes)
+    take(bytes)
+    return true
+  end)
 end
 
 return M
