@@ -44,6 +44,11 @@ static int64_t days_until(int64_t year, int64_t month)
     return 365 * y + divide(y, 4) - divide(y, 100) + divide(y, 400) + (153 * m + 2) / 5 - 719468;
 }
 
+int64_t dates_days_since_1970(int64_t year, int64_t month, int64_t day)
+{
+    return days_until(year, month) + day - 1;
+}
+
 /* Returns the date of a time in seconds since 1970. Raises if the time is out of range. */
 static struct date split(lua_State *L, int64_t seconds)
 {
@@ -311,7 +316,7 @@ static int os_time(lua_State *L)
     for (enum field field = YEAR; field < YDAY; field++)
         given[field] = check_field(L, field);
 
-    const int64_t days = days_until(given[YEAR], given[MONTH]) + given[DAY] - 1;
+    const int64_t days = dates_days_since_1970(given[YEAR], given[MONTH], given[DAY]);
     const int64_t seconds = days * DAY_S + given[HOUR] * 3600 + given[MIN] * 60 + given[SEC];
     const struct date date = split(L, seconds);
     is_sandbox(L) ? assign_fields(L, &date) : set_fields(L, &date);

@@ -5,10 +5,14 @@
 
 #include <lua.h>
 #include <stdbool.h>
+#include <stdint.h>
 
 /* Sets `date` and `time` in the field `name` of the table on top, and creates that field if it is
  * missing. If `is_replicated`, the Lua state is a sandbox: the functions cost steps, and have no
  * clock. */
 void dates_add_module(lua_State *L, const char *name, bool is_replicated);
+
+/* Returns the days from 1970 to a date. The month and the day may be outside their usual range. */
+int64_t dates_days_since_1970(int64_t year, int64_t month, int64_t day);
 
 #endif

@@ -11,16 +11,47 @@
 
 struct lua_State;
 
-/* What the user's flags and the file's format say about its cells. */
-struct cell_style;
+/* A period in which a time zone has one offset from UTC. It begins when the previous one ends. */
+struct zone_period {
+    int64_t end_s; /* since 1970; the last period has INT64_MAX */
+    int64_t offset_s;
+};
+
+/* What the user's flags and the file's format say about its cells. Zero means undecided. */
+struct cell_style {
+    char decimal_mark; /* '.' or ',' */
+    enum { DATES_UNDECIDED, DATES_DAY_FIRST, DATES_MONTH_FIRST } dates;
+    enum { APOSTROPHES_UNDECIDED, APOSTROPHES_KEEP, APOSTROPHES_REMOVE } apostrophes;
+    bool accepts_rounded;
+    bool is_verbatim;
+    bool has_semicolons; /* between its cells, so a comma may be a decimal mark */
+    const struct zone_period *periods;
+    size_t period_count;
+};
 
 /* Pushes a userdata with the style for the command's options, which are the table at this stack
- * index. The result is valid while Lua keeps that userdata. */
+ * index. The result is valid while Lua keeps that userdata. It takes the zone from the option
+ * `zone_periods` (lua/moonclave/cli/import/zone.lua). */
 struct cell_style *cell_push_style(struct lua_State *L, int options);
 
 /* Appends the value of a cell that is not NULL as msgpack. Otherwise fails with BAD_REQUEST, and
  * leaves `out` unchanged. The error is meant to follow the name of the column and a colon. */
 enum error_code cell_read(const struct cell_style *style, const struct sql_column *column,
                           struct slice text, struct buffer *out, struct error *error);
+
+/* Returns true if the column has plain text, rather than documents or another type. */
+bool cell_is_text_column(const struct sql_column *column);
+
+/* Returns the text without the white space around it. */
+struct slice cell_trim(struct slice text);
+
+/* Returns true if a decimal number, such as "-1.5e3", is a usual text for the float that is nearest
+ * to it, so that storing `value` loses none of its digits. */
+bool cell_float_keeps_digits(double value, struct slice number);
+
+/* Sets the error to the beginning of the cell's text, quoted and safe for a terminal, followed by a
+ * space and the formatted reason. Returns BAD_REQUEST. */
+enum error_code cell_reject(struct error *error, struct slice text, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
 
 #endif

@@ -1,0 +1,270 @@
+/* See cells.h. Numbers and times have files of their own. */
+#include "tools/bindings/cells/internal.h"
+
+#include "replicated/codecs/document.h"
+#include "replicated/codecs/json_tokens.h"
+#include "tools/bindings/cells/formula.h"
+#include "tools/bindings/common/fields.h"
+
+#include <ctype.h>
+#include <stdarg.h>
+
+#define SHOWN_BYTES 48 /* of a cell, in an error */
+
+/* ---- the style ---- */
+
+struct cell_style *cell_push_style(lua_State *L, int options)
+{
+    options = lua_absindex(L, options);
+    const struct slice decimal = field_slice(L, options, "decimal"),
+                       dates = field_slice(L, options, "dates"),
+                       apostrophes = field_slice(L, options, "apostrophes"),
+                       periods = field_slice(L, options, "zone_periods");
+
+    struct {
+        struct cell_style style;
+        struct zone_period periods[];
+    } *object = lua_newuserdatauv(L, sizeof *object + periods.size, 0);
+    if (periods.size > 0) memcpy(object->periods, periods.data, periods.size);
+
+    struct cell_style *style = &object->style;
+    *style = (struct cell_style){.accepts_rounded = field_boolean(L, options, "accept_rounded"),
+                                 .is_verbatim = field_boolean(L, options, "verbatim"),
+                                 .periods = object->periods,
+                                 .period_count = periods.size / sizeof *object->periods};
+    if (slice_is(decimal, "point")) style->decimal_mark = '.';
+    if (slice_is(decimal, "comma")) style->decimal_mark = ',';
+    if (slice_is(dates, "dmy")) style->dates = DATES_DAY_FIRST;
+    if (slice_is(dates, "mdy")) style->dates = DATES_MONTH_FIRST;
+    if (slice_is(apostrophes, "keep") || style->is_verbatim) style->apostrophes = APOSTROPHES_KEEP;
+    if (slice_is(apostrophes, "remove")) style->apostrophes = APOSTROPHES_REMOVE;
+    return style;
+}
+
+/* ---- errors ---- */
+
+/* Appends printable characters as they are, and all other bytes as \xNN. */
+static void append_harmless(struct buffer *out, struct slice text)
+{
+    size_t valid_end = 0;
+    for (size_t i = 0; i < text.size; i++) {
+        if (i >= valid_end) valid_end = i + utf8_valid_size(slice_from(text, i));
+        const uint8_t byte = text.data[i];
+        if (i >= valid_end || byte < ' ' || byte == 0x7f)
+            buffer_append_format(out, "\\x%02x", byte);
+        else if (byte == 0xc2 && text.data[i + 1] < 0xa0) /* a C1 control character */
+            buffer_append_format(out, "\\u{%x}", text.data[++i]);
+        else
+            buffer_append_byte(out, byte);
+    }
+}
+
+enum error_code cell_reject(struct error *error, struct slice text, const char *format, ...)
+{
+    char reason[ERROR_TEXT_MAX];
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(reason, sizeof reason, format, arguments);
+    va_end(arguments);
+
+    const size_t size = utf8_prefix_size(text, SHOWN_BYTES);
+    struct buffer shown = {0};
+    buffer_append_byte(&shown, '"');
+    append_harmless(&shown, slice_of(text.data, size));
+    buffer_append_text(&shown, size < text.size ? "...\"" : "\"");
+    error_set(error, ERROR_BAD_REQUEST, "%.*s %s", SLICE_PRINTF(shown), reason);
+    buffer_deinit(&shown);
+    return ERROR_BAD_REQUEST;
+}
+
+static enum error_code reject_encoding(struct error *error, struct slice text)
+{
+    return cell_reject(error, text,
+                       "is not UTF-8: name the file's encoding, as in --encoding windows-1252");
+}
+
+/* ---- strings and bytes ---- */
+
+static enum error_code read_string(const struct cell_style *style, struct slice text,
+                                   struct buffer *out, struct error *error)
+{
+    if (!utf8_valid(text)) return reject_encoding(error, text);
+    if (text.size > 0 && memchr(text.data, 0, text.size))
+        return cell_reject(error, text, "has a zero byte, which a string column cannot hold");
+
+    struct buffer restored = {0};
+    if (style->apostrophes != APOSTROPHES_KEEP && cell_has_apostrophes(text)) {
+        if (style->apostrophes == APOSTROPHES_UNDECIDED)
+            return cell_reject(error, text,
+                               "has an apostrophe that an export may have added, to keep it from "
+                               "being a formula: add --apostrophes remove, or --apostrophes keep");
+        cell_remove_apostrophes(text, &restored);
+        text = buffer_slice(&restored);
+    }
+
+    mp_write_string_head(out, (uint32_t)text.size, true);
+    buffer_append_slice(out, text);
+    buffer_deinit(&restored);
+    return ERROR_OK;
+}
+
+static int hex_value(uint8_t digit)
+{
+    return isdigit(digit) ? digit - '0' : tolower(digit) - 'a' + 10;
+}
+
+/* Other text is not taken as it is, because `sqlite3 -csv` cuts a blob at its first zero byte. */
+static enum error_code read_bytes(struct slice text, struct buffer *out, struct error *error)
+{
+    struct slice hex = text;
+    struct buffer bytes = {0};
+    const bool has_prefix = slice_take_prefix(&hex, "\\x");
+    for (; hex.size >= 2 && isxdigit(hex.data[0]) && isxdigit(hex.data[1]);
+         hex = slice_from(hex, 2))
+        buffer_append_byte(&bytes, (uint8_t)(hex_value(hex.data[0]) << 4 | hex_value(hex.data[1])));
+
+    const bool is_valid = has_prefix && hex.size == 0;
+    if (is_valid) mp_write_string(out, buffer_slice(&bytes));
+    buffer_deinit(&bytes);
+    if (is_valid) return ERROR_OK;
+    return cell_reject(error, text,
+                       "is not bytes in hexadecimal, such as \\x00ff. If the data is from SQLite, "
+                       "import the database file itself");
+}
+
+/* ---- booleans ---- */
+
+/* The words of databases and of people, and then those of spreadsheets in other languages. Only
+ * ASCII letters may have another case. */
+static const struct {
+    const char *yes, *no;
+} booleans[] = {
+    {"true", "false"},
+    {"t", "f"},
+    {"1", "0"},
+    {"yes", "no"},
+    {"y", "n"},
+    {"on", "off"},
+    {"ja", "nein"},
+    {"oui", "non"},
+    {"WAHR", "FALSCH"},
+    {"VRAI", "FAUX"},
+    {"VERO", "FALSO"},
+    {"VERDADERO", "FALSO"},
+    {"VERDADEIRO", "FALSO"},
+    {"WAAR", "ONWAAR"},
+    {"SANT", "FALSKT"},
+    {"SAND", "FALSK"},
+    {"SANN", "USANN"},
+    {"TOSI", "EPÄTOSI"},
+    {"PRAWDA", "FAŁSZ"},
+    {"PRAVDA", "NEPRAVDA"},
+    {"IGAZ", "HAMIS"},
+    {"DOĞRU", "YANLIŞ"},
+    {"ИСТИНА", "ЛОЖЬ"},
+};
+
+static enum error_code read_boolean(struct slice text, struct buffer *out, struct error *error)
+{
+    for (size_t i = 0; i < sizeof booleans / sizeof *booleans; i++) {
+        const bool is_true = slice_is_word(text, booleans[i].yes);
+        if (!is_true && !slice_is_word(text, booleans[i].no)) continue;
+        mp_write_boolean(out, is_true);
+        return ERROR_OK;
+    }
+    return cell_reject(error, text, "is not a boolean: write true or false, yes or no, or 1 or 0");
+}
+
+/* ---- documents ---- */
+
+struct document {
+    const struct cell_style *style;
+    struct slice text;
+    struct error *error;
+};
+
+static bool check_token(void *context, const struct json_token *token)
+{
+    const struct document *document = context;
+    if (token->type != JSON_FLOAT && token->type != JSON_LARGE_INTEGER) return true;
+    struct slice number = slice_of(document->text.data + token->offset, 0);
+    while (token->offset + number.size < document->text.size &&
+           strchr("0123456789.eE+-", number.data[number.size]))
+        number.size++;
+    return cell_check_digits(document->style, token->number, number, number, document->error) ==
+           ERROR_OK;
+}
+
+/* The plan of the import checks the type of the document, as it does for all formats. */
+static enum error_code read_document(const struct cell_style *style,
+                                     const struct sql_column *column, struct slice text,
+                                     struct buffer *out, struct error *error)
+{
+    slice_take_prefix(&text, "\xef\xbb\xbf"); /* document_from_text allows a byte order mark. */
+    if (slice_is(text, "null") && !column->optional)
+        return cell_reject(error, text, "is not a list or a map");
+
+    const size_t size_before = out->size;
+    struct error syntax;
+    if (!document_from_text(text, out, &syntax)) {
+        struct slice reason = slice_text(syntax.text);
+        slice_take_prefix(&reason, "line 1 ");
+        return cell_reject(error, text, "is not JSON: at its %.*s", SLICE_PRINTF(reason));
+    }
+
+    struct document document = {style, text, error};
+    if (json_parse(text.data, text.size, check_token, &document, &(size_t){0}) != JSON_STOPPED)
+        return ERROR_OK;
+    out->size = size_before;
+    return ERROR_BAD_REQUEST;
+}
+
+/* ---- cells ---- */
+
+static bool is_space(uint8_t byte)
+{
+    return byte == ' ' || (byte >= '\t' && byte <= '\r');
+}
+
+struct slice cell_trim(struct slice text)
+{
+    while (text.size > 0) {
+        const uint8_t *end = text.data + text.size;
+        if (is_space(end[-1]))
+            text.size--;
+        else if (text.size >= 2 && memcmp(end - 2, NO_BREAK_SPACE, 2) == 0)
+            text.size -= 2;
+        else if (is_space(text.data[0]))
+            text = slice_from(text, 1);
+        else if (!slice_take_prefix(&text, NO_BREAK_SPACE))
+            break;
+    }
+    return text;
+}
+
+bool cell_is_text_column(const struct sql_column *column)
+{
+    return column->json.size == 0 && strcmp(column->type->name, "string") == 0;
+}
+
+static enum error_code read_trimmed(const struct cell_style *style, const struct sql_column *column,
+                                    struct slice text, struct buffer *out, struct error *error)
+{
+    const char *type = column->type->name;
+    if (strcmp(type, "bytes") == 0) return read_bytes(text, out, error);
+    if (text.size == 0) return cell_reject(error, text, "is empty text, which is not a value here");
+    if (!utf8_valid(text)) return reject_encoding(error, text);
+
+    if (column->json.size > 0) return read_document(style, column, text, out, error);
+    if (strcmp(type, "boolean") == 0) return read_boolean(text, out, error);
+    if (strcmp(type, "number") == 0) return cell_read_number(style, text, out, error);
+    if (cell_begins_with_date(text)) return cell_read_time(style, text, out, error);
+    return cell_read_integer(style, text, out, error);
+}
+
+enum error_code cell_read(const struct cell_style *style, const struct sql_column *column,
+                          struct slice text, struct buffer *out, struct error *error)
+{
+    if (cell_is_text_column(column)) return read_string(style, text, out, error);
+    return read_trimmed(style, column, cell_trim(text), out, error);
+}
