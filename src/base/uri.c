@@ -52,18 +52,21 @@ static enum error_code decode_piece(struct slice text, struct buffer *decoded, s
 /* Decoding never makes text longer: reserving memory for all of it at once keeps the slices
  * valid. */
 static enum error_code read_pairs(struct slice query, struct pair *pairs, size_t *count,
-                                  struct buffer *decoded)
+                                  struct buffer *decoded, struct error *error)
 {
     buffer_reserve(decoded, query.size + 1);
     while (query.size > 0) {
         struct slice text = slice_split(&query, '&');
         if (text.size == 0) continue;
-        if (*count == URI_QUERY_MAX) return ERROR_BAD_REQUEST;
+        if (*count == URI_QUERY_MAX)
+            return error_set(error, ERROR_BAD_REQUEST,
+                             "the query string has more than %d parameters: send them in the body",
+                             URI_QUERY_MAX);
         struct pair *pair = &pairs[*count];
         pair->order = (*count)++;
         struct slice name = slice_split(&text, '=');
         if (decode_piece(name, decoded, &pair->name) || decode_piece(text, decoded, &pair->value))
-            return ERROR_BAD_REQUEST;
+            return error_set(error, ERROR_BAD_REQUEST, "the query string %s", URI_BROKEN_ESCAPE);
     }
     return ERROR_OK;
 }
@@ -87,12 +90,12 @@ static size_t keep_last(struct pair *pairs, size_t count)
     return kept;
 }
 
-enum error_code uri_query_to_value(struct slice query, struct buffer *out)
+enum error_code uri_query_to_value(struct slice query, struct buffer *out, struct error *error)
 {
     struct pair pairs[URI_QUERY_MAX];
     struct buffer decoded = {0};
     size_t count = 0;
-    enum error_code code = read_pairs(query, pairs, &count, &decoded);
+    enum error_code code = read_pairs(query, pairs, &count, &decoded, error);
     if (code == ERROR_OK) {
         count = keep_last(pairs, count);
         mp_write_map(out, (uint32_t)count);
@@ -110,7 +113,7 @@ enum error_code uri_query_to_lists(struct slice query, struct buffer *out)
     struct pair pairs[URI_QUERY_MAX];
     struct buffer decoded = {0};
     size_t count = 0;
-    enum error_code code = read_pairs(query, pairs, &count, &decoded);
+    enum error_code code = read_pairs(query, pairs, &count, &decoded, NULL);
 
     if (code == ERROR_OK) {
         if (count > 1) qsort(pairs, count, sizeof *pairs, compare_pairs);

@@ -29,6 +29,11 @@ end
 ---Raises an error if a default does not have its type.
 function M.checker(place, form, ignores_unknown) return (checkers(place, form, ignores_unknown)) end
 
+---Returns `read_form(table)` for the normal form of a record. That function removes the blank
+---fields of an HTML form and converts its checkboxes (src/node/script/api/form.h). It returns
+---nothing, or the name of a blank field that is ambiguous.
+function M.form_reader(place, form) return (select(3, checkers(place, form))) end
+
 ---Returns `shape(value)` for the normal form of a result. That function returns a copy with only
 ---the declared fields, or nil and a message if the value does not have the declared shape.
 function M.result_checker(place, form)

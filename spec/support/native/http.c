@@ -176,7 +176,7 @@ static enum error_code decode_form(struct slice in, struct buffer *out, struct e
 
 static enum error_code decode_query(struct slice in, struct buffer *out, struct error *error)
 {
-    return error_set(error, uri_query_to_value(in, out), "broken escape");
+    return uri_query_to_value(in, out, error);
 }
 
 static int percent_decode(lua_State *L)

@@ -123,8 +123,7 @@ enum error_code options_read_query(struct slice query, struct request *request,
 {
     struct buffer own = {0}, *all = arguments != NULL ? arguments : &own;
     if (query.size == 0) return ERROR_OK;
-    enum error_code code = uri_query_to_value(query, all);
-    if (code != ERROR_OK) error_set(error, code, "%s", URI_QUERY_MALFORMED);
+    enum error_code code = uri_query_to_value(query, all, error);
     if (request == NULL) return code;
     if (code == ERROR_OK) code = read_common(buffer_slice(all), true, request, error);
     if (code == ERROR_OK)

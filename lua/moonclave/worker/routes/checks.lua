@@ -9,12 +9,15 @@ local null, object = native.null, native.object
 local NESTED = { list = true, map = true, record = true }
 local FIELDS_MAX = 20 -- as MISTAKES_MAX in src/replicated/vm/type_rules.c
 local WARNING = "the request succeeded, but its response is not the one that the route declares"
+local BLANK_IN_PATCH = "%s: '%s' is blank, which could mean to keep its value or to clear it: "
+  .. "leave it out, or send null in JSON"
 
 local function fail(place, format, ...) error(("api.lua: %s" .. format):format(place, ...), 0) end
 
 local function is_read(pattern) return pattern:find "^GET " or pattern:find "^HEAD " end
 
 -- ---- the parts of a request: each function returns the value that is then checked in place ----
+-- A second result is true if the value has the fields of an HTML form.
 
 -- Returns the value of a name that a query string or form has given once or more.
 local function value_of(values, field)
@@ -26,7 +29,7 @@ local function record_of(lists, form)
   for name, values in pairs(lists) do
     record[name] = value_of(values, form.fields[name])
   end
-  return record
+  return record, true
 end
 
 local function read_params(request) return request.params end
@@ -37,7 +40,7 @@ local function read_query(request, form)
     local value = value_of(values, form.fields[name])
     if value == values then request.query[name] = values end
   end
-  return request.query
+  return request.query, true
 end
 
 -- `curl -d` labels JSON as a form. A real form would escape the brace or the bracket.
@@ -128,9 +131,19 @@ local function input_of(part, form, place, ignores_unknown)
     is_record and form or { type = "record", fields = { body = form } },
     ignores_unknown
   )
+  local read_form = form.fields and types.form_reader(place, form)
 
   function input.read(request)
-    local value = part.read(request, form)
+    local value, has_form_fields = part.read(request, form)
+    local blank = has_form_fields and read_form(value)
+    if blank then
+      local message = BLANK_IN_PATCH:format(part.label, blank)
+      error {
+        code = "bad_request",
+        message = message,
+        fields = { { path = blank, rule = "type" } },
+      }
+    end
     if is_record then return value end
     return { body = value }
   end

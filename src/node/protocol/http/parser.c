@@ -200,9 +200,17 @@ static int head_too_large(struct http_connection *connection)
 {
     connection->status = 431;
     error_set(&connection->failure, ERROR_TOO_LARGE,
-              "the request's head has more than %zu bytes (http_header_bytes_max) or %d headers. "
+              "the request's head has more than %zu bytes (http_header_bytes_max). "
               "Send long arguments in the body" OR_RAISE_ON_NODE(http_header_bytes_max),
-              connection->limits.head_bytes_max, HEADERS_MAX);
+              connection->limits.head_bytes_max);
+    return STOP;
+}
+
+static int too_many_headers(struct http_connection *connection)
+{
+    connection->status = 431;
+    error_set(&connection->failure, ERROR_TOO_LARGE,
+              "the request has more than %d headers: send fewer", HEADERS_MAX);
     return STOP;
 }
 
@@ -248,7 +256,7 @@ static int on_name(http_parser *parser, const char *at, size_t size)
     struct http_connection *connection = parser->data;
     if (connection->progress == PROGRESS_BODY) return 0;
     if (connection->span_count == 0 || connection->in_value) {
-        if (connection->span_count == HEADERS_MAX) return head_too_large(connection);
+        if (connection->span_count == HEADERS_MAX) return too_many_headers(connection);
         connection->spans[connection->span_count++].name_at = connection->head.size;
     }
     connection->in_value = false;

@@ -432,7 +432,7 @@ static void begin(struct api *api, uint64_t id, const struct route *route,
                   const struct http_request *request, const struct slice *params)
 {
     struct exchange *exchange = exchange_add(api->vm, id, route);
-    struct error error = {.text = "the path or the query has a broken escape (%XX)"};
+    struct error error;
 
     const struct access *access = request->access;
     if (access != NULL && route != api->vm->authenticate.list) exchange->caller = *access;
@@ -447,7 +447,7 @@ static void begin(struct api *api, uint64_t id, const struct route *route,
     exchange->is_head = slice_is(request->method, "HEAD");
     exchange->may_format = route != api->vm->authenticate.list;
 
-    if (request_push(exchange->thread.L, route, request, params) ||
+    if (request_push(exchange->thread.L, route, request, params, &error) ||
         (route != api->vm->authenticate.list && retries_init(&exchange->retries, request, &error)))
         reject_malformed(api, exchange, error.text);
     else

@@ -267,7 +267,7 @@ static void set_string(lua_State *L, const char *name, struct slice value)
 }
 
 static enum error_code push_params(lua_State *L, const struct route *route,
-                                   const struct slice *params)
+                                   const struct slice *params, struct error *error)
 {
     struct buffer *decoded = &vm_of(L)->api->scratch;
     lua_newtable(L);
@@ -275,7 +275,8 @@ static enum error_code push_params(lua_State *L, const struct route *route,
         const struct segment *segment = &route->segments[i];
         if (segment->kind == SEGMENT_LITERAL) continue;
         buffer_clear(decoded);
-        if (uri_percent_decode(*params++, false, decoded)) return ERROR_BAD_REQUEST;
+        if (uri_percent_decode(*params++, false, decoded))
+            return error_set(error, ERROR_BAD_REQUEST, "the path %s", URI_BROKEN_ESCAPE);
         value_push_text(L, segment->text);
         value_push_text(L, buffer_slice(decoded));
         lua_rawset(L, -3);
@@ -283,7 +284,7 @@ static enum error_code push_params(lua_State *L, const struct route *route,
     return ERROR_OK;
 }
 
-static enum error_code push_query(lua_State *L, struct slice query)
+static enum error_code push_query(lua_State *L, struct slice query, struct error *error)
 {
     if (query.size == 0) {
         lua_newtable(L);
@@ -291,8 +292,9 @@ static enum error_code push_query(lua_State *L, struct slice query)
     }
     struct buffer *decoded = &vm_of(L)->api->scratch;
     buffer_clear(decoded);
-    if (uri_query_to_value(query, decoded)) return ERROR_BAD_REQUEST;
-    return value_push_bytes(L, buffer_slice(decoded)) ? ERROR_OK : ERROR_INTERNAL;
+    if (uri_query_to_value(query, decoded, error)) return ERROR_BAD_REQUEST;
+    if (value_push_bytes(L, buffer_slice(decoded))) return ERROR_OK;
+    return error_set(error, ERROR_INTERNAL, "the query string cannot be read");
 }
 
 /* Joins the values of equal names: RFC 9110, section 5.3, and for cookies RFC 9113, section
@@ -316,7 +318,8 @@ static void push_headers(lua_State *L, const struct http_request *request)
 }
 
 enum error_code request_push(lua_State *L, const struct route *route,
-                             const struct http_request *request, const struct slice *params)
+                             const struct http_request *request, const struct slice *params,
+                             struct error *error)
 {
     lua_pushcfunction(L, handle);
     lua_rawgeti(L, LUA_REGISTRYINDEX, route->handler);
@@ -341,10 +344,10 @@ enum error_code request_push(lua_State *L, const struct route *route,
     struct mp_reader user = mp_reader_of(access->user);
     if (!mp_at_end(&user) && value_push_arguments(L, &user)) lua_setfield(L, -2, "user");
 
-    enum error_code code = push_params(L, route, params);
+    enum error_code code = push_params(L, route, params, error);
     if (code) return code;
     lua_setfield(L, -2, "params");
-    code = push_query(L, request->query);
+    code = push_query(L, request->query, error);
     if (code) return code;
     lua_setfield(L, -2, "query");
 

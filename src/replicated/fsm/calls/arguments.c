@@ -10,6 +10,7 @@
 #include "replicated/fsm/calls/calls.h"
 
 #include "base/msgpack/mp.h"
+#include "replicated/fsm/calls/arguments.h"
 #include "replicated/fsm/core/app.h"
 #include "replicated/fsm/handles/handles.h"
 #include "replicated/vm/type_rules.h"
@@ -71,12 +72,18 @@ int fsm_check_result(lua_State *L)
     return 1;
 }
 
-enum fsm_argument fsm_argument(const struct fsm *fsm, struct slice function, struct slice argument)
+const struct type_rule *fsm_arguments_rule(const struct fsm *fsm, struct slice function)
 {
     const struct fsm_function *found = fsm_find(&fsm->app->queries, function);
     if (!found) found = fsm_find(&fsm->app->commands, function);
-    for (uint64_t i = 0; found && found->rule && i < found->rule->count; i++) {
-        const struct type_rule *field = &found->rule->inner[i];
+    return found ? found->rule : NULL;
+}
+
+enum fsm_argument fsm_argument(const struct fsm *fsm, struct slice function, struct slice argument)
+{
+    const struct type_rule *rule = fsm_arguments_rule(fsm, function);
+    for (uint64_t i = 0; rule && i < rule->count; i++) {
+        const struct type_rule *field = &rule->inner[i];
         if (slice_equal(field->name, argument))
             return field->kind == TYPE_LIST ? FSM_ARGUMENT_LIST : FSM_ARGUMENT_OTHER;
     }

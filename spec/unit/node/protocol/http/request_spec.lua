@@ -269,7 +269,9 @@ describe("the HTTP parser's limits", function()
   it("reject more than 100 headers", function()
     local head = "GET / HTTP/1.1\r\nhost: h\r\n"
     assert.equal(100, #one(head .. ("a: b\r\n"):rep(99) .. "\r\n").headers)
-    assert.equal(431, rejected(head .. ("a: b\r\n"):rep(100) .. "\r\n").status)
+    local failure = rejected(head .. ("a: b\r\n"):rep(100) .. "\r\n")
+    assert.equal(431, failure.status)
+    assert.matches("has more than 100 headers", failure.message)
   end)
 
   it("apply to each request, not to the connection", function()
