@@ -1,5 +1,6 @@
 local exec = require "moonclave.cli.exec"
 local flags = require "moonclave.cli.shell.flags"
+local format = require "moonclave.base.format"
 local level = require "moonclave.cli.deploy.level"
 
 local function read_code(path)
@@ -9,9 +10,6 @@ local function read_code(path)
   local code, problem = file:read "a"
   return code or flags.usage("%s: %s", path, problem)
 end
-
--- Skips a byte order mark and a shebang, as Lua does in a file. The line numbers stay the same.
-local function without_header(code) return (code:gsub("^\u{FEFF}", ""):gsub("^#![^\n]*", "")) end
 
 return {
   summary = "run Lua as one transaction, to repair data without a deploy",
@@ -97,8 +95,9 @@ names it and changes nothing, until you add --accept-deploy with its index.
     if (options[1] == nil) == (options.eval == nil) then
       flags.usage "give either a FILE, or -e CODE"
     end
-    options.code = options.eval and table.concat(options.eval, "\n")
-      or without_header(read_code(options[1]))
+    options.code = format.without_header(
+      options.eval and table.concat(options.eval, "\n") or read_code(options[1])
+    )
     if not options.code:find "%S" then flags.usage "the code is empty" end
   end,
   run = function(options, cluster)

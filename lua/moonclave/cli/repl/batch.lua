@@ -6,6 +6,7 @@ local hints = require "moonclave.cli.repl.hints"
 local lines = require "moonclave.cli.repl.lines"
 local printable = require "moonclave.base.format".printable
 local reader = require "moonclave.cli.repl.reader"
+local without_header = require "moonclave.base.format".without_header
 
 local M = {}
 
@@ -94,7 +95,7 @@ end
 function M.expressions(session, texts)
   local console = new_console(session)
   for _, text in ipairs(texts) do
-    if not M.run(console, text) then return 1 end
+    if not M.run(console, without_header(text)) then return 1 end
     if console.over then break end
   end
   return 0
@@ -103,7 +104,15 @@ end
 -- Runs inputs from a pipe, each as soon as it is complete. Returns the exit code.
 function M.lines(session, file)
   local console = new_console(session)
-  for text in lines.inputs(file:lines()) do
+  local read_line, is_first = file:lines(), true
+  local function next_line()
+    local line = read_line()
+    if line and is_first then line = without_header(line) end
+    is_first = false
+    return line
+  end
+
+  for text in lines.inputs(next_line) do
     if not M.run(console, text) then return 1 end
     io.stdout:flush()
     if console.over then break end

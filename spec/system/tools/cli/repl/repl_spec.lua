@@ -735,6 +735,11 @@ describe("moonclave repl", function()
       assert.same({ 0, "5\n", "" }, { run({ address }, "quit = 5\nquit\n") })
     end)
 
+    it("skips a byte order mark and a shebang at the start of a pipe", function()
+      local code, text = run({ address }, "\u{FEFF}#!/usr/bin/env -S moonclave repl\n#'ab'\n")
+      assert.same({ 0, "2\n" }, { code, text })
+    end)
+
     it("reads from a pipe, and runs each input as soon as it is complete", function()
       local code, text, complaint = run(
         { address },
