@@ -81,10 +81,11 @@ static const struct row {
      ": when memory is collected differs between nodes"},
     {"string.format: ", UNAVAILABLE, ": it differs between nodes"},
     {"the global '", "' cannot be set", ": a state machine keeps what it knows in its state"},
+    {"", "unexpected symbol near '<\\255>'", ": save the file as UTF-8"},
     {"", "was not loaded with the app", ": require it at the top of fsm.lua"},
     {"the app has no module '", "'",
-     ": add its file, or run `luarocks --lua-version 5.4 --tree lua_modules install ROCK` in "
-     "the app's folder. Only api.lua can use a module in C"},
+     ": add its file, in the same letter case, or run `luarocks --lua-version 5.4 --tree "
+     "lua_modules install ROCK` in the app's folder. Only api.lua can use a module in C"},
     {"", " is compiled code", ": an app's files are text"},
     {"", "this block is too long", ": move parts of it into functions"},
     /* Values outside the state. */

@@ -18,6 +18,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <sys/stat.h>
 
 #define FOLDERS_DEEP_MAX 12
@@ -34,9 +35,10 @@ struct files {
     struct bundle_source *list;
     size_t count, capacity;
     size_t bytes;
-    size_t root_size;        /* The length of the path of the app's folder, with its slash. */
-    struct buffer *left_out; /* See bundle_read. */
-    const char *pinned;      /* The path of PINNED_FOLDER, or null if the app has none. */
+    size_t root_size;            /* The length of the path of the app's folder, with its slash. */
+    struct buffer *left_out;     /* See bundle_read. */
+    const char *pinned;          /* The path of PINNED_FOLDER, or null if the app has none. */
+    char main[sizeof MAIN_FILE]; /* The name of MAIN_FILE in any letter case, if it was seen. */
 };
 
 /* ---- the folder ---- */
@@ -45,6 +47,27 @@ static bool is_lua(const char *name)
 {
     size_t size = strlen(name);
     return size > 4 && strcmp(name + size - 4, ".lua") == 0;
+}
+
+static bool is_public(const char *relative)
+{
+    return strncmp(relative, BUNDLE_PUBLIC, strlen(BUNDLE_PUBLIC)) == 0;
+}
+
+bool bundle_is_editor_copy(struct slice path)
+{
+    /* The endings that could also be a format, as in game.save, count only after another one. */
+    static const char *const patterns[] = {
+        "*~",       "#*#",     "~$*",      "*.bak",          "*.orig",  "*.rej",
+        "*.sw[op]", "*.*.old", "*.*.save", "*.*.save.[0-9]", "*.*.tmp", "*___jb_???___"};
+    char name[NAME_MAX + 1];
+    const uint8_t *slash = memrchr(path.data, '/', path.size);
+    if (slash != NULL) path = slice_from(path, (size_t)(slash + 1 - path.data));
+    if (!slice_to_text(path, name, sizeof name)) return false;
+    for (size_t i = 0; i < sizeof patterns / sizeof *patterns; i++) {
+        if (fnmatch(patterns[i], name, FNM_CASEFOLD) == 0) return true;
+    }
+    return false;
 }
 
 /* Hidden files belong to editors and version control; spec/ and sim.lua are tests of the app. */
@@ -105,8 +128,10 @@ static enum error_code read_path(const char *path, int depth, struct files *file
         const char *relative = depth == 0 ? MAIN_FILE : path + files->root_size;
         if (strcmp(relative, "secrets.lua") == 0)
             return error_set(error, ERROR_SCRIPT, "%s " KEPT_SECRETS, path);
-        bool is_public = strncmp(relative, BUNDLE_PUBLIC, strlen(BUNDLE_PUBLIC)) == 0;
-        if (depth == 0 || (S_ISREG(info.st_mode) && (is_lua(path) || is_public)))
+        if (strcasecmp(relative, MAIN_FILE) == 0) strcpy(files->main, relative);
+        const bool is_wanted =
+            is_public(relative) ? !bundle_is_editor_copy(slice_text(relative)) : is_lua(path);
+        if (depth == 0 || (S_ISREG(info.st_mode) && is_wanted))
             return read_file(path, relative, files, error);
         if (files->left_out != NULL) buffer_append_format(files->left_out, "%s\n", relative);
         return ERROR_OK;
@@ -261,8 +286,10 @@ enum error_code bundle_read(const char *path, struct buffer *out, struct buffer 
     struct files files = {.root_size = strlen(path) + 1, .left_out = left_out};
     enum error_code code = read_path(path, 0, &files, error);
     if (!code && !has_file(&files, MAIN_FILE))
-        code = error_set(error, ERROR_SCRIPT,
-                         "%s has no " MAIN_FILE ": an app is a folder with one", path);
+        code = error_set(error, ERROR_SCRIPT, "%s has no " MAIN_FILE ": %s%s", path,
+                         *files.main ? "letter case counts, so rename "
+                                     : "an app is a folder with one",
+                         files.main);
     if (!code) code = add_pinned(path, &files, error);
     if (!code) bundle_make(files.list, files.count, out);
 
@@ -275,13 +302,27 @@ static int compare_paths(const void *a, const void *b)
     return strcmp(((const struct bundle_source *)a)->path, ((const struct bundle_source *)b)->path);
 }
 
+/* Skips a byte order mark and a first line such as "#!/usr/bin/env lua", as Lua does in a file. The
+ * line numbers stay the same. Nodes do not skip them, because all releases must agree on whether a
+ * deployed bundle loads. */
+static struct slice without_header(struct slice script)
+{
+    (void)slice_take_prefix(&script, "\xEF\xBB\xBF");
+    if (!slice_take_prefix(&script, "#")) return script;
+    struct slice rest = script;
+    return slice_from(script, slice_split(&rest, '\n').size);
+}
+
 void bundle_make(const struct bundle_source *sources, size_t count, struct buffer *out)
 {
     struct files all = {0};
     for (size_t i = 0; i < count; i++) {
+        const char *path = sources[i].path;
+        const struct slice text = sources[i].contents;
         struct buffer contents = {0};
-        buffer_append_slice(&contents, sources[i].contents);
-        add_file(&all, sources[i].path, buffer_slice(&contents));
+        buffer_append_slice(&contents,
+                            is_lua(path) && !is_public(path) ? without_header(text) : text);
+        add_file(&all, path, buffer_slice(&contents));
     }
     add_modules(&all);
     if (count > 0) qsort(all.list, all.count, sizeof *all.list, compare_paths);

@@ -72,6 +72,7 @@ function M.objections(path, config, loads_api)
     if not bundle or fsm.verify(bundle) ~= "ok" then return {} end
     local app = gate.load {
       bundle = bundle,
+      path = path,
       config = config and channel.unpack(config)[1] or channel.object {},
     }
     if not app.machine then return {} end

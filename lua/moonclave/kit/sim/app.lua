@@ -183,10 +183,7 @@ function M.load(path, config)
 
   self.scenario_path = scenario_path(path)
   if self.scenario_path then
-    local file = assert(io.open(self.scenario_path, "rb"))
-    local text = file:read "a"
-    file:close()
-    local chunk, bad = load(text, "@" .. self.scenario_path, "t", GLOBALS)
+    local chunk, bad = loadfile(self.scenario_path, "t", GLOBALS)
     if not chunk then return nil, bad end
     self.chunk = chunk
   end

@@ -70,6 +70,10 @@ describe("a finding that predicts a wrong result", function()
     end
     deploy(0, COPIES)
     deploy(0, SHARES .. " -- check: ignore")
+
+    shell.write(folder.path .. "/api.LUA", "return {}")
+    has(deploy(1, COPIES), "nothing was sent: api.LUA: this file is not loaded")
+    has(expect.exit(1, cluster.moonclave("check", folder.path, "--entries=0")), "[file name]")
   end)
 
   cluster.it("stops a deploy if only a real call or the migration shows it", function()

@@ -291,6 +291,7 @@ describe("loading an app", function()
       ["\nlocal x = = 1"] = "fsm.lua:2: unexpected symbol near '='",
       ["\n\nerror 'at load'"] = "fsm.lua:3: at load",
       ["require 'missing'"] = "fsm.lua:1: the app has no module 'missing': add its file, "
+        .. "in the same letter case, "
         .. "or run `luarocks "
         .. "--lua-version 5.4 --tree lua_modules install ROCK` in the app's folder. "
         .. "Only api.lua can use a module in C",

@@ -20,6 +20,7 @@
 #include "node/protocol/http/http.h"
 #include "node/server/http/web.h"
 
+#include <ctype.h>
 #include <inttypes.h>
 #include <stdlib.h>
 
@@ -234,6 +235,7 @@ void static_index_files(struct server *server)
     for (struct slice name, contents;
          mp_read_string(&pairs, &name) && mp_read_string(&pairs, &contents);) {
         if (name.size < prefix || memcmp(name.data, BUNDLE_PUBLIC, prefix) != 0) continue;
+        if (bundle_is_editor_copy(name)) continue; /* 1.1.0 and earlier releases deployed them. */
         files->all = memory_grow(files->all, files->count, &files->capacity, sizeof *files->all);
         /* The name keeps the slash, with which the path of a request begins. */
         files->all[files->count++] =
@@ -248,7 +250,8 @@ static void describe_file(struct server *server, struct public_file *file)
     snprintf(file->tag, sizeof file->tag, "\"%016" PRIx64 "\"",
              hash_bytes(contents.data, contents.size));
     buffer_clear(&server->scratch);
-    buffer_append_slice(&server->scratch, file->name);
+    for (size_t i = 0; i < file->name.size; i++)
+        buffer_append_byte(&server->scratch, (uint8_t)tolower(file->name.data[i]));
     buffer_append_byte(&server->scratch, 0);
     file->type = type_of((const char *)server->scratch.data);
     if (file->type == NULL) file->type = http_guess_type(contents);
