@@ -1,0 +1,129 @@
+/*
+ * moonclave.csvrows: reads CSV and TSV for an import (cells/csv.h).
+ *
+ *   split(text, at, separator) -> cells, after
+ *       Splits the row that begins at a position. `after` follows the CR or LF that ends the row.
+ *   reader(schema, options, separator, fields, first_line) -> reader
+ *       Takes a schema (replicated/rows/schema.h) with one table, and the command's options.
+ *       `fields` has an element for each cell of the header: the name of a column, false to leave
+ *       its cells out, or "" if they must be empty.
+ *   reader:feed(text) -> rows, line, why
+ *       Reads the next piece, or the end if `text` is nil. `rows` has the rows that have ended, as
+ *       lua/moonclave/cli/import/formats.lua describes them. If there is an error after those rows,
+ *       the other results have its line and its message.
+ *   reader:empty_rows() -> count
+ */
+#include "tools/bindings/cells/csv.h"
+#include "tools/bindings/common/fields.h"
+#include "tools/bindings/modules.h"
+
+#define READER "moonclave.csvrows.reader"
+
+enum { SCHEMA = 1, STYLE, USER_VALUES = STYLE }; /* what a reader borrows from */
+
+struct reader {
+    struct buffer tables, fields;
+    struct csv_reader *csv;
+    uint64_t empty_rows;
+};
+
+static uint8_t check_separator(lua_State *L, int argument)
+{
+    const struct slice separator = check_slice(L, argument);
+    luaL_argcheck(L, separator.size == 1, argument, "a separator is one byte");
+    return separator.data[0];
+}
+
+static int split(lua_State *L)
+{
+    const struct slice text = check_slice(L, 1);
+    const size_t first = (size_t)luaL_checkinteger(L, 2) - 1;
+    luaL_argcheck(L, first <= text.size, 2, "out of range");
+    const uint8_t separator = check_separator(L, 3);
+    struct buffer *cells = new_buffer(L);
+    const size_t size = csv_split_row(slice_from(text, first), separator, cells);
+
+    lua_newtable(L);
+    struct mp_reader reader = mp_reader_of(buffer_slice(cells));
+    for (struct slice cell; mp_read_string(&reader, &cell); append_item(L))
+        push_slice(L, cell);
+    return 1 + push_u64(L, first + size + 1);
+}
+
+/* Returns the meaning of the element of `fields` on top of the stack. */
+static int check_field(lua_State *L, const struct sql_table *table)
+{
+    if (!lua_toboolean(L, -1)) return CSV_FIELD_IGNORED;
+    const struct slice name = check_slice(L, -1);
+    if (name.size == 0) return CSV_FIELD_UNNAMED;
+    const uint32_t position = rows_find_column(table, name);
+    luaL_argcheck(L, position < table->column_count, 4, "the table has no such column");
+    return (int)position;
+}
+
+static int new_reader(lua_State *L)
+{
+    luaL_checktype(L, 4, LUA_TTABLE);
+    struct csv_layout layout = {.separator = check_separator(L, 3),
+                                .field_count = lua_rawlen(L, 4),
+                                .first_line = check_u64(L, 5)};
+    luaL_argcheck(L, layout.field_count > 0, 4, "the header is empty");
+
+    struct reader *reader = new_object(L, READER, sizeof *reader, USER_VALUES);
+    rows_parse_schema(push_encoded(L, 1), &reader->tables);
+    lua_setiuservalue(L, -2, SCHEMA);
+    layout.table = rows_table_at(&reader->tables, 0);
+    luaL_argcheck(L, layout.table != NULL, 1, "the schema has no table");
+    layout.style = *cell_push_style(L, 2);
+    lua_setiuservalue(L, -2, STYLE);
+
+    for (size_t i = 1; i <= layout.field_count; i++) {
+        lua_rawgeti(L, 4, (lua_Integer)i);
+        const int field = check_field(L, layout.table);
+        buffer_append(&reader->fields, &field, sizeof field);
+        lua_pop(L, 1);
+    }
+    layout.fields = (const void *)reader->fields.data;
+    reader->csv = csv_reader_new(&layout);
+    return 1;
+}
+
+static int free_reader(lua_State *L)
+{
+    struct reader *reader = luaL_checkudata(L, 1, READER);
+    csv_reader_free(reader->csv);
+    buffer_deinit(&reader->tables);
+    buffer_deinit(&reader->fields);
+    return 0;
+}
+
+static int feed(lua_State *L)
+{
+    struct reader *reader = luaL_checkudata(L, 1, READER);
+    struct csv_outcome *outcome = lua_isnoneornil(L, 2)
+                                      ? csv_reader_finish(reader->csv)
+                                      : csv_reader_feed(reader->csv, check_slice(L, 2));
+    reader->empty_rows = outcome->empty_rows;
+    push_slice(L, buffer_slice(&outcome->rows));
+    buffer_clear(&outcome->rows);
+    if (outcome->error.code == ERROR_OK) return 1;
+    push_u64(L, outcome->error_line);
+    push_text(L, outcome->error.text);
+    return 3;
+}
+
+static int empty_rows(lua_State *L)
+{
+    const struct reader *reader = luaL_checkudata(L, 1, READER);
+    return push_u64(L, reader->empty_rows);
+}
+
+int luaopen_moonclave_csvrows(lua_State *L)
+{
+    static const luaL_Reg methods[] = {
+        {"feed", feed}, {"empty_rows", empty_rows}, {"__gc", free_reader}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"split", split}, {"reader", new_reader}, {NULL, NULL}};
+    define_type(L, READER, methods);
+    luaL_newlib(L, functions);
+    return 1;
+}
