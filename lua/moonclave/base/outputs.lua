@@ -15,6 +15,7 @@ local KINDS = {
   -- src/node/store/snapshot/backup.h describes the magic numbers.
   backup = { "a backup", first = "^mcB1", last = "mcBE" .. ("."):rep(12) .. "$" },
   export = { "an export", first = '^%s*{%s*"export"%s*:%s*{' },
+  table = { "an export with the same columns", first = '^%s*{%s*"export"%s*:%s*{' },
   coverage = { "a coverage report", first = "^TN:", last = "\nend_of_record\n$" },
   trace = {
     "the page of a simulated run",
@@ -44,7 +45,7 @@ end
 ---Raises a usage error if `path` is a regular file, or a link to one, that is neither empty nor of
 ---this kind. A pipe or a device is not opened, because that could block.
 ---@param path string?  nil if the command has no such output
----@param kind "backup"|"export"|"coverage"|"trace"|"flame"|"folded"
+---@param kind "backup"|"export"|"table"|"coverage"|"trace"|"flame"|"folded"
 function M.check_replaceable(path, kind)
   if not path or program.is_special(path) or not program.path(path) then return end
   local file <close>, why = io.open(path, "rb")
@@ -56,6 +57,18 @@ function M.check_replaceable(path, kind)
     file and "is not " .. KINDS[kind][1]
       or ("cannot be read (%s)"):format(why:match "[^:]*$":sub(2))
   )
+end
+
+---Like check_replaceable, for a table as CSV. Such a file has no mark, so it counts as an earlier
+---output if it begins with exactly the same header.
+---@param path string
+---@param header string  the first line, with its line break
+---@return boolean  true if the file exists, and has more than that header
+function M.check_replaceable_table(path, header)
+  local file <close> = not program.is_special(path) and io.open(path, "rb") or nil
+  if file and file:read(#header) == header then return file:read(0) ~= nil end
+  M.check_replaceable(path, "table")
+  return false
 end
 
 return M

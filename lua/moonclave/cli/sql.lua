@@ -86,20 +86,23 @@ function M.records(result)
   return rows, columns
 end
 
--- Runs a SELECT, and returns { columns, rows }. `options` may have `consistency` and `timeout`.
+-- Sends the query "$sql". Returns its result, or nil and an error. `options` may have `consistency`
+-- and `timeout`.
+function M.ask(cluster, request, options)
+  local result, err = cluster.client:query("$sql", request, {
+    node = cluster.target,
+    address = cluster.address,
+    consistency = options.consistency,
+    timeout = options.timeout or SELECT_S,
+  })
+  return result, err and errors.of(err)
+end
+
+-- Runs a SELECT, and returns { columns, rows }.
 function M.run(cluster, statement, arguments, options)
-  local result, err = cluster.client:query(
-    "$sql",
-    { sql = statement, arguments = arguments, columns = true },
-    {
-      node = cluster.target,
-      address = cluster.address,
-      consistency = options.consistency,
-      timeout = options.timeout or SELECT_S,
-    }
-  )
-  if err then error(errors.of(err), 0) end
-  return result
+  local request = { sql = statement, arguments = arguments, columns = true }
+  local result, err = M.ask(cluster, request, options)
+  return result or error(err, 0)
 end
 
 -- Returns a text such as "3 rows".

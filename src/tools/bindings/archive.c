@@ -37,6 +37,8 @@
  *   reader(folder) -> reader
  *   reader:select(select, as_msgpack) -> rows
  *       Works like select, but leaves the file open until reader:close().
+ *   reader:stream(select, take) -> true
+ *       Calls take(msgpack) for each page of a result of any size, and at least once.
  *   from_json(text) -> bytes, rounded
  *       Parses JSON as a node does (replicated/codecs/json.h). The bytes are its msgpack. `rounded`
  *       is true if an integer of more than 64 bits has become a float.
@@ -84,8 +86,8 @@
 #define PACKED      "moonclave.archive.packed"
 #define READER      "moonclave.archive.reader"
 #define PIECE_BYTES (1u << 20)
-/* The limit of a SELECT's result, which is high enough for the largest row. */
-#define RESULT_BYTES (32u << 20)
+/* The limit of a SELECT's result, which is high enough for the largest row with "hex_blobs". */
+#define RESULT_BYTES (64u << 20)
 
 struct contents {
     struct raft_snapshot_meta meta; /* Its configuration borrows from a string in the user value. */
@@ -280,20 +282,56 @@ static int close_reader(lua_State *L)
     return 0;
 }
 
-static int reader_select(lua_State *L)
+static struct sql_reader *check_reader(lua_State *L)
 {
     struct sql_reader **reader = luaL_checkudata(L, 1, READER);
     luaL_argcheck(L, *reader != NULL, 1, "the reader is closed");
-    const bool as_msgpack = lua_toboolean(L, 3);
-    struct slice select = push_encoded(L, 2), why = {0};
-    struct select_outcome outcome;
+    return *reader;
+}
+
+/* The body of the error is on top of the stack. */
+static int push_select_failure(lua_State *L, enum error_code code)
+{
+    struct slice why = {0};
     struct error error;
-    sql_reader_select_in_thread(*reader, select, RESULT_BYTES, &outcome);
-    push_buffer(L, &outcome.body);
-    if (outcome.code == ERROR_OK) return as_msgpack ? 1 : push_data(L, check_slice(L, -1));
     (void)mp_get_string(check_slice(L, -1), "message", &why);
-    error_set(&error, outcome.code, "%.*s", SLICE_PRINTF(why));
+    error_set(&error, code, "%.*s", SLICE_PRINTF(why));
     return push_failure(L, &error);
+}
+
+static int reader_select(lua_State *L)
+{
+    const bool as_msgpack = lua_toboolean(L, 3);
+    struct select_outcome outcome;
+    sql_reader_select_in_thread(check_reader(L), push_encoded(L, 2), RESULT_BYTES, &outcome);
+    push_buffer(L, &outcome.body);
+    if (outcome.code != ERROR_OK) return push_select_failure(L, outcome.code);
+    return as_msgpack ? 1 : push_data(L, check_slice(L, -1));
+}
+
+/* Runs on the SELECT's thread while the thread of `L` waits. An error stays on the stack. */
+static bool take_page(void *L, struct slice page)
+{
+    lua_pushvalue(L, 3);
+    push_slice(L, page);
+    return lua_pcall((lua_State *)L, 1, 0, 0) == LUA_OK;
+}
+
+static int reader_stream(lua_State *L)
+{
+    luaL_checktype(L, 3, LUA_TFUNCTION);
+    const struct slice select = push_encoded(L, 2);
+    const int top = lua_gettop(L);
+    struct select_outcome outcome;
+    sql_reader_stream(check_reader(L), select, RESULT_BYTES, &(struct sql_stream){take_page, L},
+                      &outcome);
+    if (outcome.code == ERROR_OK) take_page(L, buffer_slice(&outcome.body));
+    if (lua_gettop(L) > top) {
+        buffer_deinit(&outcome.body);
+        return lua_error(L);
+    }
+    push_buffer(L, &outcome.body);
+    return outcome.code == ERROR_OK ? push_boolean(L, true) : push_select_failure(L, outcome.code);
 }
 
 static int select_rows(lua_State *L)
@@ -480,8 +518,11 @@ int luaopen_moonclave_archive(lua_State *L)
     };
     static const luaL_Reg packed_methods[] = {
         {"read", read_packed}, {"__close", close_packed}, {"__gc", close_packed}, {NULL, NULL}};
-    static const luaL_Reg reader_methods[] = {
-        {"select", reader_select}, {"close", close_reader}, {"__gc", close_reader}, {NULL, NULL}};
+    static const luaL_Reg reader_methods[] = {{"select", reader_select},
+                                              {"stream", reader_stream},
+                                              {"close", close_reader},
+                                              {"__gc", close_reader},
+                                              {NULL, NULL}};
     static const luaL_Reg functions[] = {
         {"contents", new_contents},       {"meta", decode_meta},
         {"check_format", check_format},   {"checksum", checksum},

@@ -8,6 +8,9 @@
  *       Takes the msgpack of { columns, rows }, as a SELECT returns it. The text has the JSON of
  *       each row between two strings, without nulls, _index and _number. An empty list has no last
  *       row.
+ *   csv(bytes, separator, is_verbatim, has_header) -> text, rows, formulas
+ *       Takes the same msgpack, and returns CSV (cells/writer.h). `formulas` counts the cells that
+ *       have got an apostrophe.
  *
  * The others read a part of a state's msgpack from the position `at` on, and return the position
  * after what they have read. The bytes may end in the middle of a value.
@@ -23,6 +26,7 @@
  *       Skips up to `count` values, and returns how many are left. The elements of a table that it
  *       has only begun to skip are among those.
  */
+#include "tools/bindings/cells/writer.h"
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"
 #include "replicated/codecs/json.h"
@@ -142,6 +146,18 @@ static int convert_rows(lua_State *L)
         lua_rawset(L, -3);
     }
     return 3;
+}
+
+static int convert_csv(lua_State *L)
+{
+    struct cell_writer writer = {.separator = (uint8_t)luaL_checkstring(L, 2)[0],
+                                 .is_verbatim = lua_toboolean(L, 3),
+                                 .has_header = lua_toboolean(L, 4)};
+    const bool is_valid = cell_write_page(&writer, check_slice(L, 1));
+    push_buffer(L, &writer.text);
+    luaL_argexpected(L, is_valid, 1, "columns and rows");
+    push_u64(L, writer.row_count);
+    return 2 + push_u64(L, writer.formula_count);
 }
 
 /* ---- the state ---- */
@@ -302,9 +318,13 @@ static int skip_values(lua_State *L)
 
 int luaopen_moonclave_output(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"json", convert_json},   {"rows", convert_rows},
-                                         {"value", convert_value}, {"entries", convert_entries},
-                                         {"skip", skip_values},    {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"json", convert_json},
+                                         {"rows", convert_rows},
+                                         {"value", convert_value},
+                                         {"entries", convert_entries},
+                                         {"skip", skip_values},
+                                         {"csv", convert_csv},
+                                         {NULL, NULL}};
     luaL_newlib(L, functions);
     return 1;
 }

@@ -82,14 +82,29 @@ end
 
 -- Returns the columns by which a table is read. The order of the writes has precedence over the
 -- primary key, so that a feed has the same order after an import.
-local function order_of(declared)
+function M.order_of(declared)
   return schema.has_write_order(declared) and { "_index", "_number" } or declared.key
 end
 
 -- The file stays open between the SELECTs, so that SQLite keeps its schema and its cache.
-local function run_select(self, ...)
-  self.reader = self.reader or archive.reader(self.folder)
-  return self.reader:select(...)
+-- If the caller has set self.hex_blobs, bytes are returned as CSV has them.
+local function run_select(self, request, as_msgpack)
+  self.reader, request.hex_blobs = self.reader or archive.reader(self.folder), self.hex_blobs
+  return self.reader:select(request, as_msgpack)
+end
+
+-- Runs a user's statement. Returns { columns, rows }, or nil, a code and a text. With `take`, it
+-- calls take(msgpack) for each page of a result for CSV instead, and returns true.
+function rows:select(statement, arguments, take)
+  local request = { sql = statement, arguments = arguments, columns = true }
+  if statement:lower():find "_search" and not self.can_search then
+    if self.reader then self.reader:close() end
+    self.reader, self.can_search = nil, true
+    self:complete { portable = false }
+  end
+  if not take then return run_select(self, request) end
+  self.reader, request.hex_blobs = self.reader or archive.reader(self.folder), true
+  return self.reader:stream(request, take)
 end
 
 -- Returns the msgpack of a list of rows, or with `as_lists` that of { columns, rows }. `after` has
@@ -126,7 +141,7 @@ end
 
 -- Calls take(msgpack) for each page of a table. It returns the number of rows, and the last row.
 local function each_page(self, name, declared, as_lists, take)
-  local order, after, limit = order_of(declared), {}, FIRST_PAGE_ROWS
+  local order, after, limit = M.order_of(declared), {}, FIRST_PAGE_ROWS
   while true do
     local page, code, text = select_page(self, name, order, after, limit, as_lists)
     if code == "too_large" and limit > 1 then

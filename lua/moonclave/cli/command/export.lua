@@ -1,4 +1,5 @@
 local backups = require "moonclave.cli.backups"
+local csv = require "moonclave.cli.csv"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
@@ -94,8 +95,47 @@ local function read_backup(backup, options, begin, feed)
   return selected
 end
 
+-- A file with one of these extensions would not be what its name says.
+local OTHER_FORMATS =
+  " xlsx xlsm xlsb xls ods fods numbers parquet db sqlite sqlite3 sql xml html pdf "
+
+-- Returns the format that the name of the file asks for.
+local function format_of(path)
+  local name = path:lower()
+  local extension = name:match "%.(%w+)$" or ""
+  if extension == "csv" or extension == "tsv" then return extension end
+  if
+    name:find "%.[ct]sv%.[gx]z$"
+    or name:find "%.[ct]sv%.zst$"
+    or name:find "%.[ct]sv%.zip$"
+  then
+    flags.usage("%s: export does not compress: use --format csv in a pipe, as with gzip", path)
+  end
+  if not OTHER_FORMATS:find(" " .. extension .. " ", 1, true) then return "export" end
+  flags.usage(
+    "%s: export writes JSON lines, CSV and TSV, but no .%s files: for a spreadsheet, name a "
+      .. "FILE.csv and add --table. --format overrides the extension",
+    path,
+    extension
+  )
+end
+
+local function check_format(options, path)
+  options.format = options.format or format_of(path)
+  if options.format == "export" then
+    if options.verbatim then
+      flags.usage "--verbatim is for CSV: JSON lines are always exact"
+    end
+    if path ~= "-" then outputs.check_replaceable(path, "export") end
+  elseif not options.table then
+    flags.usage "CSV holds one SQL table: add --table NAME. `moonclave sql` lists them"
+  elseif options.without_rows then
+    flags.usage "--without-rows cannot be used with CSV or TSV"
+  end
+end
+
 return {
-  summary = "write the state as JSON lines",
+  summary = "write the state as JSON lines, or an SQL table as CSV",
   usage = "[FILE] [--table PATH] [--addr HOST:PORT] [flags]",
   help = [[
 Writes the state and the SQL tables as of one log index as JSON lines, one for each record, expiry
@@ -106,6 +146,14 @@ it is an export, or empty.
 
   moonclave export state.jsonl
   moonclave export --table items | jq -c 'select(.value.revision > 100)'
+
+A FILE that ends in .csv or .tsv gets the one SQL table that --table names, with a header. A text
+that a spreadsheet would run as a formula, such as =1+1, gets an apostrophe before it. --verbatim
+writes exact values, which `moonclave import --verbatim` reads back. An existing FILE is replaced
+only if it has the same header, and never by an empty table.
+
+  moonclave export people.csv --table people
+  moonclave export --format csv --table people --verbatim | gzip > people.csv.gz
 
 Exporting from a cluster needs the role `operate`. With --backup, the command reads a backup or an
 archive instead, and needs no running node. No time passes in a backup, so the export includes data
@@ -118,6 +166,14 @@ such data back.
   arguments = { "FILE" },
   flags = {
     { "table", "only this table: items, or dbs[1].keys", value = "PATH" },
+    {
+      "format",
+      "csv, tsv, or export for JSON lines; the default depends on the extension of FILE",
+      value = "WORD",
+      one_of = { "csv", "tsv", "export" },
+      unstable = true,
+    },
+    csv.VERBATIM,
     flags.CONSISTENCY,
     offline.BACKUP,
     offline.TO,
@@ -149,7 +205,7 @@ such data back.
     if path == "-" and options.json then
       flags.usage "--json needs a FILE, because the lines would go to stdout"
     end
-    if path ~= "-" then outputs.check_replaceable(path, "export") end
+    check_format(options, path)
   end,
   run = function(options, cluster)
     -- Large, short-lived strings pass through a small heap. The incremental collector would
@@ -160,6 +216,9 @@ such data back.
     local first, feed, counts
     cluster = cluster or terminal.alone(options)
     local backup <close> = options.backup and offline.open(cluster, options, path)
+    if options.format ~= "export" then
+      return require "moonclave.cli.export.table".run(options, cluster, backup)
+    end
     local file <close> = backups.create(path)
 
     local function begin(id, index, app)

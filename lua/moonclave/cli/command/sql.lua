@@ -1,10 +1,12 @@
-local archive = require "moonclave.archive"
+local csv = require "moonclave.cli.csv"
 local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local offline = require "moonclave.cli.archive.offline"
+local printable = require "moonclave.base.format".printable
 local printer = require "moonclave.base.printer"
 local sql = require "moonclave.cli.sql"
+local statements = require "moonclave.cli.statements"
 local terminal = require "moonclave.cli.shell.terminal"
 
 -- Returns the value that a word of the command line stands for. A column of strings takes a number
@@ -28,25 +30,46 @@ local function value_of(word)
   )
 end
 
--- Runs the statement on the SQL tables of a backup (../archive/offline.lua).
-local function select_offline(backup, options)
+-- Returns the copy of the SQL tables of a backup (../archive/offline.lua).
+local function tables_of(backup)
   sql.describe(backup.sql_tables) -- raises an error if the app has no SQL tables
   backup:check_rows()
-  if options[1]:lower():find "_search" then backup.rows:complete { portable = false } end
-  local result, code, text = archive.select(
-    backup.rows.folder,
-    { sql = options[1], arguments = options.values, columns = true }
-  )
-  return sql.records(result or fail(code, "%s", text))
+  return backup.rows
+end
+
+local function write_csv(cluster, backup, statement, options)
+  local writer = csv.new(options)
+  if backup then
+    writer:select_copy(tables_of(backup), statement, options.values)
+  else
+    writer:select(cluster, statement, options.values)
+  end
+  writer:report_formulas()
+end
+
+-- Returns the rows of a statement, and their text.
+local function run_statement(cluster, backup, statement, options)
+  local result, code, text
+  if backup then
+    result, code, text = tables_of(backup):select(statement, options.values)
+  else
+    result = sql.run(cluster, statement, options.values, options)
+  end
+  local rows, columns = sql.records(result or fail(code, "%s", text))
+  if options.json then return rows end
+  local count = sql.count(rows)
+  return rows,
+    rows[1] and printer.columns(rows, { columns = columns }) .. "\n" .. count or count
 end
 
 return {
   summary = "run a SELECT on the app's SQL tables",
-  usage = "[STATEMENT [VALUE...]] [flags]",
+  usage = "[STATEMENT [VALUE...]] [--csv] [flags]",
   help = [[
-Runs one SELECT, in SQLite's dialect, on the tables that the app declares in fsm.sql. Without a
-statement, the command lists the tables. A SELECT may run for up to a minute, and does not delay
-other requests.
+Runs a SELECT, in SQLite's dialect, on the tables that the app declares in fsm.sql. A SELECT may run
+for up to a minute, and does not delay other requests. Several statements run one after the other.
+The STATEMENT `-` is read from stdin. Without a STATEMENT, the command reads a redirected stdin, or
+else lists the tables.
 
 Each VALUE is bound to the next `?` in the statement. It is read as a number, true or false if
 possible, and otherwise as text. To force text, put it in single quotes, as in "'007'". Write `--`
@@ -55,6 +78,11 @@ before a negative number.
   moonclave sql
   moonclave sql "SELECT account, sum(cents) FROM entries GROUP BY account ORDER BY account"
   moonclave sql "SELECT * FROM entries WHERE account = ? ORDER BY n" ann --json
+  moonclave sql --csv < report.sql > report.csv
+
+--csv writes any number of rows. A text that a spreadsheet would run as a formula, such as =1+1,
+gets an apostrophe before it, unless you add --verbatim. If the result is too large for one reply,
+the statement runs on a copy of all tables, which needs enough free space in TMPDIR.
 
 Querying a cluster needs the role `operate`. With --backup, the command reads a backup or an archive
 instead. It then needs no running node, but enough free space in TMPDIR for a copy of the tables.
@@ -64,38 +92,45 @@ instead. It then needs no running node, but enough free space in TMPDIR for a co
   connects = function(options) return not options.backup end,
   arguments = { "STATEMENT", "VALUE..." },
   flags = {
+    { "csv", "write the rows as CSV, with a header", unstable = true },
+    csv.VERBATIM,
     flags.CONSISTENCY,
     offline.BACKUP,
     offline.TO,
     offline.IGNORE_HASHES,
     files.VIA,
   },
-  excludes = { backup = "consistency" },
-  requires = { ["ignore-hashes"] = "to", consistency = "STATEMENT" },
+  excludes = { backup = "consistency", csv = "json" },
+  requires = { ["ignore-hashes"] = "to", verbatim = "csv" },
   check = function(options)
-    if options[1] == "" then flags.usage "the statement is empty" end
     offline.check(options)
     options.values = {}
     for i = 2, #options do
       options.values[i - 1] = value_of(options[i])
     end
+
+    -- With these flags the user cannot mean the list of tables, so the command waits for stdin.
+    local flag = options.csv and "--csv" or options.consistency == "stale" and "--consistency"
+    options.statements = statements.read(options[1], flag ~= false)
+    if flag and not options.statements then flags.usage("%s needs STATEMENT", flag) end
+    if #(options.statements or {}) > 1 and (options.csv or options[2]) then
+      flags.usage("give one statement at a time with %s", options.csv and "--csv" or "values")
+    end
   end,
   run = function(options, cluster)
     local backup <close> = options.backup
       and offline.open(terminal.alone(options), options, "-")
-    if not options[1] then
+    if not options.statements then
       local tables = backup and sql.describe(backup.sql_tables) or sql.tables(cluster)
       return tables, printer.columns(tables, { columns = sql.TABLE_COLUMNS })
     end
-    local rows, columns
-    if backup then
-      rows, columns = select_offline(backup, options)
-    else
-      rows, columns = sql.select(cluster, options[1], options.values, options)
+    if options.csv then return write_csv(cluster, backup, options.statements[1], options) end
+
+    local last = table.remove(options.statements)
+    for _, statement in ipairs(options.statements) do
+      local rows, text = run_statement(cluster, backup, statement, options)
+      io.stdout:write(text and printable(text) .. "\n" or printer.json(rows), "\n")
     end
-    if options.json then return rows end
-    local count = sql.count(rows)
-    return rows,
-      rows[1] and printer.columns(rows, { columns = columns }) .. "\n" .. count or count
+    return run_statement(cluster, backup, last, options)
   end,
 }

@@ -218,7 +218,7 @@ local function offer_command(context, text)
   if name == "d" or name == "dt" then
     return word, matching(names_in(context.schema()), word)
   end
-  if name == "format" then return word, matching({ "table", "lua", "json" }, word) end
+  if name == "format" then return word, matching({ "table", "lua", "json", "csv" }, word) end
 end
 
 -- `callee` is a name such as "put", "command.put" or "locks.acquire".

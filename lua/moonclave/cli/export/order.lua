@@ -33,7 +33,7 @@ end
 
 -- Returns { name, declared, references, is_related, is_cyclic, visited } for each table, parents
 -- first. A cyclic table refers to itself or to a later one. `visited` maps the keys that
--- write_with_parents has reached to their frames, or to true once they are written.
+-- visit_with_parents has reached to their frames, or to true once they are written.
 local function sort_tables(selected)
   local by_name, sorted, is_begun, is_sorted = {}, {}, {}, {}
   for _, each in ipairs(selected) do
@@ -62,9 +62,10 @@ local function sort_tables(selected)
   return sorted
 end
 
--- Writes a row after its unwritten ancestors. The search has its own stack, because a chain can be
--- of any length. A row on the stack is awaited if one of its ancestors refers back to it.
-local function write_with_parents(job, first_table, first_row)
+-- Calls visit_row(name, row, with_next) for a row's unwritten ancestors, and then for the row. The
+-- search has its own stack, because a chain can be of any length. A row on the stack is awaited if
+-- one of its ancestors refers back to it.
+local function visit_with_parents(file, first_table, first_row, visit_row)
   local stack, awaited = {}, 0
   local function push(source, row)
     local frame = { source = source, row = row, key = row[source.declared.key[1]], next = 1 }
@@ -81,12 +82,12 @@ local function write_with_parents(job, first_table, first_row)
     if not reference then
       stack[#stack], frame.source.visited[frame.key] = nil, true
       if frame.is_awaited then awaited = awaited - 1 end
-      write_line(job, frame.source.name, frame.row, awaited > 0)
+      visit_row(frame.source.name, frame.row, awaited > 0)
     elseif key ~= nil and key ~= channel.null and not reference.parent.is_written then
       local parent = reference.parent
       local visit = parent.visited[key]
       if not visit then
-        local row = job.file:find(parent.name, parent.declared, key)
+        local row = file:find(parent.name, parent.declared, key)
         if row then push(parent, row) end
       elseif visit ~= true and visit ~= frame and not visit.is_awaited then
         visit.is_awaited, awaited = true, awaited + 1
@@ -95,16 +96,26 @@ local function write_with_parents(job, first_table, first_row)
   end
 end
 
+local function visit_rows(file, source, visit_row)
+  file:each(source.name, source.declared, function(row)
+    if source.visited[row[source.declared.key[1]]] then return end
+    if source.is_cyclic then return visit_with_parents(file, source, row, visit_row) end
+    visit_row(source.name, row)
+  end)
+end
+
 local function write_rows(job, source)
   local name, declared = source.name, source.declared
   if not source.is_cyclic and not next(source.visited) then
     return job.file:each_text(name, declared, function(...) write_text(job, ...) end)
   end
-  job.file:each(name, declared, function(row)
-    if source.visited[row[declared.key[1]]] then return end
-    if source.is_cyclic then return write_with_parents(job, source, row) end
-    write_line(job, name, row)
-  end)
+  visit_rows(job.file, source, function(...) write_line(job, ...) end)
+end
+
+-- Calls visit(row) for each row of one table, with parents before their children.
+function M.each_row(file, name, declared, visit)
+  local source = sort_tables({ { name = name, declared = declared } })[1]
+  visit_rows(file, source, function(_, row) visit(row) end)
 end
 
 -- Calls write(text) with the lines of the tables in `selected`, a list of { name, declared }, from

@@ -71,13 +71,11 @@ function commands.time(console)
 end
 
 function commands.format(console, rest)
-  for _, name in ipairs(printer.formats) do
-    if name == rest then
-      console.session.style.format = name
-      return
-    end
+  if not collections.contains(printer.formats, rest) and rest ~= "csv" then
+    usage("\\format must be table, lua, json or csv, not %q", rest)
   end
-  usage("\\format must be table, lua or json, not %q", rest)
+  local session = console.session
+  session.writes_csv, session.style.format = rest == "csv", rest == "csv" and "table" or rest
 end
 
 function commands.history(console, rest)

@@ -32,8 +32,8 @@ M.commands = {
   { "e", "\\e", "edit the unfinished or the last input in $EDITOR" },
   {
     "format",
-    "\\format table|lua|json",
-    "set how results are shown",
+    "\\format table|lua|json|csv",
+    "set how results are shown; csv is for SELECT statements, with any number of rows",
     examples = { "\\format json" },
   },
   { "help", "\\help", "show the same text as help()" },

@@ -31,10 +31,10 @@ end
 local function needs_nothing(row) return row[2] == row[1] .. "()" or row[1] == "help" end
 
 -- Returns a Lua expression that runs each statement of an SQL input.
-local function calls_of(text)
+local function calls_of(session, text)
   local calls = {}
   for i, statement in ipairs((sql.statements(text))) do
-    calls[i] = ("repl.sql(%q)"):format(statement)
+    calls[i] = ("repl.%s(%q)"):format(session.writes_csv and "csv" or "sql", statement)
   end
   return table.concat(calls, ", ")
 end
@@ -52,7 +52,7 @@ function M.meant(session, text)
     return ("repl.exec(%q, { reason = %q })"):format(code, reason)
   end
 
-  if sql.is_select(text) then return calls_of(text) end
+  if sql.is_select(text) then return calls_of(session, text) end
   local word = text:lower():match "^%s*(%a+)%s*;%s*$"
   if word == "begin" or word == "commit" or word == "rollback" then
     usage 'write a block `transaction ... end`, which asks before it is applied: see help "exec"'

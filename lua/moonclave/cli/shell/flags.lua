@@ -263,9 +263,11 @@ function M.parse(name, command, words)
 
   while at <= #words do
     local word = words[at]
+    -- An SQL statement of several lines may begin with a comment.
+    local is_statement = arguments[count + 1] == "STATEMENT" and word:find "\n"
     if not flags_ended and word == "--" then
       flags_ended = true
-    elseif not flags_ended and word:find "^%-." then
+    elseif not flags_ended and not is_statement and word:find "^%-." then
       local flag, value = word:match "^%-%-([^=]+)=?(.*)$"
       local row = word:find "^%-%a$" and short(command, word:sub(2)) or nil
       if row then

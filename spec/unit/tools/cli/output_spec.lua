@@ -85,8 +85,14 @@ describe("moonclave sql", function()
   it("builds no table for --json", function()
     local client = { query = function() return { columns = { "n" }, rows = { { 1 } } } end }
     local run = require "moonclave.cli.command.sql".run
-    assert.same({ { { n = 1 } } }, { run({ "SELECT", json = true }, { client = client }) })
-    assert.same({ { { n = 1 } }, "n\n1\n1 row" }, { run({ "SELECT" }, { client = client }) })
+    assert.same(
+      { { { n = 1 } } },
+      { run({ statements = { "SELECT" }, json = true }, { client = client }) }
+    )
+    assert.same(
+      { { { n = 1 } }, "n\n1\n1 row" },
+      { run({ statements = { "SELECT" } }, { client = client }) }
+    )
   end)
 end)
 

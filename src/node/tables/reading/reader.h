@@ -3,7 +3,10 @@
  * calls are synchronous, and one thread at a time makes them, except for sql_reader_interrupt.
  *
  * A result is copied completely before a call returns. So no client can keep a snapshot of the file
- * open.
+ * open. Only the tools stream a result, from their own copy of the file.
+ *
+ * A reply does not tell text from a BLOB that is valid UTF-8. For CSV, the tools therefore add the
+ * private key "hex_blobs": true to a SELECT, which then returns bytes as a text such as \x00ff.
  */
 #ifndef MOONCLAVE_NODE_TABLES_READING_READER_H
 #define MOONCLAVE_NODE_TABLES_READING_READER_H
@@ -29,6 +32,16 @@ void sql_reader_select(struct sql_reader *reader, struct slice select, size_t by
 /* Does the same for any other thread: it starts a thread of stack.h, and waits for it. */
 void sql_reader_select_in_thread(struct sql_reader *reader, struct slice select, size_t bytes_max,
                                  struct select_outcome *outcome);
+
+/* Receives a result in pages, each of which has the form of a whole result. */
+struct sql_stream {
+    bool (*take)(void *context, struct slice page); /* returns false to end the SELECT */
+    void *context;
+};
+/* Works like sql_reader_select_in_thread for a result of any size: bytes_max limits only a page.
+ * `take` runs on that thread, and gets every page but the last, which is outcome->body. */
+void sql_reader_stream(struct sql_reader *reader, struct slice select, size_t bytes_max,
+                       const struct sql_stream *stream, struct select_outcome *outcome);
 
 /* Appends the msgpack list [{bytes, name, rows}] of the app's tables to outcome->body. `bytes`
  * includes a table's indexes, except for full-text search. This reads all of their pages, and can

@@ -1,3 +1,4 @@
+/* See formula.h. */
 #include "tools/bindings/cells/formula.h"
 
 static bool is_break(uint8_t byte)

@@ -1,10 +1,22 @@
 -- The REPL's functions that read and change the app and its data. init.lua describes the rows.
 local collections = require "moonclave.base.collections"
+local csv = require "moonclave.cli.csv"
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
 local check_options = require("moonclave.base.names").check
+local program = require "moonclave.program"
 local sql = require "moonclave.cli.sql"
 local state = require "moonclave.cli.repl.state"
+
+local function check_select(name, statement, arguments)
+  if type(statement) ~= "string" then
+    fail("usage", '%s takes a SELECT, as in %s "SELECT count(*) FROM entries"', name, name)
+  end
+  if arguments ~= nil and type(arguments) ~= "table" then
+    local example = '("SELECT * FROM entries WHERE account = ?", { "ann" })'
+    fail("usage", "%s takes the values in a table, as in %s%s", name, name, example)
+  end
+end
 
 local EXEC_OPTIONS = {
   "dry_run",
@@ -107,16 +119,7 @@ return {
     },
     arguments_max = 3,
     run = function(session, statement, arguments, options)
-      if statement ~= nil and type(statement) ~= "string" then
-        fail("usage", 'sql takes a SELECT, as in sql "SELECT count(*) FROM entries"')
-      end
-      if arguments ~= nil and type(arguments) ~= "table" then
-        fail(
-          "usage",
-          'sql takes the values in a table, as in sql("SELECT * FROM entries WHERE account '
-            .. '= ?", { "ann" })'
-        )
-      end
+      check_select("sql", statement == nil and "" or statement, arguments)
       check_options("sql", options, { "consistency", "timeout" }, 0)
 
       local rows, columns = nil, sql.TABLE_COLUMNS
@@ -131,6 +134,39 @@ return {
         rows[1] and { columns = columns, remarks = { count } } or { text = sql.count }
       )
       return rows
+    end,
+  },
+  {
+    "csv",
+    'csv "SELECT ..."',
+    "write the result of a SELECT as CSV, with any number of rows",
+    details = "The arguments are those of sql. A text that a spreadsheet would run as a formula "
+      .. "gets an apostrophe, unless the option `verbatim` is true. With the option `file`, the "
+      .. "rows go to a new file of that name. After `\\format csv`, statements write CSV too.",
+    examples = {
+      'csv "SELECT * FROM entries"',
+      'csv("SELECT * FROM entries WHERE account = ?", { "ann" }, { file = "ann.csv" })',
+    },
+    arguments_max = 3,
+    run = function(session, statement, arguments, options)
+      check_select("csv", statement, arguments)
+      check_options("csv", options, { "consistency", "timeout", "file", "verbatim" }, 0)
+      options = options or {}
+      if options.file and program.path(options.file) then
+        fail(
+          "usage",
+          "%s exists already: choose another name, or remove the file",
+          options.file
+        )
+      end
+
+      local file <close> = options.file and require "moonclave.cli.backups".create(options.file)
+      local writer = csv.new(options, options.file, file)
+      writer:select(session, statement, state.plain(arguments))
+      writer:report_formulas "the option `verbatim` of csv()"
+      if not file then return end
+      file:keep()
+      session:print(("%s: %s"):format(options.file, format.plural(writer.rows, "row")))
     end,
   },
   {
