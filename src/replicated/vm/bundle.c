@@ -49,9 +49,9 @@ static bool is_lua(const char *name)
     return size > 4 && strcmp(name + size - 4, ".lua") == 0;
 }
 
-static bool is_public(const char *relative)
+static bool is_public(struct slice relative)
 {
-    return strncmp(relative, BUNDLE_PUBLIC, strlen(BUNDLE_PUBLIC)) == 0;
+    return slice_take_prefix(&relative, BUNDLE_PUBLIC);
 }
 
 bool bundle_is_editor_copy(struct slice path)
@@ -61,8 +61,9 @@ bool bundle_is_editor_copy(struct slice path)
         "*~",       "#*#",     "~$*",      "*.bak",          "*.orig",  "*.rej",
         "*.sw[op]", "*.*.old", "*.*.save", "*.*.save.[0-9]", "*.*.tmp", "*___jb_???___"};
     char name[NAME_MAX + 1];
+    if (!is_public(path)) return false;
     const uint8_t *slash = memrchr(path.data, '/', path.size);
-    if (slash != NULL) path = slice_from(path, (size_t)(slash + 1 - path.data));
+    path = slice_from(path, (size_t)(slash + 1 - path.data));
     if (!slice_to_text(path, name, sizeof name)) return false;
     for (size_t i = 0; i < sizeof patterns / sizeof *patterns; i++) {
         if (fnmatch(patterns[i], name, FNM_CASEFOLD) == 0) return true;
@@ -129,8 +130,8 @@ static enum error_code read_path(const char *path, int depth, struct files *file
         if (strcmp(relative, "secrets.lua") == 0)
             return error_set(error, ERROR_SCRIPT, "%s " KEPT_SECRETS, path);
         if (strcasecmp(relative, MAIN_FILE) == 0) strcpy(files->main, relative);
-        const bool is_wanted =
-            is_public(relative) ? !bundle_is_editor_copy(slice_text(relative)) : is_lua(path);
+        const struct slice name = slice_text(relative);
+        const bool is_wanted = is_public(name) ? !bundle_is_editor_copy(name) : is_lua(path);
         if (depth == 0 || (S_ISREG(info.st_mode) && is_wanted))
             return read_file(path, relative, files, error);
         if (files->left_out != NULL) buffer_append_format(files->left_out, "%s\n", relative);
@@ -305,12 +306,13 @@ static int compare_paths(const void *a, const void *b)
 /* Skips a byte order mark and a first line such as "#!/usr/bin/env lua", as Lua does in a file. The
  * line numbers stay the same. Nodes do not skip them, because all releases must agree on whether a
  * deployed bundle loads. */
-static struct slice without_header(struct slice script)
+struct slice bundle_kept_part(struct slice path, struct slice contents)
 {
-    (void)slice_take_prefix(&script, "\xEF\xBB\xBF");
-    if (!slice_take_prefix(&script, "#")) return script;
-    struct slice rest = script;
-    return slice_from(script, slice_split(&rest, '\n').size);
+    if (is_public(path)) return contents; /* All other files are scripts. */
+    (void)slice_take_prefix(&contents, "\xEF\xBB\xBF");
+    if (!slice_take_prefix(&contents, "#")) return contents;
+    struct slice rest = contents;
+    return slice_from(contents, slice_split(&rest, '\n').size);
 }
 
 void bundle_make(const struct bundle_source *sources, size_t count, struct buffer *out)
@@ -318,10 +320,8 @@ void bundle_make(const struct bundle_source *sources, size_t count, struct buffe
     struct files all = {0};
     for (size_t i = 0; i < count; i++) {
         const char *path = sources[i].path;
-        const struct slice text = sources[i].contents;
         struct buffer contents = {0};
-        buffer_append_slice(&contents,
-                            is_lua(path) && !is_public(path) ? without_header(text) : text);
+        buffer_append_slice(&contents, bundle_kept_part(slice_text(path), sources[i].contents));
         add_file(&all, path, buffer_slice(&contents));
     }
     add_modules(&all);

@@ -36,8 +36,10 @@ struct bundle_source {
 };
 void bundle_make(const struct bundle_source *sources, size_t count, struct buffer *out);
 
-/* Returns true for a backup or a temporary file, such as app.js~ or app.js.bak. */
+/* Returns true for a backup or a temporary file in public/, such as app.js~ or app.js.bak. */
 bool bundle_is_editor_copy(struct slice path);
+/* Returns the part of a file's contents that bundle_make keeps. */
+struct slice bundle_kept_part(struct slice path, struct slice contents);
 
 /* Checks the format, the hash, and that fsm.lua exists. Fails with SCRIPT or VERSION, and the
  * reason. */

@@ -2,6 +2,8 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
+local programs = require "support.compatibility.upgrades.programs"
+local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 
 local FSM = [[
@@ -85,5 +87,35 @@ describe("a node that is started with an APP", function()
     shell.write(path, shell.read(path) .. "-- another release\n")
     assert.is_false(is_reported_after_start(1))
     assert.not_matches("is not the cluster's", c:log "n1")
+  end)
+end)
+
+describe("a node that is upgraded from 1.1.0", function()
+  local commit
+  for _, release in ipairs(releases.list()) do
+    if release.version == "1.1.0" then commit = release.commit end
+  end
+  local with_1_1 = programs.has_commit(commit) and cluster.it or pending
+
+  with_1_1("knows its APP, although new bundles lack editors' copies and shebangs", function()
+    local old = programs.of_commit(commit)
+    local c <close> =
+      cluster.new { nodes = 1, wrap = function(_, _, new, words) return old or new, words end }
+    c.app = c.folder .. "/app"
+    shell.write_files(c.app, {
+      ["fsm.lua"] = "return { commands = {}, queries = { one = function() return 1 end } }",
+      ["API.lua"] = "return {}",
+      ["tool.lua"] = "#!/usr/bin/env lua\n",
+      ["public/app.js~"] = "draft",
+    })
+    c:start()
+    assert.equal(200, c:http("n1", "GET", "/app.js~").status)
+
+    c:stop "n1"
+    old = nil
+    c:start()
+    assert.equal(200, c:http("n1", "GET", "/v1/query/one").status) -- The log is replayed.
+    assert.equal(404, c:http("n1", "GET", "/app.js~").status)
+    assert.not_matches("undeployed", c:http("n1", "GET", "/v1/health").body)
   end)
 end)

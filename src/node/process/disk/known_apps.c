@@ -29,7 +29,8 @@ struct known_apps {
 static_assert(sizeof(struct known_apps) == 4096, "the layout is a stored format");
 
 /* The shipped modules and time zones are left out, because they change with the program and the
- * machine, while nobody has edited the app. */
+ * machine, while nobody has edited the app. So is what only the bundles of earlier releases have.
+ */
 static uint64_t hash_own_files(struct slice bundle)
 {
     struct slice files = {0}, path, contents;
@@ -42,6 +43,8 @@ static uint64_t hash_own_files(struct slice bundle)
     while (mp_read_string(&reader, &path) && mp_read_string(&reader, &contents)) {
         const size_t size = strlen(SHIPPED_FOLDER);
         if (path.size >= size && memcmp(path.data, SHIPPED_FOLDER, size) == 0) continue;
+        if (bundle_is_editor_copy(path)) continue;
+        contents = bundle_kept_part(path, contents);
         hash = hash_seeded(contents.data, contents.size, hash_seeded(path.data, path.size, hash));
     }
     return hash;
