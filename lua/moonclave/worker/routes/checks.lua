@@ -46,7 +46,8 @@ end
 -- `curl -d` labels JSON as a form. A real form would escape the brace or the bracket.
 local function is_form(request)
   local media_type = (request.headers["content-type"] or ""):match "^[^;%s]*":lower()
-  return media_type == "application/x-www-form-urlencoded" and not request.body:find "^%s*[{[]"
+  local is_json = request.body:find "^%s*[{[]" or request.body:find "^\u{FEFF}%s*[{[]"
+  return media_type == "application/x-www-form-urlencoded" and not is_json
 end
 
 local function read_body(request, form)

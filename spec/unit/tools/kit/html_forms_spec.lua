@@ -118,6 +118,16 @@ describe("an HTML form", function()
     end
   end)
 
+  it(
+    "is not mistaken for a JSON file with a byte order mark that `curl -d` sends",
+    function()
+      assert.same(
+        { age = 1 },
+        send { path = "/patch", body = '\u{FEFF}{"age":1}', headers = FORM }
+      )
+    end
+  )
+
   it("is told which limit or escape its URL breaks", function()
     local many, long = ("ids=1&"):rep(129), ("a"):rep(257)
     for path, message in pairs {
