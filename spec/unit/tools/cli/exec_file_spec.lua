@@ -13,6 +13,16 @@ describe("moonclave exec FILE", function()
     end
   end)
 
+  it(
+    "says that a script in UTF-16 must be saved as UTF-8",
+    function()
+      assert.matches(
+        "as UTF%-8",
+        select(2, pcall(command.check, { eval = { "\255\254a" } })).message
+      )
+    end
+  )
+
   it("may be replaced by several -e, but not by empty code", function()
     local options = { eval = { "local a = 1", "return a" } }
     command.check(options)
