@@ -6,6 +6,8 @@
  * hands the thread to the fuzzer, and each input turns the loop until the node is done with it. The
  * arguments are libFuzzer's. In a build without libFuzzer they are files, each with one input.
  */
+#include "cells.h"
+
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 #include "replicated/codecs/json.h"
@@ -401,11 +403,8 @@ int main(int count, char **words)
     static const struct {
         const char *name;
         void (*run)(uint8_t how, struct slice bytes);
-    } targets[] = {{"http", fuzz_http},
-                   {"public", fuzz_public},
-                   {"rpc", fuzz_rpc},
-                   {"frames", fuzz_frames},
-                   {"hello", fuzz_hello}};
+    } targets[] = {{"http", fuzz_http},     {"public", fuzz_public}, {"rpc", fuzz_rpc},
+                   {"frames", fuzz_frames}, {"hello", fuzz_hello},   {"cells", fuzz_cells}};
     if (count == 2 && strcmp(words[1], "worker") == 0) {
         worker_run();
         return EXIT_USAGE;
@@ -414,7 +413,8 @@ int main(int count, char **words)
         if (strcmp(words[1], targets[i].name) == 0) target = targets[i].run;
     }
     if (target == NULL)
-        return fputs("usage: fuzz http|public|rpc|frames|hello FOLDER [ARGUMENT ...]\n", stderr),
+        return fputs("usage: fuzz http|public|rpc|frames|hello|cells FOLDER [ARGUMENT ...]\n",
+                     stderr),
                EXIT_USAGE;
     argument_count = count - 2;
     arguments = words + 2;
