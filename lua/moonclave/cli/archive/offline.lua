@@ -1,16 +1,13 @@
 -- Opens a backup, or a moment of an archive, for the commands that take --backup. No node is
 -- involved, and none of the app's commands runs after that moment. So its time stands still: no
 -- timer fires, nothing expires, and no task or action reaches the outside world.
-local backups = require "moonclave.cli.backups"
 local fail = require "moonclave.base.errors".fail
 local files = require "moonclave.cli.archive.files"
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsmcore"
 local iso8601 = require "moonclave.base.iso8601"
-local moments = require "moonclave.cli.archive.moments"
 local program = require "moonclave.program"
 local storages = require "moonclave.cli.storage"
-local temporary_rows = require "moonclave.cli.backups.rows"
 
 local M = {}
 M.__index = M
@@ -25,7 +22,7 @@ function M.check_moment(options, place)
   if not options.to then
     flags.usage("say which moment of the archive %s: --to TIME, INDEX or latest", place)
   end
-  options.moment = moments.parse(options.to)
+  options.moment = require "moonclave.cli.archive.moments".parse(options.to)
     or flags.usage(
       "--to %s: give an index, latest, or a time such as 2026-12-26T14:30:05Z",
       options.to
@@ -56,6 +53,11 @@ function M.load_app(reader, about)
 end
 
 local function read(self, terminal, options, output)
+  -- Compiling these takes longer than a small SELECT on a cluster, which does not need them.
+  local backups = require "moonclave.cli.backups"
+  local moments = require "moonclave.cli.archive.moments"
+  local temporary_rows = require "moonclave.cli.backups.rows"
+
   local temporary <close> = options.moment and storages.temporary()
   local path = options.backup
   if temporary then

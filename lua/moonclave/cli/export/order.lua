@@ -34,7 +34,7 @@ end
 -- Returns { name, declared, references, is_related, is_cyclic, visited } for each table, parents
 -- first. A cyclic table refers to itself or to a later one. `visited` maps the keys that
 -- visit_with_parents has reached to their frames, or to true once they are written.
-local function sort_tables(selected)
+function M.sort_tables(selected)
   local by_name, sorted, is_begun, is_sorted = {}, {}, {}, {}
   for _, each in ipairs(selected) do
     by_name[each.name] =
@@ -114,7 +114,7 @@ end
 
 -- Calls visit(row) for each row of one table, with parents before their children.
 function M.each_row(file, name, declared, visit)
-  local source = sort_tables({ { name = name, declared = declared } })[1]
+  local source = M.sort_tables({ { name = name, declared = declared } })[1]
   visit_rows(file, source, function(_, row) visit(row) end)
 end
 
@@ -122,7 +122,7 @@ end
 -- a complete `file` of rows.lua. Returns the number of rows.
 function M.write(file, selected, write)
   local job = { file = file, write = write, lines = {}, bytes = 0, count = 0 }
-  local sorted, related = sort_tables(selected), {}
+  local sorted, related = M.sort_tables(selected), {}
   for _, source in ipairs(sorted) do
     related[#related + 1] = source.is_related and source.name
   end
