@@ -4,6 +4,7 @@ local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local forecasts = require "moonclave.cli.forecast"
+local trim = require "moonclave.base.format".trim
 
 local M = {}
 
@@ -98,6 +99,7 @@ end
 ---Drains `target`, which has an `id` or a `zone`. Returns the response of the admin action and a
 ---text, or raises an error that says in which state the members are.
 function M.run(cluster, target)
+  target = { id = target.id, zone = target.zone and trim(target.zone) }
   local forecast = forecasts.new(cluster)
   check_policy_follows(forecast, target)
   local response = cluster:admin("drain", target)

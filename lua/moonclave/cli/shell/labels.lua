@@ -1,12 +1,26 @@
 -- Parses labels: NAME=TEXT.
 local fail = require "moonclave.base.errors".fail
 local moonclave = require "moonclave"
+local trim = require "moonclave.base.format".trim
 
 local M = {}
 
 local LABELS_MAX = 16
 local BYTES_MAX = 127
 local RESERVED = "^moonclave%."
+
+-- Returns the name and the text of NAME=TEXT, or nil if the pair has another form. Raises an error
+-- for the slips that would leave a node without its zone.
+local function split(pair)
+  local name, text = pair:match "^([^=]+)=(.*)$"
+  name, text = trim(name or ""), trim(text or "")
+  if text:find "[%s;][%w_.-]+=" then
+    fail("usage", '"%s" has several labels: separate those of --label by commas', pair)
+  elseif text ~= "" and name ~= "zone" and name:lower():gsub("[^%w_.-]", "") == "zone" then
+    fail("usage", '"%s" does not set the zone: write the name as zone, in lower case', pair)
+  end
+  return name ~= "" and name or nil, text
+end
 
 -- Adds a label to a map. An empty text gives null.
 local function add(labels, name, text)
@@ -22,7 +36,7 @@ end
 function M.read(flag, text)
   local labels, count = moonclave.object {}, 0
   for pair in (text or ""):gmatch "[^,]+" do
-    local name, value = pair:match "^([^=]+)=(.*)$"
+    local name, value = split(pair)
     count = count + 1
     if not name or count > LABELS_MAX then
       fail(
@@ -48,7 +62,7 @@ end
 function M.change(pairs_given)
   local labels = {}
   for _, pair in ipairs(pairs_given) do
-    local name, value = pair:match "^([^=]+)=(.*)$"
+    local name, value = split(pair)
     if not name then
       fail("usage", '"%s" is not NAME=TEXT, nor NAME= to remove a label', pair)
     end

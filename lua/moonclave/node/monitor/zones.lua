@@ -65,10 +65,29 @@ local function may_vote(status, member)
   return true
 end
 
----A health rule: describes a zone whose loss would stop the cluster, if other voters would avoid
----that.
+-- Describes two members whose zones differ only in letter case or quotes, or returns nil.
+local function find_misspelt(members)
+  local first_in = {}
+  for _, member in ipairs(members) do
+    local plain = member.zone and member.zone:lower():gsub("[\"']", "")
+    local other = first_in[plain]
+    if other and other.zone ~= member.zone then
+      return (
+        "%s is in zone %s and %s in zone %s, which count as two zones: give them the same "
+        .. "--label, or clearly different ones"
+      ):format(other.id, other.zone, member.id, member.zone)
+    end
+    if plain then first_in[plain] = member end
+  end
+end
+
+---A health rule: describes a zone that is spelt in two ways, or a zone whose loss would stop the
+---cluster, if other voters would avoid that.
 function M.problem(status)
   local members = status.configuration
+  local misspelt = find_misspelt(members)
+  if misspelt then return misspelt end
+
   local fatal = not status.joint and M.fatal(members)
   if not fatal or not fatal[1] then return nil end
   local function is_usable(member) return may_vote(status, member) end

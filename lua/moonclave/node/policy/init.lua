@@ -51,7 +51,7 @@ end
 
 local function has_label(member, label)
   if not label then return false end
-  local name, value = label:match "^([^=]+)=(.*)$"
+  local name, value = label:match "^%s*(.-)%s*=%s*(.-)%s*$" -- as the host stores them
   return member.labels[name] == value
 end
 

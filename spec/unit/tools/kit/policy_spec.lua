@@ -277,3 +277,17 @@ describe("a leader that stops or becomes unfit", function()
     end
   end)
 end)
+
+describe("the default policy", function()
+  it(
+    "matches a label in its options although that has spaces, which the host removes",
+    function()
+      local cluster <close> = cluster_with(
+        'return require "moonclave.policy" { replicas = "role = replica" }',
+        { labels = { {}, {}, {}, {}, { ["role "] = " replica" } } }
+      )
+      cluster:run(60)
+      assert.equal("learner", cluster:roles().n5)
+    end
+  )
+end)

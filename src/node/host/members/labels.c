@@ -5,10 +5,22 @@
  * once for each process, so a later `member label` lasts until the node restarts.
  *
  * A member cannot leave or enter a drained zone, so such labels wait until the drain has ended.
+ *
+ * Names and values are compared as bytes, so they are stored without white space around them.
+ * Releases up to 1.1.0 stored them as they were typed, and the leader trims those.
  */
 #include "node/host/members/internal.h"
 
+#include "base/text.h"
+
+#include <stdio.h>
 #include <string.h>
+
+/* Returns false if the trimmed text is too long for a label. */
+static bool trim(struct slice text, char out[LABEL_MAX + 1])
+{
+    return slice_to_text(text_trim(text), out, LABEL_MAX + 1);
+}
 
 enum error_code labels_apply(struct raft_configuration *wanted, const char *id, struct slice map,
                              struct error *error)
@@ -23,10 +35,8 @@ enum error_code labels_apply(struct raft_configuration *wanted, const char *id, 
         char name[LABEL_MAX + 1], value[LABEL_MAX + 1];
         struct slice key;
         struct mp_item item = {.type = MP_MAP};
-        valid = mp_read_string(&reader, &key) && slice_to_text(key, name, sizeof name) &&
-                mp_read(&reader, &item) &&
-                (item.type == MP_NIL ||
-                 (item.type == MP_STRING && slice_to_text(item.string, value, sizeof value)));
+        valid = mp_read_string(&reader, &key) && trim(key, name) && mp_read(&reader, &item) &&
+                (item.type == MP_NIL || (item.type == MP_STRING && trim(item.string, value)));
         if (!valid) break;
 
         if (strncmp(name, HOST_OWN_LABELS, strlen(HOST_OWN_LABELS)) == 0)
@@ -91,8 +101,50 @@ void labels_on_note(struct host *host, struct raft_id from, struct slice note)
     }
 }
 
+/* Replaces a stored label in `wanted` with its trimmed form, unless the server has that name
+ * already. The mark of a drained zone follows the zone's name. */
+static void trim_label(struct raft_configuration *wanted, const struct raft_server *server,
+                       const struct raft_label *label)
+{
+    struct slice subject = slice_text(label->name);
+    const char *prefix = slice_take_prefix(&subject, LABEL_DRAINED_ZONE) ? LABEL_DRAINED_ZONE : "";
+    char trimmed[LABEL_MAX + 1], name[sizeof LABEL_DRAINED_ZONE + LABEL_MAX], value[LABEL_MAX + 1];
+    if (!trim(subject, trimmed) || !trim(slice_text(label->value), value)) return;
+    snprintf(name, sizeof name, "%s%s", prefix, trimmed);
+    const bool is_renamed = strcmp(name, label->name) != 0;
+    if (!is_renamed && strcmp(value, label->value) == 0) return;
+
+    const char *id = server->id.text;
+    const bool is_reserved = strncmp(trimmed, HOST_OWN_LABELS, strlen(HOST_OWN_LABELS)) == 0;
+    raft_configuration_set_label(wanted, id, label->name, NULL, NULL);
+    if (value[0] != 0 && !(is_renamed && (is_reserved || server_label(server, name) != NULL)))
+        raft_configuration_set_label(wanted, id, name, value, NULL);
+}
+
+/* A drain does not delay this, because every member stays in the zone that its operator meant. */
+static void trim_stored(struct host *host)
+{
+    if (!host_is_leader(host) || host->now_us < host->roster->trim_us) return;
+    host->roster->trim_us = retry_at(host);
+    if (host->stop.stage != STOP_NONE || !admin_may_edit(host)) return;
+
+    const struct raft_configuration *stored = host->status.configuration;
+    struct raft_configuration wanted = {0};
+    raft_configuration_copy(&wanted, stored);
+    for (size_t i = 0; i < stored->server_count; i++) {
+        const struct raft_server *server = &stored->servers[i];
+        for (size_t j = 0; j < server->label_count; j++)
+            trim_label(&wanted, server, &server->labels[j]);
+    }
+    if (!raft_configuration_same(&wanted, stored) && admin_propose(host, &wanted) == ERROR_OK)
+        host_log(host, LOG_LEVEL_INFO, "removes the white space around stored labels");
+    raft_configuration_deinit(&wanted);
+}
+
 void labels_poll(struct host *host)
 {
+    trim_stored(host);
+
     struct buffer *own = &host->bootstrap->labels;
     if (own->size == 0 || !host_runs(host) || raft_id_none(&host->leader) ||
         host->now_us < host->roster->labels_us)

@@ -16,7 +16,6 @@
 #include <string.h>
 
 #define LABEL_DRAINED HOST_OWN_LABELS "drained"
-#define ZONE_PREFIX   LABEL_DRAINED "_zone."
 #define PIN_PREFIX    LABEL_PIN "_of."
 
 static const char *const pin_names[] = {[PIN_VOTER] = "voter", [PIN_LEARNER] = "learner"};
@@ -44,7 +43,7 @@ const char *pin_name(enum pin pin)
 /* ---- labels that every member has ---- */
 
 struct label_name {
-    char text[sizeof ZONE_PREFIX + LABEL_MAX];
+    char text[sizeof LABEL_DRAINED_ZONE + LABEL_MAX];
 };
 
 static struct label_name label_of(const char *prefix, const char *subject)
@@ -101,7 +100,7 @@ void orders_inherit(struct raft_configuration *wanted, const char *id,
 {
     for (size_t i = 0; i < from->label_count; i++) {
         const struct raft_label *label = &from->labels[i];
-        if (has_prefix(label, ZONE_PREFIX) || has_prefix(label, PIN_PREFIX) ||
+        if (has_prefix(label, LABEL_DRAINED_ZONE) || has_prefix(label, PIN_PREFIX) ||
             has_prefix(label, HOST_HELD_AFTER))
             raft_configuration_set_label(wanted, id, label->name, label->value, NULL);
     }
@@ -115,7 +114,7 @@ void orders_inherit(struct raft_configuration *wanted, const char *id,
 /* Any member can be asked about any zone. `zone` may be null. */
 static bool zone_is_drained(const struct raft_server *server, const char *zone)
 {
-    return zone != NULL && server_label(server, label_of(ZONE_PREFIX, zone).text) != NULL;
+    return zone != NULL && server_label(server, label_of(LABEL_DRAINED_ZONE, zone).text) != NULL;
 }
 
 bool server_is_drained(const struct raft_server *server)
@@ -140,7 +139,7 @@ enum error_code drain_member(struct raft_configuration *wanted, const char *id, 
 enum error_code drain_zone(struct raft_configuration *wanted, const char *zone, bool drains,
                            struct error *error)
 {
-    const struct label_name name = label_of(ZONE_PREFIX, zone);
+    const struct label_name name = label_of(LABEL_DRAINED_ZONE, zone);
     bool is_known = false;
     for (size_t i = 0; i < wanted->server_count; i++) {
         const struct raft_server *server = &wanted->servers[i];

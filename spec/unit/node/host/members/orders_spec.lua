@@ -1,5 +1,6 @@
 -- Tests an operator's lasting orders: pins, drains and the pause.
 local base = require "native.base"
+local formats = require "native.formats"
 local members = require "unit.node.host.members_support"
 local world = require "unit.node.host.world"
 
@@ -88,6 +89,35 @@ describe("a pin", function()
       { { n2 = "b" }, { n2 = "voter" }, { n2 = true } },
       { marks(w, "zone"), marks(w, "pin"), marks(w, "drained") }
     )
+  end)
+end)
+
+describe("white space around labels", function()
+  it("is removed from a request, and from the zone of a drain", function()
+    local w <close> = world.cluster()
+    must(w, "labels", { id = "n2", labels = { [" zone"] = "b \r" } })
+    must(w, "drain", { zone = " b\r" })
+    assert.same({ { n2 = "b" }, { n2 = true } }, { marks(w, "zone"), marks(w, "drained") })
+  end)
+
+  it("is removed from those that an earlier release has stored", function()
+    local w <close> = world.lone()
+    w.n1:crash()
+    local stored = formats.configuration_decode(w.n1.disk.configuration)
+    stored.servers[1].labels = {
+      { " rack", "outdated" },
+      { " zone", "a\r" },
+      { "blank", "\r" },
+      { "moonclave.drained_zone.a\r", "true" },
+      { "rack", "7" },
+    }
+    w.n1:plant { type = 1, payload = formats.configuration_encode(stored) }
+    w.n1:start()
+    w:advance(3000)
+    assert.same({ n1 = { rack = "7", zone = "a" } }, marks(w, "labels"))
+    assert.same({ n1 = true }, marks(w, "drained"))
+    must(w, "undrain", { zone = "a" })
+    assert.same({}, marks(w, "drained"))
   end)
 end)
 
