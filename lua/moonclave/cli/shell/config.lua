@@ -19,7 +19,33 @@ local function environment()
     globals[name] = collections.merge({}, _G[name])
   end
   globals._G = globals
-  return globals
+
+  -- An undefined name would be nil, and its key would vanish from the table.
+  local is_assigned = {}
+  return setmetatable(globals, {
+    __newindex = function(_, name, value)
+      is_assigned[name] = true
+      rawset(globals, name, value)
+    end,
+    __index = function(_, name)
+      if is_assigned[name] then return nil end
+      error(("%s is not defined: put text in quotes, and write true or false"):format(name), 2)
+    end,
+  })
+end
+
+-- Raises an error for a table of which only a part would be read as a list.
+local function check_list(path, name, list)
+  local count = 0
+  for _ in ipairs(list) do
+    count = count + 1
+  end
+  for key in pairs(list) do
+    local problem = math.type(key) ~= "integer"
+        and ('must be a list, as in { "%s=...", ... }, but has the key %s'):format(key, key)
+      or (key < 1 or key > count) and ("lacks item %d, which is nil"):format(count + 1)
+    if problem then error(("%s: %s %s"):format(path, name, problem), 0) end
+  end
 end
 
 local function run(path)
@@ -32,19 +58,27 @@ local function run(path)
       error(path .. " runs for too long: is there an endless loop?", 0)
     end
   end, "", STEPS_PER_CALL)
-  local result = chunk()
+  local result, surplus = chunk()
   if type(result) ~= "table" then
     error(("%s must return a table, it returned %s"):format(path, type(result)), 0)
+  end
+  if surplus ~= nil then error(path .. " must return one table, and nothing after it", 0) end
+  for name, value in pairs(result) do
+    if type(value) == "table" and name ~= "app_config" then check_list(path, name, value) end
   end
   return result
 end
 
--- Returns the file's table. Errors name the file and the line.
+-- Returns the file's table, and its source without a byte order mark.
+-- Errors name the file and the line.
 function M.read(path)
   local file, why = io.open(path)
   if not file then fail("not_found", "cannot read the config file %s", why) end
   local text = file:read "a" or ""
   file:close()
+  if text:find "^\xff\xfe" then
+    fail("script_error", "the config file %s is saved as UTF-16: save it as UTF-8", path)
+  end
   local done, result = pcall(run, path)
   debug.sethook()
   -- Lua's message may quote any part of the file.
@@ -56,7 +90,7 @@ function M.read(path)
     ):format(path)
   end
   if not done then fail("script_error", "the config file is not valid: %s", result) end
-  return result
+  return result, (text:gsub("^\u{feff}", ""))
 end
 
 -- The flag of the commands that load an app without a cluster.

@@ -2,6 +2,8 @@
 -- have `_` for `-`. `--` ends the flags. Everything else is an argument. A flag that is repeated
 -- with another value is an error, except that lists are joined: those whose `value` has a comma, as
 -- "A,B,C". Two values of --addr are not joined, because they may belong to different clusters.
+-- White space around the items of a list is ignored, and so is the CR that a script or an
+-- environment file with CRLF leaves at the end of a value.
 --
 -- A flag is either a boolean, or takes a string as its value:
 --   { "force", "what it does" }
@@ -17,8 +19,10 @@
 --   unstable   true if any release may change or remove the flag, which its help then says
 --   hidden     true if the flag is private, so that the help does not show it
 local collections = require "moonclave.base.collections"
+local environment = require "moonclave.base.environment"
 local fail = require "moonclave.base.errors".fail
 local program = require "moonclave.program"
+local trim = require "moonclave.base.format".trim
 
 local M = {}
 
@@ -99,6 +103,16 @@ local function unknown(name, command, flag)
   usage("there is no flag %s: see `%s help %s`", flag:sub(1, NAME_MAX + 2), arg[0], name)
 end
 
+local function is_list(row) return row.value ~= nil and row.value:find "," ~= nil end
+
+-- Returns "setting" for the name of a setting, and for a flag what it takes: "boolean", "list" or
+-- "value". Returns nil if the command has neither of that name.
+function M.kind(command, name)
+  local row = find(command, name)
+  if not row then return is_setting(command, name) and "setting" or nil end
+  return not row.value and "boolean" or is_list(row) and "list" or "value"
+end
+
 local function value_of(row, text)
   if not row.value then
     if text == nil or text == "true" then return true end
@@ -106,6 +120,7 @@ local function value_of(row, text)
     usage("--%s=%s: must be true or false, or have no value", row[1], text)
   end
 
+  if is_list(row) then return (text:gsub("[^,]+", trim)) end
   if text == "" and PATHS[row.value] then usage("--%s is empty: give a path", row[1]) end
   if collections.contains(row.one_of, text) then return text end
   if row.one_of then
@@ -150,6 +165,7 @@ function M.set(name, command, options, flag, text)
   if text == nil and (setting or row.value) then
     usage("--%s needs a value: --%s %s", flag, flag, setting and "VALUE" or row.value)
   end
+  if not row or row.value ~= "TEXT" then text = environment.without_cr(text) end
 
   if setting then
     local value, problem = program.setting(flag, text)
@@ -168,7 +184,7 @@ function M.set(name, command, options, flag, text)
   if row.list then
     options[key] = options[key] or {}
     table.insert(options[key], value)
-  elseif options[key] and row.value and row.value:find "," and key ~= "addr" then
+  elseif options[key] and is_list(row) and key ~= "addr" then
     options[key] = options[key] .. "," .. value
   elseif options[key] ~= nil and options[key] ~= value then
     reject_repeated(flag)
@@ -208,7 +224,7 @@ end
 local function addresses_of(peers)
   local addresses = {}
   for i, peer in ipairs(type(peers) == "table" and peers or { peers }) do
-    addresses[i] = tostring(peer):gsub("[^,=]*=", "")
+    addresses[i] = tostring(peer):gsub("[^,=]*=", ""):gsub("[^,]+", trim)
   end
   return addresses[1] and table.concat(addresses, ",")
 end
@@ -217,7 +233,7 @@ end
 local function read_config(options)
   local config, file = require "moonclave.cli.shell.config".read(options.config), {}
   for name, value in pairs(config) do
-    file[dashed(tostring(name))] = tostring(value)
+    file[dashed(tostring(name))] = environment.without_cr(tostring(value))
   end
   local address = file.advertise or file.addr
   if options.http then -- `bench --http` needs the node's HTTP address
@@ -268,6 +284,7 @@ function M.parse(name, command, words)
     if not flags_ended and word == "--" then
       flags_ended = true
     elseif not flags_ended and not is_statement and word:find "^%-." then
+      if not word:find "=" then word = trim(word) end
       local flag, value = word:match "^%-%-([^=]+)=?(.*)$"
       local row = word:find "^%-%a$" and short(command, word:sub(2)) or nil
       if row then

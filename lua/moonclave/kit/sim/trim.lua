@@ -131,7 +131,7 @@ local function parse_set(text, known, field)
   local set = {}
   local is_known = collections.set(known)
   if text == "all" then return is_known end
-  for name in text:gmatch "[^,]+" do
+  for name in text:gmatch "[^,%s]+" do
     if not is_known[name] then
       error(("%s: there is no %s%s"):format(field, name, names.hint(name, known)), 0)
     end

@@ -37,6 +37,48 @@ describe("a config file", function()
     assert.are.equal(413, assert(c:http("n1", "PUT", "/kv/a", "more than ten")).status)
   end)
 
+  cluster.it(
+    "may have a byte order mark, CRLF, globals and origins as people write them",
+    function()
+      local c <close> = cluster.new { nodes = 1 }
+      local more = [[
+      label = unset, lease_reads = false, policy = policy,
+      http_origins = { "HTTPS://Shop.example:443/", " http://[::1]:3000\r" },]]
+      local text = 'unset, policy = os.getenv "NOT_SET", "default"\n'
+        .. file_of(c):gsub("return {", "%0" .. more)
+      configured(c, "\u{feff}" .. text:gsub("\n", "\r\n"))
+      c:start()
+      for origin, status in pairs {
+        ["https://shop.example"] = 200,
+        ["http://[::1]:3000"] = 200,
+        ["http://shop.example"] = 403,
+      } do
+        local options = { headers = { origin = origin } }
+        assert.are.equal(
+          status,
+          assert(c:http("n1", "PUT", "/kv/a", "x", options)).status,
+          origin
+        )
+      end
+    end
+  )
+
+  cluster.it("cannot allow an origin that no browser sends", function()
+    local c <close> = cluster.new { nodes = 1 }
+    for origin, part in pairs {
+      ["https://*.example"] = "no wildcards",
+      ["https://bücher.example"] = "xn--",
+      ["https://ann@shop.example"] = "a scheme and a host",
+      ["https://a.example https://b.example"] = "a scheme and a host",
+      ["https://shop.example:70000"] = "a scheme and a host",
+    } do
+      configured(c, file_of(c), { "--http-origins=" .. origin, "--force" })
+      local code, out = cluster.execute(cluster.program, c:arguments())
+      assert.matches(part, out, 1, true)
+      assert.are.equal(2, code)
+    end
+  end)
+
   cluster.it("is overridden by the command line", function()
     local c <close> = cluster.new { nodes = 1 }
     configured(c, file_of(c, cluster.free_port()), { "--http-port=" .. c.nodes.n1.http_port })
@@ -52,6 +94,18 @@ describe("a config file", function()
         ['return { id = "n1", peers = { {} } }'] = "peers",
         ["return 5"] = "table",
         ["return {"] = "node.lua:1",
+        ["\xff\xfer\0e\0t\0"] = "UTF-16",
+        ["return {\n policy = statefulset }"] = "node.lua:2: statefulset is not defined",
+        ['return { peers = { "n1=a:1", n2 = "b:1" } }'] = 'as in { "n2=...", ... }',
+        ['return { peers = { "a:1", nil, "b:1" } }'] = "peers lacks item 2",
+        ['return { peers = { "a:1", os.getenv "NOT_SET" } }'] = "NOT_SET is not set",
+        ['local b = os.getenv "NOT_SET" return { join = { "a:1", b } }'] = "NOT_SET is not set",
+        ['\u{feff}return { label = "zone=a",\n label = "rack=1" }'] = ":2: label is given twice",
+        ['policy = "statefulset" return {}'] = "policy has no effect here",
+        ['return { id = "n1" }, { policy = "statefulset" }'] = "one table",
+        ['return { config = "other.lua" }'] = "cannot name another",
+        ['return { data = { "a", "b" } }'] = "data: takes one value",
+        ["return { secret_file = false }"] = "secret_file: takes a value, not false",
       } do
         configured(c, text)
         local code, out = cluster.execute(cluster.program, c:arguments())
