@@ -78,7 +78,7 @@ local OPTIONS = {
   wait = SECONDS_OR_ZERO,
   token = {
     "a token without spaces or line ends, or a function that returns one",
-    function(value) return is_text(value) or is_function(value) end,
+    function(value) return is_function(value) or value ~= "" and token.credentials(value) end,
   },
 }
 

@@ -7,7 +7,11 @@ local try = require "moonclave_client.try"
 local M = {}
 
 ---Returns the credentials for a token, which may be nil or empty; or nil if it is malformed.
+---A token from a file may have a byte order mark and a line end.
 function M.credentials(token)
+  if type(token) == "string" then
+    token = token:gsub("^\239\187\191", ""):match "^%s*(.-)%s*$"
+  end
   if token == nil or token == "" then return { header = "" } end
   if type(token) ~= "string" or token:find "[^!-~]" then return nil end
   local name = token:match "^mct1%.%a+%.([^.]+)"

@@ -1,7 +1,12 @@
 -- The credentials of a client, for nodes that require them: a token, or the cluster's secret in a
 -- file. The environment variables apply if neither is given.
-local M =
-  { secret_file = os.getenv "MOONCLAVE_SECRET_FILE", token = os.getenv "MOONCLAVE_TOKEN" }
+local environment = require "moonclave.base.environment"
+local trim = require "moonclave.base.format".trim
+
+local M = {
+  secret_file = environment.get "MOONCLAVE_SECRET_FILE",
+  token = trim(os.getenv "MOONCLAVE_TOKEN" or ""):match ".+",
+}
 
 -- Sets the secret file for all connections of this process. A command's flag overrides the
 -- environment.

@@ -1,6 +1,7 @@
 -- Implements api.secrets and moonclave.secret. The node reads the values
--- (src/node/server/operations.c), and this worker caches them. report("secret/NAME") returns the
--- value, or false if the node has none. It raises an error if the code does not run on a node.
+-- (src/node/server/app_secrets.c), and this worker caches them. report("secret/NAME") returns the
+-- value, false if the node has none, or true if it is saved as UTF-16. It raises an error if the
+-- code does not run on a node.
 local report = ...
 local M = {}
 
@@ -51,7 +52,11 @@ end
 ---Implements moonclave.secret.
 function M.get(name)
   if listed and not listed[name] then error(unlisted(name), 2) end
-  return read(name)
+  local value = read(name)
+  if value == true then
+    error(("the secret %s is saved as UTF-16 on this node: save it as UTF-8"):format(name), 2)
+  end
+  return value
 end
 
 ---Reads all secrets in api.secrets, so that a missing secret is reported at load time instead of

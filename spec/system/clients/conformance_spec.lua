@@ -512,7 +512,8 @@ describe("every client library #extra", function()
       assert.same({ "first", "again" }, driver:events "sign_in")
       return driver
     end
-    assert.same({ 1, 2 }, run("old", "new"):events "result")
+    -- A token that was read from a file may have a byte order mark and a line end.
+    assert.same({ 1, 2 }, run("old", "\u{feff}new\r\n"):events "result")
     assert.equal("unauthorized", run("old", "forged", "new"):await "error".code)
     assert.equal("unauthorized", run("old"):await "error".code)
   end)

@@ -2,6 +2,8 @@
  * secret.h. */
 #include "node/secure/secret.h"
 
+#include "base/text.h"
+
 #include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -132,6 +134,7 @@ bool token_read(struct slice text, struct credential *credential)
 {
     struct access access;
     size_t digits = 2 * SECRET_SIZE;
+    text = text_trim(text);
     if (!slice_take_prefix(&text, token_prefix) || text.size <= digits + 1) return false;
     size_t size = text.size - digits - 1;
     if (size > ACCESS_IDENTITY_MAX || text.data[size] != '.') return false;
@@ -158,10 +161,11 @@ void secret_make(char text[SECRET_TEXT_SIZE + 1])
 static enum error_code read_lines(const char *path, struct slice text, struct secrets *secrets,
                                   struct error *error)
 {
+    if (text_is_utf16(text))
+        return error_set(error, ERROR_USAGE, "%s is saved as UTF-16: save it as UTF-8", path);
+
     for (size_t number = 1; text.size > 0; number++) {
-        struct slice line = slice_split(&text, '\n');
-        while (line.size > 0 && strchr(" \t\r", line.data[line.size - 1]) != NULL)
-            line.size--;
+        struct slice line = text_trim(slice_split(&text, '\n'));
         if (line.size == 0 || line.data[0] == '#') continue;
 
         if (secrets->count == SECRETS_MAX) {

@@ -135,6 +135,8 @@ void server_write_credentials(const struct server *server, struct mp_map *map)
     const bool has_tls = auth->certificate != NULL;
     const struct tls_validity valid =
         has_tls ? tls_certificate_validity(auth->certificate) : (struct tls_validity){0};
+    if (auth->app_secret_change.code != ERROR_OK)
+        mp_put_text(map, "app_secret_change", auth->app_secret_change.text);
     mp_put_optional(map, "certificate_expires_ms", has_tls, valid.until_s * 1000);
     mp_put_optional(map, "certificate_notice_ms", has_tls, notice_s(valid) * 1000);
     mp_put_optional_text(map, "credentials_error", error->code != ERROR_OK ? error->text : NULL);

@@ -32,7 +32,8 @@ struct auth {
     struct tls_certificate *certificate;
     struct stat secrets_seen, certificate_seen, key_seen; /* the files when they were last read */
     struct error secrets_error, certificate_error;        /* the outcomes of those reads */
-    uint64_t changed_ms; /* when the secrets last changed; 0: long ago */
+    struct error app_secret_change; /* the last of api.secrets that level 7 would read otherwise */
+    uint64_t changed_ms;            /* when the secrets last changed; 0: long ago */
 };
 
 struct kept_event {

@@ -41,6 +41,7 @@
 #include "base/msgpack/mp.h"
 #include "replicated/request/import.h"
 #include "node/protocol/wire/rpc.h"
+#include "node/server/app_secrets.h"
 #include "node/server/connections.h"
 #include "node/server/operations.h"
 #include "node/server/options.h"
@@ -248,8 +249,8 @@ static enum error_code report(struct rpc_client *client, uint64_t id,
 {
     struct buffer out = {0};
     if (operation->does == OPERATION_SECRET)
-        mp_write_boolean(
-            &out, operation_read_secret(client->base.server, name, &client->base.server->scratch));
+        mp_write_boolean(&out, app_secret_read(client->base.server, name,
+                                               &client->base.server->scratch) == APP_SECRET_FOUND);
     else
         operation_write_report(client->base.server, operation->report,
                                client->base.principal.access.role, &out);

@@ -5,6 +5,7 @@
  *
  *   make() -> text                            Makes a secret. If stdout is a file, makes that file
  *                                             private.
+ *   is_token(text) -> boolean                 Returns true if the text has the form of a token.
  *   operator(path) -> text                    Returns the token that proves that its bearer has the
  *                                             secret.
  *   token(path, role, name, until) -> text    Returns a token that is valid until this time, in
@@ -61,9 +62,16 @@ static int operator(lua_State *L)
     return push_token(L, luaL_checkstring(L, 1), "operator");
 }
 
+static int is_token(lua_State *L)
+{
+    struct credential credential;
+    lua_pushboolean(L, token_read(check_slice(L, 1), &credential));
+    return 1;
+}
+
 int luaopen_moonclave_secret(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"make", make},
+    static const luaL_Reg functions[] = {{"is_token", is_token}, {"make", make},
                                          {"operator", operator}, {"token", token}, {NULL, NULL}};
     luaL_newlib(L, functions);
     return 1;

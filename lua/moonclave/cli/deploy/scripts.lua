@@ -38,7 +38,7 @@ function M.check_secrets(report, cluster, secrets)
         report.problems,
         (
           "api.lua: the secret %s is missing on %s (set it in the node's environment, or "
-          .. "put a file of that name into the folder of --app-secrets)"
+          .. "put a file of that name into the folder of --app-secrets, not as UTF-16)"
         ):format(name, table.concat(lacking, ", "))
       )
     end

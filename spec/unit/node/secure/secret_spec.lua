@@ -36,6 +36,16 @@ describe("a secret file", function()
     end
   )
 
+  it("may have a byte order mark, and is rejected by name if it is UTF-16", function()
+    local secret = secure.make()
+    local token = secrets_of(secret):token "read.grafana.1805241600"
+    assert.is_true(secrets_of("\u{feff}" .. secret .. "\r\n"):accept(token))
+    assert.same(
+      { "usage", "FILE is saved as UTF-16: save it as UTF-8" },
+      { rejected("\xff\xfe" .. secret:gsub(".", "%0\0")) }
+    )
+  end)
+
   it("is read to its end, or rejected if it is too long", function()
     local full = secure.make() .. "\n"
     full = full .. ("#"):rep(4096 - #full)
