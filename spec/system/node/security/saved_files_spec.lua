@@ -119,6 +119,9 @@ describe("a command", function()
     assert.equal(0, (status("MOONCLAVE_TOKEN=\r", "MOONCLAVE_SECRET_FILE=" .. file .. "\r")))
     local _, text = status('MOONCLAVE_TOKEN="' .. token .. '"')
     assert.matches("^moonclave: status: the token is malformed", text)
+    local headers = { authorization = "Bearer " .. token .. "\r" }
+    local response = assert(c:http("n1", "GET", "/v1/status", nil, { headers = headers }))
+    assert.matches("stray carriage return", response.body)
   end)
 end)
 

@@ -51,6 +51,8 @@ typedef llhttp_settings_t http_parser_settings;
 #define GZIP_OUTPUT   (64 * 1024)      /* and that it writes */
 #define GZIP_WINDOW   (MAX_WBITS + 16) /* accepts only the header and checksum of gzip */
 
+#define STRAY_CR "a line has a stray carriage return: does a token come from a file with CRLF?"
+
 /* Offsets into the head, which still moves while it grows. */
 struct span {
     size_t name_at, value_at, end;
@@ -386,6 +388,7 @@ static const char *execute(struct http_connection *connection, const char *bytes
         if (replaced) end++;
         if (llhttp_execute(&connection->parser, piece, end - at) != HPE_OK) {
             if (!replaced) *consumed = (size_t)(llhttp_get_error_pos(&connection->parser) - bytes);
+            if (llhttp_get_errno(&connection->parser) == HPE_LF_EXPECTED) return STRAY_CR;
             return llhttp_get_error_reason(&connection->parser);
         }
         if (replaced) connection->head.data[connection->head.size - 1] = (uint8_t)bytes[at];
@@ -399,6 +402,7 @@ static const char *execute(struct http_connection *connection, const char *bytes
     http_parser_set_max_header_size(2 * GAP_BYTES_MAX); /* count_gap rejects first */
     *consumed = http_parser_execute(&connection->parser, &callbacks, bytes, size);
     enum http_errno number = HTTP_PARSER_ERRNO(&connection->parser);
+    if (number == HPE_LF_EXPECTED) return STRAY_CR;
     return number == HPE_OK ? NULL : http_errno_description(number);
 }
 #endif
