@@ -93,7 +93,6 @@ local LIBRARIES = {
   ["simdjson.h"] = { "replicated/codecs/json_tokens.cpp" },
   ["mpfr.h"] = { "replicated/vm/sandbox/numbers.c" },
   ["csv.h"] = { "tools/bindings/cells/csv.c" },
-  ["iconv.h"] = { "tools/bindings/encoding.c" },
   ["curl/curl.h"] = { "node/worker/http_client.c" },
   ["zlib.h"] = { "node/protocol/http/parser.c" },
   ["http_parser.h"] = { "node/protocol/http/parser.c" },
@@ -135,7 +134,7 @@ local PURE = {
 local SYSTEM = {}
 for name in
   (
-    "arpa/inet dirent dlfcn fcntl fnmatch ftw getopt glob grp libgen link locale malloc "
+    "arpa/inet dirent dlfcn fcntl fnmatch ftw getopt glob grp iconv libgen link locale malloc "
     .. "linux/filter linux/fs linux/magic linux/sock_diag netdb netinet/in "
     .. "poll pthread pwd setjmp signal spawn sys/epoll sys/file sys/ioctl "
     .. "sys/mman sys/prctl sys/queue "

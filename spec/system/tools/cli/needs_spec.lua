@@ -36,7 +36,7 @@ describe("the list in scripts/needs", function()
 
   it("has every library that the program is linked with", function()
     local options = "-lc -lm -ldl -lpthread -lrt -lgcc_s -lstdc++ -lasan -lubsan "
-      .. "-lllhttp -lhttp_parser "
+      .. "-lllhttp -lhttp_parser -lcsv " -- the list checks only the headers of these
       .. shell.must "scripts/needs --lua-libs"
     for module in needs:gmatch "| library %S+ (%S+)" do
       options = options .. shell.must("pkg-config --libs %s", module)
