@@ -130,8 +130,9 @@ static struct slice read_item(struct printer *printer, struct mp_item *item)
 }
 
 /* A key is printed like a value. The printer of whole maps would escape the $ of "$bytes", and
- * SQLite's paths would then not find that key in every release. */
-static bool print_key(struct printer *printer, struct step *step)
+ * SQLite's paths would then not find that key in every release. `step` has the previous key, which
+ * only a malformed import can fail to exceed. */
+static bool print_key(struct printer *printer, struct step *step, bool is_first)
 {
     struct mp_item key;
     read_item(printer, &key);
@@ -141,6 +142,8 @@ static bool print_key(struct printer *printer, struct step *step)
     if (is_binary(key.string))
         return reject(printer, step->outer, DOCUMENT_UNFIT,
                       "it has a key with a zero byte or invalid UTF-8");
+    if (!is_first && slice_compare(step->key, key.string) >= 0)
+        return reject(printer, step->outer, DOCUMENT_UNFIT, "its keys are repeated or not sorted");
     step->key = key.string;
     json_append_string(printer->out, key.string);
     buffer_append_byte(printer->out, ':');
@@ -157,10 +160,11 @@ static bool print_elements(struct printer *printer, struct mp_item head, struct 
         return reject(printer, NULL, DOCUMENT_UNFIT, "it has more than 262144 lists and maps");
 
     buffer_append_byte(printer->out, is_map ? '{' : '[');
+    struct step step = {.outer = outer};
     for (uint32_t i = 0; i < head.count; i++) {
-        struct step step = {outer, .position = is_map ? 0 : i + 1};
+        step.position = is_map ? 0 : i + 1;
         if (i > 0) buffer_append_byte(printer->out, ',');
-        if (is_map && !print_key(printer, &step)) return false;
+        if (is_map && !print_key(printer, &step, i == 0)) return false;
         if (!print_value(printer, type, &step)) return false;
     }
     buffer_append_byte(printer->out, is_map ? '}' : ']');

@@ -8,6 +8,8 @@
  *   {path, expires}   calls expire for that key, if it exists; the map may also have a value
  *   {absent, path}    fails if that key has a value, so that the next writes replace nothing
  *   {row, table}      puts a row into an SQL table; with `absent`, only if no row has its key
+ *   {columns, rows, table}   from level 7 on, does the same for a list of rows. Each is a list
+ *                     with a value for each name in `columns`
  *   {range, table}    deletes the rows whose first key column is in a range, as ctx.sql.delete does
  *   {cancel}          cancels the timers of the commands whose names begin with this string
  *   {since, ...}      the header; with `last_id`, it moves the counter of ctx.new_id
@@ -19,7 +21,7 @@
  *   {finished}        removes the record with this id
  *
  * Most values are records, which go from these bytes into the tree. Any other value is unpacked,
- * and assigned as a script would assign it.
+ * and assigned as a script would assign it. The values of `rows` never become Lua values.
  */
 #include "replicated/fsm/features/import.h"
 
@@ -37,10 +39,11 @@
 
 /* A write is an array of these fields, each as msgpack. A field that it lacks has no bytes. */
 enum { PATH, VALUE, EXPIRES, ABSENT, ROW, TABLE, RANGE, CANCEL, SINCE, FENCE, LAST_ID };
-enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, ABANDONS, FIELDS };
+enum { UNFINISHED = LAST_ID + 1, LINE, FINISHED, ABANDONS, COLUMNS, ROWS, FIELDS };
 static const char *const field_names[FIELDS] = {
-    "path",  "value", "expires", "absent",     "row",  "table",    "range",   "cancel",
-    "since", "fence", "last_id", "unfinished", "line", "finished", "abandons"};
+    "path",  "value",    "expires",  "absent",  "row",     "table",
+    "range", "cancel",   "since",    "fence",   "last_id", "unfinished",
+    "line",  "finished", "abandons", "columns", "rows"};
 
 /* The table that holds the key of a write. Consecutive records usually go to the same table. */
 struct parent {
@@ -55,16 +58,17 @@ static void check_form(lua_State *L, bool is_valid)
 
 static void read_write(lua_State *L, struct mp_reader *reader, struct slice *write)
 {
+    const uint32_t known = fsm_of(L)->settings.level >= LEVEL_1_2 ? FIELDS : COLUMNS;
     uint32_t count = 0;
     bool is_map;
-    check_form(L, mp_try_container(reader, &is_map, &count) && is_map && count <= FIELDS);
+    check_form(L, mp_try_container(reader, &is_map, &count) && is_map && count <= known);
     while (count-- > 0) {
         struct slice name = {0};
         uint32_t field = 0;
         check_form(L, mp_try_string(reader, &name));
-        while (field < FIELDS && !slice_equal(name, slice_text(field_names[field])))
+        while (field < known && !slice_equal(name, slice_text(field_names[field])))
             field++;
-        check_form(L, field < FIELDS && mp_skip(reader, &write[field]));
+        check_form(L, field < known && mp_skip(reader, &write[field]));
     }
 }
 
@@ -76,6 +80,83 @@ static void push_field(lua_State *L, struct slice field)
         value_push_null(L);
     else
         check_form(L, fsm_push_arguments(L, field, true));
+}
+
+/* The columns for which the rows of a write have values. */
+struct heading {
+    struct sql_table *table;
+    uint32_t count;
+    uint32_t positions[ROWS_COLUMNS_MAX]; /* in the table */
+    bool is_set[ROWS_COLUMNS_MAX];        /* by position in the table */
+};
+
+static void read_heading(lua_State *L, struct mp_reader names, struct heading *heading)
+{
+    check_form(L, mp_read_array(&names, &heading->count));
+    for (uint32_t i = 0; i < heading->count; i++) {
+        struct slice name = {0};
+        check_form(L, mp_read_string(&names, &name));
+        const uint32_t position = rows_declared_column(L, heading->table, name);
+        check_form(L, !heading->is_set[position]); /* So `i` stays below the number of columns. */
+        heading->is_set[position] = true;
+        heading->positions[i] = position;
+    }
+}
+
+/* Reads a value for each column of the table. The Lua stack keeps the texts of documents. */
+static void read_values(lua_State *L, const struct heading *heading, struct mp_reader *rows,
+                        struct mp_item *values)
+{
+    const struct sql_table *table = heading->table;
+    uint32_t count = 0;
+    check_form(L, mp_read_array(rows, &count) && count == heading->count);
+    budget_charge(L, FSM_ITEM_STEPS * (1 + table->column_count));
+    for (uint32_t i = 0; i < table->column_count; i++)
+        values[i].type = MP_NIL;
+
+    for (uint32_t i = 0; i < count; i++) {
+        const struct sql_column *column = &table->columns[heading->positions[i]];
+        struct mp_item *value = &values[heading->positions[i]];
+        struct mp_reader whole = *rows;
+        check_form(L, mp_read(rows, value));
+        if (column->json.size > 0 && value->type != MP_NIL) {
+            struct slice document = {0};
+            check_form(L, mp_skip(&whole, &document));
+            *value = rows_import_document(L, column, document);
+            *rows = whole;
+        } else if (value->type == MP_STRING && value->string.size > budget_of(L)->block_max) {
+            budget_end(L, BUDGET_BLOCK); /* No command could read it. */
+        }
+        check_form(L, value->type != MP_ARRAY && value->type != MP_MAP);
+    }
+}
+
+/* (table, write): puts the `rows` of a write. */
+static int put_rows(lua_State *L)
+{
+    const struct slice *write = lua_touserdata(L, 2);
+    struct heading heading = {.table = rows_begin_call(L, true, 0, &(struct mp_reader){0})};
+    read_heading(L, mp_reader_of(write[COLUMNS]), &heading);
+
+    struct mp_reader rows = mp_reader_of(write[ROWS]);
+    uint32_t count = 0;
+    check_form(L, mp_read_array(&rows, &count));
+    while (count-- > 0) {
+        struct mp_item values[ROWS_COLUMNS_MAX];
+        read_values(L, &heading, &rows, values);
+        rows_write_whole(L, heading.table, write[ABSENT].size ? ROWS_ADD : ROWS_PUT, values,
+                         heading.is_set);
+        lua_settop(L, 2);
+    }
+    return 0;
+}
+
+static void import_run(lua_State *L, struct slice *write)
+{
+    lua_pushcfunction(L, put_rows);
+    push_field(L, write[TABLE]);
+    lua_pushlightuserdata(L, write);
+    lua_call(L, 2, 0);
 }
 
 static void import_rows(lua_State *L, const struct slice *write)
@@ -244,6 +325,8 @@ static int import_lines(lua_State *L)
             cancel_timers(L, mp_reader_of(write[CANCEL]));
         else if (write[PATH].size)
             import_key(L, write, &parent);
+        else if (write[ROWS].size)
+            import_run(L, write);
         else if (!write[SINCE].size)
             import_rows(L, write);
     }

@@ -37,8 +37,9 @@ static void remember(lua_State *L, struct slice text, struct slice value)
     document_cache_add(&fsm_of(L)->sql->documents, document);
 }
 
-/* Pushes the text of a document, and returns it. */
-static struct slice push_text(lua_State *L, const struct sql_column *column, struct slice value)
+/* Pushes the text of a document, and returns it. Only a canonical value may be cached. */
+static struct slice push_text(lua_State *L, const struct sql_column *column, struct slice value,
+                              bool is_canonical)
 {
     struct buffer *text = &fsm_of(L)->sql->document;
     struct error error = {0};
@@ -54,7 +55,7 @@ static struct slice push_text(lua_State *L, const struct sql_column *column, str
                    lua_tostring(L, 1), value_push_text(L, column->name),
                    (LUAI_UACINT)budget_of(L)->block_max);
 
-    if (!is_converted) remember(L, buffer_slice(text), value);
+    if (is_canonical && !is_converted) remember(L, buffer_slice(text), value);
     value_push_text(L, buffer_slice(text));
     return value_text(L, -1);
 }
@@ -68,9 +69,22 @@ void rows_convert_documents(lua_State *L, const struct sql_table *table, struct 
         struct slice bytes;
         const uint32_t at = rows_find_column(table, rows_read_field(L, &fields, &value, &bytes));
         if (table->columns[at].json.size == 0 || value.type == MP_NIL) continue;
-        values[at] =
-            (struct mp_item){.type = MP_STRING, .string = push_text(L, &table->columns[at], bytes)};
+        values[at] = (struct mp_item){.type = MP_STRING,
+                                      .string = push_text(L, &table->columns[at], bytes, true)};
     }
+}
+
+/* The documents of a row may have been written by different commands, so each has the steps of a
+ * command. The size of the entry bounds the time that all of them take. */
+struct mp_item rows_import_document(lua_State *L, const struct sql_column *column,
+                                    struct slice value)
+{
+    struct budget *budget = budget_of(L);
+    const int64_t steps_left = budget->steps_left;
+    budget->steps_left = (int64_t)budget->steps_max;
+    const struct slice text = push_text(L, column, value, false);
+    budget->steps_left = steps_left;
+    return (struct mp_item){.type = MP_STRING, .string = text};
 }
 
 /* ---- reading ---- */

@@ -59,7 +59,10 @@ void rows_defer_for_index(lua_State *L, const struct sql_table *table,
  * `values` by texts that the Lua stack keeps. It needs the name of the table as argument 1. */
 void rows_convert_documents(lua_State *L, const struct sql_table *table, struct mp_reader fields,
                             struct mp_item *values);
-/* Returns the msgpack of a stored document, which is valid until the next call of these three. */
+/* Does the same for one document of an import, which is any well-formed msgpack value. */
+struct mp_item rows_import_document(lua_State *L, const struct sql_column *column,
+                                    struct slice value);
+/* Returns the msgpack of a stored document, which is valid until the next call of these four. */
 struct slice rows_decode_document(lua_State *L, const struct sql_column *column, struct slice text);
 /* Pushes the next value of a row as scripts see it. The column may have any type. */
 void rows_push_column(lua_State *L, const struct sql_column *column, struct mp_reader *row);
@@ -96,6 +99,8 @@ uint32_t rows_open_fields(lua_State *L, struct mp_reader *reader);
 /* Returns the name of the next field. *bytes is the msgpack of its value. */
 struct slice rows_read_field(lua_State *L, struct mp_reader *reader, struct mp_item *value,
                              struct slice *bytes);
+/* Returns the position of a column, which must exist and not be dormant. */
+uint32_t rows_declared_column(lua_State *L, const struct sql_table *table, struct slice name);
 /* Reads the next Lua table of the reader into a value for each column. With `keeps`, the columns
  * that it lacks keep their values, and otherwise they become nil. */
 void rows_read_columns(lua_State *L, const struct sql_table *table, struct mp_reader *reader,
@@ -121,6 +126,9 @@ void rows_write_value(lua_State *L, struct buffer *out, size_t start,
  * empty. `is_set` says which columns the write names. It may be null for a new row. */
 void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
                 struct mp_item *values, struct slice old, const bool *is_set);
+/* Works like rows_write for a whole row. It reads the old row if the table has dormant columns. */
+void rows_write_whole(lua_State *L, struct sql_table *table, enum rows_change kind,
+                      struct mp_item *values, const bool *is_set);
 
 /* ---- rules.c: these need no argument 1, and their reads overwrite the last read's row ---- */
 /* Sets has_rules and is_parent in the tables of a schema. */

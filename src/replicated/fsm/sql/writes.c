@@ -69,6 +69,15 @@ struct slice rows_read_field(lua_State *L, struct mp_reader *reader, struct mp_i
     return name;
 }
 
+uint32_t rows_declared_column(lua_State *L, const struct sql_table *table, struct slice name)
+{
+    const uint32_t position = rows_find_column(table, name);
+    if (position < table->dormant_count || position == table->column_count)
+        luaL_error(L, "%s has no column '%s'", lua_tostring(L, 1),
+                   value_push_text(L, utf8_for_message(name, ROWS_NAME_MAX)));
+    return position;
+}
+
 /* null is the same as nil. */
 void rows_read_columns(lua_State *L, const struct sql_table *table, struct mp_reader *reader,
                        struct mp_item *values, bool keeps)
@@ -78,12 +87,7 @@ void rows_read_columns(lua_State *L, const struct sql_table *table, struct mp_re
     for (uint32_t left = rows_open_fields(L, reader); left > 0; left--) {
         struct mp_item value;
         struct slice bytes, name = rows_read_field(L, reader, &value, &bytes);
-        uint32_t position = rows_find_column(table, name);
-        if (position >= table->dormant_count && position < table->column_count)
-            values[position] = value;
-        else
-            luaL_error(L, "%s has no column '%s'", lua_tostring(L, 1),
-                       value_push_text(L, utf8_for_message(name, ROWS_NAME_MAX)));
+        values[rows_declared_column(L, table, name)] = value;
     }
 }
 
@@ -194,6 +198,14 @@ void rows_write(lua_State *L, struct sql_table *table, enum rows_change kind,
     budget_charge_bytes(L, out->size - start);
 }
 
+void rows_write_whole(lua_State *L, struct sql_table *table, enum rows_change kind,
+                      struct mp_item *values, const bool *is_set)
+{
+    struct slice old = {0};
+    if (table->dormant_count > 0 && kind == ROWS_PUT) old = rows_read_row_of(L, table, values);
+    rows_write(L, table, kind, values, old, is_set);
+}
+
 static int write_row(lua_State *L, enum rows_change kind)
 {
     struct mp_reader reader;
@@ -203,9 +215,7 @@ static int write_row(lua_State *L, enum rows_change kind)
     bool is_set[ROWS_COLUMNS_MAX];
     rows_read_columns(L, table, &reader, values, false);
     rows_convert_documents(L, table, fields, values);
-    struct slice old = {0};
-    if (table->dormant_count > 0 && kind == ROWS_PUT) old = rows_read_row_of(L, table, values);
-    rows_write(L, table, kind, values, old, rows_find_set_columns(L, table, fields, is_set));
+    rows_write_whole(L, table, kind, values, rows_find_set_columns(L, table, fields, is_set));
     return 0;
 }
 
