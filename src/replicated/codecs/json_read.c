@@ -21,10 +21,11 @@
 #include <string.h>
 
 struct reading {
-    bool nulls;    /* A null in an object stays as nil, instead of being left out with its key. */
-    bool plain;    /* No object is a tag. */
-    bool nan;      /* The tag for NaN is accepted. */
-    bool *rounded; /* If this is not null, integers may lose digits. */
+    bool nulls; /* A null in an object stays as nil, instead of being left out with its key. */
+    bool plain; /* No object is a tag. */
+    bool nan;   /* The tag for NaN is accepted. */
+    bool is_unlimited;  /* JSON_CONTAINERS_MAX does not apply. */
+    bool *rounded;      /* If this is not null, integers may lose digits. */
     unsigned depth_max; /* 0 stands for VALUE_DEPTH_MAX. */
 };
 
@@ -283,7 +284,7 @@ static bool begin_container(struct reader *reader, const struct json_token *toke
 {
     if (reader->depth == reader->how.depth_max)
         return reject_limit(reader, token->offset, "nested too deep", (int)reader->how.depth_max);
-    if (++reader->containers > JSON_CONTAINERS_MAX)
+    if (++reader->containers > JSON_CONTAINERS_MAX && !reader->how.is_unlimited)
         return reject_limit(reader, token->offset, "too many arrays and objects",
                             JSON_CONTAINERS_MAX);
     reader->open[reader->depth++] =
@@ -468,6 +469,8 @@ enum error_code json_to_data_within(struct slice json, bool is_plain, unsigned d
 enum error_code json_to_data_noting(struct slice json, bool *rounded, struct buffer *out,
                                     struct error *error)
 {
-    const struct reading how = {.nulls = true, .nan = true, .rounded = rounded};
+    /* A row can have several documents, each with as many arrays and objects as a text may have. */
+    const struct reading how = {
+        .nulls = true, .nan = true, .is_unlimited = true, .rounded = rounded};
     return read_json(json, how, out, error);
 }

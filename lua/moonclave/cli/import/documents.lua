@@ -5,6 +5,7 @@
 local channel = require "moonclave.channel"
 local fsm = require "moonclave.fsmcore"
 local json = require "moonclave.json"
+local line_formats = require "moonclave.lines"
 local printer = require "moonclave.base.printer"
 
 local M = {}
@@ -96,6 +97,15 @@ local function locate(text, why)
   return found
 end
 
+-- Returns the field "table" of a line that json.decode_plain rejects, perhaps only for its size.
+local function find_table(text)
+  local name
+  walk(text, function(path, at)
+    if #path == 1 and path[1] == "table" then name = name or text:match(':%s*"([^"]*)"', at) end
+  end)
+  return name
+end
+
 -- Returns the text of a line with \u0024 for each $ that begins a key in a document, which keeps
 -- the parser from taking it for a tag. A whole number of more than 64 bits gets ".0", which
 -- JavaScript and Postgres omit from large floats. `tables` is the result of M.columns_of. Raises an
@@ -105,6 +115,7 @@ function M.protect(text, tables)
   if line == nil then
     local path = locate(text, why)
     if path then reject("in the column %s: %s", path, why:match "column %d+: (.*)") end
+    line = { table = find_table(text) }
   end
   local columns = type(line) == "table" and tables[line.table]
   if not columns then return text end
@@ -144,18 +155,20 @@ function M.harmless_bytes(limits)
 end
 
 -- Imports the documents of a valid line into an empty app that has only their `columns` and the
--- column `key`. Raises an error message if that exceeds the limits.
-function M.check_limits(line, columns, key, limits)
+-- column `key`. Raises an error message if that exceeds the limits of a cluster at this level.
+function M.check_limits(line, columns, key, limits, level)
   local fields, row = { ('[%q] = "integer"'):format(key) }, { [key] = 1 }
   for name, column in pairs(columns) do
     fields[#fields + 1] = ('[%q] = "%s?"'):format(name, column.json:match "^%l+")
     row[name] = line.row[name]
   end
 
-  local machine = fsm.new(limits)
+  local machine = fsm.new(limits, level)
   local source = APP:format(line.table, key, table.concat(fields, ", "))
   assert(machine:load(fsm.bundle { ["fsm.lua"] = source }, {}) == "ok")
-  local code, err = machine:import(channel.pack { { row = row, table = line.table } })
+  local checker = line_formats.checker(machine:sql().tables, level)
+  local writes = checker:writes(assert(checker:check(channel.pack { row = row }, 1)))
+  local code, err = machine:import("\x91" .. writes) -- a list of one write
   if code == "ok" then return end
   reject(
     "the documents of this row of %s are too large for a command: %s",

@@ -4,13 +4,14 @@
 --
 --   { lines, first, tagged }  the lines from the number `first` on, as from_json in
 --                             moonclave.lines returns them
---   { table, rows }           rows that a reader has found (formats.lua)
+--   { table, rows }           rows of an SQL table (formats.lua)
 --   { note }                  a line for the summary
+--   { places }                fields for the plan's `places` (places.lua)
 --   { progress }              a text for the progress bar
 --   { number, why }           the error that has stopped the child at that line
 local archive = require "moonclave.archive"
-local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
+local collections = require "moonclave.base.collections"
 local documents = require "moonclave.cli.import.documents"
 local fail = require "moonclave.base.errors".fail
 local formats = require "moonclave.cli.import.formats"
@@ -40,9 +41,9 @@ local function reject(text)
 end
 
 -- Calls take(text) with a text that has whole lines. It returns the rest after the last of them.
-local function each_text(display, path, take)
+local function each_text(display, options, take)
   local begun, begun_bytes = {}, 0 -- the pieces of a line whose end has not been read
-  backups.each_piece(display, "checking", path, function(bytes)
+  formats.each_piece(display, options, function(bytes)
     bytes = bytes or "\n"
     begun[#begun + 1], begun_bytes = bytes, begun_bytes + #bytes
     if bytes:find("\n", 1, true) then
@@ -52,32 +53,35 @@ local function each_text(display, path, take)
     if begun_bytes > LINE_BYTES_MAX then
       error("it is too long: write each record on a line of its own", 0)
     end
-    return true
   end)
 end
 
--- Works like from_json in moonclave.lines, but converts at least one line, or raises its error.
-local function convert(text, at, tables)
-  local lines, count, tagged, after = line_formats.from_json(text, at, MESSAGE_BYTES, tables)
-  if count > 0 then return lines, count, tagged, after end
-
-  local line = text:match("[^\n]*", at)
-  after = at + #line + 1
-  if tables then line = documents.protect(line, tables) end
-  lines, count, tagged = line_formats.from_json(line .. "\n", 1, 1)
-  if count == 0 then reject(line) end
-  return lines, count, tagged, after
+-- Converts at least one line, or raises its error. Returns a message, the number of its lines, and
+-- the position after them.
+local function convert(text, at, first, plan)
+  local bytes, count, after, tagged, name =
+    line_formats.from_json(text, at, MESSAGE_BYTES, first, plan.checkers, true)
+  if count == 0 then
+    local line = text:match("[^\n]*", at)
+    after = at + #line + 1
+    if next(plan.documents) then line = documents.protect(line, plan.documents) end
+    local _
+    bytes, count, _, tagged, name =
+      line_formats.from_json(line .. "\n", 1, 1, first, plan.checkers)
+    if count == 0 then reject(line) end
+  end
+  if name then return { rows = bytes, table = name }, count, after end
+  return { first = first, lines = bytes, tagged = tagged }, count, after
 end
 
--- `tables` is nil, or has the document columns of the app's tables.
-local function send_file(path, tables, send)
+local function send_file(options, plan, send)
   local first = 1
   local display = { wait_text = function(_, text) send(channel.pack { progress = text }) end }
-  local fine, why = pcall(each_text, display, path, function(text)
+  local fine, why = pcall(each_text, display, options, function(text)
     local at = 1
     while text:find("\n", at, true) do
-      local lines, count, tagged, after = convert(text, at, tables)
-      send(channel.pack { first = first, lines = lines, tagged = tagged })
+      local message, count, after = convert(text, at, first, plan)
+      send(channel.pack(message))
       first, at = first + count, after
     end
     return text:sub(at)
@@ -89,6 +93,7 @@ local function send_rows(read, options, schema, send)
   local sink = {
     rows = function(name, rows) send(channel.pack { rows = rows, table = name }) end,
     note = function(text) send(channel.pack { note = text }) end,
+    places = function(fields) send(channel.pack { places = fields }) end,
     reject = function(number, why) error({ number = number or 0, why = why }) end,
     display = { wait_text = function(_, text) send(channel.pack { progress = text }) end },
   }
@@ -130,15 +135,31 @@ local function add_lines(plan, message)
   end
 end
 
--- Gives each line of a file that is not blank to plan:add or plan:add_run.
--- The path "-" is stdin. Stops at the first invalid line, and returns its number and a message.
--- Raises an error if the file cannot be read.
+-- Returns nothing, or the number of the line at which it has stopped and a message.
+local function add_messages(cluster, child, plan)
+  for message in receive, child do
+    if message.note then
+      table.insert(plan.notes, message.note)
+    elseif message.places then
+      collections.merge(plan.places, message.places)
+    elseif message.lines or message.rows then
+      local fine, why = pcall(add_lines, plan, message)
+      if not fine then return plan.number, why end
+    elseif message.why then
+      return message.number, message.why
+    else
+      cluster:wait_text(message.progress)
+    end
+  end
+end
+
+-- Gives each line of a file that is not blank to the plan. The path "-" is stdin. Returns the
+-- number of the first invalid line, and a message. Raises an error if the file cannot be read.
 function M.read(cluster, options, plan)
-  local tables = next(plan.documents) and plan.documents
   local read = formats.reader(options)
   local child = process.start(function(send)
     if read then return send_rows(read, options, plan.sql_tables, send) end
-    send_file(options[1], tables, send)
+    send_file(options, plan, send)
   end)
   local _ <close> = setmetatable({}, {
     __close = function()
@@ -147,21 +168,12 @@ function M.read(cluster, options, plan)
     end,
   })
 
-  for message in receive, child do
-    if message.note then
-      table.insert(plan.notes, message.note)
-    elseif message.lines or message.rows then
-      local fine, why = pcall(add_lines, plan, message)
-      if type(why) == "table" then error(why, 0) end
-      if not fine then return plan.number, why end
-    elseif message.why then
-      local why = message.why
-      if type(why) == "table" then fail(why.code, "%s", why.message) end
-      return message.number, why
-    else
-      cluster:wait_text(message.progress)
-    end
-  end
+  local number, why = add_messages(cluster, child, plan)
+  -- A duplicate precedes any line that has stopped the plan.
+  local duplicate, what = plan.key_check:finish(plan.places)
+  if duplicate then return duplicate, what end
+  if type(why) == "table" then fail(why.code, "%s", why.message) end
+  return number, why
 end
 
 return M

@@ -122,13 +122,13 @@ local function check_row(line)
 end
 
 -- Raises an error message if the row of a line does not fit its table. `checkers` has a checker
--- (moonclave.lines) for each SQL table of the app. Returns the id of the row, if there is one.
-function M.check_columns(line, bytes, checkers)
+-- (moonclave.lines) for each SQL table of the app. Returns the row in the checker's form, if any.
+function M.check_columns(number, line, bytes, checkers)
   local checker = checkers[line.table]
     or reject("the app has no SQL table %s", printer.line(line.table))
   if line.rows then return nil end
-  local id, column, wanted, fault = checker:check(bytes)
-  if id then return id end
+  local row, column, wanted, fault = checker:check(bytes, number)
+  if row then return row end
   if fault then
     fault = fault:gsub("a table whose keys are not 1 to n$", "an object")
     reject("%s.%s%s", line.table, column, fault)

@@ -14,6 +14,8 @@ local printer = require "moonclave.base.printer"
 local LOOKUP_ROWS = 400 -- one SELECT looks up this many parents
 local WITHOUT_RULE = ". To import the rows as they are, run `moonclave import --abandon` "
   .. "if the import has begun, and deploy the app without this rule"
+local PARENTS_FIRST = ". If that row comes much later, sort the file so that parents come first, "
+  .. "or deploy the app without the reference, import, and add the reference again"
 
 local M = {}
 M.__index = M
@@ -27,18 +29,18 @@ M.ADVICE = {
     .. "change or delete the referring rows first",
 }
 
--- `options` has name (of the file), schema, existing (existing.lua), batch_lines, load_app (which
--- returns a machine with the cluster's app), and keeps_first if a row never replaces another.
--- The result has `unchecked`, the set of the tables whose rows in
--- the cluster could conflict with the file. With the option skips_orphans, a missing parent is no
--- error, and the result has the line of one such child as `orphan_line`.
+-- `options` has name (of the file), places, schema, existing (existing.lua), batch_lines (the
+-- most), load_app (which returns a machine with the cluster's app), and keeps_first if a row never
+-- replaces another. The result has `unchecked`, the set of the tables whose rows in the cluster
+-- could conflict with the file. With the option skips_orphans, a missing parent is no error, and
+-- the result has the line of one such child as `orphan_line`.
 function M.new(options)
   local self = setmetatable({
     options = options,
     seen = archive.seen_keys(),
     tables = {},
     references = {},
-    lines = {}, -- of the batch, as { target, number, keys }; see checker:rule_keys
+    lines = {}, -- those of the batch that wait for apply_lines, as { target, number, keys }
     unchecked = {},
   }, M)
 
@@ -78,9 +80,11 @@ function M.new(options)
   return self
 end
 
-local function reject(self, code, number, text, ...)
-  local why = ("%s (%s)%s"):format(text:format(...), code, M.ADVICE[code])
-  fail(code, "%s: line %d: %s. Nothing was imported", self.options.name, number, why)
+local function place(self, number) return self.options.places:name(number) end
+
+local function reject(self, code, advice, number, text, ...)
+  local why = ("%s (%s)%s"):format(text:format(...), code, advice)
+  fail(code, "%s: %s: %s. Nothing was imported", self.options.name, place(self, number), why)
 end
 
 local function stored(number, _, why)
@@ -145,18 +149,20 @@ local function check_reference(self, reference)
     self.orphan_line, reference.waiting = self.orphan_line or orphan.number, {}
   elseif orphan then
     local text, what = "%s refers to a missing row of %s", describe_child(reference, orphan)
-    reject(self, "missing_parent", orphan.number, text, what, parent.name)
+    local advice = reference.child == parent and PARENTS_FIRST or M.ADVICE.missing_parent
+    reject(self, "missing_parent", advice, orphan.number, text, what, parent.name)
   end
 
-  if parent.emptied < self.lines[1].number then return end
+  if parent.emptied < self.batch_first then return end
   if reference.child.emptied == 0 then self.unchecked[reference.child.name] = true end
   for _, child in ipairs(reference.sample) do
     if
       is_present(self, reference.child, child.number)
       and not file_has_parent(self, parent, child.value)
     then
-      local text, what = "it empties %s, but line %d has %s", describe_child(reference, child)
-      reject(self, "has_children", parent.emptied, text, parent.name, child.number, what)
+      local text, what = "it empties %s, but %s has %s", describe_child(reference, child)
+      local advice, where = M.ADVICE.has_children, place(self, child.number)
+      reject(self, "has_children", advice, parent.emptied, text, parent.name, where, what)
     end
   end
 end
@@ -180,8 +186,9 @@ local function check_unique(self, line)
     if key then
       local earlier = stored(self.seen:add(key, number))
       if is_present(self, target, earlier) then
-        local text = "the row is a duplicate of line %d in the unique index %s.%s"
-        reject(self, "duplicate", number, text, earlier, target.name, index.name)
+        local text = "the row is a duplicate of %s in the unique index %s.%s"
+        local advice, where = M.ADVICE.duplicate, place(self, earlier)
+        reject(self, "duplicate", advice, number, text, where, target.name, index.name)
       end
       if target.emptied == 0 then self.unchecked[target.name] = true end
     end
@@ -204,41 +211,68 @@ local function put_row(self, line)
   end
 end
 
--- Returns the msgpack of a line, with the values of its filled and computed columns.
-local function completed(self, number, name, bytes)
+-- Returns a row with the values of its filled and computed columns.
+local function completed(self, target, row)
+  local name, bytes, number = target.name, target.checker:line(row, 1)
   self.machine = self.machine or self.options.load_app()
   local code, err, line = self.machine:complete_line({ seed = number }, name, bytes)
-  if code == "ok" then return line end
+  if code == "ok" then return assert(target.checker:check(line, number)) end
   local text =
-    "%s: line %d: a filled or computed column of %s gets no value: %s. Nothing was imported"
-  fail("bad_request", text, self.options.name, number, name, err.message)
+    "%s: %s: a filled or computed column of %s gets no value: %s. Nothing was imported"
+  fail("bad_request", text, self.options.name, place(self, number), name, err.message)
 end
 
 -- Returns true if the table has a rule or a required column with a function, or if a reference
 -- leads to it.
 function M:concern(name) return self.tables[name].has_rules end
 
--- Adds a line to the batch. `bytes` is the msgpack of a line that puts a valid row into the table
--- `name`, or nil if the line empties that table.
-function M:add(number, name, bytes)
+-- Adds a line that empties a table to the batch.
+function M:add_emptying(number, name)
+  local target = self.tables[name]
+  if target.has_rules then table.insert(self.lines, { target = target, number = number }) end
+end
+
+-- Adds valid rows (moonclave.lines) to the batch.
+function M:add_rows(name, rows)
   local target = self.tables[name]
   if not target.has_rules then return end
-  if bytes and target.has_fills then bytes = completed(self, number, name, bytes) end
-  local keys = bytes and target.checker:rule_keys(bytes)
-  table.insert(self.lines, { target = target, number = number, keys = keys })
+  local list, numbers = target.checker:split(rows)
+  for i, row in ipairs(list) do
+    local keys =
+      target.checker:rule_keys(target.has_fills and completed(self, target, row) or row)
+    table.insert(self.lines, { target = target, number = numbers[i], keys = keys })
+  end
+end
+
+local function apply_lines(self)
+  for _, line in ipairs(self.lines) do
+    local apply = line.keys and put_row or empty_table
+    self.batch_first = self.batch_first or line.number
+    apply(self, line)
+  end
+  self.lines = {}
+end
+
+-- Returns true if the batch would be rejected unless further lines bring the parents of its rows.
+-- Raises errors like end_batch.
+function M:awaits_parents()
+  if self.options.skips_orphans then return false end
+  apply_lines(self)
+  for _, reference in ipairs(self.references) do
+    find_parents(self, reference)
+    if reference.waiting[1] then return true end
+  end
+  return false
 end
 
 -- Checks the lines of the batch. Raises an error with a code of ADVICE if one breaks a rule.
 function M:end_batch()
-  if not self.lines[1] then return end
-  for _, line in ipairs(self.lines) do
-    local apply = line.keys and put_row or empty_table
-    apply(self, line)
-  end
+  apply_lines(self)
+  if not self.batch_first then return end
   for _, reference in ipairs(self.references) do
     check_reference(self, reference)
   end
-  self.lines = {}
+  self.batch_first = nil
 end
 
 return M

@@ -60,7 +60,7 @@ return fsm]]
 local INTERCEPTED = [[
 local name, options, method, nth = %q, { %q, addr = %q }, %q, 0
 options.yes, options.timeout, options.from, options.keys = true, 60, 1, {}
-options.mode = %q
+options.mode, options.format = %q, "export"
 local terminal = require("moonclave.cli.shell.terminal").connect(options)
 local rpc = terminal.client.rpc
 function terminal.client.rpc(client, called, ...)

@@ -17,6 +17,7 @@ return fsm]]
 -- Runs `import` in the REPL, and sets a timer while the command waits for its confirmation.
 local MEANWHILE = [[
 local options = { %q, addr = %q, mode = "missing", timeout = 60, from = 1, keys = {} }
+options.format = "export"
 local terminal = require("moonclave.cli.shell.terminal").connect(options)
 function terminal.confirm() open { id = "meanwhile" } end
 require("moonclave.cli.command.import").run(options, terminal)]]

@@ -1,5 +1,6 @@
 -- The check of unique indexes and references before an import.
 local channel = require "moonclave.channel"
+local places = require "moonclave.cli.import.places"
 local rules = require "moonclave.cli.import.rules"
 
 local SCHEMA = {
@@ -47,6 +48,7 @@ end
 local function outcome(lines)
   local check = rules.new {
     name = "file",
+    places = places.new(),
     schema = SCHEMA,
     existing = { find_rows = find_rows },
     batch_lines = 4,
@@ -56,8 +58,11 @@ local function outcome(lines)
     for number, line in ipairs(lines) do
       if line == NEXT_BATCH then
         check:end_batch()
+      elseif line[2] then
+        local checker = check.tables[line[1]].checker
+        check:add_rows(line[1], checker:check(channel.pack { row = line[2] }, number))
       else
-        check:add(number, line[1], line[2] and channel.pack { row = line[2] })
+        check:add_emptying(number, line[1])
       end
     end
     check:end_batch()
