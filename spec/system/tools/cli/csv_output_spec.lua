@@ -117,7 +117,7 @@ describe("a cluster with SQL tables", function()
 
   it("exports a table that refers to itself with parents first", function()
     expect.exit(0, online("export", path "STAFF.TSV", "--table=staff"))
-    assert.equal("id\tbadge\tboss\n2\t\\x78\t\n1\t\t2\n", shell.read(path "STAFF.TSV"))
+    assert.equal('id\tbadge\tboss\n2\t"\\x78"\t\n1\t\t2\n', shell.read(path "STAFF.TSV"))
   end)
 
   it("replaces only a CSV file with the same header, and not by an empty table", function()

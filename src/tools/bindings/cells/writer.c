@@ -7,8 +7,9 @@
 
 #include <math.h>
 
-/* Readers may split at any of the usual separators, trim spaces, and drop a byte order mark. */
-static bool needs_quotes(struct slice text)
+/* Readers may split at any of the usual separators, trim spaces, and drop a byte order mark.
+ * With tabs, they may also take a backslash for an escape of Postgres' text format. */
+static bool needs_quotes(struct slice text, uint8_t separator)
 {
     static const bool is_special[256] = {
         [','] = true, [';'] = true, ['\t'] = true, ['"'] = true, ['\r'] = true, ['\n'] = true};
@@ -16,6 +17,7 @@ static bool needs_quotes(struct slice text)
     for (size_t i = 0; i < text.size; i++) {
         if (is_special[text.data[i]]) return true;
     }
+    if (separator == '\t' && memchr(text.data, '\\', text.size)) return true;
     return slice_take_prefix(&text, "\xef\xbb\xbf");
 }
 
@@ -32,7 +34,7 @@ static void append_quoted(struct buffer *out, struct slice text)
 /* Only a text that needs quotes has several parts, each of which could be a formula. */
 static void append_text(struct cell_writer *writer, struct slice text, struct buffer *scratch)
 {
-    const bool is_quoted = needs_quotes(text);
+    const bool is_quoted = needs_quotes(text, writer->separator);
     if (!writer->is_verbatim && (is_quoted || cell_looks_like_formula(text))) {
         writer->formula_count += cell_add_apostrophes(text, scratch);
         text = buffer_slice(scratch);
