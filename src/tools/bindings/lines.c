@@ -19,9 +19,11 @@
  *       before one of more than `bytes_max` bytes. `keys` has the last key of each path, and
  *       `shapes` has the shape of each value (shape.lua). Unless `key_set` is nil, it gets the
  *       paths, the first of them with `number`.
+ *   keeps_digits(float, text) -> boolean See cell_float_keeps_digits in cells/cells.h.
  *   checker(schema, level) -> checker    See import/checker.h.
  *   key_set() -> key_set                 See import/key_set.h.
  */
+#include "tools/bindings/cells/cells.h"
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/import/checker.h"
 #include "tools/bindings/import/key_set.h"
@@ -38,6 +40,11 @@ static bool may_have_tags(struct slice json)
     if (memchr(json.data, '$', json.size)) return true;
     return memchr(json.data, '\\', json.size) &&
            memmem(json.data, json.size, escaped, sizeof escaped - 1);
+}
+
+static int keeps_digits(lua_State *L)
+{
+    return push_boolean(L, cell_float_keeps_digits(luaL_checknumber(L, 1), check_slice(L, 2)));
 }
 
 /* A float keeps DBL_DIG digits, unless its exponent is near the lowest. */
@@ -247,11 +254,9 @@ static int scan_records(lua_State *L)
 
 int luaopen_moonclave_lines(lua_State *L)
 {
-    static const luaL_Reg functions[] = {{"from_json", from_json},
-                                         {"scan_records", scan_records},
-                                         {"checker", checker_new},
-                                         {"key_set", key_set_new},
-                                         {NULL, NULL}};
+    static const luaL_Reg functions[] = {
+        {"from_json", from_json}, {"keeps_digits", keeps_digits}, {"scan_records", scan_records},
+        {"checker", checker_new}, {"key_set", key_set_new},       {NULL, NULL}};
     checker_define(L);
     key_set_define(L);
     luaL_newlib(L, functions);

@@ -6,7 +6,7 @@ local headers = require "moonclave.cli.import.header"
 local plural = require "moonclave.base.format".plural
 
 local HEAD_BYTES = 262144 -- The header is looked for once this much has been read.
-local FEED_BYTES = 16384 -- The rows of several such pieces fit into the pipe to the parent.
+local FEED_BYTES = 32768 -- The rows of such a piece are one message to the parent.
 
 --- Rejects a file with a row above its header, such as one whose lines have been sorted.
 ---@param header CsvHeader
@@ -32,7 +32,7 @@ local function write_notes(header, empty_rows, sink)
   end
   if empty_rows > 0 then sink.note("skips " .. plural(empty_rows, "empty row")) end
   if header.absent[1] then
-    local text = "the file lacks these columns, which get their defaults or NULL: %s"
+    local text = "these columns are not read from the file, and get their defaults or NULL: %s"
     sink.note(text:format(table.concat(header.absent, ", ")))
   end
 end

@@ -10,7 +10,6 @@ local printer = require "moonclave.base.printer"
 
 local M = {}
 
-local FLOAT_DIGITS_MAX = 17 -- enough to tell any two floats apart
 local STEPS_PER_BYTE_MAX = 50 -- of msgpack. The dearest documents, lists of floats, take 12.
 local TEXT_PER_BYTE_MAX = 8 -- A control character takes six bytes of JSON.
 
@@ -71,20 +70,6 @@ end
 
 local function path_text(path) return printer.path { table.unpack(path, 2) } end
 
-local function digits_of(number)
-  return (number:match "^[^eE]*":gsub("%D", ""):match "^0*(.*)":reverse():match "^0*(.*)")
-end
-
--- Returns true if `number` is a usual text for the float `value`: either that float rounded to as
--- many digits, or a shorter text than any rounding that gives the float back. JavaScript writes the
--- latter for some powers of two.
-local function is_text_of(value, number)
-  local digits = digits_of(number)
-  if #digits > FLOAT_DIGITS_MAX then return false end
-  local rounded = ("%%.%de"):format(math.max(#digits - 1, 0)):format(value)
-  return digits_of(rounded) == digits or tonumber(rounded) ~= value
-end
-
 -- Returns the path of the key or number in a document that the error `why` of json.decode is about,
 -- or nil.
 local function locate(text, why)
@@ -130,7 +115,7 @@ function M.protect(text, tables)
 
     local value = number and tonumber(number)
     if math.type(value or 0) == "integer" then return end
-    if not is_text_of(value, number) then
+    if not line_formats.keeps_digits(value, number) then
       local message =
         "%s.%s: the number %.40s would be stored as %s: write it as a string, or round it"
       reject(message, line.table, path_text(path), number, json.encode(value))
