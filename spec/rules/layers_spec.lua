@@ -82,7 +82,12 @@ local PUBLIC_HEADERS = {
 local WITH_LUA =
   { "replicated/vm/", "replicated/fsm/", "node/script/", "tools/bindings/", "native/" }
 local LIBRARIES = {
-  ["sqlite3.h"] = { "node/store/", "node/tables/", "tools/sim/disk/vfs" },
+  ["sqlite3.h"] = {
+    "node/store/",
+    "node/tables/",
+    "tools/sim/disk/vfs",
+    "tools/bindings/database.c",
+  },
   ["lua.h"] = WITH_LUA,
   ["lauxlib.h"] = WITH_LUA,
   ["lualib.h"] = WITH_LUA,

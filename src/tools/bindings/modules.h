@@ -8,7 +8,8 @@ struct lua_State;
 /* clang-format off */
 #define MODULE_TABLE(X) \
     X(archive) X(channel) X(folders) X(fsmcore) X(load) X(program) X(replica) X(scripts) X(secret) \
-    X(simcore) X(rows) X(sockets) X(tty) X(process) X(lines) X(output) X(csvrows) X(encoding)
+    X(simcore) X(rows) X(sockets) X(tty) X(process) X(lines) X(output) X(csvrows) X(encoding) \
+    X(jsonrows) X(database)
 /* clang-format on */
 
 #define X(name) \

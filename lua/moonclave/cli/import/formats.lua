@@ -1,17 +1,23 @@
 -- Chooses how `moonclave import` reads a file.
 local backups = require "moonclave.cli.backups"
+local collections = require "moonclave.base.collections"
+local contents = require "moonclave.cli.import.contents"
+local encoding = require "moonclave.encoding"
+local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
+local printer = require "moonclave.base.printer"
+local program = require "moonclave.program"
 
 --- Receives what a reader finds in a file.
 ---
 --- `rows` takes the name of an SQL table, and some of its rows in the order of the file. Each row
---- is a msgpack array: the number of its line, and then a value for each declared column, in the
+--- is a msgpack array: its position (places.lua), and then a value for each declared column, in the
 --- order of the schema. A nil stands for a value that the file lacks.
 ---@class ImportSink
 ---@field rows fun(table_name: string, rows: string)
 ---@field note fun(text: string) adds a line to the summary
 ---@field places fun(fields: table) sets fields of the plan's ImportPlaces
----@field reject fun(number: integer?, why: string) raises the error of a line, or of the whole file
+---@field reject fun(number: integer?, why: string) raises the error of a row, or of the whole file
 ---@field display table the first argument of backups.each_piece and backups.progress
 
 --- Reads a file, or stdin for "-". It runs in a child process (parser.lua).
@@ -19,31 +25,212 @@ local flags = require "moonclave.cli.shell.flags"
 
 local M = {}
 
-local EXTENSIONS = { csv = "csv", tsv = "tsv" }
+local EXTENSIONS = {
+  csv = "csv",
+  tsv = "tsv",
+  json = "json",
+  jsonl = "json",
+  ndjson = "json",
+  db = "sqlite",
+  db3 = "sqlite",
+  sqlite = "sqlite",
+  sqlite3 = "sqlite",
+}
 
---- Sets options.format from the file's extension, unless --format has given it.
+local CELL_FLAGS = "ignore-columns decimal dates zone accept-rounded "
+local CSV =
+  { title = "CSV", reader = "csv", flags = CELL_FLAGS .. "encoding apostrophes verbatim" }
+
+-- `flags` lists those flags of a format that some other format lacks.
+local FORMATS = {
+  csv = CSV,
+  tsv = CSV,
+  json = { title = "plain rows in JSON", reader = "json", flags = CELL_FLAGS .. "encoding" },
+  sqlite = {
+    title = "a SQLite database",
+    reader = "sqlite",
+    flags = CELL_FLAGS .. "ignore-tables",
+  },
+  export = {
+    title = "the lines of an export",
+    flags = "encoding verbatim without-timers without-expiries",
+  },
+}
+
+local PEEKED_BYTES_MAX = 1 << 27 -- A longer line cannot fit into a command.
+
+--- Checks the values of the flags that concern the file, and sets options.zone_periods.
 ---@param options table
-function M.choose(options)
-  options.format = options.format or EXTENSIONS[options[1]:lower():match "%.(%w+)$"] or "export"
-  if M.reader(options) and not options.table then flags.usage "--table is missing" end
+function M.check(options)
+  if options.encoding and not encoding.decoder(options.encoding) then
+    flags.usage("--encoding %s is unknown: `iconv -l` lists the names", options.encoding)
+  end
+  if not options.zone then return end
+  options.zone_periods = require "moonclave.cli.import.zone".periods(options.zone)
+  if not options.zone_periods then
+    flags.usage("--zone %s is unknown: write UTC, +02:00 or Europe/Berlin", options.zone)
+  end
+end
+
+--- Returns the names in the value of --ignore-columns or --ignore-tables, in lower case.
+---@param list string?
+---@return string[]
+function M.names(list)
+  local names = {}
+  for name in (list or ""):lower():gmatch "[^,]+" do
+    names[#names + 1] = name:match "^%s*(.-)%s*$"
+  end
+  return names
+end
+
+--- Returns a sentence that names the SQL tables of the app.
+---@param schema table<string, table>
+---@return string
+function M.describe_tables(schema)
+  if not next(schema) then
+    return "The app has no SQL tables, and an import creates none: declare them in fsm.sql.tables"
+  end
+  return "The app's SQL tables are: " .. table.concat(printer.sorted_keys(schema), ", ")
+end
+
+-- ---- text ----
+
+---@param options table
+---@param why string
+local function reject_file(options, why)
+  local name = options[1] == "-" and "stdin" or options[1]
+  fail("bad_request", "%s: %s. Nothing was imported", name, why)
+end
+
+--- Calls `take` with each piece of the command's file as UTF-8 without a byte order mark, and then
+--- with nil. Raises an error if the file does not have its format at all.
+---@param display table
+---@param options table
+---@param take fun(piece: string?)
+function M.each_piece(display, options, take)
+  local decoder, is_first = options.encoding and encoding.decoder(options.encoding), true
+  backups.each_piece(display, "checking", options[1], function(bytes)
+    local text, line = bytes or "", nil
+    if decoder then
+      text, line = decoder:decode(bytes)
+    end
+    if not text then
+      local why = "line %d has bytes that are not %s: check --encoding"
+      reject_file(options, why:format(line, options.encoding))
+    end
+
+    if is_first then
+      text, is_first = text:gsub("^\xef\xbb\xbf", ""), false
+      local why = options.format and contents.objection(text, options.format)
+      if why then reject_file(options, why) end
+    end
+    if text ~= "" then take(text) end
+    if not bytes then take(nil) end
+    return true
+  end)
+end
+
+-- ---- the choice ----
+
+--- Returns the beginning of the file, with its whole first line if that begins an object. Returns
+--- "" for a file that can be read only once. The reader reports any error later.
+---@param options table
+---@return string
+local function peek(options)
+  if options[1] == "-" or program.is_special(options[1]) then return "" end
+  local head, display = "", { wait_text = function() end }
+  pcall(M.each_piece, display, options, function(piece)
+    head = head .. (piece or "")
+    local lacks_end = head:find "^%s*{" and not head:find "}%s*\n"
+    assert(lacks_end and #head < PEEKED_BYTES_MAX, "enough")
+  end)
+  return head
+end
+
+--- Returns true if a line of an export could also be a row of a table.
+---@param line table
+---@param declared table
+---@param ignored string[]
+---@return boolean
+local function fits(line, declared, ignored)
+  local known = collections.set(collections.pluck(declared.columns, "name"))
+  for name in pairs(line) do
+    if not (known[name] or collections.contains(ignored, name)) then return false end
+  end
+  for _, name in ipairs(declared.key) do
+    if type(line[name]) ~= "string" and type(line[name]) ~= "number" then return false end
+  end
+  return true
+end
+
+--- Returns the format for a file without --format. An export may have any name.
+---@param options table
+---@param declared table? the SQL table that --table names
+---@return string
+local function format_of(options, declared)
+  local format = EXTENSIONS[options[1]:lower():match "%.(%w+)$"]
+  if not format then return "export" end
+
+  local head = peek(options)
+  local line = contents.first_object(head)
+  if not (line and contents.is_export_line(line)) then
+    local is_rows = declared and head ~= "" or contents.has_plain_rows(head)
+    return (format ~= "json" or is_rows) and format or "export"
+  end
+  if
+    format == "json"
+    and declared
+    and fits(line, declared, M.names(options.ignore_columns))
+  then
+    flags.usage(
+      "the first line of %s could be a row of %s, or a line of an export: add --format json or "
+        .. "--format export",
+      options[1],
+      options.table
+    )
+  end
+  return "export"
+end
+
+---@param options table
+local function check_flags(options)
+  local chosen = FORMATS[options.format]
+  for _, name in ipairs(printer.sorted_keys(FORMATS)) do
+    for flag in FORMATS[name].flags:gmatch "%S+" do
+      if options[flag:gsub("-", "_")] and not chosen.flags:find(flag, 1, true) then
+        local why = "--%s has no meaning for %s: remove it, or choose another --format"
+        flags.usage(why, flag, chosen.title)
+      end
+    end
+  end
+end
+
+--- Sets options.format, unless --format has given it. Raises a usage error if the flags do not fit
+--- that format. For a format with a reader, options.table becomes the name of an SQL table, and
+--- may be nil only for a database.
+---@param options table
+---@param schema table<string, table>
+function M.choose(options, schema)
+  local declared = not options.keys[2] and schema[options.keys[1]] or nil
+  options.format = options.format or format_of(options, declared)
+  check_flags(options)
+  if options.format == "export" then return end
+
+  if declared then
+    options.table = options.keys[1]
+  elseif options.table then
+    flags.usage("--table %s is not an SQL table. %s", options.table, M.describe_tables(schema))
+  elseif options.format ~= "sqlite" then
+    flags.usage("--table must name the table for the rows. %s", M.describe_tables(schema))
+  end
 end
 
 --- Returns the reader for the command's options, or nil for the lines of an export.
 ---@param options table
 ---@return ImportReader?
 function M.reader(options)
-  if options.format:find "^[ct]sv$" then return require "moonclave.cli.import.csv" end
-end
-
---- Calls `take` with each piece of the text of the command's file, and then with nil.
----@param display table
----@param options table
----@param take fun(text: string?)
-function M.each_piece(display, options, take)
-  backups.each_piece(display, "checking", options[1], function(bytes)
-    take(bytes)
-    return true
-  end)
+  local name = FORMATS[options.format or "export"].reader
+  return name and require("moonclave.cli.import." .. name)
 end
 
 return M

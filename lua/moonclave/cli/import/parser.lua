@@ -10,6 +10,7 @@
 --   { progress }              a text for the progress bar
 --   { number, why }           the error that has stopped the child at that line
 local archive = require "moonclave.archive"
+local bytea = require "moonclave.cli.import.bytea"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local documents = require "moonclave.cli.import.documents"
@@ -75,10 +76,18 @@ local function convert(text, at, first, plan)
 end
 
 local function send_file(options, plan, send)
-  local first = 1
+  local first, finder = 1, bytea.new(plan.sql_tables, options)
   local display = { wait_text = function(_, text) send(channel.pack { progress = text }) end }
   local fine, why = pcall(each_text, display, options, function(text)
-    local at = 1
+    local at, before, objection = 1, nil, nil
+    if finder then
+      before, objection = finder:find(text)
+    end
+    if before then
+      first = first + before
+      error(objection, 0)
+    end
+
     while text:find("\n", at, true) do
       local message, count, after = convert(text, at, first, plan)
       send(channel.pack(message))

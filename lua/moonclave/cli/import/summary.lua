@@ -94,10 +94,10 @@ local function describe_replacements(plan, note, needs_mode)
       end
     elseif plan.collisions[name] then
       needs_mode(
-        "overwrites: %s of the SQL table %s, first in line %d",
+        "overwrites: %s of the SQL table %s, first in %s",
         plural(plan.collisions[name].count, "row"),
         name,
-        plan.collisions[name].first
+        plan.places:name(plan.collisions[name].first)
       )
     elseif rows and written then
       note(
@@ -148,7 +148,8 @@ end
 
 local function describe_rules(plan, note)
   if plan.rules.orphan_line then
-    note("skips: the rows whose parents are missing, as in line %d", plan.rules.orphan_line)
+    local place = plan.places:name(plan.rules.orphan_line)
+    note("skips: the rows whose parents are missing, as in %s", place)
   end
   local names = {}
   for _, name in ipairs(printer.sorted_keys(plan.rules.unchecked)) do
@@ -159,8 +160,10 @@ local function describe_rules(plan, note)
     "unchecked: conflicts with the rows that stay in %s. The import %s",
     table.concat(names, ", "),
     plan.mode == "missing" and "skips and lists such rows, and those that refer to them"
-      or "stops at the first line that duplicates one in a unique index or deletes its parent, "
-        .. "and keeps the earlier lines"
+      or (
+        "stops at the first %s that duplicates one in a unique index or deletes its parent, "
+        .. "and keeps the earlier %ss"
+      ):format(plan.places.unit, plan.places.unit)
   )
 end
 

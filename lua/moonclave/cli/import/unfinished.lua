@@ -20,6 +20,8 @@ end
 function M.record(plan, file_name, only)
   local name = file_name:match "[^/]*$" .. (only and " --table " .. only or "")
   local record = { name = name, line = plan.from, keys = #plan.refilled > PATHS_MAX or nil }
+  record.unit = plan.places.unit ~= "line" and plan.places.unit or nil
+  record.fingerprint = plan.places.fingerprint
   for _, path in ipairs(plan.refilled) do
     record.keys = with_path(record.keys, path, 1)
   end
@@ -46,22 +48,24 @@ function M.completes(new, old)
   return covers(new.keys, old.keys) and covers(new.tables, old.tables)
 end
 
--- Returns the line at which the import `name` has last stopped, or nil, and whether it has locks.
--- `records` are oldest first.
+-- Returns the line at which the import `name` has last stopped, or nil, whether it has locks, and
+-- the fingerprint of its file (places.lua). `records` are oldest first.
 function M.stopped_at(records, name)
-  local line, has_locks
+  local line, has_locks, fingerprint
   for _, record in ipairs(records) do
     if record.name == name then
       line, has_locks = record.line, has_locks or (record.keys or record.tables) ~= nil
+      fingerprint = record.fingerprint
     end
   end
-  return line, has_locks
+  return line, has_locks, fingerprint
 end
 
 -- Describes a record in one line.
 function M.describe(record)
-  local text = ("the import of %s, before line %d"):format(
+  local text = ("the import of %s, before %s %d"):format(
     printer.line(record.name),
+    record.unit or "line",
     record.line
   )
   local parts = printer.sorted_keys(record.tables or {})

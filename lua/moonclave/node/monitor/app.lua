@@ -225,7 +225,8 @@ local function add_imports(problems, app_health)
       import == imports[#imports]
       and math.abs(app_health.time_ms - import.time_ms) < IDLE_MS
     then
-      local text = ("an import has reached line %d%s"):format(import.line, effect)
+      local unit = import.unit or "line"
+      local text = ("an import has reached %s %d%s"):format(unit, import.line, effect)
       add(problems, "importing", "note", 1, text, detail)
     else
       local text = "an import has stopped%s: repeat its command with --from %d, or run "

@@ -278,9 +278,9 @@ return {
   {
     "import",
     'import "FILE"',
-    "load JSON lines into the state, after confirmation",
+    "load CSV, JSON, SQLite or an export, after confirmation",
     details = "See `moonclave help import`.",
-    examples = { 'import "state.jsonl"' },
+    examples = { 'import "state.jsonl"', 'import("people.csv", { table = "people" })' },
   },
   {
     "state",

@@ -1,0 +1,46 @@
+-- Reads plain rows in JSON: an array of objects, or an object on each line. The positions in an
+-- array are rows, because it may be on one line.
+local collections = require "moonclave.base.collections"
+local formats = require "moonclave.cli.import.formats"
+local jsonrows = require "moonclave.jsonrows"
+local printer = require "moonclave.base.printer"
+local shell_word = require "moonclave.base.format".shell_word
+
+--- Returns the message for a fault of moonclave.jsonrows.
+---@param fault { key: string?, why: string? }
+---@param name string
+---@param declared table
+---@return string
+local function describe(fault, name, declared)
+  local key = fault.key
+  if not key then return assert(fault.why) end
+  if fault.why then return ("column %s: %s"):format(key, fault.why) end
+  return ("%s has no column %s, only %s: rename the key, or add --ignore-columns %s"):format(
+    name,
+    printer.line(key),
+    table.concat(collections.pluck(declared.columns, "name"), ", "),
+    key:find "^[%w_]+$" and key or shell_word(key)
+  )
+end
+
+---@type ImportReader
+return function(_, schema, options, sink)
+  local name, reader, blanks = options.table, nil, ""
+  formats.each_piece(sink.display, options, function(piece)
+    if not reader then
+      if not piece then return end
+      piece = blanks .. piece
+      if not piece:find "%S" then
+        blanks = piece
+        return
+      end
+      local is_array, ignored = piece:find "^%s*%[", formats.names(options.ignore_columns)
+      reader = jsonrows.new({ [name] = schema[name] }, options, ignored, is_array)
+      if is_array then sink.places { unit = "row" } end
+    end
+
+    local rows, fault = reader:read(piece)
+    if rows ~= "" then sink.rows(name, rows) end
+    if fault then sink.reject(fault.number, describe(fault, name, schema[name])) end
+  end)
+end

@@ -1,0 +1,157 @@
+-- Reads the tables of a SQLite database into the app's tables of the same names.
+--
+-- What the database derives from its own rows is imported only if the app declares it: views,
+-- virtual tables and generated columns. Anything else that the app lacks is an error.
+local backups = require "moonclave.cli.backups"
+local collections = require "moonclave.base.collections"
+local contents = require "moonclave.cli.import.contents"
+local databases = require "moonclave.database"
+local fail = require "moonclave.base.errors".fail
+local format = require "moonclave.base.format"
+local formats = require "moonclave.cli.import.formats"
+local order = require "moonclave.cli.export.order"
+local program = require "moonclave.program"
+
+local TABLES = [[SELECT name, type FROM pragma_table_list
+  WHERE schema = 'main' AND type <> 'shadow' AND name NOT LIKE 'sqlite\_%' ESCAPE '\' ORDER BY name]]
+local ORDINARY, HIDDEN = "0", "1" -- in table_xinfo; other columns are generated
+
+---@class ImportedTable
+---@field name string in the app
+---@field source string in the database, quoted
+---@field declared table
+---@field select? string
+---@field first? integer the position of its first row
+
+---@param name string
+---@return string
+local function quoted(name) return '"' .. name:gsub('"', '""') .. '"' end
+
+--- Returns names as the value of a flag, for a shell.
+---@param names string[]
+---@return string
+local function as_value(names)
+  local value = table.concat(names, ",")
+  return value:find "^[%w_.,]+$" and value or format.shell_word(value)
+end
+
+--- Returns the absolute path of a database, which SQLite cannot take for a URI.
+---@param path string
+---@param sink ImportSink
+---@return string
+local function check_file(path, sink)
+  if path == "-" or program.is_special(path) then
+    sink.reject(nil, "a SQLite database must be a regular file")
+  end
+  local file <close>, why, number = io.open(path, "rb")
+  if not file then fail(number == 2 and "not_found" or "io_error", "%s", why) end
+  why = contents.objection(assert(file):read(100) or "", "sqlite")
+  if why then sink.reject(nil, why) end
+  return assert(program.path(path))
+end
+
+--- Returns the tables to import, with parents before their children.
+---@param database table
+---@param schema table<string, table>
+---@param options table
+---@param sink ImportSink
+---@return ImportedTable[]
+local function choose_tables(database, schema, options, sink)
+  local ignored = collections.set(formats.names(options.ignore_tables))
+  local found, chosen, names, unknown = database:select(TABLES), {}, {}, {}
+  for _, each in ipairs(found) do
+    local name = each.name:lower()
+    local is_wanted = not ignored[name] and name == (options.table or name)
+    if is_wanted and schema[name] then
+      table.insert(chosen, { name = name, declared = schema[name] })
+      names[name] = each.name
+    elseif is_wanted and each.type == "table" then
+      table.insert(unknown, each.name)
+    elseif is_wanted and each.type == "virtual" then
+      sink.note(("skips: the virtual table %s, which the app does not have"):format(each.name))
+    end
+  end
+
+  if options.table and not chosen[1] then
+    local all = table.concat(collections.pluck(found, "name"), ", ")
+    sink.reject(nil, ("it has no table %s. Its tables are: %s"):format(options.table, all))
+  elseif unknown[1] then
+    local text = "the app lacks %s of this database. Declare what is missing, choose one table "
+      .. "with --table, or add --ignore-tables %s. %s"
+    local count = format.plural(#unknown, "table")
+    sink.reject(nil, text:format(count, as_value(unknown), formats.describe_tables(schema)))
+  end
+
+  local sorted = {}
+  for i, each in ipairs(order.sort_tables(chosen)) do
+    sorted[i] =
+      { name = each.name, declared = each.declared, source = quoted(names[each.name]) }
+  end
+  return sorted
+end
+
+--- Returns the SELECT of a table's declared columns. Adds its other columns to `unknown`.
+---@param database table
+---@param each ImportedTable
+---@param ignored table<string, boolean>
+---@param unknown string[]
+---@param sink ImportSink
+---@return string
+local function select_of(database, each, ignored, unknown, sink)
+  local names, values = collections.pluck(each.declared.columns, "name"), {}
+  local is_declared, is_present = collections.set(names), {}
+  for _, column in ipairs(database:select(("PRAGMA table_xinfo(%s)"):format(each.source))) do
+    local name = column.name:lower()
+    if not (ignored[name] or ignored[each.name .. "." .. name] or column.hidden == HIDDEN) then
+      is_present[name] = true
+      if column.hidden == ORDINARY and not is_declared[name] then
+        table.insert(unknown, each.name .. "." .. column.name)
+      end
+    end
+  end
+
+  local absent = {}
+  for i, name in ipairs(names) do
+    values[i] = is_present[name] and quoted(name) or "NULL"
+    absent[#absent + 1] = not is_present[name] and name or nil
+  end
+  if absent[1] then
+    local text =
+      "the database's table %s lacks these columns, which get their defaults or NULL: %s"
+    sink.note(text:format(each.name, table.concat(absent, ", ")))
+  end
+  -- An index would give the rows another order than a user sees in the table.
+  return ("SELECT %s FROM %s NOT INDEXED"):format(table.concat(values, ", "), each.source)
+end
+
+---@type ImportReader
+return function(path, schema, options, sink)
+  local database <close> = databases.open(check_file(path, sink))
+  local tables = choose_tables(database, schema, options, sink)
+  local ignored, unknown = collections.set(formats.names(options.ignore_columns)), {}
+  local places, total = {}, 0
+  for i, each in ipairs(tables) do
+    each.select, each.first = select_of(database, each, ignored, unknown, sink), total + 1
+    places[i] = { name = each.name, first = each.first }
+    total = total + tonumber(database:select("SELECT count(*) AS n FROM " .. each.source)[1].n)
+  end
+  if unknown[1] then
+    local text = "the app lacks %s of this database. Declare what is missing, or add "
+      .. "--ignore-columns %s"
+    sink.reject(nil, text:format(format.plural(#unknown, "column"), as_value(unknown)))
+  end
+  sink.places { unit = "row", tables = places }
+
+  local function show(count) return format.plural(count, "row") end
+  local progress <close> = backups.progress(sink.display, "checking", total, show)
+  for _, each in ipairs(tables) do
+    local function take(rows, last)
+      sink.rows(each.name, rows)
+      progress(last)
+    end
+    local fault =
+      database:read(each.select, { [each.name] = each.declared }, options, each.first, take)
+    if fault then sink.reject(fault.number, ("column %s: %s"):format(fault.key, fault.why)) end
+  end
+  sink.places { fingerprint = database:fingerprint() }
+end

@@ -1,0 +1,347 @@
+/*
+ * moonclave.jsonrows: reads JSON objects as the rows of a table, for `moonclave import`
+ * (lua/moonclave/cli/import/json.lua). The objects are on lines, or are the elements of one array.
+ * Only one object is parsed at a time, so the memory does not depend on the size of the file.
+ *
+ *   new(schema, options, ignored, is_array) -> reader
+ *       Takes a schema (replicated/rows/schema.h) with one table, the command's options, and a list
+ *       of the keys to leave out.
+ *   reader:read(text) -> rows, fault
+ *       Takes the next piece of the text, or nil after the last. Returns the rows that have ended,
+ *       in the form that formats.lua describes. `fault` is nil, or describes the row after them as
+ *       { number, key, why }. It lacks `key` if the whole row is wrong, and `why` if the table has
+ *       no such column.
+ */
+#include "tools/bindings/cells/values.h"
+#include "tools/bindings/common/fields.h"
+#include "tools/bindings/modules.h"
+#include "replicated/codecs/json.h"
+#include "replicated/codecs/json_tokens.h"
+
+#include <stdlib.h>
+
+#define READER        "moonclave.jsonrows.reader"
+#define ROW_BYTES_MAX (1 << 27) /* A longer row cannot fit into a command. */
+
+/* The progress of a search for the end of a value. */
+struct scan {
+    size_t at, depth;
+    bool in_string;
+};
+
+struct reader {
+    struct buffer tables; /* This and the next three borrow from the user values. */
+    const struct sql_table *table;
+    const struct cell_style *style;
+    struct slice ignored; /* a msgpack list */
+
+    enum { LINES, BEFORE_ARRAY, IN_ARRAY, AFTER_ARRAY } state;
+    struct buffer pending; /* the text from the beginning of the next row on */
+    struct scan scan;
+    int64_t number;     /* of the last line or element */
+    size_t line_breaks; /* before the next element */
+
+    /* The row that is being read. */
+    struct slice text;
+    size_t depth;
+    struct field_value {
+        bool is_given;
+        struct mp_item item; /* `string` has the JSON text of a list or a map. */
+    } values[ROWS_COLUMNS_MAX], *current;
+    struct buffer strings;
+
+    struct buffer rows;
+    struct buffer key; /* the last one */
+    enum { NO_FAULT, BAD_ROW, BAD_VALUE, UNKNOWN_KEY } fault;
+    struct error error;
+};
+
+static bool reject_row(struct reader *reader, const char *why)
+{
+    reader->fault = BAD_ROW;
+    error_set(&reader->error, ERROR_BAD_REQUEST, "%s", why);
+    return false;
+}
+
+static size_t count_blanks(struct slice text)
+{
+    size_t count = 0;
+    while (count < text.size && memchr(" \t\r\n", text.data[count], 4))
+        count++;
+    return count;
+}
+
+static bool is_blank(struct slice text)
+{
+    return count_blanks(text) == text.size;
+}
+
+/* Advances to the comma or the bracket that follows a value. Returns false if the text ends before
+ * that. Only the parser checks the syntax. */
+static bool find_end(struct scan *scan, struct slice text)
+{
+    for (; scan->at < text.size; scan->at++) {
+        const uint8_t byte = text.data[scan->at];
+        const bool closes = byte == ']' || byte == '}';
+        if (byte == '"')
+            scan->in_string = !scan->in_string;
+        else if (scan->in_string)
+            scan->at += byte == '\\';
+        else if (scan->depth == 0 && (closes || byte == ','))
+            return true;
+        else
+            scan->depth = scan->depth + (byte == '[' || byte == '{') - closes;
+    }
+    return false;
+}
+
+/* ---- one row ---- */
+
+static bool is_same_name(struct slice a, struct slice b)
+{
+    return a.size == b.size && strncasecmp((const char *)a.data, (const char *)b.data, a.size) == 0;
+}
+
+static bool begin_value(struct reader *reader, struct slice key)
+{
+    reader->current = NULL;
+    struct mp_reader ignored = mp_reader_of(reader->ignored);
+    struct slice name;
+    mp_read(&ignored, &(struct mp_item){0});
+    while (mp_read_string(&ignored, &name)) {
+        if (is_same_name(name, key)) return true;
+    }
+
+    uint32_t i = 0;
+    while (i < reader->table->column_count && !is_same_name(reader->table->columns[i].name, key))
+        i++;
+    if (i < reader->table->column_count && !reader->values[i].is_given) {
+        reader->current = &reader->values[i];
+        reader->current->is_given = true;
+        return true;
+    }
+    buffer_append_slice(&reader->key, key);
+    reader->fault = i < reader->table->column_count ? BAD_VALUE : UNKNOWN_KEY;
+    error_set(&reader->error, ERROR_BAD_REQUEST, "the row has this key twice");
+    return false;
+}
+
+/* Returns the text of the value that begins at a token. */
+static struct slice text_at(const struct reader *reader, const struct json_token *token)
+{
+    struct slice text = slice_from(reader->text, token->offset);
+    struct scan scan = {0};
+    if (find_end(&scan, text)) text.size = scan.at;
+    while (is_blank(slice_from(text, text.size - 1)))
+        text.size--;
+    return text;
+}
+
+static struct mp_item item_of(struct reader *reader, const struct json_token *token)
+{
+    const size_t start = reader->strings.size;
+    switch (token->type) {
+    case JSON_FALSE: return (struct mp_item){.type = MP_BOOLEAN, .boolean = false};
+    case JSON_TRUE: return (struct mp_item){.type = MP_BOOLEAN, .boolean = true};
+    case JSON_INTEGER: return (struct mp_item){.type = MP_INTEGER, .integer = token->integer};
+    case JSON_FLOAT: return (struct mp_item){.type = MP_FLOAT, .number = token->number};
+    case JSON_LARGE_INTEGER: /* Only its text has all the digits. */
+        return (struct mp_item){.type = MP_STRING, .string = text_at(reader, token)};
+    case JSON_STRING:
+        buffer_append(&reader->strings, token->string, token->string_size);
+        return (struct mp_item){.type = MP_STRING, .string = buffer_from(&reader->strings, start)};
+    case JSON_ARRAY:
+    case JSON_OBJECT: return (struct mp_item){.type = MP_MAP, .string = text_at(reader, token)};
+    default: return (struct mp_item){.type = MP_NIL};
+    }
+}
+
+static bool visit(void *context, const struct json_token *token)
+{
+    struct reader *reader = context;
+    if (token->type == JSON_END) {
+        reader->depth--;
+        return true;
+    }
+    if (reader->depth == 0 && token->type != JSON_OBJECT)
+        return reject_row(reader, "a row must be an object, as in {\"id\": 1}");
+    if (reader->depth == 1 && token->type == JSON_KEY)
+        return begin_value(reader, slice_of(token->string, token->string_size));
+    if (reader->depth == 1 && reader->current) reader->current->item = item_of(reader, token);
+    reader->depth += token->type == JSON_ARRAY || token->type == JSON_OBJECT;
+    return reader->depth <= VALUE_DEPTH_MAX;
+}
+
+/* The converter to msgpack has the messages. Its positions count from the beginning of the row. */
+static bool reject_syntax(struct reader *reader)
+{
+    struct error error = {0};
+    buffer_clear(&reader->strings);
+    if (json_to_plain_data(reader->text, &reader->strings, &error) == ERROR_OK)
+        return reject_row(reader, "this is not JSON");
+
+    char *rest;
+    const size_t line = strtoul(error.text + strlen("line "), &rest, 10);
+    reader->fault = BAD_ROW;
+    if (reader->state == LINES)
+        error_set(&reader->error, error.code, "this is not JSON:%s", rest);
+    else
+        error_set(&reader->error, error.code, "this is not JSON: line %zu%s",
+                  reader->line_breaks + line, line > 1 ? rest : strchr(rest, ':'));
+    return false;
+}
+
+static enum error_code write_value(struct reader *reader, const struct sql_column *column,
+                                   struct mp_item value)
+{
+    if (value.type != MP_MAP)
+        return cell_convert(reader->style, column, value, &reader->rows, &reader->error);
+    if (column->json.size > 0)
+        return cell_read(reader->style, column, value.string, &reader->rows, &reader->error);
+    return json_to_data(value.string, &reader->rows, &reader->error); /* {"$bytes": ...} */
+}
+
+static bool read_row(struct reader *reader, struct slice text)
+{
+    const struct sql_table *table = reader->table;
+    reader->text = text;
+    reader->depth = 0;
+    memset(reader->values, 0, table->column_count * sizeof *reader->values);
+    buffer_clear(&reader->strings);
+    buffer_reserve(&reader->strings, text.size + 1); /* The strings must not move. */
+    if (json_parse(text.data, text.size, visit, reader, &(size_t){0}) != JSON_PARSED)
+        return reader->fault == NO_FAULT && reject_syntax(reader);
+
+    const size_t start = reader->rows.size;
+    mp_write_array(&reader->rows, 1 + table->column_count);
+    mp_write_integer(&reader->rows, reader->number);
+    for (uint32_t i = 0; i < table->column_count; i++) {
+        if (write_value(reader, &table->columns[i], reader->values[i].item) == ERROR_OK) continue;
+        buffer_append_slice(&reader->key, table->columns[i].name);
+        reader->fault = BAD_VALUE;
+        reader->rows.size = start;
+        return false;
+    }
+    return true;
+}
+
+/* ---- the file ---- */
+
+/* These read one part of the file, and remove it from *rest. They return false if they need more
+ * text, or have found a fault. */
+
+static bool take_line(struct reader *reader, struct slice *rest, bool is_last)
+{
+    if (rest->size == 0) return false;
+    const bool has_end = memchr(rest->data + reader->scan.at, '\n', rest->size - reader->scan.at);
+    reader->scan.at = has_end ? 0 : rest->size;
+    if (!has_end && !is_last) return false;
+    const struct slice line = slice_split(rest, '\n');
+    reader->number++;
+    return is_blank(line) || read_row(reader, line);
+}
+
+static void pass(struct reader *reader, struct slice *rest, size_t size)
+{
+    for (size_t i = 0; i < size; i++)
+        reader->line_breaks += rest->data[i] == '\n';
+    *rest = slice_from(*rest, size);
+}
+
+static bool take_element(struct reader *reader, struct slice *rest, bool is_last)
+{
+    const bool has_end = find_end(&reader->scan, *rest);
+    if (!has_end && !is_last) return false;
+    const struct slice text = slice_of(rest->data, has_end ? reader->scan.at : rest->size);
+    const uint8_t after = has_end ? rest->data[text.size] : 0;
+    reader->scan = (struct scan){0};
+
+    const bool is_absent = is_blank(text) && (!has_end || (reader->number == 0 && after == ']'));
+    reader->number += !is_absent;
+    if (!is_absent && !read_row(reader, text)) return false;
+    if (after == '}') return reject_row(reader, "this is not JSON: a } too many follows the row");
+    if (!has_end) return reject_row(reader, "the file is cut short: the array's ] is missing");
+    pass(reader, rest, text.size + 1);
+    if (after == ']') reader->state = AFTER_ARRAY;
+    return true;
+}
+
+static bool take_outside(struct reader *reader, struct slice *rest)
+{
+    pass(reader, rest, count_blanks(*rest));
+    if (rest->size == 0) return false;
+    if (reader->state == AFTER_ARRAY || !slice_take_prefix(rest, "["))
+        return reject_row(reader, "other text follows the array: a file may have only one array");
+    reader->state = IN_ARRAY;
+    return true;
+}
+
+static bool take(struct reader *reader, struct slice *rest, bool is_last)
+{
+    if (reader->state == LINES) return take_line(reader, rest, is_last);
+    if (reader->state == IN_ARRAY) return take_element(reader, rest, is_last);
+    return take_outside(reader, rest);
+}
+
+static int read_piece(lua_State *L)
+{
+    struct reader *reader = luaL_checkudata(L, 1, READER);
+    luaL_argcheck(L, reader->fault == NO_FAULT, 1, "it has failed");
+    const bool is_last = lua_isnoneornil(L, 2);
+    if (!is_last) buffer_append_slice(&reader->pending, check_slice(L, 2));
+
+    struct slice rest = buffer_slice(&reader->pending);
+    buffer_clear(&reader->rows);
+    while (take(reader, &rest, is_last))
+        continue;
+    if (reader->fault == NO_FAULT && rest.size > ROW_BYTES_MAX) {
+        reader->number++;
+        reject_row(reader, "it is too long, or a bracket or a quotation mark is missing");
+    }
+    buffer_consume(&reader->pending, reader->pending.size - rest.size);
+
+    push_slice(L, buffer_slice(&reader->rows));
+    if (reader->fault == NO_FAULT) return 1;
+    lua_newtable(L);
+    set_u64(L, "number", (uint64_t)reader->number);
+    if (reader->fault != BAD_ROW) set_slice(L, "key", buffer_slice(&reader->key));
+    if (reader->fault != UNKNOWN_KEY) set_text(L, "why", reader->error.text);
+    return 2;
+}
+
+static int new_reader(lua_State *L)
+{
+    const bool is_array = lua_toboolean(L, 4);
+    struct reader *reader = new_object(L, READER, sizeof *reader, 3);
+    reader->state = is_array ? BEFORE_ARRAY : LINES;
+    buffer_reserve(&reader->pending, 1);
+    rows_parse_schema(push_encoded(L, 1), &reader->tables);
+    lua_setiuservalue(L, -2, 1);
+    reader->style = cell_push_style(L, 2);
+    lua_setiuservalue(L, -2, 2);
+    reader->ignored = push_encoded(L, 3);
+    lua_setiuservalue(L, -2, 3);
+    reader->table = rows_table_at(&reader->tables, 0);
+    luaL_argcheck(L, reader->table != NULL, 1, "the schema has no table");
+    return 1;
+}
+
+static int free_reader(lua_State *L)
+{
+    struct reader *reader = luaL_checkudata(L, 1, READER);
+    buffer_deinit(&reader->tables);
+    buffer_deinit(&reader->pending);
+    buffer_deinit(&reader->strings);
+    buffer_deinit(&reader->rows);
+    buffer_deinit(&reader->key);
+    return 0;
+}
+
+int luaopen_moonclave_jsonrows(lua_State *L)
+{
+    static const luaL_Reg methods[] = {{"read", read_piece}, {"__gc", free_reader}, {NULL, NULL}};
+    static const luaL_Reg functions[] = {{"new", new_reader}, {NULL, NULL}};
+    define_type(L, READER, methods);
+    luaL_newlib(L, functions);
+    return 1;
+}
