@@ -70,8 +70,11 @@ function Writer:add(page)
   )
   self.rows, self.formulas = self.rows + rows, self.formulas + formulas
   self.bytes = self.bytes + #text
-  if self.path == "-" then return write_stdout(text) end
-  self.file:write(text)
+  if self.path == "-" then
+    write_stdout(text)
+  else
+    self.file:write(text)
+  end
 end
 
 ---Writes the result of a statement on a copy of the tables.
@@ -136,8 +139,11 @@ end
 function Writer:select(cluster, statement, arguments)
   local request = { sql = statement, arguments = arguments, columns = true, hex_blobs = true }
   local result = ask(cluster, request, self.options)
-  if result then return self:add(result) end
-  self:with_copy(cluster, function(copy) self:select_copy(copy, statement, arguments) end)
+  if result then
+    self:add(result)
+  else
+    self:with_copy(cluster, function(copy) self:select_copy(copy, statement, arguments) end)
+  end
 end
 
 ---Says on stderr how many cells have got an apostrophe, if any.

@@ -22,14 +22,17 @@ local PAGE_ROWS = 32
 ---@return table
 local function find_table(stored, options)
   local schema = dormant.declared(stored)
-  return #options.keys == 1 and schema[options.keys[1]]
-    or fail(
+  local declared = schema[options.keys[1]]
+  if not declared or options.keys[2] then
+    fail(
       "not_found",
       "%s is not an SQL table, and the app has %s. A table of the state has no fixed columns: "
         .. "export it to a FILE.jsonl",
       options.table,
       next(schema) and table.concat(printer.sorted_keys(schema), ", ") or "none"
     )
+  end
+  return declared
 end
 
 ---@param declared table

@@ -8,7 +8,8 @@ local printer = require "moonclave.base.printer"
 local M = {}
 
 -- Maps the beginning of each kind of quote and comment to its end.
-local CLOSERS = { ["'"] = "'", ['"'] = '"', ["`"] = "`", ["--"] = "\n", ["/*"] = "*/" }
+local CLOSERS =
+  { ["'"] = "'", ['"'] = '"', ["`"] = "`", ["["] = "]", ["--"] = "\n", ["/*"] = "*/" }
 
 -- Returns a text of the same length, in which comments are spaces and quoted parts are question
 -- marks. The second result is true if the text ends inside quotes or a block comment.

@@ -151,7 +151,8 @@ describe("a cluster with SQL tables", function()
   end)
 
   it("runs a saved report however it is passed", function()
-    local report = "-- a=b; it's\r\nSELECT 42 AS n; /* ; */\r\nSELECT ';' AS s;\r\n-- end\r\n"
+    local report =
+      "-- a=b; it's\r\nSELECT 42 AS n; /* ; */\r\nSELECT ';' AS [s;];\r\n-- end\r\n"
     for _, mark in ipairs { "", "\u{FEFF}" } do
       shell.write(path "report", mark .. report)
       for _, script in ipairs {
@@ -159,7 +160,7 @@ describe("a cluster with SQL tables", function()
         "SQL --json - <report",
         'SQL --json "$(cat report)"',
       } do
-        assert.same({ 0, '[{"n":42}]\n[{"s":";"}]\n', "" }, { in_shell(script) })
+        assert.same({ 0, '[{"n":42}]\n[{"s;":";"}]\n', "" }, { in_shell(script) })
       end
     end
     assert.same({ 0, "n\n1\n", "" }, { in_shell "echo 'SELECT 1 n;' | SQL --csv" })
