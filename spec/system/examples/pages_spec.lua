@@ -25,7 +25,7 @@ describe("the commands of", function()
     function()
       cluster.in_folder(function(folder)
         local someone <close> = reader.new(folder)
-        assert.equal(7, someone:follow "src/guide/reference/sql.md")
+        assert.equal(8, someone:follow "src/guide/reference/sql.md")
       end)
     end
   )
