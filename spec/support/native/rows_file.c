@@ -141,6 +141,7 @@ static int status(lua_State *L)
     set_text(L, "state", rows_state_name(file->state));
     set_boolean(L, "lets_apply", rows_file_lets_apply(file, &owner));
     set_boolean(L, "lets_propose", rows_file_lets_propose(file, &owner));
+    set_boolean(L, "lets_import", rows_file_lets_import(file, &owner, 10));
     set_boolean(L, "may_freeze", rows_file_may_freeze(file, &owner));
     set_boolean(L, "is_purged", rows_file_is_purged(file, owner.purging));
     set_u64(L, "reached", rows_file_reached(file, &owner));

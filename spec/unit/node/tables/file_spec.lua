@@ -118,6 +118,18 @@ describe("the SQL file", function()
     expect("write", { bytes = "c" })
   end)
 
+  it("makes an import of 10 bytes wait for a write before commands must", function()
+    start(10)
+    compare(true)
+    apply(("a"):rep(BEHIND_BYTES // 2))
+    local job = expect "write"
+    assert_status { lets_import = true }
+    apply(("b"):rep(BEHIND_BYTES // 4))
+    assert_status { lets_import = false, lets_propose = true }
+    finish(job)
+    assert_status { lets_import = true }
+  end)
+
   describe("after a scattered write", function()
     local function finish_scattered(job)
       step("report", { job = job, index = job.index, hash = job.hash, was_scattered = true })
@@ -176,6 +188,20 @@ describe("the SQL file", function()
       finish_scattered(expect "write")
       expect_interval(5 * SECOND)
     end)
+
+    for seconds, is_stretched in pairs { [9] = false, [10] = true } do
+      it("stretches for an import from 10 seconds after a reader on: " .. seconds, function()
+        apply "a"
+        file:want(owner.applied)
+        finish_scattered(expect "write")
+        finish(expect_interval(12 * SECOND // 10))
+        wait(seconds * SECOND - 12 * SECOND // 10)
+        apply(("a"):rep(32768))
+        finish_scattered(expect "write")
+        apply(("a"):rep(BEHIND_BYTES))
+        assert_status { lets_propose = is_stretched }
+      end)
+    end
 
     for readers, tenths in ipairs { 50, 1 } do
       it(

@@ -48,6 +48,8 @@ struct rows_writes {
     unsigned long_count;      /* long writes since the writer last kept up */
     uint64_t stretch;         /* batches are this many times their usual length; 0 counts as 1 */
     uint64_t stretch_us;      /* they are not stretched before this time, because of readers */
+    uint64_t bulk_stretch_us; /* the same for batches with a large entry, as of an import */
+    uint64_t bulk;            /* the index of the last such entry */
     uint64_t reader;          /* the index that the last reader has waited for */
     uint64_t reader_us;       /* when that reader is forgotten */
     uint64_t recorded;        /* the last entry with a read record */
@@ -207,6 +209,9 @@ uint64_t rows_file_reached(const struct rows_file *file, const struct rows_owner
  * needs a file that is not usable. */
 bool rows_file_lets_apply(const struct rows_file *file, const struct rows_owner *owner);
 bool rows_file_lets_propose(const struct rows_file *file, const struct rows_owner *owner);
+/* Returns false if an import of this many bytes should wait for the end of the running write. */
+bool rows_file_lets_import(const struct rows_file *file, const struct rows_owner *owner,
+                           size_t bytes);
 /* Returns true while a long write, such as building an index, keeps the file behind the state. */
 bool rows_file_is_delayed(const struct rows_file *file, uint64_t now_us);
 /* Returns the index of the copy that this node could serve now, or 0. It may be ahead of the state,

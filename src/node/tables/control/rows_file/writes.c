@@ -11,13 +11,15 @@
  * times as many a node applies nothing, so memory is bounded. Once a write has taken half an
  * election timeout, as for a new index, later changes go to a queue on the disk and do not count as
  * unwritten. While that queue is written, commands may add half as many bytes as leave it, so it
- * becomes empty under any load.
+ * becomes empty under any load. An import is faster than the writer, so it waits somewhat earlier
+ * than other commands, which then need not.
  *
  * Scattered writes. A commit writes every page that it has changed, so a row with a random key
  * costs a whole page, unless the batch is so large that rows share their pages. After such a write,
  * the interval and behind_bytes are therefore stretched. A SELECT would have to wait for all of a
  * large batch, so they keep their usual length on a node that has readers. A single SELECT, such as
- * an operator's, counts only if it has waited for a scattered write.
+ * an operator's, counts only if it has waited for a scattered write. An import gains the most from
+ * large batches, and often follows such a SELECT, so only recent readers keep its batches short.
  */
 #include "node/tables/control/rows_file/internal.h"
 
@@ -26,6 +28,7 @@
 /* the time between two writes that no request waits for, so that batches are large */
 #define WRITE_INTERVAL_US 100000
 #define STALL_FACTOR      4  /* a node applies nothing at this multiple of behind_bytes */
+#define RESERVED_SHARE    6  /* an import leaves behind_bytes divided by this to commands */
 #define LONG_DOUBLINGS    16 /* the most times that the limit for a long write is doubled */
 /* Each commit writes every page that it has changed, and scattered rows change a page of an index
  * each. So an entry with this many bytes of changes, as in an import, lengthens the interval. */
@@ -37,6 +40,7 @@
 #define STRETCH_QUICK_US  500000     /* a write this short says little about a stretched one */
 #define STRETCH_BYTES_MAX 6          /* the most that behind_bytes is multiplied by */
 #define READER_US         3600000000 /* how long a reader is remembered */
+#define BULK_READER_US    10000000   /* the same for a batch with an entry of BULK_BYTES */
 
 /* ---- the length of a batch ---- */
 
@@ -65,7 +69,9 @@ static void note_reader(struct rows_writes *writes, bool was_scattered, uint64_t
     const bool is_another = writes->wanted > writes->reader && now_us < writes->reader_us;
     writes->reader = writes->wanted;
     writes->reader_us = now_us + READER_US;
-    if (was_scattered || is_another) writes->stretch_us = writes->reader_us;
+    if (!was_scattered && !is_another) return;
+    writes->stretch_us = writes->reader_us;
+    writes->bulk_stretch_us = now_us + BULK_READER_US;
 }
 
 /* Call it when a write has ended. The stretch falls in steps, because commands would stall if
@@ -73,7 +79,8 @@ static void note_reader(struct rows_writes *writes, bool was_scattered, uint64_t
 static void adjust_stretch(struct rows_writes *writes, bool was_scattered, uint64_t now_us)
 {
     note_reader(writes, was_scattered, now_us);
-    if (was_scattered && now_us >= writes->stretch_us) {
+    const bool is_bulk = writes->first != 0 && writes->bulk >= writes->first;
+    if (was_scattered && now_us >= (is_bulk ? writes->bulk_stretch_us : writes->stretch_us)) {
         const uint64_t took_us = now_us - writes->begun_us + 1;
         const uint64_t affordable = stretch_of(writes) * STRETCH_WRITE_US / took_us;
         const bool is_limited = took_us > STRETCH_QUICK_US && affordable < STRETCH_MAX;
@@ -91,7 +98,10 @@ void writes_append_entry(const struct rows_step *step, struct buffer *out)
     struct rows_writes *writes = &step->file->writes;
     const struct slice record = step->event->record;
     buffer_append_slice(out, step->event->changes);
-    if (step->event->changes.size >= BULK_BYTES) wait_at_least(writes, BULK_INTERVAL_US);
+    if (step->event->changes.size >= BULK_BYTES) {
+        wait_at_least(writes, BULK_INTERVAL_US);
+        writes->bulk = step->owner->applied;
+    }
     if (record.size == 0) return;
     change_write_record(out, step->owner->applied, record);
     writes->recorded = step->owner->applied;
@@ -105,7 +115,7 @@ void writes_forget(struct rows_file *file, uint64_t base)
     buffer_deinit(&writes->queue);
     buffer_deinit(&writes->pending);
     buffer_deinit(&file->restore.changes);
-    writes->counted = writes->first = writes->expired = writes->recorded = 0;
+    writes->counted = writes->first = writes->expired = writes->recorded = writes->bulk = 0;
     writes->queuing_bytes = 0;
     writes->cut.index = 0;
     writes->batch_ends[0] = writes->batch_ends[1] = 0;
@@ -133,6 +143,17 @@ bool rows_file_lets_apply(const struct rows_file *file, const struct rows_owner 
 bool rows_file_lets_propose(const struct rows_file *file, const struct rows_owner *owner)
 {
     return file->state == ROWS_FILE_UNUSED || unwritten_bytes(file) < behind_bytes(file, owner);
+}
+
+/* The running write has about half of the limit. The first import after its start always passes, so
+ * a flood of commands cannot starve it. */
+bool rows_file_lets_import(const struct rows_file *file, const struct rows_owner *owner,
+                           size_t bytes)
+{
+    const struct rows_writes *writes = &file->writes;
+    const uint64_t reserved = owner->behind_bytes / RESERVED_SHARE;
+    return writes->counted == 0 || writes->pending.size == 0 ||
+           writes->pending.size + bytes + reserved <= behind_bytes(file, owner) / 2;
 }
 
 uint64_t rows_file_reached(const struct rows_file *file, const struct rows_owner *owner)
