@@ -4,6 +4,7 @@ local channel = require "moonclave.channel"
 local fail = require "moonclave.base.errors".fail
 
 local BATCH_BYTES, BATCH_LINES = 131072, 2000 -- a batch takes some milliseconds to apply
+local PLAIN_BATCH_BYTES = 3 * BATCH_BYTES -- the same for rows that a node only copies
 -- A node checks references at the end of a batch, which may grow this much to reach its parents.
 local GROWTH_MAX = 8
 
@@ -83,9 +84,9 @@ local function end_batch(self)
 end
 
 -- Ends the batch if it is full. Returns the number of lines and of bytes that will fill the batch.
-local function make_space(self)
+local function make_space(self, batch_bytes)
   local free_lines = self.growth * BATCH_LINES - self.batch_lines
-  local free_bytes = math.min(self.growth * BATCH_BYTES, self.bytes_max) - self.batch_bytes
+  local free_bytes = math.min(self.growth * batch_bytes, self.bytes_max) - self.batch_bytes
   if free_lines > 0 and free_bytes > 0 then return free_lines, free_bytes end
 
   local may_grow = self.growth < GROWTH_MAX and self.batch_bytes < self.bytes_max
@@ -94,7 +95,7 @@ local function make_space(self)
   else
     end_batch(self)
   end
-  return make_space(self)
+  return make_space(self, batch_bytes)
 end
 
 --- Adds the `count` writes of one line. The lines of a group become one element of a batch.
@@ -104,7 +105,7 @@ end
 ---@param group table?
 function M:add(number, writes, count, group)
   if not group or group ~= self.group then
-    make_space(self)
+    make_space(self, BATCH_BYTES)
     append(self.batch, number, number, "", 0, 0)
     self.batch_lines = self.batch_lines + 1
   end
@@ -123,7 +124,7 @@ end
 ---@param last integer
 function M:add_records(number, lines, first, last)
   if first > last then return end
-  local free_lines, free_bytes = make_space(self)
+  local free_lines, free_bytes = make_space(self, BATCH_BYTES)
   local sizes, count, bytes = {}, 0, 0
   while first + count <= last and count < free_lines and bytes < free_bytes do
     local size = #lines[first + count]
@@ -142,8 +143,9 @@ end
 ---@param name string
 ---@param rows string
 ---@param group table? if `rows` is one row of a group
+---@param is_plain boolean whether a node only copies the rows
 ---@return integer
-function M:add_rows(name, rows, group)
+function M:add_rows(name, rows, group, is_plain)
   local checker, at, total = self.checkers[name], 1, 0
   if group then
     local _, numbers = checker:split(rows)
@@ -152,8 +154,10 @@ function M:add_rows(name, rows, group)
     return 1
   end
 
+  local batch_bytes = is_plain and PLAIN_BATCH_BYTES or BATCH_BYTES
   while at <= #rows do
-    local count, after, first, last, bytes = checker:cut(rows, at, make_space(self))
+    local count, after, first, last, bytes =
+      checker:cut(rows, at, make_space(self, batch_bytes))
     local run = { table = name, rows = after - at == #rows and rows or rows:sub(at, after - 1) }
     self.rules:add_rows(name, run.rows)
     self.batch.runs[append(self.batch, first, last, "", 0, #run.rows)] = run
