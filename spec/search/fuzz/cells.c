@@ -103,6 +103,7 @@ static void read_as_file(const struct cell_style *style, uint8_t shape, struct s
     const struct csv_layout layout = {.table = table(),
                                       .style = *style,
                                       .separator = (uint8_t) ",;\t"[shape % 3],
+                                      .is_padded = shape >= 128,
                                       .fields = fields,
                                       .field_count = 1 + (size_t)(shape / 3 % 8),
                                       .first_line = 1};

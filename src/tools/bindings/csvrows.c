@@ -3,7 +3,7 @@
  *
  *   split(text, at, separator) -> cells, after
  *       Splits the row that begins at a position. `after` follows the CR or LF that ends the row.
- *   reader(schema, options, separator, fields, first_line) -> reader
+ *   reader(schema, options, separator, fields, first_line, is_padded) -> reader
  *       Takes a schema (replicated/rows/schema.h) with one table, and the command's options.
  *       `fields` has an element for each cell of the header: the name of a column, false to leave
  *       its cells out, or "" if they must be empty.
@@ -65,6 +65,7 @@ static int new_reader(lua_State *L)
 {
     luaL_checktype(L, 4, LUA_TTABLE);
     struct csv_layout layout = {.separator = check_separator(L, 3),
+                                .is_padded = lua_toboolean(L, 6),
                                 .field_count = lua_rawlen(L, 4),
                                 .first_line = check_u64(L, 5)};
     luaL_argcheck(L, layout.field_count > 0, 4, "the header is empty");

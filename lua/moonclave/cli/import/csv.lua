@@ -30,6 +30,9 @@ local function write_notes(header, empty_rows, sink)
     local text = "skips %s above the header, which is in line %d"
     sink.note(text:format(plural(header.line - 1, "line"), header.line))
   end
+  if header.is_padded then
+    sink.note "removes the spaces around cells, as the header has some: --verbatim keeps them"
+  end
   if empty_rows > 0 then sink.note("skips " .. plural(empty_rows, "empty row")) end
   if header.absent[1] then
     local text = "these columns are not read from the file, and get their defaults or NULL: %s"
@@ -43,7 +46,14 @@ return function(_, schema, options, sink)
 
   local function new_reader(first_line)
     local only = { [name] = schema[name] }
-    return csvrows.reader(only, options, header.separator, header.fields, first_line)
+    return csvrows.reader(
+      only,
+      options,
+      header.separator,
+      header.fields,
+      first_line,
+      header.is_padded
+    )
   end
 
   local function feed(text)

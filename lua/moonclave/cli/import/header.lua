@@ -9,6 +9,7 @@ local quote = require "moonclave.base.printer".quote
 ---@field next_line integer the number of the line after it
 ---@field after integer the position of that line in the text
 ---@field separator string
+---@field is_padded boolean whether a space follows each separator, so that it is not data
 ---@field cells string[] without the spaces around them
 ---@field named table<string, true> the columns of the table among the cells
 ---@field count integer the number of those columns
@@ -54,8 +55,11 @@ local function read_candidate(text, at, line, separator, columns)
   local cells, after = csvrows.split(text, at, separator)
   local header = { line = line, separator = separator, cells = cells, named = {}, count = 0 }
   header.after = line_after(text, after - 1)
-  local _, breaks = text:sub(at, header.after - 1):gsub("\r\n", "\n"):gsub("[\r\n]", "")
+  local lines = text:sub(at, header.after - 1)
+  local _, breaks = lines:gsub("\r\n", "\n"):gsub("[\r\n]", "")
   header.next_line = line + breaks
+  header.is_padded = lines:find(separator .. " ", 1, true) ~= nil
+    and not lines:find("%" .. separator .. "[^ \r\n]")
 
   for i, cell in ipairs(cells) do
     cells[i] = trimmed(cell)
@@ -195,13 +199,14 @@ end
 ---@return CsvHeader
 function M.find(text, is_whole, declared, options, reject)
   -- Excel's line `sep=;` names the separator.
-  local named = text:match '^"?[sS][eE][pP]=([\t!#-~])"?[\r\n]'
+  local named = text:match '^"?[sS][eE][pP]=([\t,;:|^~])"?[\r\n]'
   local separators = options.format == "tsv" and { "\t", ",", ";" } or { ",", ";", "\t" }
   local header, starts = search(text, declared, named and { named } or separators)
   if not header then return reject(nil, explain_absence(text, declared, options)) end
   if header.after > #text and not is_whole then
     reject(header.line, "the header is too long: check whether a quote is not closed")
   end
+  header.is_padded = header.is_padded and not options.verbatim
   local why = assign_fields(header, declared, options)
   if why then reject(header.line, why) end
 

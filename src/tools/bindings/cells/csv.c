@@ -47,11 +47,17 @@ static int is_never_space(unsigned char byte)
     return false;
 }
 
-static void init_parser(struct csv_parser *parser, uint8_t separator, unsigned char options)
+static int is_padding(unsigned char byte)
+{
+    return byte == ' ';
+}
+
+static void init_parser(struct csv_parser *parser, uint8_t separator, bool is_padded,
+                        unsigned char options)
 {
     csv_init(parser, options);
     csv_set_delim(parser, separator);
-    csv_set_space_func(parser, is_never_space); /* libcsv would trim the cells. */
+    csv_set_space_func(parser, is_padded ? is_padding : is_never_space);
     csv_set_blk_size(parser, BLOCK_BYTES);
 }
 
@@ -280,7 +286,7 @@ struct csv_reader *csv_reader_new(const struct csv_layout *layout)
     reader->layout.style.has_semicolons = layout->separator == ';';
     reader->line = layout->first_line;
     reader->last_visible = '\n';
-    init_parser(&reader->parser, layout->separator, STRICT);
+    init_parser(&reader->parser, layout->separator, layout->is_padded, STRICT);
     buffer_reserve(&reader->texts, 1); /* No text of a cell is a null pointer. */
 
     for (uint32_t i = 0; i < table->column_count; i++)
@@ -385,7 +391,7 @@ size_t csv_split_row(struct slice text, uint8_t separator, struct buffer *cells)
 {
     struct csv_parser parser;
     struct split split = {cells, false};
-    init_parser(&parser, separator, CSV_REPALL_NL);
+    init_parser(&parser, separator, true, CSV_REPALL_NL);
 
     size_t size = 0;
     while (size < text.size && !split.has_ended)

@@ -15,6 +15,7 @@ struct csv_layout {
     const struct sql_table *table;
     struct cell_style style;
     uint8_t separator;
+    bool is_padded;    /* Spaces outside of quotes are not a part of a cell. */
     const int *fields; /* one for each cell of the header; no column occurs twice */
     size_t field_count;
     uint64_t first_line; /* the number of the line that is fed first */
@@ -40,8 +41,9 @@ void csv_reader_free(struct csv_reader *reader); /* Null is allowed. */
 struct csv_outcome *csv_reader_feed(struct csv_reader *reader, struct slice text);
 struct csv_outcome *csv_reader_finish(struct csv_reader *reader);
 
-/* Appends each cell of the first row of a text as a msgpack string, however its quotes are placed.
- * Returns the number of bytes up to the end of that row, including one CR or LF. */
+/* Appends each cell of the first row of a text as a msgpack string, however its quotes are placed,
+ * and without the spaces outside of them. Returns the number of bytes up to the end of that row,
+ * including one CR or LF. */
 size_t csv_split_row(struct slice text, uint8_t separator, struct buffer *cells);
 
 #endif

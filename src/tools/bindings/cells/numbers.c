@@ -126,7 +126,11 @@ static enum error_code choose_plain(const struct cell_style *style, struct slice
         return ERROR_OK;
     }
 
-    if (fits && other_fits && strcmp(plain->text, other.text) != 0)
+    if (fits && other_fits && strcmp(plain->text, other.text) == 0)
+        return cell_reject(error, text,
+                           "has thousands separators: name the decimal mark of the file, with "
+                           "--decimal point or --decimal comma");
+    if (fits && other_fits)
         return cell_reject(error, text,
                            "is %s with --decimal point, and %s with --decimal comma: "
                            "add one of these flags",

@@ -1,0 +1,417 @@
+-- Reads CSV files without a cluster: the header, the rows, and the meaning of the cells.
+require "moonclave.sim" -- lets `require` find the rules of time zones
+local channel = require "moonclave.channel"
+local read_csv = require "moonclave.cli.import.csv"
+local shell = require "support.shell"
+local zone = require "moonclave.cli.import.zone"
+
+local NOON_MS = 1772366400000 -- 2026-03-01T12:00:00Z
+local HOUR_MS, DAY_MS = 3600000, 86400000
+
+local function column(name, type, fields)
+  fields = fields or {}
+  fields.name, fields.type = name, type
+  return fields
+end
+
+local SCHEMA = {
+  people = {
+    key = { "id" },
+    columns = {
+      column("id", "integer"),
+      column("name", "string"),
+      column("note", "string", { optional = true }),
+      column("rank", "integer", { default = 5 }),
+    },
+  },
+  words = {
+    key = { "word" },
+    columns = { column("text", "string", { optional = true }), column("word", "string") },
+  },
+  kinds = {
+    key = { "id" },
+    columns = {
+      column("boolean", "boolean", { optional = true }),
+      column("bytes", "bytes", { optional = true }),
+      column("document", "string", { optional = true, json = "map of any" }),
+      column("id", "integer"),
+      column("integer", "integer", { optional = true }),
+      column("number", "number", { optional = true }),
+      column("string", "string", { optional = true }),
+    },
+  },
+}
+
+local folder
+setup(function() folder = shell.folder() end)
+teardown(function() getmetatable(folder).__close(folder) end)
+
+-- Returns the rows, each with its `line`, and the notes. Otherwise returns nil and the error.
+local function read(text, options)
+  options = options or {}
+  options[1], options.table = folder.path .. "/file", options.table or "people"
+  options.format = options.format or "csv"
+  options.zone_periods = options.zone and zone.periods(options.zone)
+  shell.write(options[1], text)
+
+  local rows, notes = {}, {}
+  local fine, why = pcall(read_csv, options[1], SCHEMA, options, {
+    rows = function(name, bytes)
+      for _, values in ipairs(channel.unpack(bytes)) do
+        local row = { line = values[1] }
+        for i, declared in ipairs(SCHEMA[name].columns) do
+          if values[1 + i] ~= channel.null then row[declared.name] = values[1 + i] end
+        end
+        table.insert(rows, row)
+      end
+    end,
+    note = function(note) table.insert(notes, note) end,
+    reject = function(line, reason) error((line and line .. ": " or "") .. reason, 0) end,
+    display = { wait_text = function() end },
+  })
+  if not fine then return nil, why end
+  return rows, table.concat(notes, "\n")
+end
+
+local function assert_rejected(expected, text, options)
+  local rows, why = read(text, options)
+  assert.is_nil(rows, text)
+  assert.matches(expected, why, 1, true)
+end
+
+describe("the cells of a CSV file", function()
+  -- The option `separator` chooses that of the file.
+  local function file_of(type, text, options)
+    options.table = "kinds"
+    local file = ('id,%s\n1,"'):format(type):gsub(",", options.separator or ",")
+    return file .. text:gsub('"', '""') .. '"\n', options
+  end
+
+  local function check_values(type, options, cases)
+    for text, expected in pairs(cases) do
+      local value = assert(read(file_of(type, text, options)))[1][type]
+      assert.same(expected, value, text)
+      assert.equal(tostring(math.type(expected)), tostring(math.type(value)), text)
+    end
+  end
+
+  local function check_errors(type, options, cases)
+    for text, expected in pairs(cases) do
+      assert_rejected(expected, file_of(type, text, options))
+    end
+  end
+
+  it("are integers only if they are whole, exact and within 64 bits", function()
+    check_values("integer", {}, {
+      ["00123"] = 123,
+      [" +7\u{a0}"] = 7,
+      ["\u{2212}7"] = -7,
+      ["12.00"] = 12,
+      ["1.5E+1"] = 15,
+      ["-0"] = 0,
+      ["9007199254740993"] = 9007199254740993,
+      ["-09223372036854775808"] = math.mininteger,
+    })
+    check_errors("integer", {}, {
+      ["1.5"] = '2: column integer: "1.5" has a fraction',
+      ["9223372036854775808"] = "does not fit",
+      ["1e999999999999"] = "does not fit",
+      ["9.0072E+15"] = "add --accept-rounded to store 9007200000000000",
+      ["9007199254740992.0"] = "--accept-rounded",
+      ["1.000"] = "is 1.000 with --decimal point, and 1000 with --decimal comma",
+      ["0x10"] = "is not an integer",
+      ["NULL"] = "write NULL as an empty cell",
+    })
+    check_values("integer", { accept_rounded = true }, { ["9.0072E+15"] = 9007200000000000 })
+    check_errors("integer", { accept_rounded = true }, { ["1.5"] = "has a fraction" })
+  end)
+
+  it("are numbers only if a float keeps their digits", function()
+    check_values("number", {}, {
+      ["1.500"] = 1.5,
+      [".5"] = 0.5,
+      ["3"] = 3.0,
+      ["1e+22"] = 1e22,
+      ["5e-324"] = 5e-324,
+      ["0.10000000000000001"] = 0.1,
+      ["5.684341886080802e-14"] = 2.0 ^ -44,
+      ["1.50000000000000000000"] = 1.5,
+    })
+    check_errors("number", {}, {
+      ["9007199254740993"] = "would be stored as 9007199254740992: add --accept-rounded",
+      ["0.33333333333333333333"] = "--accept-rounded",
+      ["1e-400"] = "would be stored as 0",
+      ["1e400"] = "too large",
+      ["NaN"] = "only finite numbers",
+      ["-Infinity"] = "only finite numbers",
+      ["15%"] = "percent or currency sign",
+      ["3.50 €"] = "percent or currency sign",
+      ["(3.50)"] = "is not a number",
+      ["."] = "is not a number",
+    })
+    check_values("number", { accept_rounded = true }, { ["0.33333333333333333333"] = 1 / 3 })
+  end)
+
+  it("have a decimal comma only between semicolons, and never a guessed separator", function()
+    check_errors("number", {}, {
+      ["1,500"] = "is 1500 with --decimal point, and 1.500 with --decimal comma",
+      ["1,5"] = "has a decimal comma: add --decimal comma",
+      ["1,234.5"] = "has thousands separators: add --decimal point",
+    })
+    check_values("number", { separator = ";" }, {
+      ["1,5"] = 1.5,
+      ["1.5"] = 1.5,
+      ["0,500"] = 0.5,
+      ["1234,500"] = 1234.5,
+      ["1,500E+03"] = 1500.0,
+    })
+    check_errors("number", { separator = ";" }, {
+      ["1,500"] = "--decimal point",
+      ["-1.500"] = "--decimal comma",
+      ["1.234,5"] = "add --decimal comma to read it as 1234.5",
+      ["1 234"] = "with --decimal point or --decimal comma",
+    })
+
+    check_values("number", { decimal = "point" }, { ["1,500"] = 1500.0, ["1'234.5"] = 1234.5 })
+    check_values("number", { decimal = "comma" }, {
+      ["1,500"] = 1.5,
+      ["1.500"] = 1500.0,
+      ["1\u{202f}234\u{202f}567,5"] = 1234567.5,
+    })
+    check_errors("number", { decimal = "comma" }, {
+      ["1.5"] = "is not a number with --decimal comma",
+      ["0.500"] = "is not a number with --decimal comma",
+      ["1234.567"] = "is not a number with --decimal comma",
+      ["1.23.456"] = "is not a number",
+    })
+  end)
+
+  it("are booleans in the spellings of databases and spreadsheets", function()
+    for yes, no in
+      ("true/false t/f 1/0 Yes/No TRUE/FALSE WAHR/FALSCH ИСТИНА/ЛОЖЬ"):gmatch "([^ /]+)/([^ ]+)"
+    do
+      check_values("boolean", {}, { [yes] = true, [no] = false })
+    end
+    check_errors("boolean", {}, { ["2"] = "is not a boolean", x = "is not a boolean" })
+  end)
+
+  it("are milliseconds if they are times with a zone", function()
+    check_values("integer", {}, {
+      ["2026-03-01T12:00:00Z"] = NOON_MS,
+      ["2026-03-01 12:00:00.123+00"] = NOON_MS + 123,
+      ["2026-03-01 12:00:00.123999+00"] = NOON_MS + 123,
+      ["2026-03-01T17:30+05:30"] = NOON_MS,
+      ["2026-03-01 07:00:00.5 -0500"] = NOON_MS + 500,
+      ["1969-12-31 23:59:59.250 UTC"] = -750,
+      ["1970-01-01 00:53:28+00:53:28"] = 0,
+    })
+    check_errors("integer", {}, {
+      ["2026-03-01 12:00:00"] = "--zone",
+      ["2026-03-01"] = "--zone",
+      ["03/04/2026"] = "add --dates dmy or --dates mdy, and also --zone",
+      ["03.04.26"] = "no year of four digits",
+      ["2026-02-29T00:00Z"] = "is not a date of the calendar",
+      ["2026-03-01T24:00Z"] = "is not a time",
+      ["2026-03-01 12:00 CET"] = "is not a time",
+      ["2026-03-01 12:00:00+00 BC"] = "is not a time",
+    })
+  end)
+
+  it("take the zone and the order of a date from flags", function()
+    local midnight_ms = NOON_MS - 12 * HOUR_MS
+    check_values("integer", { zone = "UTC" }, {
+      ["2026/3/1"] = midnight_ms,
+      ["13.03.2026"] = midnight_ms + 12 * DAY_MS,
+      ["3/13/2026"] = midnight_ms + 12 * DAY_MS,
+      ["03/03/2026"] = midnight_ms + 2 * DAY_MS,
+    })
+    check_values(
+      "integer",
+      { zone = "+02:00", dates = "dmy" },
+      { ["1.3.2026 14:00"] = NOON_MS }
+    )
+    check_values("integer", { zone = "UTC", dates = "mdy" }, {
+      ["3/1/2026 12:00:00 PM"] = NOON_MS,
+      ["3/1/2026 12:00 am"] = midnight_ms,
+    })
+    check_errors("integer", { zone = "UTC", dates = "mdy" }, { ["13/03/2026"] = "--dates mdy" })
+
+    local berlin = { zone = "Europe/Berlin" }
+    check_values("integer", berlin, {
+      ["2026-03-01 13:00"] = NOON_MS,
+      ["2026-03-29 03:00"] = 1774746000000,
+      ["2026-03-01 12:00Z"] = NOON_MS,
+    })
+    check_errors("integer", berlin, {
+      ["2026-03-29 02:00"] = "is skipped",
+      ["2026-10-25 02:59:59"] = "occurs twice",
+    })
+    assert.is_nil(zone.periods "Europe/Atlantis")
+    assert.is_nil(zone.periods "")
+  end)
+
+  it("are bytes only in hexadecimal", function()
+    check_values("bytes", {}, { ["\\x00fF"] = "\0\255", ["\\x"] = "" })
+    local why = "is not bytes in hexadecimal"
+    check_errors("bytes", {}, { abc = why, ["00ff"] = why, ["\\x0"] = why, [""] = why })
+  end)
+
+  it("are documents without tags, whose numbers keep their digits", function()
+    check_values("document", {}, {
+      ['{"a": {"$bytes": "/w=="}}'] = { a = { ["$bytes"] = "/w==" } },
+      ['{"n": 1e22, "m": 100000000000000000000}'] = { n = 1e22, m = 1e20 },
+    })
+    check_errors("document", {}, {
+      ['{"n": [0.1234567890123456789]}'] = '"0.1234567890123456789" has more digits',
+      ['{"n": 9223372036854775808}'] = "has more digits",
+      ["{1,2}"] = "is not JSON",
+    })
+  end)
+
+  it(
+    "stay as typed in a string column, unless an export may have added an apostrophe",
+    function()
+      local texts = { "00123", " a ", "", "9.0072E+15", "=1+1", "'s", "NULL", 'a\r\n"b"' }
+      for _, text in ipairs(texts) do
+        check_values("string", {}, { [text] = text })
+      end
+      check_errors("string", {}, {
+        ["'+49"] = "--apostrophes",
+        ["a\0"] = '"a\\x00" has a zero byte',
+        ["M\xfcller"] = '"M\\xfcller" is not UTF-8: name the file\'s encoding, as in --encoding',
+      })
+      check_values("string", { apostrophes = "remove" }, { ["''+49"] = "'+49", ["'s"] = "'s" })
+      check_values("string", { apostrophes = "keep" }, { ["'+49"] = "'+49" })
+      check_values("string", { verbatim = true }, { ["'+49"] = "'+49" })
+    end
+  )
+
+  it(
+    "are shown in errors without control characters, and cut short",
+    function()
+      check_errors("number", {}, {
+        ["\27[2J\n\u{9b}x"] = '"\\x1b[2J\\x0a\\u{9b}x" is not',
+        [("é"):rep(1000)] = 'é..." is not',
+      })
+    end
+  )
+end)
+
+describe("the rows of a CSV file", function()
+  it("are the same with any separator, line end and spelling of the header", function()
+    local expected = { { line = 2, id = 1, name = "Ann" }, { line = 3, id = 2, name = "Bo" } }
+    for _, text in ipairs {
+      "id,name\n1,Ann\n2,Bo",
+      "ID; Name \r\n1;Ann\r\n2;Bo\r\n",
+      "name\tid\rAnn\t1\rBo\t2\r",
+      '"id","name","rank"\n"1","Ann",""\n"2","Bo",""\n"","",""\n',
+      "id,name,,\n1,Ann,,\n2,Bo\n",
+      "id,name\n1,Ann,\n2,Bo,\n",
+      ",id,name\n,1,Ann\n,2,Bo\n",
+      "\u{feff}id,name\n1,Ann\n2,Bo\n",
+    } do
+      assert.same(expected, (assert(read(text))), text)
+    end
+  end)
+
+  it("are the same in another encoding, also where a piece ends within a character", function()
+    local name = ("😀"):rep(70000)
+    local wide = ("id,name\n1,a"):gsub(".", "%0\0") .. ("\x3d\xd8\0\xde"):rep(70000)
+    assert.equal("a" .. name, assert(read("\xff\xfe" .. wide, { encoding = "utf-16" }))[1].name)
+    assert.equal("€", read("id,name\n1,\x80", { encoding = "windows-1252" })[1].name)
+    assert_rejected("3", "id,name\n1,a\n2,\x81", { encoding = "windows-1252" })
+    assert_rejected("--encoding", wide:sub(1, -2), { encoding = "utf-16le" })
+    assert_rejected("--encoding", wide)
+  end)
+
+  it("skip titles and empty rows, say so, and have the numbers of physical lines", function()
+    local text =
+      'sep=;\r\n"Staff" list;;\r\n\r\nid;name\r\n;;\r\n1;"a\r\nb\rc"\r\n \r\n2;5" d\r\n'
+    local rows, notes = read(text)
+    assert.same(
+      { { line = 6, id = 1, name = "a\r\nb\rc" }, { line = 10, id = 2, name = '5" d' } },
+      rows
+    )
+    assert.matches("skips 3 lines above the header, which is in line 4", notes)
+    assert.matches("skips 2 empty rows", notes)
+    assert.matches("defaults or NULL: note, rank", notes)
+    assert_rejected("4: column id", 'name,"x\ny",id\n"a\nb",,c', { ignore_columns = "2" })
+  end)
+
+  it("lose the spaces after their separators only if the header has those too", function()
+    local rows, notes = read 'id, "name"\n1, Ann \n2, " Lee, Bo"\n'
+    assert.same({ "Ann", " Lee, Bo" }, { rows[1].name, rows[2].name })
+    assert.matches("removes the spaces", notes)
+    assert.equal(" Ann ", read("id,name\n1, Ann \n")[1].name)
+    assert.equal(" Ann ", read("id, name\n1, Ann \n", { verbatim = true })[1].name)
+  end)
+
+  it("have NULL, empty text or the default for an empty cell", function()
+    assert.same(
+      { { line = 2, id = 1, name = "" }, { line = 3, id = 2, name = "", note = "" } },
+      (read 'id,name,note,rank\n1,,,\n2,"","", \n')
+    )
+    assert_rejected("2: column id: the cell is empty", "id,name\n,Ann\n")
+  end)
+
+  it("may have an empty key, which an empty line is not", function()
+    local rows, notes = read('word\n\n""\nword\n', { table = "words" })
+    assert.same({ { line = 3, word = "" }, { line = 4, word = "word" } }, rows)
+    assert.matches("skips 1 empty row", notes)
+    local exact = { table = "words", verbatim = true }
+    assert.same({ { line = 2, word = " " } }, (read("word,text\n ,\n", exact)))
+  end)
+
+  it("need a header that fits the table", function()
+    for text, expected in pairs {
+      [""] = "the file is empty",
+      ["1,Ann\n"] = "no header: add a first line that names the columns of people (id, name,",
+      ["id|name\n"] = "no header",
+      ["Staff\nid,note\n"] = "2: the header lacks name",
+      ["id,name,Name\n"] = "the columns 2 and 3 are both named name",
+      ['id,name,Age,"a\27 b"\n'] = 'no column "Age" or "a\\27 b"',
+      ["id,name,Age,a b\n"] = "--ignore-columns age,4",
+      ["id,name,Gr\xf6\xdfe\n"] = "--encoding",
+      [",id,name\n0,1,Ann\n"] = '2: column 1: "0" has no name in the header',
+      ["1,Ann\nid,name\n2,Bo\n"] = "1: this looks like a row, but the header is in line 2",
+    } do
+      assert_rejected(expected, text)
+    end
+    assert_rejected(
+      "3: the header is repeated",
+      "word,text\na,b\nword,text\n",
+      { table = "words" }
+    )
+    assert.same(
+      { { line = 2, id = 1, name = "Ann" } },
+      (read(",id,name,Age,note\n0,1,Ann,\xff,x\n", { ignore_columns = "1, age,NOTE" }))
+    )
+  end)
+
+  it("are rejected if a separator or a quote is missing or surplus", function()
+    for rows, expected in pairs {
+      ["1,Ann\n"] = "2: the row has 2 of the 3 cells",
+      ["1,Lee, Ann,x\n"] = "2: the row has 4 cells, but the header has 3",
+      ["1,Bo,\n2,Lee, Ann,\n"] = "3: the row has 4 cells",
+      ["1,Lee, Ann,\n2,Bo,\n"] = "3: the row has 3 cells, but line 2 has 4",
+      ['1,"Ann,\n2,Bo,\n'] = "2: column name: the quote that begins this cell is not closed",
+      ['1,"Ann,\n2,"Bo",\n'] = "2: column name: a quote is misplaced or not closed",
+      ['1, "Lee, Ann"\n'] = "2: column name: a quote is misplaced",
+    } do
+      assert_rejected(expected, "id,name,note\n" .. rows)
+    end
+  end)
+
+  it(
+    "are not read from Postgres' text format, whose backslashes mean something else",
+    function()
+      for _, cell in ipairs { "\\N", "a\\nb", "C:\\\\x" } do
+        local text = "id\tname\n1\t" .. cell
+        assert_rejected("COPY ... (FORMAT csv, HEADER), or add --verbatim", text)
+        assert.equal(cell, read(text, { verbatim = true })[1].name)
+        assert.equal(cell, read((text:gsub("\t", ",")))[1].name)
+      end
+      assert.equal("C:\\Users", read("id\tname\n1\tC:\\Users")[1].name)
+    end
+  )
+end)
