@@ -6,7 +6,7 @@
  *       Opens the file for reading. All statements see the same moment, even if it is being
  *       written. Assign the result to a to-be-closed variable.
  *   database:select(sql) -> list
- *       Returns the rows as tables of strings, by the names of the columns.
+ *       Runs any statement. Returns the rows as tables of strings, by the names of the columns.
  *   database:read(sql, schema, options, number, take) -> fault
  *       Takes a schema (replicated/rows/schema.h) with one table, and a SELECT of its columns in
  *       their order. Calls take(rows, number of the last) with the rows in the form that
@@ -101,7 +101,7 @@ static enum error_code write_value(const struct cell_style *style, const struct 
     struct slice text = value.string;
     const bool is_exact = type == SQLITE_TEXT
                               ? cell_has_type(column, "bytes") && !slice_take_prefix(&text, "\\x")
-                              : type == SQLITE_BLOB && column->json.size == 0;
+                              : type == SQLITE_BLOB && !cell_has_type(column, "string");
     if (!is_exact) return cell_convert(style, column, value, out, error);
     mp_write_string(out, value.string);
     return ERROR_OK;

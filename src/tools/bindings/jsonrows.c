@@ -258,6 +258,8 @@ static bool take_element(struct reader *reader, struct slice *rest, bool is_last
 
     const bool is_absent = is_blank(text) && (!has_end || (reader->number == 0 && after == ']'));
     reader->number += !is_absent;
+    if (!is_absent && is_blank(text))
+        return reject_row(reader, "this is not JSON: the array has a comma too many");
     if (!is_absent && !read_row(reader, text)) return false;
     if (after == '}') return reject_row(reader, "this is not JSON: a } too many follows the row");
     if (!has_end) return reject_row(reader, "the file is cut short: the array's ] is missing");

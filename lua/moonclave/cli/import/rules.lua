@@ -256,7 +256,6 @@ end
 -- Returns true if the batch would be rejected unless further lines bring the parents of its rows.
 -- Raises errors like end_batch.
 function M:awaits_parents()
-  if self.options.skips_orphans then return false end
   apply_lines(self)
   for _, reference in ipairs(self.references) do
     find_parents(self, reference)

@@ -15,12 +15,30 @@ local program = require "moonclave.program"
 local TABLES = [[SELECT name, type FROM pragma_table_list
   WHERE schema = 'main' AND type <> 'shadow' AND name NOT LIKE 'sqlite\_%' ESCAPE '\' ORDER BY name]]
 local ORDINARY, HIDDEN = "0", "1" -- in table_xinfo; other columns are generated
+local UNSORTED_ROWS_MAX = 1000 -- These fit into a batch, where children may precede their parents.
+
+-- These statements list the keys of a table that refers to itself, with parents first. The rows of
+-- cycles are never reached. A + removes a column's affinity, which could keep SQLite from using an
+-- index.
+local RANKING = {
+  "CREATE TEMP TABLE _links AS SELECT +{key} AS child, +{parent} AS parent FROM {table}",
+  "CREATE INDEX temp._by_parent ON _links (parent, child)",
+  "CREATE TEMP TABLE {ranks} (_key UNIQUE)",
+  [[WITH RECURSIVE reached(id) AS (
+      SELECT child FROM _links
+        WHERE parent IS NULL OR parent = child OR parent NOT IN (SELECT child FROM _links)
+      UNION SELECT child FROM reached CROSS JOIN _links ON parent = +id)
+    INSERT INTO {ranks} SELECT id FROM reached]],
+  "DROP TABLE _links",
+}
+local BY_RANK = " ORDER BY (SELECT rowid FROM {ranks} WHERE _key = +{key}) NULLS LAST"
 
 ---@class ImportedTable
 ---@field name string in the app
 ---@field source string in the database, quoted
 ---@field declared table
 ---@field select? string
+---@field is_present? table<string, boolean> whether a column is read
 ---@field first? integer the position of its first row
 
 ---@param name string
@@ -111,6 +129,7 @@ local function select_of(database, each, ignored, unknown, sink)
   end
 
   local absent = {}
+  each.is_present = is_present
   for i, name in ipairs(names) do
     values[i] = is_present[name] and quoted(name) or "NULL"
     absent[#absent + 1] = not is_present[name] and name or nil
@@ -124,6 +143,31 @@ local function select_of(database, each, ignored, unknown, sink)
   return ("SELECT %s FROM %s NOT INDEXED"):format(table.concat(values, ", "), each.source)
 end
 
+--- Returns a SELECT that puts parents first, or nil if the table needs none. A user cannot sort a
+--- table as easily as a file.
+---@param database table
+---@param each ImportedTable
+---@return string?
+local function sorted_select(database, each)
+  local key, parents = each.declared.key[1], {}
+  for _, column in ipairs(each.declared.columns) do
+    local is_parent = column.references == each.name and each.is_present[column.name]
+    parents[#parents + 1] = is_parent and column.name or nil
+  end
+  if #parents ~= 1 or not each.is_present[key] then return nil end
+
+  local words = { key = quoted(key), parent = quoted(parents[1]), table = each.source }
+  words.ranks = "_ranks_" .. each.name
+  local function filled(sql) return (sql:gsub("{(%l+)}", words)) end
+  if not database:select(filled "SELECT 1 FROM {table} WHERE {parent} > {key} LIMIT 1")[1] then
+    return nil
+  end
+  for _, sql in ipairs(RANKING) do
+    database:select(filled(sql))
+  end
+  return each.select .. filled(BY_RANK)
+end
+
 ---@type ImportReader
 return function(path, schema, options, sink)
   local database <close> = databases.open(check_file(path, sink))
@@ -132,8 +176,11 @@ return function(path, schema, options, sink)
   local places, total = {}, 0
   for i, each in ipairs(tables) do
     each.select, each.first = select_of(database, each, ignored, unknown, sink), total + 1
-    places[i] = { name = each.name, first = each.first }
-    total = total + tonumber(database:select("SELECT count(*) AS n FROM " .. each.source)[1].n)
+    local count = tonumber(database:select("SELECT count(*) AS n FROM " .. each.source)[1].n)
+    local sorted = count > UNSORTED_ROWS_MAX and sorted_select(database, each)
+    places[i] =
+      { name = each.name .. (sorted and " (parents first)" or ""), first = each.first }
+    each.select, total = sorted or each.select, total + count
   end
   if unknown[1] then
     local text = "the app lacks %s of this database. Declare what is missing, or add "

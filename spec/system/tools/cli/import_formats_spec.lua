@@ -196,9 +196,9 @@ describe("moonclave import", function()
   cluster.it("writes parents first, and leaves out only what the user has named", function()
     sqlite(
       "shop.db",
-      [[CREATE TABLE desks (id, owner, colour); CREATE TABLE people (id); CREATE TABLE logs (a);
+      [[CREATE TABLE desks (id, owner, colour); CREATE TABLE people (id, boss); CREATE TABLE logs (a);
       CREATE VIRTUAL TABLE words USING fts5(a); CREATE VIEW everyone AS SELECT * FROM people;
-      INSERT INTO people SELECT value FROM generate_series(1, 20000);
+      INSERT INTO people SELECT value, min(value + 1, 20000) FROM generate_series(1, 20000);
       INSERT INTO desks VALUES (1, 20000, 'red'), (2, 'Ann', 'red')]]
     )
     says(1, "add --ignore-tables logs.", import "shop.db")
@@ -207,6 +207,14 @@ describe("moonclave import", function()
     says(1, "row 2 of desks: column owner: ", import("shop.db", nil, table.unpack(flags)))
     sqlite("shop.db", "DELETE FROM desks WHERE id = 2")
     says(0, "imported 20001 rows", import("shop.db", nil, table.unpack(flags)))
+  end)
+
+  cluster.it("adds a missing row whose parent comes in a later batch", function()
+    local lines = {}
+    for id = 1, 2500 do
+      lines[id] = ('{"id":%d,"boss":2500}\n'):format(id)
+    end
+    says(0, "imported 2500 rows", people("a.jsonl", table.concat(lines), "--mode=missing"))
   end)
 
   cluster.it("resumes a database exactly, and only while its rows have not moved", function()

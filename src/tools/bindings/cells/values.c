@@ -31,6 +31,9 @@ enum error_code cell_convert(const struct cell_style *style, const struct sql_co
     case MP_INTEGER: write_integer(column, value.integer, out); break;
     case MP_FLOAT: mp_write_float(out, value.number); break;
     case MP_STRING:
+        if (cell_is_text_column(column) && rows_is_binary_string(value))
+            return cell_reject(error, value.string,
+                               "is not UTF-8, or has a zero byte: declare the column as bytes");
         if (cell_is_text_column(column) ||
             (value.string.size == 0 && cell_has_type(column, "bytes")))
             mp_write_string(out, value.string);

@@ -8,8 +8,8 @@
 bool cell_has_type(const struct sql_column *column, const char *name);
 
 /* Appends a value that is neither a list nor a map. Text in a column that is not a `string` is read
- * as a cell, and fails as in cell_read. Any other value that does not fit is appended as it is, for
- * the plan to reject. */
+ * as a cell. Errors are as in cell_read. Any other value that does not fit is appended as it is,
+ * for the plan to reject. */
 enum error_code cell_convert(const struct cell_style *style, const struct sql_column *column,
                              struct mp_item value, struct buffer *out, struct error *error);
 
