@@ -42,7 +42,8 @@ end
 
 ---@type ImportReader
 return function(_, schema, options, sink)
-  local name, head, header, reader = options.table, "", nil, nil
+  local name, head = options.table, ""
+  local header, reader ---@type CsvHeader, table
 
   local function new_reader(first_line)
     local only = { [name] = schema[name] }

@@ -202,7 +202,8 @@ function M.find(text, is_whole, declared, options, reject)
   local named = text:match '^"?[sS][eE][pP]=([\t,;:|^~])"?[\r\n]'
   local separators = options.format == "tsv" and { "\t", ",", ";" } or { ",", ";", "\t" }
   local header, starts = search(text, declared, named and { named } or separators)
-  if not header then return reject(nil, explain_absence(text, declared, options)) end
+  if not header then reject(nil, explain_absence(text, declared, options)) end
+  ---@cast header CsvHeader
   if header.after > #text and not is_whole then
     reject(header.line, "the header is too long: check whether a quote is not closed")
   end

@@ -352,7 +352,7 @@ struct csv_outcome *csv_reader_feed(struct csv_reader *reader, struct slice text
     while (text.size > 0 && !has_stopped(reader)) {
         const uint8_t *quote = memchr(text.data, '"', text.size);
         const size_t size = quote ? (size_t)(quote - text.data) : text.size;
-        if (size > 0) parse(reader, slice_of(text.data, size));
+        parse(reader, slice_of(text.data, size));
         if (quote) parse_quote(reader);
         text = slice_from(text, size + (quote != NULL));
     }
