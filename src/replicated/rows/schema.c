@@ -57,7 +57,10 @@ bool rows_is_binary_string(struct mp_item value)
 
 static bool write_string(struct buffer *out, struct mp_item value)
 {
-    return !rows_is_binary_string(value) && write_bytes(out, value);
+    if (value.type != MP_STRING || rows_is_binary_string(value)) return false;
+    mp_write_string_head(out, (uint32_t)value.string.size, true);
+    buffer_append_slice(out, value.string);
+    return true;
 }
 
 static const struct sql_type types[] = {

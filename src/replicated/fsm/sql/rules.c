@@ -731,7 +731,11 @@ void rows_check_imported(lua_State *L)
 {
     struct fsm *fsm = fsm_of(L);
     assert(fsm->purpose == FSM_IMPORT);
-    if (!rows_are_pending(fsm)) return;
+    bool has_parents = false;
+    FOR_EACH_TABLE (table, &fsm->app->tables)
+        has_parents |= table->is_parent;
+    if (!has_parents || !rows_are_pending(fsm)) return;
+
     const struct overlay *overlay = &fsm->rows->overlay;
     struct mp_reader changes =
         mp_reader_of(buffer_from(&overlay->changes, overlay->committed_size));
