@@ -53,16 +53,16 @@ function M:find(text)
     return nil
   end
 
-  local count, at = 0, 1
-  for after in text:gmatch "\n()" do
-    local line = text:sub(at, after - 1)
+  local count = 0
+  for line, ending in text:gmatch "([^\n]*)(\n?)" do
+    if ending == "" then break end -- It comes again with its end.
     if line:sub(1, #HEADER) == HEADER then self.is_in_export = true end
     if line:sub(1, #TRAILER) == TRAILER then self.is_in_export = false end
     local why = not self.is_in_export
       and line:find(BEGINNING, 1, true)
       and objection(self.tables, line)
     if why then return count, why end
-    count, at = count + 1, after
+    count = count + 1
   end
 end
 
