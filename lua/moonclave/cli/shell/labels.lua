@@ -8,14 +8,16 @@ local M = {}
 local LABELS_MAX = 16
 local BYTES_MAX = 127
 local RESERVED = "^moonclave%."
+local SEVERAL = '"%s" has several labels: separate them by commas in --label, and give them to '
+  .. "`member label` as separate arguments"
 
 -- Returns the name and the text of NAME=TEXT, or nil if the pair has another form. Raises an error
 -- for the slips that would leave a node without its zone.
 local function split(pair)
   local name, text = pair:match "^([^=]+)=(.*)$"
   name, text = trim(name or ""), trim(text or "")
-  if text:find "[%s;][%w_.-]+=" then
-    fail("usage", '"%s" has several labels: separate those of --label by commas', pair)
+  if text:find "[%s;,][%w_.-]+=" then
+    fail("usage", SEVERAL, pair)
   elseif text ~= "" and name ~= "zone" and name:lower():gsub("[^%w_.-]", "") == "zone" then
     fail("usage", '"%s" does not set the zone: write the name as zone, in lower case', pair)
   end

@@ -61,6 +61,8 @@ describe("labels", function()
     } do
       assert.matches(cause, select(2, pcall(labels.read, "--label", text)).message)
     end
+    local _, err = pcall(labels.change, { "zone=a,rack=1" })
+    assert.matches("as separate arguments", err.message)
     assert.same({ Zone = moonclave.null }, labels.change { "Zone=" })
   end)
 
