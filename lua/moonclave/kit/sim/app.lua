@@ -14,6 +14,8 @@ local policies = require "moonclave.kit.sim.policy"
 
 local M = {}
 
+M.NOTHING_TO_CALL = "the app has no commands and no queries to call"
+
 -- sim.lua can also use the globals range, count, at, rank, key and unkey, as fsm.lua can.
 local GLOBALS = setmetatable({}, {
   __newindex = _G,
@@ -190,9 +192,7 @@ function M.load(path, config)
 
   local fine, scenario = pcall(self.scenario, self)
   if not fine then return nil, scenario end
-  if #scenario.list == 0 then
-    return nil, path .. ": the app has no commands and no queries to call"
-  end
+  if #scenario.list == 0 then return nil, path .. ": " .. M.NOTHING_TO_CALL end
 
   self.has_policy = scenario.membership ~= nil or policies.is_in(bundle)
   return self

@@ -45,6 +45,19 @@ describe("moonclave check", function()
     assert.equal(0, code, text)
   end)
 
+  it(
+    "accepts an app without commands and queries, unless sim.lua is meant to test it",
+    function()
+      local app = {
+        ["fsm.lua"] = [[return { commands = {},
+        sql = { tables = { t = { columns = { id = "integer" }, key = { "id" } } } } }]],
+      }
+      expect.exit(0, check(app, "--entries 9"))
+      app["sim.lua"] = "return {}"
+      assert.matches("no queries to call", expect.exit(1, check(app, "--entries 9"))[1])
+    end
+  )
+
   it("finds a misspelled field in each function of policy.lua", function()
     for _, policy in ipairs {
       "return { admit = function(server)\nreturn server.labls.zone end }",
