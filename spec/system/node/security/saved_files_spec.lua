@@ -18,11 +18,11 @@ return {
 ]]
 
 describe("an app's secrets", function()
-  local function new(variable, ...)
+  local function new(...)
     local c = cluster.new {
       nodes = 1,
       wrap = function(_, _, program, arguments)
-        return "env", { "VARIABLE=" .. variable.value, program, table.unpack(arguments) }
+        return "env", { "VARIABLE=abc\r", program, table.unpack(arguments) }
       end,
     }
     c.app, c.flags = c.folder .. "/app", { "--app-secrets=" .. c.folder .. "/secrets", ... }
@@ -47,7 +47,7 @@ describe("an app's secrets", function()
   end
 
   cluster.it("are read as if they were saved with LF, and binary ones stay whole", function()
-    local c <close> = new { value = "abc\r" }
+    local c <close> = new()
     c:start()
     assert.same(
       { "abc", "abc", "abc", " a\nb ", BINARY },
@@ -60,8 +60,7 @@ describe("an app's secrets", function()
   cluster.it(
     "keep their values at level 6, which is not left while one would change",
     function()
-      local variable = { value = "abc\r" }
-      local c <close> = new(variable, "--initial-level=6")
+      local c <close> = new("--initial-level=6")
       local function finalize()
         return cluster.moonclave(
           "upgrade",
@@ -81,12 +80,13 @@ describe("an app's secrets", function()
       assert.equal(1, code)
       assert.matches("on n1 the secret VARIABLE has a carriage return", text)
 
-      c:kill "n1"
-      variable.value = "abc"
+      -- A deploy makes the node read its secrets again.
       for _, name in ipairs { "CRLF", "MARK", "LINES", "BINARY", "UTF16" } do
         shell.write(c.folder .. "/secrets/" .. name, "abc\n")
       end
-      c:start()
+      shell.write(c.app .. "/api.lua", (API:gsub(', "VARIABLE"', "")))
+      code, text = cluster.moonclave("deploy", c.app, "--yes", "--addr", c:address "n1")
+      assert.equal(0, code, text)
       assert.matches("is now at level", (select(2, finalize())))
     end
   )
