@@ -3,6 +3,7 @@
 -- missing` therefore check again when they are applied (src/replicated/fsm/features/import.c).
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
+local json = require "moonclave.json"
 local plural = require "moonclave.base.format".plural
 local printer = require "moonclave.base.printer"
 local sql = require "moonclave.cli.sql"
@@ -115,23 +116,25 @@ end
 -- Returns the set of the positions in the list `rows` whose primary key the SQL table has. `key`
 -- lists the columns of the primary key.
 function M:find_rows(name, key, rows)
-  local tuples, arguments, conditions, found = {}, {}, {}, {}
-  for position, row in ipairs(rows) do
-    tuples[position] = ("(%d%s)"):format(position, (", ?"):rep(#key))
-    for _, column in ipairs(key) do
-      arguments[#arguments + 1] = row[column]
+  local wanted, conditions, found = channel.array {}, {}, {}
+  for _, row in ipairs(rows) do
+    local values = {}
+    for i, column in ipairs(key) do
+      values[i] = row[column]
     end
+    wanted[#wanted + 1] = values
   end
 
+  -- One parameter for all keys keeps the statement short, which makes it much cheaper to compile.
   for i, column in ipairs(key) do
-    conditions[i] = ('kept."%s" = wanted.column%d'):format(column, i + 1)
+    conditions[i] = ('kept."%s" = wanted.value ->> %d'):format(column, i - 1)
   end
   local statement = (
-    "SELECT wanted.column1 AS position FROM (VALUES %s) AS wanted "
+    "SELECT wanted.key + 1 AS position FROM json_each(?) AS wanted "
     .. 'WHERE EXISTS (SELECT 1 FROM "%s" AS kept WHERE %s)'
-  ):format(table.concat(tuples, ", "), name, table.concat(conditions, " AND "))
+  ):format(name, table.concat(conditions, " AND "))
 
-  for _, row in ipairs((sql.select(self.cluster, statement, arguments, {}))) do
+  for _, row in ipairs((sql.select(self.cluster, statement, { json.encode(wanted) }, {}))) do
     found[row.position] = true
   end
   return found
