@@ -13,6 +13,7 @@ local pack = require "moonclave.channel".pack
 local randoms = require "moonclave.kit.sim.random"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
+local sorted_keys = require "moonclave.base.printer".sorted_keys
 local versions = require "search.sim.operator.versions"
 
 local ROUNDS = 8 -- each has a deploy
@@ -48,7 +49,15 @@ local function writes_of(op, has)
     end
   end
   if op.replaces then table.insert(writes, { table = has.name, range = "all" }) end
-  table.insert(writes, { table = has.name, row = row })
+
+  local write = { table = has.name, row = row }
+  if op.number % 2 == 0 then
+    write = { table = has.name, columns = {}, rows = { {} } }
+    for i, name in ipairs(sorted_keys(row)) do
+      write.columns[i], write.rows[1][i] = name, row[name]
+    end
+  end
+  table.insert(writes, write)
   return pack(writes)
 end
 
