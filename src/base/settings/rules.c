@@ -90,6 +90,18 @@ enum error_code settings_check(const struct settings *settings, struct error *er
     return settings_check_change(&(struct settings){0}, settings, false, error);
 }
 
+uint64_t settings_entry_bytes_limit(const struct settings *settings)
+{
+    static const char name[] = "entry_bytes_max";
+    uint64_t limit = settings_find(name)->max;
+    for (const struct rule *rule = rules; rule < rules + RULES; rule++) {
+        if (strcmp(rule->small, name) != 0) continue;
+        const uint64_t allowed = (value_of(settings, rule->large) - rule->overhead) / rule->factor;
+        if (allowed < limit) limit = allowed;
+    }
+    return limit;
+}
+
 static bool is_replicated(const char *name)
 {
     return settings_find(name)->scope == SETTING_REPLICATED;

@@ -177,6 +177,8 @@ enum error_code settings_check(const struct settings *settings, struct error *er
  * the same decision. Does not check whether a setting is live. */
 enum error_code settings_check_change(const struct settings *before, const struct settings *after,
                                       bool replicated, struct error *error);
+/* Returns the highest entry_bytes_max that the other settings allow. */
+uint64_t settings_entry_bytes_limit(const struct settings *settings);
 /* Returns a message that says why the setting cannot change while running, or null if it can. */
 const char *settings_why_fixed(const struct setting_row *row);
 

@@ -240,6 +240,25 @@ describe("documents", function()
     assert_stored "docs"
   end, { "--value-bytes-max=2097152" })
 
+  with_node("are imported although their row exceeds each limit of one command", function()
+    local function update(column, value)
+      local code = "local t = {} %s ctx.sql.update('docs', { id = 'd001' }, { %s = t })"
+      must("exec", "--yes", "-e", code:format(value, column))
+    end
+    update("grid", "for i = 1, 140000 do t[i] = i <= 55000 and { 0.5 } or {} end")
+    update(
+      "body",
+      [[t["$bytes"], t.text, t.list = "YQ==", ("x"):rep(2 << 20), {}
+      for i = 1, 140000 do t.list[i] = i <= 55000 and { 0.5 } or {} end]]
+    )
+
+    local sql = "SELECT length(grid) AS grid, length(body) AS body FROM docs WHERE id = 'd001'"
+    local before = post("sql", { sql = sql })
+    export_and_import("--table=docs")
+    assert.same(before, post("sql", { sql = sql }))
+    assert.not_matches("entry_bytes_max", (select(2, online "health")))
+  end)
+
   with_node("can be exported and imported after each deploy and rollback", function()
     local renamed = 'text = types.optional(types.map("any", { renamed_from = "body" }))'
     must("deploy", write_app(renamed, "text"), "--yes")

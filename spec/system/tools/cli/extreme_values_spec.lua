@@ -54,7 +54,6 @@ describe("with values at every limit,", function()
     return cluster.moonclave(table.unpack(words))
   end
   local function on(node, ...) return expect.exit(0, call(node, ...)) end
-  local function fails_on(node, ...) return expect.exit(1, call(node, ...)) end
   local function raise_limits(node)
     on(node, "config", "set", "entry_bytes_max=1MiB")
     on(node, "config", "set", "value_bytes_max=1MiB")
@@ -188,12 +187,9 @@ describe("with values at every limit,", function()
 
   cluster.it("another cluster imports an export, and then exports the same", function()
     on(c, "export", path "first.jsonl")
-    -- A value must fit into one command, together with its path.
-    local import =
-      { "import", path "first.jsonl", "--yes", "--without-timers", "--mode=replace" }
-    assert.matches("raise entry_bytes_max", fails_on(target, table.unpack(import)), 1, true)
-    raise_limits(target)
-    on(target, table.unpack(import))
+    -- A value and its path exceed entry_bytes_max.
+    on(target, "config", "set", "value_bytes_max=1MiB")
+    on(target, "import", path "first.jsonl", "--yes", "--without-timers", "--mode=replace")
     on(target, "export", path "second.jsonl")
     assert_same_files("first.jsonl", "second.jsonl")
   end)

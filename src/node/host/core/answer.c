@@ -88,6 +88,14 @@ void answer_later(struct host *host, struct waiter *waiter, enum error_code code
     waiter_move(&host->waiters, waiter, WAITER_ANSWERED);
 }
 
+/* Commands can build a row or a value that is larger than any one of them, and an import must send
+ * it whole. Before level 7, the leader may be of a release that rejects such an import. */
+uint64_t import_bytes_max(const struct host *host)
+{
+    return host->replica.system.level >= LEVEL_1_2 ? settings_entry_bytes_limit(&host->settings)
+                                                   : host->settings.entry_bytes_max;
+}
+
 void answer_at_limit(struct host *host, struct waiter *waiter, enum limit limit)
 {
     answer_later(host, waiter, limit == LIMIT_COMMAND_SIZE ? ERROR_TOO_LARGE : ERROR_OVERLOADED,
@@ -109,8 +117,10 @@ void answer_with(struct host *host, struct waiter *waiter, struct reply reply)
     assert(!host->stepping); /* effects must use answer_later */
     enum error_code code = reply.code;
 
-    /* Invalid requests do not count, or `health` would advise raising entry_bytes_max for them. */
-    if (code != ERROR_BAD_REQUEST)
+    /* Invalid requests do not count, or `health` would advise raising entry_bytes_max for them.
+     * Nor do imports that have been allowed to exceed it. */
+    if (code != ERROR_BAD_REQUEST &&
+        (code == ERROR_TOO_LARGE || waiter->size <= host->settings.entry_bytes_max))
         limit_peak_add(&host->monitor.request_bytes, waiter->size, host->now_us);
 
     if (waiter->uncertain && is_rejection(&reply)) {
