@@ -11,8 +11,8 @@ local usage = require "scripts.bench.support.usage"
 
 local options = kit.options {
   { "rows", 500000, "the number of rows or records" },
-  { "rounds", 5, "how often reads and range deletes are measured; other work only once" },
-  baseline.option "1.0.0",
+  { "rounds", 5, "how often reads, range deletes and the section imports are measured" },
+  baseline.option "1.1.0",
   { "without", "", "postgres: do not measure it" },
 }
 local VISIT_INTERVAL_MS = 20
@@ -27,6 +27,7 @@ local FIGURES = {
   { "nodes_s", "processor s, all nodes" },
   { "total_s", "processor s, the command and all nodes" },
   { "written_mb", "MB in write calls, most of any node" },
+  { "command_mib", "peak MiB, the command" },
   { "seconds", "elapsed s" },
   { "p99_ms", "another client: p99 ms" },
   { "max_ms", "another client: longest ms" },
@@ -34,6 +35,7 @@ local FIGURES = {
 }
 
 local function add_row(work, title, results, field)
+  if not results.this[1][field] then return end
   local cells = { work, title, (kit.median(results.this, field)) }
   for _, name in ipairs { "other", "postgres" } do
     local theirs = results[name]
@@ -83,7 +85,7 @@ local function measure(c, action)
   local meter, result = usage.meter(c), {}
   local function run()
     local began, before = kit.now(), usage.ended_children_seconds "self"
-    c[action]()
+    result.command_mib = c[action]()
     result.seconds = kit.now() - began
     result.command_s = usage.ended_children_seconds "self" - before
     c.wait_until_written()
@@ -103,6 +105,12 @@ local function measure(c, action)
   return result
 end
 
+local function add_rows(work, results)
+  for i, figure in ipairs(FIGURES) do
+    add_row(i == 1 and work or "", figure[2], results, figure[1])
+  end
+end
+
 -- Measures an action on each system, and then calls the functions that `checks` names.
 local function compare(group, work, action, checks)
   local results = kit.alternate(group, function(c) return measure(c, action) end, 1)
@@ -111,9 +119,7 @@ local function compare(group, work, action, checks)
       c[check]()
     end
   end
-  for i, figure in ipairs(FIGURES) do
-    add_row(i == 1 and work or "", figure[2], results, figure[1])
-  end
+  add_rows(work, results)
 end
 
 local function compare_reads(group, work, query)
@@ -164,6 +170,54 @@ local function state()
   local group <close> = kit.group()
   start(group, { in_state = true })
   compare(group, "import into the state", "import", { "export", "verify_export" })
+end
+
+-- Returns the FIGURES of an import into a new cluster of the system with this name. `setup` has
+-- options of datasets.moonclave.
+local function measure_import(name, count, setup)
+  local c <close> = name == "postgres" and datasets.postgres(count, {})
+    or datasets.moonclave(count, {
+      program = name == "this" and cluster.program or options.against,
+      flags = name == "this" and kit.split(options.flags) or {},
+      random_keys = setup.random_keys,
+      extension = setup.extension,
+    })
+  c.name, c.title, c.visits = name, name, 0
+  c.prepare()
+  local result = measure(c, "import")
+  c.verify_count()
+  return result
+end
+
+-- The earlier program reads only the lines of an export. Postgres always gets CSV.
+local IMPORTS = {
+  { title = "JSON lines in key order", beside = "other" },
+  { title = "JSON lines with random keys", beside = "other", random_keys = true },
+  { title = "CSV", beside = "postgres", extension = "csv" },
+  { title = "plain rows as JSON lines", extension = "jsonl", rounds = 1 },
+  { title = "a JSON array", extension = "json", rounds = 1 },
+  { title = "a SQLite database", extension = "db", rounds = 1 },
+}
+
+local function imports()
+  for _, case in ipairs(IMPORTS) do
+    local subjects = { { name = "this" } }
+    if case.beside and case.beside ~= options.without then
+      subjects[2] = { name = case.beside }
+    end
+    local function body(subject) return measure_import(subject.name, COUNT, case) end
+    add_rows(case.title, kit.alternate(subjects, body, case.rounds))
+  end
+end
+
+local function growth()
+  for _, keys in ipairs { "ascending", "random" } do
+    for _, count in ipairs { COUNT, 10 * COUNT } do
+      local setup = { extension = "csv", random_keys = keys == "random" }
+      local title = ("CSV, %s rows with %s keys"):format(kit.number(count), keys)
+      add_rows(title, { this = { measure_import("this", count, setup) } })
+    end
+  end
 end
 
 local function post(client, path, body)
@@ -323,6 +377,8 @@ local function large_rows()
 end
 
 local sections = {
+  { "imports", imports },
+  { "growth", growth },
   { "plain", plain },
   { "rules", rules },
   { "state", state },
@@ -332,9 +388,9 @@ local sections = {
 kit.main(sections, function()
   print(("%s. %s rows, on three nodes."):format(kit.machine(), kit.number(COUNT)))
   if options.without ~= "postgres" and pgbench.programs then
-    print(
-      ("Postgres %s is one server."):format(systems.version(pgbench.programs .. "postgres"))
-    )
+    local text =
+      "Postgres %s has two synchronous standbys for CSV, and is otherwise one server."
+    print(text:format(systems.version(pgbench.programs .. "postgres")))
   end
   print "Each ratio is this program's figure, divided by the one to the left of the ratio."
   kit.markdown(report)

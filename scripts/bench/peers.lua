@@ -347,7 +347,8 @@ local function import()
     subjects[i] = { name = name }
   end
   measured.import = kit.alternate(subjects, function(subject)
-    local c <close> = datasets[subject.name](count, { flags = kit.split(options.flags) })
+    local setup = { flags = kit.split(options.flags), extension = "csv" }
+    local c <close> = datasets[subject.name](count, setup)
     c.prepare()
     c.wait_until_written()
     local began = kit.now()

@@ -1,5 +1,6 @@
--- The app of support/datasets.lua, which deploys it with and without the rules.
+-- The app of support/datasets.lua, which deploys it with and without the rules, and with either key.
 local RULES = false
+local KEY = "id"
 
 local fsm = { commands = {}, queries = {} }
 
@@ -12,7 +13,7 @@ local users = {
     note = "string",
     time = "integer",
   },
-  key = { "id" },
+  key = { KEY },
   indexes = RULES and { by_email = { "email", unique = true } } or nil,
 }
 

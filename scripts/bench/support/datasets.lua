@@ -2,7 +2,7 @@
 -- are a unique index and a reference. Each system is a cluster of spec/support/cluster.lua, not yet
 -- started, with these additions, which raise an error if they fail:
 --   prepare()               starts the nodes, and writes the file to import
---   import(), export()      run the system's own command
+--   import(), export()      run the system's own command. Moonclave's import returns its peak MiB
 --   add_rules()             returns when all rows are validated
 --   read(query, seconds)    repeats "user" or "page" with random ids, and returns { us } for each
 --   wait_until_written()    waits until each node has written everything
@@ -18,6 +18,7 @@ local usage = require "scripts.bench.support.usage"
 
 local M = { PAGE = 20 } -- as in the app
 local APP, TEAMS, READERS = "scripts/bench/apps/bulk.lua", 1000, 4
+local COLUMNS = "email,id,name,note,team,time"
 local OBJECT = '{"email":"%s","id":%d,"name":"%s","note":"%s","team":%d,"time":%d}'
 
 -- Returns the columns of a user, which have 150 bytes. The addresses are in random order.
@@ -34,11 +35,29 @@ local function as_record(id)
   return ('{"path":["people","u%09d"],"value":%s}'):format(id, as_object(id))
 end
 
-local function write_lines(path, count, line_of)
+local function write_lines(path, count, line_of, first, last)
   local file <close> = assert(io.open(path, "w"))
+  assert(file:write(first or ""))
   for id = 1, count do
     assert(file:write(line_of(id), "\n"))
   end
+  assert(file:write(last or ""))
+end
+
+-- By the extension of a file, the function that writes the users to it as plain rows.
+local WRITERS = {}
+function WRITERS.csv(path, count) write_lines(path, count, as_csv, COLUMNS .. "\n") end
+function WRITERS.jsonl(path, count) write_lines(path, count, as_object) end
+function WRITERS.json(path, count)
+  local function as_element(id) return as_object(id) .. (id < count and "," or "") end
+  write_lines(path, count, as_element, "[\n", "]\n")
+end
+function WRITERS.db(path, count)
+  local create =
+    "CREATE TABLE users (email, id INTEGER PRIMARY KEY, name, note, team INT, time INT)"
+  write_lines(path .. ".csv", count, as_csv)
+  local load = (".import --csv '%s.csv' users"):format(path)
+  shell.must("sqlite3 %s %s %s", shell.quote(path), shell.quote(create), shell.quote(load))
 end
 
 -- Lines without a user, such as the header of an export, are ignored.
@@ -71,21 +90,23 @@ local function add_checks(c, count, duplicate, orphan)
   return c
 end
 
--- options: flags, program; rules, which declares them from the start; and in_state, which imports
--- records into the state instead of rows.
+-- options: flags, program; rules, which declares them from the start; in_state, which imports
+-- records into the state instead of rows; random_keys, which makes the address the primary key; and
+-- extension, a key of WRITERS, to import such a file instead of the lines of an export.
 function M.moonclave(count, options)
   local c = systems.moonclave { flags = options.flags, program = options.program }
-  local given, exported = c.folder .. "/given", c.folder .. "/exported"
+  local given = c.folder .. "/given" .. (options.extension and "." .. options.extension or "")
+  local exported = c.folder .. "/exported"
   local line_of = options.in_state and as_record or as_row
   c.app, c.only_leader = c.folder .. "/bulk.lua", true
   c.protocol, c.over_http = native.random_json, true
   local function write_app(rules)
     local text = shell.read(APP):gsub("RULES = false", ("RULES = %s"):format(rules))
-    shell.write(c.app, text)
+    shell.write(c.app, options.random_keys and text:gsub('KEY = "id"', 'KEY = "email"') or text)
   end
   local function run(name, ...)
-    local arguments = { name, "--addr=" .. c:address(c:leader()), ... }
-    return kit.output(cluster.process(options.program or cluster.program, arguments))
+    local address = "--addr=" .. c:address(c:leader())
+    return kit.run(options.program or cluster.program, name, address, ...)
   end
   local function post(name, path, body)
     local answer = assert(c:http(name, "POST", path, json.encode(body, "body")))
@@ -97,10 +118,13 @@ function M.moonclave(count, options)
 
   function c.prepare()
     write_app(options.rules)
-    write_lines(given, count, line_of)
+    local write = WRITERS[options.extension] or write_lines
+    write(given, count, line_of)
     post(c:start():leader(), "/v1/command/add_teams", { count = TEAMS })
   end
-  function c.import() run("import", given, "--yes") end
+  function c.import()
+    return run("import", given, "--yes", options.extension and "--table=users").mib
+  end
   function c.export()
     run("export", exported, "--table=" .. (options.in_state and "people" or "users"))
   end

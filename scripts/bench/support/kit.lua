@@ -307,15 +307,26 @@ function M.output(process)
   return text
 end
 
+-- Returns the sum of the peak memory of a process and its children, or 0 if it has ended.
+local function peak_mib(pid)
+  local function read(path)
+    local file <close> = io.open(path:format(pid, pid))
+    return file and file:read "a" or ""
+  end
+  local mib = (read("/proc/%s/status"):match "VmHWM:%s*(%d+)" or 0) / 1024
+  for child in read("/proc/%s/task/%s/children"):gmatch "%d+" do
+    mib = mib + peak_mib(child)
+  end
+  return mib
+end
+
 -- Runs a program, which must succeed. Returns { seconds, mib, output }: its processor time, its
--- peak memory, which is sampled, and what it printed.
+-- peak memory with that of its children, which is sampled, and what it printed.
 function M.run(program, ...)
   local before = native.ended_seconds()
   local process, used = cluster.process(program, { ... }), {}
   while not process.exited do
-    local status = cluster.read_file(("/proc/%d/status"):format(process.pid))
-    local kib = status:match "VmHWM:%s*(%d+)"
-    used.mib = kib and kib / 1024 or used.mib
+    used.mib = math.max(used.mib or 0, peak_mib(process.pid))
     cluster.sleep(5)
   end
   used.seconds = native.ended_seconds() - before

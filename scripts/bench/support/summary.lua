@@ -25,7 +25,9 @@ return function(measured, titles, sizes)
   end
   local pgbench = "pgbench transactions per second, scale %d, data in %s"
   local in_sql = pgbench:format(sizes.branches, "SQL tables, without TLS")
-  local import = ("Import of %s rows of 150 bytes, without TLS"):format(kit.number(sizes.rows))
+  local import = ("Import of %s rows of 150 bytes from CSV, without TLS"):format(
+    kit.number(sizes.rows)
+  )
   local memory = ("Memory of the leader with %s values of 256 bytes"):format(
     kit.number(sizes.keys)
   )
