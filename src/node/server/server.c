@@ -270,8 +270,8 @@ void server_api_loading(struct server *server)
 {
     server->app.load_due = false;
     server->app.loaded = server->app.api_loading = true;
-    server->auth.app_secret_change =
-        (struct error){0}; /* The new workers read the secrets again. */
+    /* The new workers read the app's secrets again. */
+    server->auth.app_secret_change = (struct error){0};
 }
 
 static void end_loading(struct server *server, bool failed)
