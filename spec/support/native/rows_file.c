@@ -54,8 +54,8 @@ static const struct field owner_fields[] = {
 
 #define EVENT(member) FIELD_ROW(struct rows_event, member)
 static const struct field event_fields[] = {
-    EVENT(state_hash), EVENT(changes), EVENT(record), EVENT(matches),
-    EVENT(is_used),    EVENT(copy),    {0},
+    EVENT(state_hash), EVENT(changes), EVENT(record), EVENT(is_import),
+    EVENT(matches),    EVENT(is_used), EVENT(copy),   {0},
 };
 
 static struct rows_file *check_file(lua_State *L)

@@ -71,6 +71,11 @@ describe("the SQL file", function()
     step("applied", { changes = changes, record = record })
   end
 
+  local function import(changes)
+    owner.applied = owner.applied + 1
+    step("applied", { changes = changes, is_import = true })
+  end
+
   local function compare(matches)
     assert.equal(1, comparisons)
     comparisons = 0
@@ -124,7 +129,7 @@ describe("the SQL file", function()
     apply(("a"):rep(BEHIND_BYTES // 2))
     local job = expect "write"
     assert_status { lets_import = true }
-    apply(("b"):rep(BEHIND_BYTES // 4))
+    apply(("b"):rep(BEHIND_BYTES * 3 // 10))
     assert_status { lets_import = false, lets_propose = true }
     finish(job)
     assert_status { lets_import = true }
@@ -189,6 +194,18 @@ describe("the SQL file", function()
       expect_interval(5 * SECOND)
     end)
 
+    it(
+      "collects more bytes of an import, and then leaves the usual limit to commands",
+      function()
+        import(("a"):rep(6 * BEHIND_BYTES - 1))
+        expect(nil)
+        import "a"
+        expect "write"
+        apply(("a"):rep(BEHIND_BYTES - 1))
+        assert_status { lets_import = false, lets_propose = true }
+      end
+    )
+
     for seconds, is_stretched in pairs { [9] = false, [10] = true } do
       it("stretches for an import from 10 seconds after a reader on: " .. seconds, function()
         apply "a"
@@ -196,7 +213,7 @@ describe("the SQL file", function()
         finish_scattered(expect "write")
         finish(expect_interval(12 * SECOND // 10))
         wait(seconds * SECOND - 12 * SECOND // 10)
-        apply(("a"):rep(32768))
+        import "a"
         finish_scattered(expect "write")
         apply(("a"):rep(BEHIND_BYTES))
         assert_status { lets_propose = is_stretched }

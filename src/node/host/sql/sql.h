@@ -32,7 +32,7 @@ bool sql_flush_records(struct host *host);
 
 /* ---- tables.c ---- */
 /* Collects the changes of rows that the applied entry has made. */
-void sql_applied(struct host *host);
+void sql_applied(struct host *host, const struct raft_entry *entry);
 /* Called before that snapshot is restored. */
 void sql_start_from(struct host *host, const struct raft_snapshot_meta *meta);
 /* Called when the restore of a backup is committed, with the position of the backup's file. */

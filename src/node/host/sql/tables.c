@@ -9,6 +9,7 @@
 
 #include "node/host/core/consistency.h"
 #include "node/host/core/log_usage.h"
+#include "replicated/request/import.h"
 
 #include <assert.h>
 
@@ -117,11 +118,12 @@ static void note_changed_tables(struct host *host, struct slice changes)
     host->sql_unchecked |= changed;
 }
 
-void sql_applied(struct host *host)
+void sql_applied(struct host *host, const struct raft_entry *entry)
 {
     const struct machine *machine = &host->machine;
     if (!host->replica.has_sql || host->ports.tables == NULL) return;
     struct rows_event event = {.type = ROWS_EVENT_APPLIED, .changes = host->replica.changes};
+    event.is_import = import_is(entry->payload.bytes);
     if (machine->reads != NULL && host->replica.app_loaded)
         event.record = machine->reads(machine->context, host->replica.applied);
     if (event.changes.size > 0) note_changed_tables(host, event.changes);

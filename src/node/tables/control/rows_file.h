@@ -41,18 +41,18 @@ struct rows_writes {
     uint64_t batch_ends[2];
     uint64_t first;   /* no earlier entry has unwritten changes; 0: no entry has any */
     uint64_t counted; /* unwritten bytes before `pending` that count towards delaying commands */
-    uint64_t wanted, to_sync; /* the indexes that a reader and a snapshot are waiting for */
-    uint64_t next_us;         /* writes that can wait do not begin before this time */
-    uint64_t begun_us;        /* when the last write began */
-    uint64_t long_us;         /* when the pending write counts as long; 0: there is none */
-    unsigned long_count;      /* long writes since the writer last kept up */
-    uint64_t stretch;         /* batches are this many times their usual length; 0 counts as 1 */
-    uint64_t stretch_us;      /* they are not stretched before this time, because of readers */
-    uint64_t bulk_stretch_us; /* the same for batches with a large entry, as of an import */
-    uint64_t bulk;            /* the index of the last such entry */
-    uint64_t reader;          /* the index that the last reader has waited for */
-    uint64_t reader_us;       /* when that reader is forgotten */
-    uint64_t recorded;        /* the last entry with a read record */
+    uint64_t wanted, to_sync;   /* the indexes that a reader and a snapshot are waiting for */
+    uint64_t next_us;           /* writes that can wait do not begin before this time */
+    uint64_t begun_us;          /* when the last write began */
+    uint64_t long_us;           /* when the pending write counts as long; 0: there is none */
+    unsigned long_count;        /* long writes since the writer last kept up */
+    uint64_t stretch;           /* batches are this many times their usual length; 0 counts as 1 */
+    uint64_t stretch_us;        /* they are not stretched before this time, because of readers */
+    uint64_t import_stretch_us; /* the same while they have rows of an import */
+    uint64_t imported;          /* the index of the last entry with such rows */
+    uint64_t reader;            /* the index that the last reader has waited for */
+    uint64_t reader_us;         /* when that reader is forgotten */
+    uint64_t recorded;          /* the last entry with a read record */
     uint64_t expired; /* the read records up to this index are deleted by a write that has begun */
 };
 
@@ -155,6 +155,7 @@ struct rows_event {
     enum rows_event_type type;
     uint64_t state_hash; /* in all events: the hash of the state at owner.applied */
     struct slice changes, record;
+    bool is_import; /* The changes are those of an import. */
     struct sql_position position;
     bool matches, is_used;
     const char *reason;

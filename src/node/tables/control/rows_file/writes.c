@@ -28,7 +28,7 @@
 /* the time between two writes that no request waits for, so that batches are large */
 #define WRITE_INTERVAL_US 100000
 #define STALL_FACTOR      4  /* a node applies nothing at this multiple of behind_bytes */
-#define RESERVED_SHARE    6  /* an import leaves behind_bytes divided by this to commands */
+#define RESERVED_SHARE    7  /* an import leaves behind_bytes divided by this to commands */
 #define LONG_DOUBLINGS    16 /* the most times that the limit for a long write is doubled */
 /* Each commit writes every page that it has changed, and scattered rows change a page of an index
  * each. So an entry with this many bytes of changes, as in an import, lengthens the interval. */
@@ -40,7 +40,8 @@
 #define STRETCH_QUICK_US  500000     /* a write this short says little about a stretched one */
 #define STRETCH_BYTES_MAX 6          /* the most that behind_bytes is multiplied by */
 #define READER_US         3600000000 /* how long a reader is remembered */
-#define BULK_READER_US    10000000   /* the same for a batch with an entry of BULK_BYTES */
+#define IMPORT_READER_US  10000000   /* the same during an import */
+#define IMPORT_BYTES_MAX  7          /* STRETCH_BYTES_MAX for an import, which cannot overshoot */
 
 /* ---- the length of a batch ---- */
 
@@ -49,10 +50,31 @@ static uint64_t stretch_of(const struct rows_writes *writes)
     return writes->stretch > 0 ? writes->stretch : 1;
 }
 
+/* Returns true if some of the unwritten changes are those of an import. */
+static bool has_import(const struct rows_writes *writes)
+{
+    return writes->first != 0 && writes->imported >= writes->first;
+}
+
 static uint64_t behind_bytes(const struct rows_file *file, const struct rows_owner *owner)
 {
     const uint64_t stretch = stretch_of(&file->writes);
-    return owner->behind_bytes * (stretch < STRETCH_BYTES_MAX ? stretch : STRETCH_BYTES_MAX);
+    const uint64_t max = has_import(&file->writes) ? IMPORT_BYTES_MAX : STRETCH_BYTES_MAX;
+    return owner->behind_bytes * (stretch < max ? stretch : max);
+}
+
+/* Returns the part of behind_bytes that an import may fill. */
+static uint64_t import_bytes(const struct rows_file *file, const struct rows_owner *owner)
+{
+    return behind_bytes(file, owner) - behind_bytes(file, owner) / RESERVED_SHARE;
+}
+
+/* Returns the size of a full batch. Half of the limit usually remains for the changes that arrive
+ * during its write. But an import can wait, and its scattered rows gain from a larger batch. */
+static uint64_t batch_bytes(const struct rows_file *file, const struct rows_owner *owner)
+{
+    if (file->writes.stretch > 1 && has_import(&file->writes)) return import_bytes(file, owner);
+    return behind_bytes(file, owner) / 2;
 }
 
 /* Lengthens the interval that follows the last write. */
@@ -71,7 +93,7 @@ static void note_reader(struct rows_writes *writes, bool was_scattered, uint64_t
     writes->reader_us = now_us + READER_US;
     if (!was_scattered && !is_another) return;
     writes->stretch_us = writes->reader_us;
-    writes->bulk_stretch_us = now_us + BULK_READER_US;
+    writes->import_stretch_us = now_us + IMPORT_READER_US;
 }
 
 /* Call it when a write has ended. The stretch falls in steps, because commands would stall if
@@ -79,8 +101,8 @@ static void note_reader(struct rows_writes *writes, bool was_scattered, uint64_t
 static void adjust_stretch(struct rows_writes *writes, bool was_scattered, uint64_t now_us)
 {
     note_reader(writes, was_scattered, now_us);
-    const bool is_bulk = writes->first != 0 && writes->bulk >= writes->first;
-    if (was_scattered && now_us >= (is_bulk ? writes->bulk_stretch_us : writes->stretch_us)) {
+    const uint64_t from_us = has_import(writes) ? writes->import_stretch_us : writes->stretch_us;
+    if (was_scattered && now_us >= from_us) {
         const uint64_t took_us = now_us - writes->begun_us + 1;
         const uint64_t affordable = stretch_of(writes) * STRETCH_WRITE_US / took_us;
         const bool is_limited = took_us > STRETCH_QUICK_US && affordable < STRETCH_MAX;
@@ -98,10 +120,8 @@ void writes_append_entry(const struct rows_step *step, struct buffer *out)
     struct rows_writes *writes = &step->file->writes;
     const struct slice record = step->event->record;
     buffer_append_slice(out, step->event->changes);
-    if (step->event->changes.size >= BULK_BYTES) {
-        wait_at_least(writes, BULK_INTERVAL_US);
-        writes->bulk = step->owner->applied;
-    }
+    if (step->event->changes.size >= BULK_BYTES) wait_at_least(writes, BULK_INTERVAL_US);
+    if (step->event->is_import) writes->imported = step->owner->applied;
     if (record.size == 0) return;
     change_write_record(out, step->owner->applied, record);
     writes->recorded = step->owner->applied;
@@ -115,7 +135,7 @@ void writes_forget(struct rows_file *file, uint64_t base)
     buffer_deinit(&writes->queue);
     buffer_deinit(&writes->pending);
     buffer_deinit(&file->restore.changes);
-    writes->counted = writes->first = writes->expired = writes->recorded = writes->bulk = 0;
+    writes->counted = writes->first = writes->expired = writes->recorded = writes->imported = 0;
     writes->queuing_bytes = 0;
     writes->cut.index = 0;
     writes->batch_ends[0] = writes->batch_ends[1] = 0;
@@ -145,15 +165,14 @@ bool rows_file_lets_propose(const struct rows_file *file, const struct rows_owne
     return file->state == ROWS_FILE_UNUSED || unwritten_bytes(file) < behind_bytes(file, owner);
 }
 
-/* The running write has about half of the limit. The first import after its start always passes, so
- * a flood of commands cannot starve it. */
+/* The first import after the start of a write always passes, so that a flood of commands cannot
+ * starve it. */
 bool rows_file_lets_import(const struct rows_file *file, const struct rows_owner *owner,
                            size_t bytes)
 {
     const struct rows_writes *writes = &file->writes;
-    const uint64_t reserved = owner->behind_bytes / RESERVED_SHARE;
     return writes->counted == 0 || writes->pending.size == 0 ||
-           writes->pending.size + bytes + reserved <= behind_bytes(file, owner) / 2;
+           unwritten_bytes(file) + bytes <= import_bytes(file, owner);
 }
 
 uint64_t rows_file_reached(const struct rows_file *file, const struct rows_owner *owner)
@@ -195,8 +214,7 @@ bool writes_are_due(const struct rows_file *file, const struct rows_owner *owner
     if (syncs || purges || writes_have_backlog(writes)) return true;
     if (writes->first == 0) return false;
     return owner->now_us >= writes->next_us || writes->wanted >= writes->first ||
-           writes->cut.index >= writes->first ||
-           writes->pending.size >= behind_bytes(file, owner) / 2;
+           writes->cut.index >= writes->first || writes->pending.size >= batch_bytes(file, owner);
 }
 
 /* Ends a batch. Returns the position of the file once `pending` is written. A file that is ahead of
