@@ -1,6 +1,7 @@
 -- Finds the header of a CSV or TSV file, and with it the separator. The header is the first line
 -- that names every column which needs a value. If no line does, the error is about the line that
 -- names the most columns.
+local collections = require "moonclave.base.collections"
 local csvrows = require "moonclave.csvrows"
 local quote = require "moonclave.base.printer".quote
 
@@ -15,8 +16,8 @@ local quote = require "moonclave.base.printer".quote
 ---@field count integer the number of those columns
 ---@field fields (string|false)[] as for moonclave.csvrows.reader
 ---@field absent string[] the columns that get no values from the file
----@field titles { line: integer, text: string, filled: integer }[] the lines above it, each with the
----  number of its cells that are not empty
+---@field doubtful_titles { line: integer, text: string }[] the lines above it that may be rows,
+---  each with the text from there up to the header
 
 local M = {}
 
@@ -49,7 +50,7 @@ end
 ---@param at integer
 ---@param line integer
 ---@param separator string
----@param columns table<string, table>
+---@param columns table<string, true>
 ---@return CsvHeader
 local function read_candidate(text, at, line, separator, columns)
   local cells, after = csvrows.split(text, at, separator)
@@ -90,11 +91,7 @@ end
 ---@return CsvHeader? best
 ---@return integer[] starts
 local function search(text, declared, separators)
-  local columns = {}
-  for _, column in ipairs(declared.columns) do
-    columns[column.name] = column
-  end
-
+  local columns = collections.set(collections.pluck(declared.columns, "name"))
   local best, starts, at = nil, {}, 1
   while at <= #text and #starts < LINES_MAX do
     table.insert(starts, at)
@@ -111,11 +108,7 @@ end
 ---@param declared table
 ---@return string
 local function names_of(declared)
-  local names = {}
-  for i, column in ipairs(declared.columns) do
-    names[i] = column.name
-  end
-  return table.concat(names, ", ")
+  return table.concat(collections.pluck(declared.columns, "name"), ", ")
 end
 
 --- Sets header.fields and header.absent. Returns a message if the cells do not fit the table.
@@ -211,14 +204,16 @@ function M.find(text, is_whole, declared, options, reject)
   local why = assign_fields(header, declared, options)
   if why then reject(header.line, why) end
 
-  header.titles = {}
-  for line = 1, header.line - 1 do
-    local title =
-      { line = line, text = text:sub(starts[line], starts[line + 1] - 1), filled = 0 }
-    for _, cell in ipairs((csvrows.split(title.text, 1, header.separator))) do
-      title.filled = title.filled + (trimmed(cell) ~= "" and 1 or 0)
+  -- A title has one cell. So has a row of one column, which would be right above the header.
+  header.doubtful_titles = {}
+  for line = named and 2 or 1, header.line - 1 do
+    local rest, filled = text:sub(starts[line], starts[header.line] - 1), 0
+    for _, cell in ipairs((csvrows.split(rest, 1, header.separator))) do
+      filled = filled + (trimmed(cell) ~= "" and 1 or 0)
     end
-    header.titles[line] = title
+    if filled >= 2 or header.count == 1 and line == header.line - 1 then
+      table.insert(header.doubtful_titles, { line = line, text = rest })
+    end
   end
   return header
 end

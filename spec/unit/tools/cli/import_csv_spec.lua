@@ -362,6 +362,25 @@ describe("the rows of a CSV file", function()
     assert.same({ { line = 2, word = " " } }, (read("word,text\n ,\n", exact)))
   end)
 
+  it(
+    "include no line without a key, such as one with totals",
+    function()
+      assert_rejected(
+        "3: column word: the key is empty",
+        "word,text\na,1\n,1\n",
+        { table = "words" }
+      )
+    end
+  )
+
+  it("are not skipped as titles if they have one column, or several lines", function()
+    local words = { table = "words" }
+    assert_rejected("2: this looks like a row", "a\nb\nword\nz\n", words)
+    assert_rejected("1: this looks like a row", '1,"Ann\nLee"\nid,name\n2,Bo\n')
+    assert.equal(1, #read("Words\n\nword\nz\n", words))
+    assert.equal(1, #read("sep=;\nword\nz\n", words))
+  end)
+
   it("need a header that fits the table", function()
     for text, expected in pairs {
       [""] = "the file is empty",
@@ -377,11 +396,13 @@ describe("the rows of a CSV file", function()
     } do
       assert_rejected(expected, text)
     end
-    assert_rejected(
-      "3: the header is repeated",
-      "word,text\na,b\nword,text\n",
-      { table = "words" }
-    )
+    for _, again in ipairs { "word,text", "Text,Word" } do
+      assert_rejected(
+        "3: the header is repeated",
+        "word,text\na,b\n" .. again,
+        { table = "words" }
+      )
+    end
     assert.same(
       { { line = 2, id = 1, name = "Ann" } },
       (read(",id,name,Age,note\n0,1,Ann,\xff,x\n", { ignore_columns = "1, age,NOTE" }))

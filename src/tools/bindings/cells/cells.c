@@ -1,6 +1,7 @@
 /* See cells.h. Numbers and times have files of their own. */
 #include "tools/bindings/cells/internal.h"
 
+#include "base/text.h"
 #include "replicated/codecs/document.h"
 #include "replicated/codecs/json_tokens.h"
 #include "tools/bindings/cells/formula.h"
@@ -200,7 +201,7 @@ static enum error_code read_document(const struct cell_style *style,
                                      const struct sql_column *column, struct slice text,
                                      struct buffer *out, struct error *error)
 {
-    slice_take_prefix(&text, "\xef\xbb\xbf"); /* document_from_text allows a byte order mark. */
+    slice_take_prefix(&text, TEXT_BYTE_ORDER_MARK); /* as document_from_text does */
     if (slice_is(text, "null") && !column->optional)
         return cell_reject(error, text, "is not a list or a map");
 

@@ -3,6 +3,7 @@
 #include "tools/bindings/cells/csv.h"
 
 #include "base/memory.h"
+#include "base/text.h"
 
 #include <assert.h>
 #include <csv.h>
@@ -137,24 +138,44 @@ static bool check_unnamed(struct csv_reader *reader)
     return true;
 }
 
-/* Joined files repeat the header, and a table of strings would take it for a row. One cell that
- * equals the name of its column proves nothing. */
+static bool has_name(const struct csv_reader *reader, struct slice name)
+{
+    for (size_t i = 0; i < reader->named_count; i++) {
+        const struct slice text = text_trim(text_of(reader, &reader->cells[i]));
+        if (text.size == name.size &&
+            strncasecmp((const char *)text.data, (const char *)name.data, name.size) == 0)
+            return true;
+    }
+    return false;
+}
+
+/* Joined files repeat the header, possibly in another order, and a table of strings would take it
+ * for a row. One cell that equals the name of a column proves nothing. */
 static bool check_is_no_header(struct csv_reader *reader)
 {
     const struct sql_table *table = reader->layout.table;
     if (reader->imported_count < 2 || reader->layout.style.is_verbatim) return true;
     for (uint32_t i = 0; i < table->column_count; i++) {
-        if (reader->sources[i] < 0) continue;
-        struct slice text = cell_trim(text_of(reader, &reader->cells[reader->sources[i]]));
-        slice_take_prefix(&text, "\xef\xbb\xbf");
-        const struct slice name = table->columns[i].name;
-        if (text.size != name.size ||
-            strncasecmp((const char *)text.data, (const char *)name.data, name.size) != 0)
-            return true;
+        if (reader->sources[i] >= 0 && !has_name(reader, table->columns[i].name)) return true;
     }
     reader->outcome.error_line = reader->cells[0].line;
     error_set(&reader->outcome.error, ERROR_BAD_REQUEST,
               "the header is repeated here: remove the line, or add --verbatim if it is a row");
+    return false;
+}
+
+/* A line with totals has no key, and must not become the row whose key is empty text. */
+static bool check_key(struct csv_reader *reader)
+{
+    const struct sql_table *table = reader->layout.table;
+    if (!reader->has_text_key) return true;
+    for (uint32_t i = 0; i < table->key_count; i++) {
+        const int field = reader->sources[table->key[i]];
+        if (field < 0 || reader->cells[field].size > 0 || reader->cells[field].is_quoted)
+            return true;
+    }
+    stop_at(reader, reader->cells[0].line, (size_t)reader->sources[table->key[0]],
+            "the key is empty: remove the line if it is not a row, or write \"\" for empty text");
     return false;
 }
 
@@ -265,7 +286,8 @@ static void on_row(int end, void *context)
 
     if (!reader->has_value && !(reader->has_quotes && reader->has_text_key))
         reader->outcome.empty_rows++;
-    else if (check_count(reader) && check_unnamed(reader) && check_is_no_header(reader))
+    else if (check_count(reader) && check_unnamed(reader) && check_is_no_header(reader) &&
+             check_key(reader))
         write_row(reader);
 
     reader->line++;

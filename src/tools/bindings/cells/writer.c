@@ -2,6 +2,7 @@
 #include "tools/bindings/cells/writer.h"
 
 #include "base/msgpack/mp.h"
+#include "base/text.h"
 #include "replicated/codecs/json.h"
 #include "tools/bindings/cells/formula.h"
 
@@ -18,7 +19,7 @@ static bool needs_quotes(struct slice text, uint8_t separator)
         if (is_special[text.data[i]]) return true;
     }
     if (separator == '\t' && memchr(text.data, '\\', text.size)) return true;
-    return slice_take_prefix(&text, "\xef\xbb\xbf");
+    return slice_take_prefix(&text, TEXT_BYTE_ORDER_MARK);
 }
 
 static void append_quoted(struct buffer *out, struct slice text)
