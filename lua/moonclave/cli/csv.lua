@@ -104,46 +104,20 @@ function Writer:with_copy(cluster, use)
   use(copy)
 end
 
----@param schema table
----@return boolean
-local function has_bytes(schema)
-  for _, declared in pairs(schema) do
-    for _, column in ipairs(declared.columns) do
-      if column.type == "bytes" then return true end
-    end
-  end
-  return false
-end
-
----Returns the result from a node, or nil if the statement has to run on a copy.
----@param cluster table
----@param request table  see sql.ask
----@param options csv.Options
----@return table?
-local function ask(cluster, request, options)
-  local result, err = sql.ask(cluster, request, options)
-  if not err or err.code == "too_large" then return result end
-  if not request.hex_blobs or not tostring(err.message):find '^send {"sql"' then
-    error(err, 0)
-  end
-
-  -- A node of 1.1.0 lacks `hex_blobs`, and in its replies bytes may look like text.
-  request.hex_blobs = nil
-  return not has_bytes(sql.schema(cluster)) and ask(cluster, request, options) or nil
-end
-
 ---Writes the result of a statement on a cluster.
 ---@param cluster table  see cluster.lua
 ---@param statement string
 ---@param arguments table?
 function Writer:select(cluster, statement, arguments)
   local request = { sql = statement, arguments = arguments, columns = true, hex_blobs = true }
-  local result = ask(cluster, request, self.options)
-  if result then
-    self:add(result)
-  else
-    self:with_copy(cluster, function(copy) self:select_copy(copy, statement, arguments) end)
+  local result, err = sql.ask(cluster, request, self.options)
+  if result then return self:add(result) end
+
+  -- A node of 1.1.0 rejects `hex_blobs`, without which bytes may look like text.
+  if err.code ~= "too_large" and not tostring(err.message):find '^send {"sql"' then
+    error(err, 0)
   end
+  self:with_copy(cluster, function(copy) self:select_copy(copy, statement, arguments) end)
 end
 
 ---Says on stderr how many cells have got an apostrophe, if any.

@@ -73,20 +73,14 @@ describe("the CSV writer", function()
     assert.equal("c\n\\x1b[m\\u{9b}\n", screen.text)
   end)
 
-  it("uses the reply of a node of 1.1.0 only if the app has no bytes", function()
-    for type, wanted in pairs { string = "c\nabc\n", bytes = "copied" } do
-      local node = { client = {} }
-      function node.rpc()
-        return { sql = { tables = { t = { columns = { { type = type } } } } } }
-      end
-      function node.client.query(_, _, request)
-        if not request.hex_blobs then return { columns = { "c" }, rows = { { "abc" } } } end
-        return nil, { code = "bad_request", message = 'send {"sql": a SELECT}, with ...' }
-      end
-      local writer, file = new_writer()
-      function writer.with_copy() file:write "copied" end
-      writer:select(node, "SELECT c FROM t")
-      assert.equal(wanted, file.text)
+  it("uses a copy of the tables if a node of 1.1.0 rejects the request", function()
+    local node = { client = {} }
+    function node.client.query()
+      return nil, { code = "bad_request", message = 'send {"sql": a SELECT}, with ...' }
     end
+    local writer, file = new_writer()
+    function writer.with_copy() file:write "copied" end
+    writer:select(node, "SELECT c FROM t")
+    assert.equal("copied", file.text)
   end)
 end)
