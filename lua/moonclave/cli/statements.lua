@@ -4,7 +4,7 @@ local tty = require "moonclave.tty"
 
 local M = {}
 
-local FIRST_BYTE_S = 1
+local SILENCE_S = 1
 local BYTES_MAX = 16 << 20
 
 ---@return string
@@ -16,24 +16,24 @@ local function read_stdin()
 end
 
 ---Returns what is on stdin, or nil if it is a terminal or has nothing. A script that lists the
----tables may have inherited a pipe that nobody writes to or closes, so the wait is limited.
----@param waits boolean?  true to wait without a limit
+---tables may have inherited a pipe that nobody writes to or closes, so a long wait is explained.
 ---@return string?
-local function read_if_redirected(waits)
+local function read_if_redirected()
   if tty.isatty(0) then return nil end
-  local first, why = tty.keys(waits and math.huge or FIRST_BYTE_S, 1)
-  local text = first and first .. read_stdin()
-  if text then return text:find "%S" and text end
-  if why then return nil end
-  io.stderr:write "no statement has arrived on stdin: `moonclave sql -` waits for one\n"
+  local first, has_ended = tty.keys(SILENCE_S, 1)
+  if has_ended then return nil end
+  if not first then
+    io.stderr:write "waiting for a statement on stdin: to list the tables, add </dev/null\n"
+  end
+  local text = (first or "") .. read_stdin()
+  return text:find "%S" and text
 end
 
 ---Returns the statements, or nil if the user has given none.
 ---@param argument string?  the statements, or "-" for stdin
----@param waits boolean?  true if the command needs a statement
 ---@return string[]?
-function M.read(argument, waits)
-  local text = argument == "-" and read_stdin() or argument or read_if_redirected(waits)
+function M.read(argument)
+  local text = argument == "-" and read_stdin() or argument or read_if_redirected()
   if not text then return nil end
 
   if text:find "\0" or not utf8.len(text) then

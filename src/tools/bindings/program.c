@@ -20,8 +20,8 @@
  *   is_special(path) -> boolean      Returns whether the path exists and is not a regular file.
  *   make_stdout_private()            If stdout is a regular file, lets only its owner use it.
  *   protect_output(path...)          Turns SIGPIPE and SIGXFSZ into errors of `write`. Until the
- *                                    next call, SIGINT and SIGTERM remove these files and empty
- *                                    folders, and then end the program.
+ *                                    next call, SIGINT, SIGTERM and SIGHUP remove these files and
+ *                                    empty folders, and then end the program.
  *
  * These functions fail as those of `io` do, with nil, a message and errno:
  *
@@ -280,7 +280,7 @@ static void remove_partial(int number)
  * removes the files itself. */
 static int protect_output(lua_State *L)
 {
-    static const int numbers[] = {SIGINT, SIGTERM};
+    static const int numbers[] = {SIGINT, SIGTERM, SIGHUP};
     lua_settop(L, PARTIALS_MAX);
     lua_createtable(L, PARTIALS_MAX, 0);
     for (int i = 0; i < PARTIALS_MAX; i++) {

@@ -109,9 +109,8 @@ instead. It then needs no running node, but enough free space in TMPDIR for a co
       options.values[i - 1] = value_of(options[i])
     end
 
-    -- With these flags the user cannot mean the list of tables, so the command waits for stdin.
     local flag = options.csv and "--csv" or options.consistency == "stale" and "--consistency"
-    options.statements = statements.read(options[1], flag ~= false)
+    options.statements = statements.read(options[1])
     if flag and not options.statements then flags.usage("%s needs STATEMENT", flag) end
     if #(options.statements or {}) > 1 and (options.csv or options[2]) then
       flags.usage("give one statement at a time with %s", options.csv and "--csv" or "values")

@@ -116,9 +116,10 @@ function M.run(options, cluster, backup)
     fail(
       "usage",
       "%s has rows, and the table %s has none: to load them, use `moonclave import`. "
-        .. "Otherwise remove the file",
+        .. "Otherwise remove the file, or write to stdout with --format %s",
       path,
-      name
+      name,
+      options.format
     )
   end
   file:keep()

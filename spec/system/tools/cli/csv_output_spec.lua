@@ -171,10 +171,25 @@ describe("a cluster with SQL tables", function()
     )
   end)
 
-  it("lists the tables if stdin is empty, or is never written to or closed", function()
+  it("lists the tables if stdin is empty, and waits for a statement that is late", function()
     assert.matches("notes", expect.exit(0, in_shell "SQL </dev/null"))
-    local code, printed, note = in_shell "mkfifo idle && SQL 0<>idle"
-    assert.matches("notes", expect.exit(0, code, printed))
-    assert.matches("`moonclave sql -` waits", note, 1, true)
+    local late =
+      "mkfifo note && ( { head -1 note >&2; echo 'SELECT 1 n'; } | SQL --json 2>note )"
+    local code, printed, note = in_shell(late)
+    assert.same({ 0, '[{"n":1}]\n' }, { code, printed })
+    assert.matches("waiting for a statement on stdin", note)
+  end)
+
+  it("writes an empty table so that an import accepts it", function()
+    expect.exit(0, online("export", path "empty.csv", "--table=unused"))
+    local printed =
+      expect.exit(0, online("import", path "empty.csv", "--table=unused", "--yes"))
+    assert.matches("has a header, but no rows", printed)
+  end)
+
+  it("leaves no copy of the tables behind if the terminal hangs up", function()
+    local script = "mkdir tmp && mkfifo rows || exit; TMPDIR=tmp SQL --csv %q >rows & exec <rows; "
+      .. "read header; kill -HUP $!; cat >/dev/null; wait; rmdir tmp"
+    expect.exit(0, in_shell(script:format(MANY .. "SELECT i FROM s")))
   end)
 end)
