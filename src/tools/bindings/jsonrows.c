@@ -46,7 +46,7 @@ struct reader {
     size_t depth;
     struct field_value {
         bool is_given;
-        struct mp_item item; /* `string` has the JSON text of a list or a map. */
+        struct mp_item item; /* `string` has the JSON text of a float, a list or a map. */
     } values[ROWS_COLUMNS_MAX], *current;
     struct buffer strings;
 
@@ -144,9 +144,9 @@ static struct mp_item item_of(struct reader *reader, const struct json_token *to
     case JSON_FALSE: return (struct mp_item){.type = MP_BOOLEAN, .boolean = false};
     case JSON_TRUE: return (struct mp_item){.type = MP_BOOLEAN, .boolean = true};
     case JSON_INTEGER: return (struct mp_item){.type = MP_INTEGER, .integer = token->integer};
-    case JSON_FLOAT: return (struct mp_item){.type = MP_FLOAT, .number = token->number};
-    case JSON_LARGE_INTEGER: /* Only its text has all the digits. */
-        return (struct mp_item){.type = MP_STRING, .string = text_at(reader, token)};
+    case JSON_FLOAT:
+    case JSON_LARGE_INTEGER: /* Only the text has all the digits. */
+        return (struct mp_item){.type = MP_FLOAT, .string = text_at(reader, token)};
     case JSON_STRING:
         buffer_append(&reader->strings, token->string, token->string_size);
         return (struct mp_item){.type = MP_STRING, .string = buffer_from(&reader->strings, start)};
@@ -194,6 +194,11 @@ static bool reject_syntax(struct reader *reader)
 static enum error_code write_value(struct reader *reader, const struct sql_column *column,
                                    struct mp_item value)
 {
+    if (value.type == MP_FLOAT) {
+        struct cell_style style = *reader->style;
+        style.decimal_mark = '.'; /* --decimal is only about strings. */
+        return cell_read(&style, column, value.string, &reader->rows, &reader->error);
+    }
     if (value.type != MP_MAP)
         return cell_convert(reader->style, column, value, &reader->rows, &reader->error);
     if (column->json.size > 0)

@@ -34,18 +34,19 @@ local SQL_PATTERNS = { "^%-%-%s", "^/%*", "^PRAGMA ", "^BEGIN[ ;]", "^CREATE ", 
 
 -- For each kind of line of an export: its fields, and the type that a field must have.
 local EXPORT_LINES = {
-  { export = "table" },
+  { export = true },
   { ["end"] = true },
   { path = "table", value = true, expires = true },
   { table = "string", row = "table", with_next = true },
   { table = "string", rows = "table", with_next = true },
 }
 local EXPORT_FIELDS = { "export", "end", "path", "table", "row" }
+local LONG_EXPORT_LINES = { '^{"path":%[', '^{"table":"', '^{"row":{' } -- without their spaces
 
 --- Returns the object on the first line of a text that is not blank, or nil.
 ---@param text string
 ---@return table?
-function M.first_object(text)
+local function first_object(text)
   local line = text:match "^%s*({[^\n]*)"
   return line and (json.decode_plain(line))
 end
@@ -63,12 +64,17 @@ local function has_form(object, fields)
   return next(object) ~= nil
 end
 
---- Returns true if an object has the form of a line of an export.
----@param object table
----@return boolean
-function M.is_export_line(object)
-  for _, fields in ipairs(EXPORT_LINES) do
-    if has_form(object, fields) then return true end
+--- Returns true if the first line of a text has the form of a line of an export. Also returns the
+--- line's object, unless the line is too long for the text.
+---@param text string
+---@return boolean, table?
+function M.begins_export(text)
+  local object = first_object(text)
+  for _, fields in ipairs(object and EXPORT_LINES or {}) do
+    if has_form(assert(object), fields) then return true, object end
+  end
+  for _, pattern in ipairs(object and {} or LONG_EXPORT_LINES) do
+    if text:sub(1, 100):gsub("%s", ""):find(pattern) then return true end
   end
   return false
 end
@@ -77,7 +83,7 @@ end
 ---@param text string
 ---@return boolean
 function M.has_plain_rows(text)
-  local object = M.first_object(text)
+  local object = first_object(text)
   if not object then return text:find "^%s*%[" ~= nil end
   for _, name in ipairs(EXPORT_FIELDS) do
     if object[name] ~= nil then return false end
@@ -104,7 +110,7 @@ function M.objection(head, format)
   if head:find "^%s*[^%s{[]" then return "this is not JSON. " .. M.READABLE end
   if head:find "^%s*{%s*\n" then
     return "this is a JSON object of several lines, but rows must be the elements of an array, or "
-      .. "one on each line: convert the file with `jq -c`"
+      .. "one on each line: convert the file with `jq -c`, or take its array out with `jq .NAME`"
   end
   if format == "export" and M.has_plain_rows(head) then
     return "these are plain rows, and not the lines of an export: add --format json --table NAME"

@@ -57,8 +57,6 @@ local FORMATS = {
   },
 }
 
-local PEEKED_BYTES_MAX = 1 << 27 -- A longer line cannot fit into a command.
-
 --- Checks the values of the flags that concern the file, and sets options.zone_periods.
 ---@param options table
 function M.check(options)
@@ -132,17 +130,16 @@ end
 
 -- ---- the choice ----
 
---- Returns the beginning of the file, with its whole first line if that begins an object. Returns
---- "" for a file that can be read only once. The reader reports any error later.
+--- Returns the first piece of the file, or "" for a file that can be read only once. The reader
+--- reports any error later.
 ---@param options table
 ---@return string
 local function peek(options)
   if options[1] == "-" or program.is_special(options[1]) then return "" end
   local head, display = "", { wait_text = function() end }
   pcall(M.each_piece, display, options, function(piece)
-    head = head .. (piece or "")
-    local lacks_end = head:find "^%s*{" and not head:find "}%s*\n"
-    assert(lacks_end and #head < PEEKED_BYTES_MAX, "enough")
+    head = piece or ""
+    error "enough"
   end)
   return head
 end
@@ -172,14 +169,15 @@ local function format_of(options, declared)
   if not format then return "export" end
 
   local head = peek(options)
-  local line = contents.first_object(head)
-  if not (line and contents.is_export_line(line)) then
+  local is_export, line = contents.begins_export(head)
+  if not is_export then
     local is_rows = declared and head ~= "" or contents.has_plain_rows(head)
     return (format ~= "json" or is_rows) and format or "export"
   end
   if
     format == "json"
     and declared
+    and line
     and fits(line, declared, M.names(options.ignore_columns))
   then
     flags.usage(

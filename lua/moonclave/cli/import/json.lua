@@ -10,11 +10,22 @@ local shell_word = require "moonclave.base.format".shell_word
 ---@param fault { key: string?, why: string? }
 ---@param name string
 ---@param declared table
+---@param wrapper string? the key of an array of objects with which the file begins
 ---@return string
-local function describe(fault, name, declared)
-  local key = fault.key
-  if not key then return assert(fault.why) end
-  if fault.why then return ("column %s: %s"):format(key, fault.why) end
+local function describe(fault, name, declared, wrapper)
+  local key, why = fault.key, fault.why
+  if why and why:find "invalid UTF%-8$" then
+    why = why .. ": name the file's encoding, as in --encoding windows-1252"
+  end
+  if not key then return assert(why) end
+  if why then return ("column %s: %s"):format(key, why) end
+  if key == wrapper then
+    return ("%s has no column %s: if that array has the rows, take it out with `jq .%s`"):format(
+      name,
+      key,
+      key
+    )
+  end
   return ("%s has no column %s, only %s: rename the key, or add --ignore-columns %s"):format(
     name,
     printer.line(key),
@@ -25,15 +36,11 @@ end
 
 ---@type ImportReader
 return function(_, schema, options, sink)
-  local name, reader, blanks = options.table, nil, ""
+  local name, reader, wrapper = options.table, nil, nil
   formats.each_piece(sink.display, options, function(piece)
     if not reader then
       if not piece then return end
-      piece = blanks .. piece
-      if not piece:find "%S" then
-        blanks = piece
-        return
-      end
+      wrapper = piece:match '^%s*{%s*"([%a_][%w_]*)"%s*:%s*%[%s*{'
       local is_array, ignored = piece:find "^%s*%[", formats.names(options.ignore_columns)
       reader = jsonrows.new({ [name] = schema[name] }, options, ignored, is_array)
       if is_array then sink.places { unit = "row" } end
@@ -41,6 +48,6 @@ return function(_, schema, options, sink)
 
     local rows, fault = reader:read(piece)
     if rows ~= "" then sink.rows(name, rows) end
-    if fault then sink.reject(fault.number, describe(fault, name, schema[name])) end
+    if fault then sink.reject(fault.number, describe(fault, name, schema[name], wrapper)) end
   end)
 end

@@ -1,7 +1,8 @@
 -- Reads the tables of a SQLite database into the app's tables of the same names.
 --
 -- What the database derives from its own rows is imported only if the app declares it: views,
--- virtual tables and generated columns. Anything else that the app lacks is an error.
+-- virtual tables, the shadow tables that hold their data, and generated columns. Any other data that
+-- the app lacks is an error, except for a framework's list of its migrations.
 local backups = require "moonclave.cli.backups"
 local collections = require "moonclave.base.collections"
 local contents = require "moonclave.cli.import.contents"
@@ -13,7 +14,26 @@ local order = require "moonclave.cli.export.order"
 local program = require "moonclave.program"
 
 local TABLES = [[SELECT name, type FROM pragma_table_list
-  WHERE schema = 'main' AND type <> 'shadow' AND name NOT LIKE 'sqlite\_%' ESCAPE '\' ORDER BY name]]
+  WHERE schema = 'main' AND name NOT LIKE 'sqlite\_%' ESCAPE '\' ORDER BY name]]
+-- Frameworks describe the database's own schema in these tables.
+local BOOKKEEPING = collections.set {
+  "__diesel_schema_migrations",
+  "__drizzle_migrations",
+  "__efmigrationshistory",
+  "_prisma_migrations",
+  "_sqlx_migrations",
+  "alembic_version",
+  "android_metadata",
+  "ar_internal_metadata",
+  "django_migrations",
+  "flyway_schema_history",
+  "goose_db_version",
+  "knex_migrations",
+  "knex_migrations_lock",
+  "room_master_table",
+  "schema_migrations",
+  "sequelizemeta",
+}
 local ORDINARY, HIDDEN = "0", "1" -- in table_xinfo; other columns are generated
 local UNSORTED_ROWS_MAX = 1000 -- These fit into a batch, where children may precede their parents.
 
@@ -68,6 +88,15 @@ local function check_file(path, sink)
   return assert(program.path(path))
 end
 
+--- The index that SQLite would choose may need a collation that only the database's program has.
+---@param database table
+---@param source string
+---@return integer
+local function count_rows(database, source)
+  local sql = ("SELECT count(*) AS n FROM %s NOT INDEXED"):format(source)
+  return tonumber(database:select(sql)[1].n) --[[@as integer]]
+end
+
 --- Returns the tables to import, with parents before their children.
 ---@param database table
 ---@param schema table<string, table>
@@ -76,18 +105,25 @@ end
 ---@return ImportedTable[]
 local function choose_tables(database, schema, options, sink)
   local ignored = collections.set(formats.names(options.ignore_tables))
-  local found, chosen, names, unknown = database:select(TABLES), {}, {}, {}
+  local found, chosen, names, unknown, skipped = database:select(TABLES), {}, {}, {}, {}
   for _, each in ipairs(found) do
     local name = each.name:lower()
     local is_wanted = not ignored[name] and name == (options.table or name)
     if is_wanted and schema[name] then
       table.insert(chosen, { name = name, declared = schema[name] })
       names[name] = each.name
-    elseif is_wanted and each.type == "table" then
-      table.insert(unknown, each.name)
-    elseif is_wanted and each.type == "virtual" then
-      sink.note(("skips: the virtual table %s, which the app does not have"):format(each.name))
+    elseif is_wanted and each.type == "table" and not BOOKKEEPING[name] then
+      table.insert(
+        count_rows(database, quoted(each.name)) > 0 and unknown or skipped,
+        each.name
+      )
+    elseif is_wanted and each.type ~= "shadow" then
+      table.insert(skipped, each.name)
     end
+  end
+  if skipped[1] then
+    local text = "skips: the empty, derived or bookkeeping tables that the app does not have: "
+    sink.note(text .. table.concat(skipped, ", "))
   end
 
   if options.table and not chosen[1] then
@@ -176,7 +212,7 @@ return function(path, schema, options, sink)
   local places, total = {}, 0
   for i, each in ipairs(tables) do
     each.select, each.first = select_of(database, each, ignored, unknown, sink), total + 1
-    local count = tonumber(database:select("SELECT count(*) AS n FROM " .. each.source)[1].n)
+    local count = count_rows(database, each.source)
     local sorted = count > UNSORTED_ROWS_MAX and sorted_select(database, each)
     places[i] =
       { name = each.name .. (sorted and " (parents first)" or ""), first = each.first }

@@ -13,6 +13,7 @@ fsm.sql = { tables = {
     boss = { type = "integer?", references = "people" } } },
   desks = { key = { "id" }, columns = {
     id = "integer", owner = { type = "integer", references = "people", on_delete = "cascade" } } },
+  words_content = { key = { "id" }, columns = { id = "integer" } },
   seats = { key = { "table" }, columns = { table = "string", row = types.map "any" } },
 } }
 function fsm.commands.clear(_, _, ctx)
@@ -94,6 +95,8 @@ describe("moonclave import", function()
       ["a.txt"] = { "id,name\n1,Ann\n", "import reads CSV" },
       ["text.db"] = { "id,name\n", "not a SQLite database" },
       ["rows"] = { '{"id":1}\n', "add --format json" },
+      ["wrapped.json"] = { '{"people":[{"id":1}]}', "take it out with `jq .people`" },
+      ["latin.json"] = { '{"id":1,"name":"\xc4nn"}', "--encoding windows-1252" },
       ["pretty.json"] = { '{\n  "people": []\n}\n', "a JSON object of several lines" },
     } do
       says(1, case[2], people(name, case[1]))
@@ -193,11 +196,48 @@ describe("moonclave import", function()
     assert.same({}, select_rows "SELECT id FROM people")
   end)
 
+  cluster.it("reads a JSON number with the care of a cell", function()
+    for field, why in pairs {
+      ['"score":0.1234567890123456789'] = "add --accept-rounded",
+      ['"score":1e-400'] = "add --accept-rounded",
+      ['"seen":1.77237E+12'] = "may have been rounded",
+    } do
+      says(1, why, people("a.json", ('[{"id":1,%s}]'):format(field)))
+    end
+    local text = '{"id":1.0,"score":1.500,"name":12.50}'
+    says(0, "imported 1 row", people("a.json", text, "--decimal=comma"))
+    assert.same(
+      { { score = 1.5, name = "12.50" } },
+      select_rows "SELECT score, name FROM people"
+    )
+  end)
+
+  cluster.it("reads a filtered export whose first line is huge", function()
+    local lists = "[" .. ("[],"):rep(150000) .. "[]]"
+    local line = '{"row":{"extra":{"a":%s,"b":%s},"id":1},"table":"people"}\n'
+    -- The lines of other tables are parsed, but not checked.
+    local text = line:format(lists, lists) .. '{"table":"desks","rows":[]}\n'
+    says(0, "would write 1 line", import("a.jsonl", text, "--table=desks", "--dry-run"))
+  end)
+
+  cluster.it("needs no flag for the tables that hold none of the user's data", function()
+    sqlite(
+      "rails.db",
+      [[CREATE TABLE people (id, name); CREATE INDEX by_name ON people (name COLLATE uint);
+      CREATE TABLE schema_migrations AS SELECT 1; CREATE TABLE drafts (a);
+      INSERT INTO people VALUES (1, 'Ann');
+      CREATE TABLE words_content AS SELECT 1 AS id;
+      CREATE VIRTUAL TABLE words USING fts5(id, content = words_content)]]
+    )
+    local text = expect.exit(0, import "rails.db")
+    assert.matches("does not have: drafts, schema_migrations, words\n.*imported 2 rows", text)
+  end)
+
   cluster.it("writes parents first, and leaves out only what the user has named", function()
     sqlite(
       "shop.db",
-      [[CREATE TABLE desks (id, owner, colour); CREATE TABLE people (id, boss); CREATE TABLE logs (a);
-      CREATE VIRTUAL TABLE words USING fts5(a); CREATE VIEW everyone AS SELECT * FROM people;
+      [[CREATE TABLE desks (id, owner, colour); CREATE TABLE people (id, boss); CREATE TABLE logs AS SELECT 1;
+      CREATE VIRTUAL TABLE texts USING fts5(a); CREATE VIEW everyone AS SELECT * FROM people;
       INSERT INTO people SELECT value, min(value + 1, 20000) FROM generate_series(1, 20000);
       INSERT INTO desks VALUES (1, 20000, 'red'), (2, 'Ann', 'red')]]
     )
