@@ -8,7 +8,6 @@
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
-#include "base/text.h"
 #include "replicated/vm/library.h"
 #include "replicated/vm/names.h"
 
@@ -310,7 +309,7 @@ static int compare_paths(const void *a, const void *b)
 struct slice bundle_kept_part(struct slice path, struct slice contents)
 {
     if (is_public(path)) return contents; /* All other files are scripts. */
-    (void)slice_take_prefix(&contents, TEXT_BYTE_ORDER_MARK);
+    (void)slice_take_prefix(&contents, "\xEF\xBB\xBF");
     if (!slice_take_prefix(&contents, "#")) return contents;
     struct slice rest = contents;
     return slice_from(contents, slice_split(&rest, '\n').size);
