@@ -111,13 +111,14 @@ end
 function Writer:select(cluster, statement, arguments)
   local request = { sql = statement, arguments = arguments, columns = true, hex_blobs = true }
   local result, err = sql.ask(cluster, request, self.options)
-  if result then return self:add(result) end
-
-  -- A node of 1.1.0 rejects `hex_blobs`, without which bytes may look like text.
-  if err.code ~= "too_large" and not tostring(err.message):find '^send {"sql"' then
+  if result then
+    self:add(result)
+  elseif err.code == "too_large" or tostring(err.message):find '^send {"sql"' then
+    -- A node of 1.1.0 rejects `hex_blobs`, without which bytes may look like text.
+    self:with_copy(cluster, function(copy) self:select_copy(copy, statement, arguments) end)
+  else
     error(err, 0)
   end
-  self:with_copy(cluster, function(copy) self:select_copy(copy, statement, arguments) end)
 end
 
 ---Says on stderr how many cells have got an apostrophe, if any.
