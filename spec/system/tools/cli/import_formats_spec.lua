@@ -14,6 +14,8 @@ fsm.sql = { tables = {
   desks = { key = { "id" }, columns = {
     id = "integer", owner = { type = "integer", references = "people", on_delete = "cascade" } } },
   words_content = { key = { "id" }, columns = { id = "integer" } },
+  staff = { key = { "id" }, indexes = { by_mail = { "mail", unique = true } }, columns = {
+    id = "integer", mail = "string?", boss = { type = "integer?", references = "staff" } } },
   seats = { key = { "table" }, columns = { table = "string", row = types.map "any" } },
 } }
 function fsm.commands.clear(_, _, ctx)
@@ -256,6 +258,21 @@ describe("moonclave import", function()
     end
     says(0, "imported 2500 rows", people("a.jsonl", table.concat(lines), "--mode=missing"))
   end)
+
+  cluster.it(
+    "does not blame a row for its later parent when another row is rejected",
+    function()
+      local function staff(text, ...) return import("a.jsonl", text, "--table=staff", ...) end
+      expect.exit(0, staff '{"id":9,"mail":"a"}')
+      local rows = '{"id":1,"boss":3}\n{"id":2,"mail":"a"}\n{"id":3,"boss":4}\n{"id":4}\n'
+      says(1, "lines 1 to 2: the row { id = 2 } of staff would be a duplicate", staff(rows))
+
+      rows = rows .. '{"id":5,"boss":2}\n{"id":6,"boss":77}\n'
+      local text = expect.exit(1, staff(rows, "--mode=missing"))
+      assert.matches("\nskipped line 2: [^\n]*\nskipped line 5: [^\n]*\nskipped line 6: ", text)
+      assert.matches("imported 3 of 6 rows", text)
+    end
+  )
 
   cluster.it("resumes a database exactly, and only while its rows have not moved", function()
     sqlite("big.db", "CREATE TABLE people AS SELECT value AS id FROM generate_series(1, 2500)")
