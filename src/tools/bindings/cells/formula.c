@@ -1,6 +1,8 @@
 /* See formula.h. */
 #include "tools/bindings/cells/formula.h"
 
+#include "tools/bindings/cells/internal.h"
+
 static bool is_break(uint8_t byte)
 {
     return byte == ';' || byte == '\t' || byte == '\r' || byte == '\n';
@@ -17,10 +19,20 @@ static uint8_t first_sign(struct slice text)
     return 0;
 }
 
+/* Apostrophes are skipped here too. */
+static bool is_negative_decimal(struct slice text)
+{
+    while (slice_take_prefix(&text, "'"))
+        continue;
+    if (!slice_take_prefix(&text, "-") || take_digits(&text).size == 0) return false;
+    if (slice_take_prefix(&text, ".") && take_digits(&text).size == 0) return false;
+    return text.size == 0;
+}
+
 bool cell_looks_like_formula(struct slice text)
 {
     const uint8_t sign = first_sign(text);
-    return sign != 0 && strchr("=+-@\t\r", sign) != NULL;
+    return sign != 0 && strchr("=+-@\t\r", sign) != NULL && !is_negative_decimal(text);
 }
 
 /* A parenthesis calls a function, and a bar calls another program through DDE. */

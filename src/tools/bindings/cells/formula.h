@@ -13,7 +13,7 @@
 #include "base/buffer.h"
 
 /* Returns true if the text begins with = + - @, a tab or CR, after any apostrophes, quotes, spaces
- * and NULs. */
+ * and NULs. A plain negative decimal, such as -12.50, is not a formula. */
 bool cell_looks_like_formula(struct slice text);
 
 /* Appends the text with an apostrophe before each formula. Returns true if it has any. */
