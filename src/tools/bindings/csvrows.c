@@ -12,6 +12,7 @@
  *       lua/moonclave/cli/import/formats.lua describes them. If there is an error after those rows,
  *       the other results have its line and its message.
  *   reader:empty_rows() -> count
+ *   reader:time_columns() -> names
  */
 #include "tools/bindings/cells/csv.h"
 #include "tools/bindings/common/fields.h"
@@ -23,6 +24,7 @@ enum { SCHEMA = 1, STYLE, USER_VALUES = STYLE }; /* what a reader borrows from *
 
 struct reader {
     struct buffer tables, fields;
+    const struct cell_style *style;
     struct csv_reader *csv;
     uint64_t empty_rows;
 };
@@ -75,7 +77,8 @@ static int new_reader(lua_State *L)
     lua_setiuservalue(L, -2, SCHEMA);
     layout.table = rows_table_at(&reader->tables, 0);
     luaL_argcheck(L, layout.table != NULL, 1, "the schema has no table");
-    layout.style = *cell_push_style(L, 2);
+    reader->style = cell_push_style(L, 2, layout.table);
+    layout.style = *reader->style;
     lua_setiuservalue(L, -2, STYLE);
 
     for (size_t i = 1; i <= layout.field_count; i++) {
@@ -119,10 +122,19 @@ static int empty_rows(lua_State *L)
     return push_u64(L, reader->empty_rows);
 }
 
+static int time_columns(lua_State *L)
+{
+    const struct reader *reader = luaL_checkudata(L, 1, READER);
+    return cell_push_time_columns(L, reader->style);
+}
+
 int luaopen_moonclave_csvrows(lua_State *L)
 {
-    static const luaL_Reg methods[] = {
-        {"feed", feed}, {"empty_rows", empty_rows}, {"__gc", free_reader}, {NULL, NULL}};
+    static const luaL_Reg methods[] = {{"feed", feed},
+                                       {"empty_rows", empty_rows},
+                                       {"time_columns", time_columns},
+                                       {"__gc", free_reader},
+                                       {NULL, NULL}};
     static const luaL_Reg functions[] = {{"split", split}, {"reader", new_reader}, {NULL, NULL}};
     define_type(L, READER, methods);
     luaL_newlib(L, functions);

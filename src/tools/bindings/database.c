@@ -7,7 +7,7 @@
  *       written. Assign the result to a to-be-closed variable.
  *   database:select(sql) -> list
  *       Runs any statement. Returns the rows as tables of strings, by the names of the columns.
- *   database:read(sql, schema, options, number, take) -> fault
+ *   database:read(sql, schema, options, number, take) -> fault, time_columns
  *       Takes a schema (replicated/rows/schema.h) with one table, and a SELECT of its columns in
  *       their order. Calls take(rows, number of the last) with the rows in the form that
  *       formats.lua describes, where the first has the given number. `fault` is nil, or
@@ -153,7 +153,7 @@ static int read_rows(lua_State *L)
     rows_parse_schema(push_encoded(L, SCHEMA), tables);
     const struct sql_table *table = rows_table_at(tables, 0);
     luaL_argcheck(L, table != NULL, SCHEMA, "the schema has no table");
-    const struct cell_style *style = cell_push_style(L, OPTIONS);
+    const struct cell_style *style = cell_push_style(L, OPTIONS, table);
 
     struct error error;
     lua_Integer number = luaL_checkinteger(L, NUMBER);
@@ -174,7 +174,8 @@ static int read_rows(lua_State *L)
         if (rows->size >= PIECE_BYTES) hand_over(L, rows, number);
     }
     hand_over(L, rows, number - 1);
-    return 0;
+    lua_pushnil(L);
+    return 1 + cell_push_time_columns(L, style);
 }
 
 static int fingerprint(lua_State *L)

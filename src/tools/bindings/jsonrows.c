@@ -11,6 +11,7 @@
  *       in the form that formats.lua describes. `fault` is nil, or describes the row after them as
  *       { number, key, why }. It lacks `key` if the whole row is wrong, and `why` if the table has
  *       no such column.
+ *   reader:time_columns() -> names
  */
 #include "tools/bindings/cells/values.h"
 #include "tools/bindings/common/fields.h"
@@ -324,12 +325,12 @@ static int new_reader(lua_State *L)
     buffer_reserve(&reader->pending, 1);
     rows_parse_schema(push_encoded(L, 1), &reader->tables);
     lua_setiuservalue(L, -2, 1);
-    reader->style = cell_push_style(L, 2);
-    lua_setiuservalue(L, -2, 2);
     reader->ignored = push_encoded(L, 3);
     lua_setiuservalue(L, -2, 3);
     reader->table = rows_table_at(&reader->tables, 0);
     luaL_argcheck(L, reader->table != NULL, 1, "the schema has no table");
+    reader->style = cell_push_style(L, 2, reader->table);
+    lua_setiuservalue(L, -2, 2);
     return 1;
 }
 
@@ -344,9 +345,16 @@ static int free_reader(lua_State *L)
     return 0;
 }
 
+static int time_columns(lua_State *L)
+{
+    const struct reader *reader = luaL_checkudata(L, 1, READER);
+    return cell_push_time_columns(L, reader->style);
+}
+
 int luaopen_moonclave_jsonrows(lua_State *L)
 {
-    static const luaL_Reg methods[] = {{"read", read_piece}, {"__gc", free_reader}, {NULL, NULL}};
+    static const luaL_Reg methods[] = {
+        {"read", read_piece}, {"time_columns", time_columns}, {"__gc", free_reader}, {NULL, NULL}};
     static const luaL_Reg functions[] = {{"new", new_reader}, {NULL, NULL}};
     define_type(L, READER, methods);
     luaL_newlib(L, functions);

@@ -21,6 +21,7 @@ local BINARY_FILES = {
   { "^BZh%d1AY", UNPACK:format "bzip2" },
   { "^PK\3\4", "is a zip file, such as .xlsx or .ods: unpack it, or " .. SPREADSHEET },
   { "^\xd0\xcf\x11\xe0", "is an Office document, such as .xls: " .. SPREADSHEET },
+  { "^<%?xml ", "is XML, such as .fods: " .. SPREADSHEET },
   { "^mcB1.\0", "is a backup: use `moonclave restore`, or `moonclave export --backup`" },
   { "^SQLite format 3\0", "is a SQLite database: give its path, and add --format sqlite" },
   { "^PGDMP\1", DUMP },

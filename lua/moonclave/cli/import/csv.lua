@@ -34,10 +34,6 @@ local function write_notes(header, empty_rows, sink)
     sink.note "removes the spaces around cells, as the header has some: --verbatim keeps them"
   end
   if empty_rows > 0 then sink.note("skips " .. plural(empty_rows, "empty row")) end
-  if header.absent[1] then
-    local text = "these columns are not read from the file, and get their defaults or NULL: %s"
-    sink.note(text:format(table.concat(header.absent, ", ")))
-  end
 end
 
 ---@type ImportReader
@@ -79,4 +75,6 @@ return function(_, schema, options, sink)
     if not piece then feed(nil) end
   end)
   write_notes(header, reader:empty_rows(), sink)
+  formats.note_absent(sink, name, header.absent, options.mode)
+  formats.note_times(sink, name, reader:time_columns())
 end

@@ -91,6 +91,29 @@ function M.describe_tables(schema)
   return "The app's SQL tables are: " .. table.concat(printer.sorted_keys(schema), ", ")
 end
 
+--- Adds a line to the summary that names the columns of a table whose cells were times, if any.
+---@param sink ImportSink
+---@param name string
+---@param columns string[]
+function M.note_times(sink, name, columns)
+  if not columns[1] then return end
+  local text = "converts: the times in these columns of %s to milliseconds since 1970: %s"
+  sink.note(text:format(name, table.concat(columns, ", ")))
+end
+
+--- Adds a line to the summary that names the columns of a table which the file lacks, if any.
+---@param sink ImportSink
+---@param name string
+---@param columns string[]
+---@param mode string? the value of --mode
+function M.note_absent(sink, name, columns, mode)
+  if not columns[1] then return end
+  local text =
+    "these columns of %s are not read from the file, and get their defaults or NULL%s: %s"
+  local loss = mode == "replace" and ", which erases their values in overwritten rows" or ""
+  sink.note(text:format(name, loss, table.concat(columns, ", ")))
+end
+
 -- ---- text ----
 
 ---@param options table

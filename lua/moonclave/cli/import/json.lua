@@ -50,4 +50,5 @@ return function(_, schema, options, sink)
     if rows ~= "" then sink.rows(name, rows) end
     if fault then sink.reject(fault.number, describe(fault, name, schema[name], wrapper)) end
   end)
+  if reader then formats.note_times(sink, name, reader:time_columns()) end
 end

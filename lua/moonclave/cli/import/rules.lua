@@ -12,8 +12,7 @@ local line_formats = require "moonclave.lines"
 local printer = require "moonclave.base.printer"
 
 local LOOKUP_ROWS = 400 -- one SELECT looks up this many parents
-local WITHOUT_RULE = ". To import the rows as they are, run `moonclave import --abandon` "
-  .. "if the import has begun, and deploy the app without this rule"
+local WITHOUT_RULE = ". To import the rows as they are, deploy the app without this rule"
 local PARENTS_FIRST = ". If that row comes much later, sort the file so that parents come first, "
   .. "or deploy the app without the reference, import, and add the reference again"
 

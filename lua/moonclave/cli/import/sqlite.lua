@@ -59,6 +59,7 @@ local BY_RANK = " ORDER BY (SELECT rowid FROM {ranks} WHERE _key = +{key}) NULLS
 ---@field declared table
 ---@field select? string
 ---@field is_present? table<string, boolean> whether a column is read
+---@field absent? string[] the declared columns that are not read
 ---@field first? integer the position of its first row
 
 ---@param name string
@@ -149,9 +150,8 @@ end
 ---@param each ImportedTable
 ---@param ignored table<string, boolean>
 ---@param unknown string[]
----@param sink ImportSink
 ---@return string
-local function select_of(database, each, ignored, unknown, sink)
+local function select_of(database, each, ignored, unknown)
   local names, values = collections.pluck(each.declared.columns, "name"), {}
   local is_declared, is_present = collections.set(names), {}
   for _, column in ipairs(database:select(("PRAGMA table_xinfo(%s)"):format(each.source))) do
@@ -164,16 +164,10 @@ local function select_of(database, each, ignored, unknown, sink)
     end
   end
 
-  local absent = {}
-  each.is_present = is_present
+  each.is_present, each.absent = is_present, {}
   for i, name in ipairs(names) do
     values[i] = is_present[name] and quoted(name) or "NULL"
-    absent[#absent + 1] = not is_present[name] and name or nil
-  end
-  if absent[1] then
-    local text =
-      "the database's table %s lacks these columns, which get their defaults or NULL: %s"
-    sink.note(text:format(each.name, table.concat(absent, ", ")))
+    each.absent[#each.absent + 1] = not is_present[name] and name or nil
   end
   -- An index would give the rows another order than a user sees in the table.
   return ("SELECT %s FROM %s NOT INDEXED"):format(table.concat(values, ", "), each.source)
@@ -211,7 +205,7 @@ return function(path, schema, options, sink)
   local ignored, unknown = collections.set(formats.names(options.ignore_columns)), {}
   local places, total = {}, 0
   for i, each in ipairs(tables) do
-    each.select, each.first = select_of(database, each, ignored, unknown, sink), total + 1
+    each.select, each.first = select_of(database, each, ignored, unknown), total + 1
     local count = count_rows(database, each.source)
     local sorted = count > UNSORTED_ROWS_MAX and sorted_select(database, each)
     places[i] =
@@ -232,9 +226,11 @@ return function(path, schema, options, sink)
       sink.rows(each.name, rows)
       progress(last)
     end
-    local fault =
+    local fault, times =
       database:read(each.select, { [each.name] = each.declared }, options, each.first, take)
     if fault then sink.reject(fault.number, ("column %s: %s"):format(fault.key, fault.why)) end
+    formats.note_absent(sink, each.name, each.absent, options.mode)
+    formats.note_times(sink, each.name, times)
   end
   sink.places { fingerprint = database:fingerprint() }
 end

@@ -32,11 +32,12 @@ local function describe_additions(plan, note)
   for _, name in ipairs(printer.sorted_keys(plan.rows)) do
     note("adds: %s to the SQL table %s", plural(plan.rows[name], "row"), name)
   end
-  note(
-    "keeps: %s and %s that the cluster already has",
-    plural(plan.kept_keys, "key"),
-    plural(plan.kept_rows, "row")
-  )
+  local kept = {}
+  if plan.kept_keys > 0 then table.insert(kept, plural(plan.kept_keys, "key")) end
+  if plan.kept_rows > 0 then table.insert(kept, plural(plan.kept_rows, "row")) end
+  if kept[1] then
+    note("keeps: %s that the cluster already has", table.concat(kept, " and "))
+  end
 end
 
 local function describe_modules(plan, note, needs_mode)
@@ -94,17 +95,18 @@ local function describe_replacements(plan, note, needs_mode)
       end
     elseif plan.collisions[name] then
       needs_mode(
-        "overwrites: %s of the SQL table %s, first in %s",
+        "overwrites: %s of the SQL table %s, first in %s, in all columns",
         plural(plan.collisions[name].count, "row"),
         name,
         plan.places:name(plan.collisions[name].first)
       )
     elseif rows and written then
       note(
-        "puts: %s into the SQL table %s, which has %s, and overwrites those with the same keys",
+        "puts: %s into the SQL table %s, which has %s%s",
         plural(written, "row"),
         name,
-        rows
+        rows,
+        (plan.mode or plan.from > 1) and ", and overwrites those with the same keys" or ""
       )
     elseif rows then
       needs_mode("keeps: the SQL table %s with %s, which the export does not have", name, rows)

@@ -1,5 +1,6 @@
 -- Makes and compares the records that a cluster keeps of its unfinished imports.
 -- src/replicated/fsm/features/unfinished.c describes their fields, and enforces their locks.
+local collections = require "moonclave.base.collections"
 local printer = require "moonclave.base.printer"
 
 local PATHS_MAX = 1000 -- an import that replaces more tables of the state locks the whole state
@@ -61,16 +62,32 @@ function M.stopped_at(records, name)
   return line, has_locks, fingerprint
 end
 
--- Describes a record in one line.
-function M.describe(record)
+-- Describes a record in one line. `locks` has the `tables` and `keys` that are incomplete.
+local function describe(record, locks)
   local text = ("the import of %s, before %s %d"):format(
     printer.line(record.name),
     record.unit or "line",
     record.line
   )
-  local parts = printer.sorted_keys(record.tables or {})
-  if record.keys then table.insert(parts, "the state") end
+  local parts = printer.sorted_keys(locks.tables)
+  if locks.keys then table.insert(parts, "the state") end
   return parts[1] and ("%s (incomplete: %s)"):format(text, table.concat(parts, ", ")) or text
+end
+
+-- Returns a line for each file of the records, which are oldest first. The newest record of a file
+-- says how far its import has come, but only the first one may have the locks.
+function M.describe(records)
+  local newest, locks, lines = {}, {}, {}
+  for _, record in ipairs(records) do
+    local all = locks[record.name] or { tables = {} }
+    all.keys = all.keys or record.keys
+    collections.merge(all.tables, record.tables or {})
+    newest[record.name], locks[record.name] = record, all
+  end
+  for i, name in ipairs(printer.sorted_keys(newest)) do
+    lines[i] = describe(newest[name], locks[name])
+  end
+  return lines
 end
 
 return M

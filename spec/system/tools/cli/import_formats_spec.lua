@@ -71,6 +71,14 @@ local function interrupt(name, only)
   return cluster.moonclave("repl", c:address "n1", "-e", script)
 end
 
+it("an import that has stopped twice is described once, with its locks", function()
+  local lines = require "moonclave.cli.import.unfinished".describe {
+    { name = "a", line = 5, tables = { t = true } },
+    { name = "a", line = 9 },
+  }
+  assert.same({ 'the import of "a", before line 9 (incomplete: t)' }, lines)
+end)
+
 describe("moonclave import", function()
   lazy_setup(function()
     folder = shell.folder()
@@ -288,4 +296,20 @@ describe("moonclave import", function()
     says(0, "imported 500 rows", people("big.db", nil, "--from=2001"))
     assert.same({ { n = 2500 } }, select_rows "SELECT count(*) AS n FROM people")
   end)
+
+  cluster.it("names the columns with times, and rejects one that also has numbers", function()
+    local time = '{"id":71,"seen":"2026-03-01 12:00Z"}\n'
+    says(0, "since 1970: seen", people("times.jsonl", time, "--dry-run"))
+    says(1, "this is a plain number", people("times.jsonl", time .. '{"id":72,"seen":5}'))
+    sqlite("times.db", "CREATE TABLE people AS SELECT 71 id, '2026-03-01 12:00Z' seen")
+    says(0, "since 1970: seen", import("times.db", nil, "--dry-run"))
+    says(0, "erases their values", import("times.db", nil, "--dry-run", "--mode=replace"))
+    sqlite("times.db", "INSERT INTO people VALUES (72, 5)")
+    says(1, "this is a plain number", import "times.db")
+  end)
+
+  cluster.it(
+    "asks for CSV instead of a spreadsheet in XML",
+    function() says(1, "save the sheet as CSV", people("a.fods", '<?xml version="1.0"?>\n')) end
+  )
 end)

@@ -217,6 +217,27 @@ describe("the cells of a CSV file", function()
     })
   end)
 
+  it("are either times or numbers in one column, and the summary names the times", function()
+    local function mixed(first, second)
+      return ("id,integer\n1,%s\n2,%s\n"):format(first, second),
+        { table = "kinds", zone = "UTC" }
+    end
+    assert_rejected("3: column integer: this is a time", mixed(7, "2026-03-01"))
+    assert_rejected("3: column integer: this is a plain number", mixed("2026-03-01", 7))
+    assert.matches("since 1970: integer$", select(2, read(mixed("", "2026-03-01"))), nil)
+    assert.not_matches("since 1970", (select(2, read(mixed(7, 8)))))
+  end)
+
+  it(
+    "keep the apostrophe of a negative number, which no export adds",
+    function() check_values("string", {}, { ["'-1.5"] = "'-1.5" }) end
+  )
+
+  it(
+    "are not arrays of Postgres",
+    function() check_errors("document", {}, { ['{a,"b c"}'] = "to_jsonb(document)" }) end
+  )
+
   it("take the zone and the order of a date from flags", function()
     local midnight_ms = NOON_MS - 12 * HOUR_MS
     check_values("integer", { zone = "UTC" }, {

@@ -14,7 +14,7 @@
 
 /* ---- the style ---- */
 
-struct cell_style *cell_push_style(lua_State *L, int options)
+struct cell_style *cell_push_style(lua_State *L, int options, const struct sql_table *table)
 {
     options = lua_absindex(L, options);
     const struct slice decimal = field_slice(L, options, "decimal"),
@@ -24,13 +24,16 @@ struct cell_style *cell_push_style(lua_State *L, int options)
 
     struct {
         struct cell_style style;
+        struct cell_history history;
         struct zone_period periods[];
     } *object = lua_newuserdatauv(L, sizeof *object + periods.size, 0);
     if (periods.size > 0) memcpy(object->periods, periods.data, periods.size);
 
+    object->history = (struct cell_history){.table = table};
     struct cell_style *style = &object->style;
     *style = (struct cell_style){.accepts_rounded = field_boolean(L, options, "accept_rounded"),
                                  .is_verbatim = field_boolean(L, options, "verbatim"),
+                                 .history = &object->history,
                                  .periods = object->periods,
                                  .period_count = periods.size / sizeof *object->periods};
     if (slice_is(decimal, "point")) style->decimal_mark = '.';
@@ -40,6 +43,34 @@ struct cell_style *cell_push_style(lua_State *L, int options)
     if (slice_is(apostrophes, "keep") || style->is_verbatim) style->apostrophes = APOSTROPHES_KEEP;
     if (slice_is(apostrophes, "remove")) style->apostrophes = APOSTROPHES_REMOVE;
     return style;
+}
+
+/* ---- the history ---- */
+
+int cell_push_time_columns(lua_State *L, const struct cell_style *style)
+{
+    const struct cell_history *history = style->history;
+    lua_newtable(L);
+    for (uint32_t i = 0; i < history->table->column_count; i++) {
+        if (history->kinds[i] != CELL_TIME) continue;
+        push_slice(L, history->table->columns[i].name);
+        append_item(L);
+    }
+    return 1;
+}
+
+enum error_code cell_check_kind(const struct cell_style *style, const struct sql_column *column,
+                                enum cell_kind kind, struct error *error)
+{
+    if (style->history == NULL) return ERROR_OK;
+    enum cell_kind *earlier = &style->history->kinds[column - style->history->table->columns];
+    if (*earlier == CELL_UNSEEN) *earlier = kind;
+    if (*earlier == kind) return ERROR_OK;
+    return error_set(error, ERROR_BAD_REQUEST,
+                     "this is a %s, but the earlier rows have %ss here: write all in one way. A "
+                     "spreadsheet may have turned a number into a date",
+                     kind == CELL_TIME ? "time" : "plain number",
+                     kind == CELL_TIME ? "plain number" : "time");
 }
 
 /* ---- errors ---- */
@@ -196,6 +227,14 @@ static bool check_token(void *context, const struct json_token *token)
            ERROR_OK;
 }
 
+/* A JSON object with members has a colon, and is never a list. */
+static bool is_postgres_array(const struct sql_column *column, struct slice text)
+{
+    struct slice type = column->json;
+    return slice_take_prefix(&text, "{") &&
+           (slice_take_prefix(&type, "list") || memchr(text.data, ':', text.size) == NULL);
+}
+
 /* The plan of the import checks the type of the document, as it does for all formats. */
 static enum error_code read_document(const struct cell_style *style,
                                      const struct sql_column *column, struct slice text,
@@ -208,6 +247,11 @@ static enum error_code read_document(const struct cell_style *style,
     const size_t size_before = out->size;
     struct error syntax;
     if (!document_from_text(text, out, &syntax)) {
+        if (is_postgres_array(column, text))
+            return cell_reject(error, text,
+                               "is not JSON: if it is an array of Postgres, select it there as "
+                               "to_jsonb(%.*s)",
+                               SLICE_PRINTF(column->name));
         struct slice reason = slice_text(syntax.text);
         slice_take_prefix(&reason, "line 1 ");
         return cell_reject(error, text, "is not JSON: at its %.*s", SLICE_PRINTF(reason));
@@ -248,6 +292,20 @@ bool cell_is_text_column(const struct sql_column *column)
     return column->json.size == 0 && strcmp(column->type->name, "string") == 0;
 }
 
+static enum error_code read_integer_or_time(const struct cell_style *style,
+                                            const struct sql_column *column, struct slice text,
+                                            struct buffer *out, struct error *error)
+{
+    const size_t size_before = out->size;
+    const bool is_time = cell_begins_with_date(text);
+    enum error_code code = is_time ? cell_read_time(style, text, out, error)
+                                   : cell_read_integer(style, text, out, error);
+    if (code == ERROR_OK)
+        code = cell_check_kind(style, column, is_time ? CELL_TIME : CELL_NUMBER, error);
+    if (code != ERROR_OK) out->size = size_before;
+    return code;
+}
+
 static enum error_code read_trimmed(const struct cell_style *style, const struct sql_column *column,
                                     struct slice text, struct buffer *out, struct error *error)
 {
@@ -259,8 +317,7 @@ static enum error_code read_trimmed(const struct cell_style *style, const struct
     if (column->json.size > 0) return read_document(style, column, text, out, error);
     if (strcmp(type, "boolean") == 0) return read_boolean(text, out, error);
     if (strcmp(type, "number") == 0) return cell_read_number(style, text, out, error);
-    if (cell_begins_with_date(text)) return cell_read_time(style, text, out, error);
-    return cell_read_integer(style, text, out, error);
+    return read_integer_or_time(style, column, text, out, error);
 }
 
 enum error_code cell_read(const struct cell_style *style, const struct sql_column *column,

@@ -17,6 +17,12 @@ struct zone_period {
     int64_t offset_s;
 };
 
+/* What the cells of a table's `integer` columns have been so far. */
+struct cell_history {
+    const struct sql_table *table;
+    enum cell_kind { CELL_UNSEEN, CELL_NUMBER, CELL_TIME } kinds[ROWS_COLUMNS_MAX];
+};
+
 /* What the user's flags and the file's format say about its cells. Zero means undecided. */
 struct cell_style {
     char decimal_mark; /* '.' or ',' */
@@ -27,12 +33,22 @@ struct cell_style {
     bool has_semicolons; /* between its cells, so a comma may be a decimal mark */
     const struct zone_period *periods;
     size_t period_count;
+    struct cell_history *history; /* If null, a column may mix times and numbers. */
 };
 
 /* Pushes a userdata with the style for the command's options, which are the table at this stack
  * index. The result is valid while Lua keeps that userdata. It takes the zone from the option
- * `zone_periods` (lua/moonclave/cli/import/zone.lua). */
-struct cell_style *cell_push_style(struct lua_State *L, int options);
+ * `zone_periods` (lua/moonclave/cli/import/zone.lua). The style is for the columns of `table`,
+ * which it borrows. */
+struct cell_style *cell_push_style(struct lua_State *L, int options, const struct sql_table *table);
+
+/* Pushes a list with the names of the columns that have had times. Returns 1. */
+int cell_push_time_columns(struct lua_State *L, const struct cell_style *style);
+
+/* Notes the kind of a cell of an `integer` column. Fails if earlier cells had the other kind, as
+ * when a spreadsheet has turned one quantity into a date. */
+enum error_code cell_check_kind(const struct cell_style *style, const struct sql_column *column,
+                                enum cell_kind kind, struct error *error);
 
 /* Appends the value of a cell that is not NULL as msgpack. Otherwise fails with BAD_REQUEST, and
  * leaves `out` unchanged. The error is meant to follow the name of the column and a colon. */

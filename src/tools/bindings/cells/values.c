@@ -26,6 +26,10 @@ static void write_integer(const struct sql_column *column, int64_t value, struct
 enum error_code cell_convert(const struct cell_style *style, const struct sql_column *column,
                              struct mp_item value, struct buffer *out, struct error *error)
 {
+    if ((value.type == MP_INTEGER || value.type == MP_FLOAT) &&
+        cell_check_kind(style, column, CELL_NUMBER, error) != ERROR_OK)
+        return ERROR_BAD_REQUEST;
+
     switch (value.type) {
     case MP_BOOLEAN: mp_write_boolean(out, value.boolean); break;
     case MP_INTEGER: write_integer(column, value.integer, out); break;
