@@ -4,6 +4,7 @@
 -- its file open. A statement with a larger result therefore runs again in this process, on a copy
 -- of the tables, and its rows are written page by page. Either way, all rows are from one moment.
 local channel = require "moonclave.channel"
+local contains = require "moonclave.base.collections".contains
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
 local output = require "moonclave.output"
@@ -11,6 +12,8 @@ local sql = require "moonclave.cli.sql"
 local tty = require "moonclave.tty"
 
 local M = {}
+
+local EPIPE = 32
 
 M.VERBATIM = {
   "verbatim",
@@ -37,11 +40,61 @@ Writer.__index = Writer
 ---Writes to stdout. A terminal gets control characters as escapes.
 ---@param text string
 local function write_stdout(text)
-  local done, why = io.stdout:write(tty.isatty(1) and format.printable(text) or text)
+  local done, why, number = io.stdout:write(tty.isatty(1) and format.printable(text) or text)
   if done then
-    done, why = io.stdout:flush()
+    done, why, number = io.stdout:flush()
   end
-  if not done then fail("io_error", "stdout cannot be written: %s", why) end
+  if done then return end
+  fail(number == EPIPE and "broken_pipe" or "io_error", "stdout cannot be written: %s", why)
+end
+
+---Returns whether an import is unfinished, and whether it has locked the table `name`.
+---@param cluster table
+---@param options csv.Options
+---@param name string?
+---@return boolean is_importing
+---@return boolean is_locked
+local function find_imports(cluster, options, name)
+  local node = options.consistency ~= "stale" and select(2, cluster:current_status()) or cluster
+  local is_importing, is_locked = false, false
+  for _, problem in ipairs(node:rpc "health".problems) do
+    if problem.code == "importing" or problem.code == "import_stopped" then
+      is_importing = true
+      is_locked = is_locked or contains(problem.tables or {}, name)
+    end
+  end
+  return is_importing, is_locked
+end
+
+---Warns of an unfinished import, because CSV has no place to record that rows may be missing.
+---Raises an error if such an import has locked the table `name`.
+---@param cluster table  see cluster.lua
+---@param options csv.Options
+---@param backup table?  see archive/offline.lua; if given, it is read instead of the cluster
+---@param name string?
+function M.check_imports(cluster, options, backup, name)
+  local is_importing, is_locked
+  if backup then
+    local system_root = require "moonclave.cli.stored.system_root"
+    local root = select(3, backup.reader:roots()) or false
+    is_importing = system_root.is_importing(backup.machine, root)
+    is_locked = name and system_root.is_locked(backup.machine, root, name)
+  else
+    is_importing, is_locked = find_imports(cluster, options, name)
+  end
+
+  if is_locked then
+    local advice = backup and "use a backup from another moment"
+      or "let it finish, or see `moonclave health`"
+    fail(
+      "conflict",
+      "%s is incomplete, because an import of it is unfinished: %s",
+      name,
+      advice
+    )
+  elseif is_importing then
+    io.stderr:write "warning: an import is unfinished, so the rows may be incomplete\n"
+  end
 end
 
 ---@param options csv.Options

@@ -8,6 +8,8 @@ local format = require "moonclave.base.format"
 
 local M = {}
 
+local BROKEN_PIPE_EXIT = 141 -- what a shell reports if SIGPIPE ends a program
+
 -- Every other error exits with 1.
 local EXIT_CODES = { usage = 2, corrupt = 70, internal = 70, io_error = 74 }
 
@@ -59,6 +61,7 @@ end
 local function report(err, name)
   if type(err) == "string" then err = format.printable(err) end
   if type(err) ~= "table" or not err.code then error(err, 0) end
+  if err.code == "broken_pipe" then return BROKEN_PIPE_EXIT end -- as after `| head`
   io.stdout:flush()
   local message = credentials.redact(tostring(err.message or err.code))
   io.stderr:write("moonclave: ", name and name .. ": " or "", format.printable(message), "\n")

@@ -98,10 +98,16 @@ function M.ask(cluster, request, options)
   return result, err and errors.of(err)
 end
 
+-- Adds CSV to the advice in the error message of a result that is too large.
+function M.advise(message)
+  return (message:gsub("read it in pages.*", "%0, or use `sql --csv`, or csv() in the REPL"))
+end
+
 -- Runs a SELECT, and returns { columns, rows }.
 function M.run(cluster, statement, arguments, options)
   local request = { sql = statement, arguments = arguments, columns = true }
   local result, err = M.ask(cluster, request, options)
+  if err and err.code == "too_large" then err.message = M.advise(err.message) end
   return result or error(err, 0)
 end
 

@@ -38,6 +38,7 @@ local function tables_of(backup)
 end
 
 local function write_csv(cluster, backup, statement, options)
+  csv.check_imports(cluster, options, backup)
   local writer = csv.new(options)
   if backup then
     writer:select_copy(tables_of(backup), statement, options.values)
@@ -55,7 +56,7 @@ local function run_statement(cluster, backup, statement, options)
   else
     result = sql.run(cluster, statement, options.values, options)
   end
-  local rows, columns = sql.records(result or fail(code, "%s", text))
+  local rows, columns = sql.records(result or fail(code, "%s", sql.advise(text)))
   if options.json then return rows end
   local count = sql.count(rows)
   return rows,

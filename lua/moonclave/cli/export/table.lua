@@ -86,6 +86,7 @@ function M.run(options, cluster, backup)
   local header = table.concat(columns, options.format == "tsv" and "\t" or ",") .. "\n"
   local replaces_rows = path ~= "-" and outputs.check_replaceable_table(path, header)
 
+  csv.check_imports(cluster, options, backup, name)
   local file <close> = backups.create(path)
   local writer = csv.new(options, path, file)
   if backup then

@@ -5,6 +5,7 @@ local help = require "moonclave.cli.repl.help"
 local reader = require "moonclave.cli.repl.reader"
 local schema_of = require "moonclave.cli.sql".schema
 local sql = require "moonclave.cli.repl.sql"
+local statements = require "moonclave.cli.statements"
 local usage = require "moonclave.cli.shell.flags".usage
 
 local M = {}
@@ -33,7 +34,7 @@ local function needs_nothing(row) return row[2] == row[1] .. "()" or row[1] == "
 -- Returns a Lua expression that runs each statement of an SQL input.
 local function calls_of(session, text)
   local calls = {}
-  for i, statement in ipairs((sql.statements(text))) do
+  for i, statement in ipairs((statements.split(text))) do
     calls[i] = ("repl.%s(%q)"):format(session.writes_csv and "csv" or "sql", statement)
   end
   return table.concat(calls, ", ")

@@ -1,5 +1,6 @@
 -- Reads inputs: says whether one is complete, and compiles it. An expression needs no `return`.
 local sql = require "moonclave.cli.repl.sql"
+local statements = require "moonclave.cli.statements"
 
 local M = {}
 
@@ -42,7 +43,7 @@ function M.finished(text, from_file)
   if text:find "^%s*$" or M.command(text) or (not from_file and text:find "\n%s*$") then
     return true
   end
-  if sql.is_select(text) then return (select(2, sql.statements(text))) end
+  if sql.is_select(text) then return (select(2, statements.split(text))) end
   local as_expression, expression_problem = load("return " .. text, "=input", "t")
   if as_expression then return true end
   local as_statement, problem = load(text, "=input", "t")

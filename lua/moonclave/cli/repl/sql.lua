@@ -3,30 +3,10 @@
 local collections = require "moonclave.base.collections"
 local contents_of = require "moonclave.sandbox.indexes".contents_of
 local describe_search = require "moonclave.sandbox.indexes".describe_search
+local masked = require "moonclave.cli.statements".masked
 local printer = require "moonclave.base.printer"
 
 local M = {}
-
--- Maps the beginning of each kind of quote and comment to its end.
-local CLOSERS =
-  { ["'"] = "'", ['"'] = '"', ["`"] = "`", ["["] = "]", ["--"] = "\n", ["/*"] = "*/" }
-
--- Returns a text of the same length, in which comments are spaces and quoted parts are question
--- marks. The second result is true if the text ends inside quotes or a block comment.
-local function masked(text)
-  local parts, at = {}, 1
-  while at <= #text do
-    local opener = CLOSERS[text:sub(at, at + 1)] and text:sub(at, at + 1) or text:sub(at, at)
-    local part = opener
-    if CLOSERS[opener] then
-      local _, last = text:find(CLOSERS[opener], at + #opener, true)
-      part = (#opener == 1 and "?" or " "):rep((last or #text) - at + 1)
-      if not last then return table.concat(parts) .. part, opener ~= "--" end
-    end
-    parts[#parts + 1], at = part, at + #part
-  end
-  return table.concat(parts), false
-end
 
 -- Returns the text after any lines of comments, which Lua and SQL write in the same way.
 function M.after_comments(text)
@@ -46,16 +26,6 @@ function M.is_select(text)
   if word == keyword or keyword == "SELECT" and not rest:find "^%(" then return true end
   local is_lua, problem = load("return " .. text)
   return not (is_lua or load(text) or problem:find "<eof>$")
-end
-
--- Returns the statements of an input, and whether the last one ends with a semicolon.
-function M.statements(text)
-  local mask, is_open = masked(text)
-  local list = {}
-  for first, after in mask:gmatch "()[^;%s][^;]*()" do
-    list[#list + 1] = text:sub(first, after - 1)
-  end
-  return list, not is_open and mask:find ";%s*$" ~= nil
 end
 
 -- ---- statements that write ----

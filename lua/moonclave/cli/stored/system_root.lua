@@ -92,6 +92,14 @@ end
 -- Returns true if an import has begun and not ended.
 function M.is_importing(machine, root) return tree.count(machine, root, IMPORTS) > 0 end
 
+-- Returns true if an unfinished import has locked the SQL table `name`.
+function M.is_locked(machine, root, name)
+  for _, record in tree.entries(machine, root, IMPORTS) do
+    if tree.get(machine, record, "tables", name) then return true end
+  end
+  return false
+end
+
 -- Returns the work that is due at the replicated time `now_ms`, as a table with these fields:
 --   timers    the number of timers, by command
 --   expiries  the number of expired keys, by the first key of their path

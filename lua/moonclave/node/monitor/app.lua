@@ -6,7 +6,8 @@
 -- /v1/health answer 503, and the app must not be able to cause that.
 --
 -- A problem has the fields of health.lua's problems, and also `severity`, `count` and perhaps
--- `detail`. Only `detail` may contain the data of users.
+-- `detail`. That of an import lists its locked SQL `tables`. Only `detail` may contain the data of
+-- users.
 local timezones = require "moonclave.node.monitor.timezones"
 
 local M = {}
@@ -209,10 +210,14 @@ end
 
 -- Only the newest import can be running, and it stands for the earlier attempts with its file.
 local function add_imports(problems, app_health)
-  local imports, newest, has_locks = app_health.imports or {}, {}, {}
+  local imports, newest, has_locks, tables = app_health.imports or {}, {}, {}, {}
   for _, import in ipairs(imports) do
     newest[import.name] = import
     has_locks[import.name] = has_locks[import.name] or import.keys or import.tables
+    for name in pairs(import.tables or {}) do
+      tables[import.name] = tables[import.name] or {}
+      tables[import.name][name] = true
+    end
   end
 
   for _, name in ipairs(sorted_keys(newest)) do
@@ -234,6 +239,7 @@ local function add_imports(problems, app_health)
       local severity = has_locks[name] and "critical" or "warning"
       add(problems, "import_stopped", severity, 1, text:format(effect, import.line), detail)
     end
+    problems[#problems].tables = tables[name] and sorted_keys(tables[name])
   end
 end
 

@@ -115,6 +115,18 @@ describe("a cluster with SQL tables", function()
     assert.matches("stdout cannot be written", text)
   end)
 
+  it("is silent if the reader of its pipe has left", function()
+    local script = ("SQL --csv %q | head -1"):format(MANY .. "SELECT i FROM s")
+    assert.same({ 0, "i\n", "" }, { in_shell(script) })
+  end)
+
+  it("says what to type instead of a likely mistake", function()
+    assert.matches("sql < report.sql", complaint(2, online("sql", "report.sql")))
+    assert.matches("sql %-%-csv", complaint(1, online("sql", MANY .. "SELECT i FROM s")))
+    local misplaced = ('csv("SELECT 1", { file = %q })'):format(path "r.csv")
+    assert.matches("options follow the values", complaint(1, online("repl", "-e", misplaced)))
+  end)
+
   it("exports a table that refers to itself with parents first", function()
     expect.exit(0, online("export", path "STAFF.TSV", "--table=staff"))
     assert.equal('id\tbadge\tboss\n2\t"\\x78"\t\n1\t\t2\n', shell.read(path "STAFF.TSV"))

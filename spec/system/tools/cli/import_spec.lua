@@ -591,6 +591,15 @@ describe("an import beside the app's clients", function()
     kill_import(REPLACEMENT)
     assert.matches("an import has [^}]* 2001", health())
     says(0, "an import was unfinished", online("export", path "partial"))
+    expect.exit(0, online("backup", path "partial.backup"))
+    for _, source in ipairs { "--addr=" .. c:address "n1", "--backup=" .. path "partial.backup" } do
+      local function export(name)
+        return cluster.moonclave("export", source, "--format=csv", "--table", name)
+      end
+      says(1, "t is incomplete", export "t")
+      says(0, "an import is unfinished", export "desks")
+      says(0, "an import is unfinished", cluster.moonclave("sql", source, "--csv", "SELECT 1"))
+    end
     says(0, "unfinished: the import of", import '{"path":["other"],"value":1}')
     assert.equal(503, add())
     post("command/flows.start", { id = "waits", name = "adding" })

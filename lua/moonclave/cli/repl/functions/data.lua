@@ -8,6 +8,8 @@ local program = require "moonclave.program"
 local sql = require "moonclave.cli.sql"
 local state = require "moonclave.cli.repl.state"
 
+local CSV_OPTIONS = { "consistency", "timeout", "file", "verbatim" }
+
 local function check_select(name, statement, arguments)
   if type(statement) ~= "string" then
     fail("usage", '%s takes a SELECT, as in %s "SELECT count(*) FROM entries"', name, name)
@@ -15,6 +17,12 @@ local function check_select(name, statement, arguments)
   if arguments ~= nil and type(arguments) ~= "table" then
     local example = '("SELECT * FROM entries WHERE account = ?", { "ann" })'
     fail("usage", "%s takes the values in a table, as in %s%s", name, name, example)
+  end
+  for _, option in ipairs(CSV_OPTIONS) do
+    if arguments and arguments[option] ~= nil and not statement:find("[:@$]" .. option) then
+      local text = 'the options follow the values, as in %s("SELECT ...", {}, { %s = ... })'
+      fail("usage", text, name, option)
+    end
   end
 end
 
@@ -150,7 +158,7 @@ return {
     arguments_max = 3,
     run = function(session, statement, arguments, options)
       check_select("csv", statement, arguments)
-      check_options("csv", options, { "consistency", "timeout", "file", "verbatim" }, 0)
+      check_options("csv", options, CSV_OPTIONS, 0)
       options = options or {}
       if options.file and program.path(options.file) then
         fail(
@@ -162,6 +170,7 @@ return {
 
       local file <close> = options.file and require "moonclave.cli.backups".create(options.file)
       local writer = csv.new(options, options.file, file)
+      csv.check_imports(session, options)
       writer:select(session, statement, state.plain(arguments))
       writer:report_formulas "the option `verbatim` of csv()"
       if not file then return end
