@@ -1,8 +1,8 @@
 -- Reads the tables of a SQLite database into the app's tables of the same names.
 --
 -- What the database derives from its own rows is imported only if the app declares it: views,
--- virtual tables, the shadow tables that hold their data, and generated columns. Any other data that
--- the app lacks is an error, except for a framework's list of its migrations.
+-- virtual tables, the shadow tables that hold their data, and generated columns. Any other data
+-- that the app lacks is an error, except for a framework's list of its migrations.
 local backups = require "moonclave.cli.backups"
 local collections = require "moonclave.base.collections"
 local contents = require "moonclave.cli.import.contents"
