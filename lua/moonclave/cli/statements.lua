@@ -39,7 +39,7 @@ function M.split(text)
   local mask, is_open = M.masked(text)
   local list = {}
   for first, after in mask:gmatch "()[^;%s][^;]*()" do
-    list[#list + 1] = text:sub(first, after - 1)
+    list[#list + 1] = text:sub(first --[[@as integer]], after - 1)
   end
   return list, not is_open and mask:find ";%s*$" ~= nil
 end
