@@ -1,4 +1,4 @@
--- The app of support/datasets.lua, which deploys it with and without the rules, and with either key.
+-- The app of support/datasets.lua, which deploys it with or without the rules, and with either key.
 local RULES = false
 local KEY = "id"
 
