@@ -122,6 +122,7 @@ end
 ---@param lines string[]
 ---@param first integer
 ---@param last integer
+---@return nil
 function M:add_records(number, lines, first, last)
   if first > last then return end
   local free_lines, free_bytes = make_space(self, BATCH_BYTES)
