@@ -30,7 +30,7 @@ struct overlay {
     struct buffer entries, schemas;
     struct state_table *map;  /* from keys to slots; null: it must be built */
     uint64_t generation;      /* counts how often it was built or rolled back */
-    uint64_t tables, indexes; /* the sets of the names that it covers (sql_bit) */
+    uint64_t tables, indexes; /* the sets that it covers (table_bit in map.c; sql_bit) */
     struct buffer slots, versions, deletions, expiries, emptied;
     struct buffer bytes; /* of the rows from the file, and of the bounds of deletions */
     size_t loaded_bytes;

@@ -226,6 +226,13 @@ static void map_deletion(struct overlay *overlay, const struct sql_table *table,
         add_sweep(overlay, &overlay->emptied, at, table, UINT64_MAX);
 }
 
+/* Unlike sql_bit, this gives each of up to 64 tables a bit of its own, so that reading one table
+ * does not map all the rows that an import adds to another. A new schema clears the map. */
+static uint64_t table_bit(const struct buffer *tables, const struct sql_table *table)
+{
+    return UINT64_C(1) << (size_t)(table - rows_table_at(tables, 0)) % 64;
+}
+
 static void map_change(struct overlay *overlay, const struct buffer *tables, size_t at,
                        struct row_change change)
 {
@@ -233,7 +240,7 @@ static void map_change(struct overlay *overlay, const struct buffer *tables, siz
     const struct sql_table *present =
         follow_table(overlay, tables, change.table, schema_before(overlay, at),
                      COUNT(overlay->schemas, old_schema));
-    if (present == NULL || !(overlay->tables & sql_bit(present->name))) return;
+    if (present == NULL || !(overlay->tables & table_bit(tables, present))) return;
 
     const bool is_one = key_of_change(overlay, tables, at, change, bounds);
     key_rename(&overlay->key, present->name);
@@ -259,7 +266,7 @@ static void map_change(struct overlay *overlay, const struct buffer *tables, siz
 
 void overlay_update_map(struct overlay *overlay, const struct row_read *read)
 {
-    const uint64_t tables = overlay->tables | sql_bit(read->table->name);
+    const uint64_t tables = overlay->tables | table_bit(read->tables, read->table);
     const uint64_t indexes = overlay->indexes | (read->index ? sql_bit(read->index->name) : 0);
     if (tables != overlay->tables || indexes != overlay->indexes) overlay_clear_map(overlay);
     overlay->indexes = indexes;
