@@ -80,6 +80,7 @@ describe("the writer of the SQL tables", function()
     assert(writer:run("write", { index = 1, bytes = schema() .. ballast(300, "a") }))
     if rewritten > 0 then
       assert(writer:run("write", { index = 2, bytes = ballast(rewritten, "b") }))
+      assert(writer:run("write", { index = 2, bytes = "" })) -- as for the statistics
     end
     assert(writer:run("write", { index = 3, bytes = changes }))
     return folder

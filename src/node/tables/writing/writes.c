@@ -161,7 +161,8 @@ static int commit(struct tables_writer *tables, const struct sql_job *job, struc
     if (result == SQLITE_OK && tables->separators.moving != NULL)
         result = sql_erase_separators(tables, tables->separators.moving);
     if (result == SQLITE_OK) result = sql_commit(writer->db);
-    tables->was_scattered = result == SQLITE_OK && was_scattered(writer->db, pages);
+    if (changes.size > 0) /* A write of statistics says nothing about the next rows. */
+        tables->was_scattered = result == SQLITE_OK && was_scattered(writer->db, pages);
     tables->checked.stamp = tables->checked.pages = 0;
     return result;
 }
