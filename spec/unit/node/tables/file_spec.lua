@@ -123,15 +123,29 @@ describe("the SQL file", function()
     expect("write", { bytes = "c" })
   end)
 
-  it("makes an import of 10 bytes wait for a write before commands must", function()
+  it("makes an import of 10 bytes wait for its own rows, before commands must", function()
     start(10)
     compare(true)
     apply(("a"):rep(BEHIND_BYTES // 2))
     local job = expect "write"
-    assert_status { lets_import = true }
     apply(("b"):rep(BEHIND_BYTES * 3 // 10))
+    assert_status { lets_import = true }
+    import "c"
     assert_status { lets_import = false, lets_propose = true }
     finish(job)
+    assert_status { lets_import = true }
+  end)
+
+  it("makes an import wait for a long write, but only for 30 seconds", function()
+    start(10)
+    compare(true)
+    import(("a"):rep(BEHIND_BYTES * 8 // 10))
+    expect "write"
+    assert_status { lets_import = true }
+    import "b"
+    wait(29 * SECOND)
+    assert_status { lets_import = false, lets_propose = true }
+    wait(SECOND)
     assert_status { lets_import = true }
   end)
 
@@ -201,10 +215,26 @@ describe("the SQL file", function()
         expect(nil)
         import "a"
         expect "write"
-        apply(("a"):rep(BEHIND_BYTES - 1))
+        import(("a"):rep(BEHIND_BYTES - 1))
         assert_status { lets_import = false, lets_propose = true }
       end
     )
+
+    it("keeps the batches of an import large although their writes take 10 seconds", function()
+      for _ = 1, 3 do
+        import(("a"):rep(6 * BEHIND_BYTES - 1))
+        expect(nil)
+        import "a"
+        local job = expect "write"
+        wait(10 * SECOND - 1)
+        finish_scattered(job)
+      end
+      import "a"
+      wait(SECOND - 1)
+      expect(nil)
+      wait(1)
+      expect "write"
+    end)
 
     for seconds, is_stretched in pairs { [9] = false, [10] = true } do
       it("stretches for an import from 10 seconds after a reader on: " .. seconds, function()
@@ -212,8 +242,9 @@ describe("the SQL file", function()
         file:want(owner.applied)
         finish_scattered(expect "write")
         finish(expect_interval(12 * SECOND // 10))
-        wait(seconds * SECOND - 12 * SECOND // 10)
+        wait(seconds * SECOND - 22 * SECOND // 10)
         import "a"
+        wait(SECOND)
         finish_scattered(expect "write")
         apply(("a"):rep(BEHIND_BYTES))
         assert_status { lets_propose = is_stretched }

@@ -34,7 +34,6 @@ struct sql {
     struct row_reads reads;
     struct row_comparison comparison;
     struct row_passes passes;
-    bool has_held_import; /* An import is suspended until the running write ends. */
 
     /* The last result of ports.tables_progress, and since when it has been the same. */
     unsigned writer_progress;

@@ -12,6 +12,9 @@
  * So a pass hardly pauses once it has read this multiple of the size that the file had at first. */
 #define HURRY_FACTOR   2
 #define HURRY_PAUSE_US 5000
+/* Each question ends a batch of rows early, so an import adds these election timeouts to a pause.
+ */
+#define IMPORT_TIMEOUTS 30
 
 static void ask(struct host *host, enum range_purpose purpose, struct slice cursor, uint64_t limit)
 {
@@ -139,7 +142,9 @@ void passes_poll(struct host *host)
         return;
     }
     if (passes->open != RANGE_NONE && !awaits_response(host)) close_question(host);
-    if (passes->open != RANGE_NONE || host->now_us < passes->next_us ||
+    const uint64_t delay_us =
+        rows_file_has_import(&host->sql->file) ? timeouts_us(host, IMPORT_TIMEOUTS) : 0;
+    if (passes->open != RANGE_NONE || host->now_us < passes->next_us + delay_us ||
         !compare_rows_is_wanted(host))
         return;
     if (passes->has_recheck)

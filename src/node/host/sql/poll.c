@@ -91,10 +91,6 @@ void sql_reported(struct host *host, const struct sql_job *job, const struct sql
     sql_step(host, (struct rows_event){ROWS_EVENT_REPORT, .job = job, .report = report});
     if (host->dead) return;
     if (sql_changes_file(job->kind)) host->sql->reads.retry_us = 0;
-    if (job->kind == SQL_WRITE && host->sql->has_held_import) {
-        host->sql->has_held_import = false;
-        resume_requests(host);
-    }
     copies_reported(host, job, report);
     upload_reported(host, job, report);
     compare_rows_reported(host, job, report);

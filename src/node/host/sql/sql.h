@@ -72,9 +72,8 @@ uint64_t sql_unused_bytes(const struct host *host);
 /* These two return false while the file is wrong, or too far behind the state. */
 bool sql_let_apply(const struct host *host);
 bool sql_let_propose(const struct host *host);
-/* Returns true if an import of this many bytes must wait, so that other commands need not. The
- * suspended requests are then resumed when the running write ends. */
-bool sql_holds_import(struct host *host, size_t bytes);
+/* Returns false if an import of this many bytes should wait, so that other commands need not. */
+bool sql_let_import(const struct host *host, size_t bytes);
 /* Returns what a read is waiting for: "snapshot", "disk", "copy" or "writer"; or null. */
 const char *row_reads_wait(const struct host *host);
 bool sql_is_locked(const struct host *host); /* Another program has locked the file. */

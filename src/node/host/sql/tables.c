@@ -172,12 +172,10 @@ bool sql_let_propose(const struct host *host)
     return !lacks_rows(host) && rows_file_lets_propose(&host->sql->file, &owner);
 }
 
-bool sql_holds_import(struct host *host, size_t bytes)
+bool sql_let_import(const struct host *host, size_t bytes)
 {
     const struct rows_owner owner = owner_of(host);
-    if (rows_file_lets_import(&host->sql->file, &owner, bytes)) return false;
-    host->sql->has_held_import = true;
-    return true;
+    return rows_file_lets_import(&host->sql->file, &owner, bytes);
 }
 
 bool sql_sync(struct host *host, raft_index index)

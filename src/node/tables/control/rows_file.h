@@ -210,6 +210,8 @@ uint64_t rows_file_reached(const struct rows_file *file, const struct rows_owner
  * needs a file that is not usable. */
 bool rows_file_lets_apply(const struct rows_file *file, const struct rows_owner *owner);
 bool rows_file_lets_propose(const struct rows_file *file, const struct rows_owner *owner);
+/* Returns true if some of the unwritten changes are those of an import. */
+bool rows_file_has_import(const struct rows_file *file);
 /* Returns false if an import of this many bytes should wait for the end of the running write. */
 bool rows_file_lets_import(const struct rows_file *file, const struct rows_owner *owner,
                            size_t bytes);

@@ -63,8 +63,10 @@ describe("commands that are held back", function()
     assert.equal("ok done 4 short", w.n1:answer(last))
   end)
 
-  it("wait for the SQL writers of both followers, but not for one of them", function()
-    local w <close> = world.cluster { settings = { uncommitted_bytes_max = 16000 } }
+  -- Returns a cluster whose followers write no rows. Each command has so many bytes of changes, and
+  -- a node may have 1,000 unwritten.
+  local function with_stalled_followers(bytes)
+    local w = world.cluster { settings = { uncommitted_bytes_max = 16000 } }
     for _, node in ipairs(w.nodes) do
       node.disk.tables = files.tables_file(0, "")
       node:restart()
@@ -73,7 +75,7 @@ describe("commands that are held back", function()
     w:elect "n1"
     w:advance(100)
     for _, node in ipairs(w.nodes) do
-      node.row_changes = base.pack { 0, ("x"):rep(2000) }
+      node.row_changes = base.pack { 0, ("x"):rep(bytes) }
     end
     for _, node in ipairs { w.n2, w.n3 } do
       node.work = function(self)
@@ -81,6 +83,30 @@ describe("commands that are held back", function()
         return job and not (job.tables and job.tables.kind == "write") and w.n1.work(self, 1)
       end
     end
+    return w
+  end
+
+  it("include an import while those writers still have space for other commands", function()
+    local w <close> = with_stalled_followers(440)
+    local import = base.pack { ["$import"] = "\x90" }
+    for _ = 1, 2 do
+      assert.matches("^ok", w.n1:request(import))
+      w:advance(200)
+    end
+    local held = w.n1:submit(import)
+    w:advance(200)
+    assert.is_nil(w.n1:answer(held))
+    for _, node in ipairs(w.nodes) do
+      node.row_changes = nil
+    end
+    assert.matches("^ok done 3", w.n1:request "other")
+    w.n2.work = nil
+    w:settle()
+    assert.matches("^ok done 4", w.n1:answer(held))
+  end)
+
+  it("wait for the SQL writers of both followers, but not for one of them", function()
+    local w <close> = with_stalled_followers(2000)
     assert.equal("ok done 1 a", w.n1:request "a")
     w:advance(200)
     local held = w.n1:submit "b"

@@ -75,6 +75,20 @@ describe("the comparison of rows", function()
     assert.is_true(answered[2])
   end)
 
+  it("asks few questions during an import, because each ends a batch of rows", function()
+    local w <close> = cluster(LONG, LONG, LONG)
+    w:advance(3000)
+    local before = status(w.n1).rows
+    for _, node in ipairs(w.nodes) do
+      node.row_changes = base.pack { 0, ("x"):rep(40000) }
+    end
+    for _ = 1, 20 do
+      w.n1:request(base.pack { ["$import"] = "\x90" })
+      w:advance(500)
+    end
+    assert.is_true(status(w.n1).rows - before < 7)
+  end)
+
   it("is continued by a new leader", function()
     local w <close> = cluster("abcdefghijkl", "abcdefghijkl", "abcdefghijkL")
     w:advance(9000)

@@ -40,8 +40,13 @@
 #define STRETCH_QUICK_US  500000     /* a write this short says little about a stretched one */
 #define STRETCH_BYTES_MAX 6          /* the most that behind_bytes is multiplied by */
 #define READER_US         3600000000 /* how long a reader is remembered */
-#define IMPORT_READER_US  10000000   /* the same during an import */
-#define IMPORT_BYTES_MAX  7          /* STRETCH_BYTES_MAX for an import, which cannot overshoot */
+/* These take the place of READER_US, STRETCH_WRITE_US and STRETCH_BYTES_MAX during an import. It
+ * waits before the limit is reached, so no command has to wait for its writes. */
+#define IMPORT_READER_US 10000000
+#define IMPORT_WRITE_US  10000000
+#define IMPORT_BYTES_MAX 7
+#define IMPORT_WAIT_US   30000000 /* the longest that an import waits for one write */
+#define IMPORT_PAUSE_US  1000000  /* an import that has sent nothing for this long may have ended */
 
 /* ---- the length of a batch ---- */
 
@@ -50,16 +55,15 @@ static uint64_t stretch_of(const struct rows_writes *writes)
     return writes->stretch > 0 ? writes->stretch : 1;
 }
 
-/* Returns true if some of the unwritten changes are those of an import. */
-static bool has_import(const struct rows_writes *writes)
+bool rows_file_has_import(const struct rows_file *file)
 {
-    return writes->first != 0 && writes->imported >= writes->first;
+    return file->writes.first != 0 && file->writes.imported >= file->writes.first;
 }
 
 static uint64_t behind_bytes(const struct rows_file *file, const struct rows_owner *owner)
 {
     const uint64_t stretch = stretch_of(&file->writes);
-    const uint64_t max = has_import(&file->writes) ? IMPORT_BYTES_MAX : STRETCH_BYTES_MAX;
+    const uint64_t max = rows_file_has_import(file) ? IMPORT_BYTES_MAX : STRETCH_BYTES_MAX;
     return owner->behind_bytes * (stretch < max ? stretch : max);
 }
 
@@ -73,7 +77,7 @@ static uint64_t import_bytes(const struct rows_file *file, const struct rows_own
  * during its write. But an import can wait, and its scattered rows gain from a larger batch. */
 static uint64_t batch_bytes(const struct rows_file *file, const struct rows_owner *owner)
 {
-    if (file->writes.stretch > 1 && has_import(&file->writes)) return import_bytes(file, owner);
+    if (file->writes.stretch > 1 && rows_file_has_import(file)) return import_bytes(file, owner);
     return behind_bytes(file, owner) / 2;
 }
 
@@ -82,6 +86,13 @@ static void wait_at_least(struct rows_writes *writes, uint64_t interval_us)
 {
     if (writes->next_us < writes->begun_us + interval_us)
         writes->next_us = writes->begun_us + interval_us;
+}
+
+/* A stretched batch waits for the next rows of an import, however long the last write has taken. */
+static void await_import(struct rows_writes *writes, uint64_t now_us)
+{
+    if (writes->stretch > 1 && writes->next_us < now_us + IMPORT_PAUSE_US)
+        writes->next_us = now_us + IMPORT_PAUSE_US;
 }
 
 /* Call it when a write has ended. A reader may wait for two writes, and then counts once. */
@@ -98,19 +109,22 @@ static void note_reader(struct rows_writes *writes, bool was_scattered, uint64_t
 
 /* Call it when a write has ended. The stretch falls in steps, because commands would stall if
  * behind_bytes fell far below the changes that are already pending. */
-static void adjust_stretch(struct rows_writes *writes, bool was_scattered, uint64_t now_us)
+static void adjust_stretch(struct rows_file *file, bool was_scattered, uint64_t now_us)
 {
+    struct rows_writes *writes = &file->writes;
     note_reader(writes, was_scattered, now_us);
-    const uint64_t from_us = has_import(writes) ? writes->import_stretch_us : writes->stretch_us;
-    if (was_scattered && now_us >= from_us) {
+    const bool is_import = rows_file_has_import(file);
+    if (was_scattered && now_us >= (is_import ? writes->import_stretch_us : writes->stretch_us)) {
+        const uint64_t allowed_us = is_import ? IMPORT_WRITE_US : STRETCH_WRITE_US;
         const uint64_t took_us = now_us - writes->begun_us + 1;
-        const uint64_t affordable = stretch_of(writes) * STRETCH_WRITE_US / took_us;
+        const uint64_t affordable = stretch_of(writes) * allowed_us / took_us;
         const bool is_limited = took_us > STRETCH_QUICK_US && affordable < STRETCH_MAX;
         writes->stretch = is_limited ? affordable : STRETCH_MAX;
     } else {
         writes->stretch /= STRETCH_FALL;
     }
     wait_at_least(writes, stretch_of(writes) * WRITE_INTERVAL_US);
+    if (is_import) await_import(writes, now_us);
 }
 
 /* ---- unwritten changes ---- */
@@ -121,7 +135,10 @@ void writes_append_entry(const struct rows_step *step, struct buffer *out)
     const struct slice record = step->event->record;
     buffer_append_slice(out, step->event->changes);
     if (step->event->changes.size >= BULK_BYTES) wait_at_least(writes, BULK_INTERVAL_US);
-    if (step->event->is_import) writes->imported = step->owner->applied;
+    if (step->event->is_import) {
+        writes->imported = step->owner->applied;
+        await_import(writes, step->owner->now_us);
+    }
     if (record.size == 0) return;
     change_write_record(out, step->owner->applied, record);
     writes->recorded = step->owner->applied;
@@ -165,14 +182,20 @@ bool rows_file_lets_propose(const struct rows_file *file, const struct rows_owne
     return file->state == ROWS_FILE_UNUSED || unwritten_bytes(file) < behind_bytes(file, owner);
 }
 
-/* The first import after the start of a write always passes, so that a flood of commands cannot
- * starve it. */
+/* Unlike commands, an import also waits for a long write. Otherwise it would exceed the changes
+ * that the machine keeps, and commands that read rows would have to wait. It waits only once it has
+ * rows for the next write, so that a flood of commands cannot starve it. */
 bool rows_file_lets_import(const struct rows_file *file, const struct rows_owner *owner,
                            size_t bytes)
 {
     const struct rows_writes *writes = &file->writes;
-    return writes->counted == 0 || writes->pending.size == 0 ||
-           unwritten_bytes(file) + bytes <= import_bytes(file, owner);
+    const uint64_t writing = writes->batch.size > 0 ? writes->batch.size : writes->counted;
+    const bool has_pending =
+        rows_file_has_import(file) && writes->imported > writes->batch_position.index;
+    if (!has_pending || writing == 0 || owner->now_us >= writes->begun_us + IMPORT_WAIT_US)
+        return true;
+    if (writes->batch.size > 0 && writes->queue.size > 0) return false;
+    return writing + writes->pending.size + bytes <= import_bytes(file, owner);
 }
 
 uint64_t rows_file_reached(const struct rows_file *file, const struct rows_owner *owner)
@@ -298,7 +321,7 @@ void writes_on_written(const struct rows_step *step)
     const uint64_t index = job->position.index;
     const bool was_queued = job->size > 0;
 
-    adjust_stretch(writes, step->event->report->was_scattered, step->owner->now_us);
+    adjust_stretch(file, step->event->report->was_scattered, step->owner->now_us);
     buffer_clear(&writes->batch);
     if (was_queued && writes->queue.size > 0) buffer_consume(&writes->queue, sizeof *job);
 
