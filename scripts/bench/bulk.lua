@@ -52,7 +52,7 @@ end
 -- No command waits for the one before, because a long stall would then count only once.
 local function with_visits(c, body)
   local leader, times, sent, failure = c:leader(), {}, 0, nil
-  local idle <close>, before = kit.group(), c.count(leader, "visits")
+  local idle <close>, before = kit.group(), c.count(leader, "guests")
   local function visit()
     sent = sent + 1
     local connection, began = table.remove(idle) or c:client(leader), kit.now()
@@ -70,7 +70,7 @@ local function with_visits(c, body)
     cluster.eventually("each command is answered", function() return #times == sent end)
   end, body)
   c.visits = c.visits + sent
-  if failure or c.count(leader, "visits") ~= before + sent then
+  if failure or c.count(leader, "guests") ~= before + sent then
     kit.problem("%s: a command of another client failed: %s", c.title, failure or "it is lost")
   end
   table.sort(times)

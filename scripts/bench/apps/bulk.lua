@@ -21,7 +21,7 @@ fsm.sql = {
   tables = {
     users = users,
     teams = { columns = { id = "integer" }, key = { "id" } },
-    visits = { columns = { id = "integer" }, key = { "id" } },
+    guests = { columns = { id = "integer" }, key = { "id" } },
   },
   queries = { user = "SELECT * FROM users WHERE id = :id" },
 }
@@ -38,7 +38,7 @@ end
 
 function fsm.commands.add_user(_, user, ctx) ctx.sql.insert("users", user) end
 
-function fsm.commands.visit(_, visit, ctx) ctx.sql.insert("visits", visit) end
+function fsm.commands.visit(_, visit, ctx) ctx.sql.insert("guests", visit) end
 
 function fsm.queries.page(_, args, ctx)
   local rows = {}
