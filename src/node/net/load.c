@@ -279,7 +279,7 @@ static void connected(void *context, struct net_stream *stream)
     fill(connection, uv_hrtime());
 }
 
-static void unreachable(void *context, const char *why)
+static void cannot_connect(void *context, const char *why)
 {
     struct connection *connection = context;
     struct load *load = connection->load;
@@ -294,7 +294,7 @@ static void unreachable(void *context, const char *why)
 
 static void open_connection(struct connection *connection)
 {
-    static const struct net_peer_events events = {.connected = connected, .failed = unreachable};
+    static const struct net_peer_events events = {.connected = connected, .failed = cannot_connect};
     struct load *load = connection->load;
     const struct load_server *server = &load->options.servers[connection->server];
     connection->peer = net_peer_new(load->net, server->host, server->port, 0, &events, connection);

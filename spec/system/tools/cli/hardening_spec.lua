@@ -37,7 +37,7 @@ int main(int count, char **words)
     { "CFLAGS=", "protector fortified relro", 2 },
     { "CFLAGS='-O2 -fPIC'", "protector fortified relro", 2 }, -- as from LuaRocks
     { "RELEASE=1 CFLAGS=", "protector fortified relro", 2 }, -- as for the .deb
-    { "CC=clang", "protector fortified relro", 2, tag = " #extra" },
+    { "CC=clang-22", "protector fortified relro", 2, tag = " #extra" },
     { "OPTIMIZE=-O0", "protector relro", 0 },
     { "SANITIZE=1", "protector relro", 0 },
     { "CFLAGS=-D_FORTIFY_SOURCE=3", "protector fortified relro", 3 },

@@ -116,6 +116,17 @@ describe("the check of the dependencies", function()
     assert.same({ "a C compiler, but no-such-cc cannot build a program." }, problems(text))
   end)
 
+  it("rejects a compiler that is older than GCC 16 and clang 22", function()
+    local older = "-U__GNUC__ -D__GNUC__=15 -U__clang_major__"
+    local text = expect.exit(1, shell.run("CC=cc CFLAGS='%s' scripts/needs", older))
+    assert.matches(
+      "needs a C compiler, but cc is older than GCC 16 and clang 22",
+      text,
+      1,
+      true
+    )
+  end)
+
   it("rejects a C++ library that cannot convert floats", function()
     shell.write(folder .. "/charconv", "")
     local text = expect.exit(1, shell.run("CFLAGS=-I%s scripts/needs", folder))
