@@ -19,6 +19,30 @@ describe("hardening #plain", function()
     assert.equal("protector fortified relro", protections(module))
   end)
 
+  it("clears all of a union whose initialiser names a short member", function()
+    local folder <close> = shell.folder()
+    shell.write(
+      folder.path .. "/main.c",
+      [[
+struct value { int type; union { char flag; long numbers[3]; }; };
+static void assign(struct value *value) { *value = (struct value){.type = 1, .flag = 1}; }
+static void (*volatile call)(struct value *) = assign;
+int main(void)
+{
+    struct value value = {.numbers = {-1, -1, -1}};
+    call(&value);
+    return value.numbers[1] != 0;
+}
+]]
+    )
+    local make = [[env -i PATH="$PATH" F='%s' make -s main --eval '%s']]
+    shell.must(
+      make,
+      folder.path,
+      'main: ; $(CC) $(CFLAGS) -o "$F/main" "$F/main.c" && "$F/main"'
+    )
+  end)
+
   -- The program prints the level of its fortified calls. It is compiled like a file of the server.
   local SOURCE = [[
 #include <stdio.h>

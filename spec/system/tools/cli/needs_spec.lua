@@ -127,6 +127,23 @@ describe("the check of the dependencies", function()
     )
   end)
 
+  it("replaces an old default compiler with a newer one, but not one that CC names", function()
+    shell.write_files(folder, {
+      ["cc"] = "#!/bin/sh\nexit 1\n",
+      ["gcc"] = "#!/bin/sh\nexit 1\n",
+      ["gcc-16"] = "#!/bin/sh\nexit 1\n",
+      ["clang-22"] = "#!/bin/sh\n",
+    })
+    shell.must("chmod +x %s/*", folder)
+    local function chosen(arguments)
+      local command = [[env -i PATH="%s:$PATH" make -s --eval 'cc: ; @echo $(CC)' cc %s]]
+      return shell.must(command, folder, arguments)
+    end
+    assert.equal("clang-22\n", chosen "")
+    assert.equal("clang-22\n", chosen "CC=gcc") -- as from LuaRocks
+    assert.equal(folder .. "/gcc\n", chosen("CC=" .. folder .. "/gcc"))
+  end)
+
   it("rejects a C++ library that cannot convert floats", function()
     shell.write(folder .. "/charconv", "")
     local text = expect.exit(1, shell.run("CFLAGS=-I%s scripts/needs", folder))
