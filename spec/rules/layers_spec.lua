@@ -112,7 +112,7 @@ local LIBRARY_FOLDERS = {
 local PLAIN = {}
 for name in
   (
-    "assert ctype errno float inttypes limits math stdalign stdarg stdbool stddef "
+    "assert ctype errno float inttypes limits math stdarg stdckdint stddef "
     .. "stdatomic stdint stdio stdlib "
     .. "string strings"
   ):gmatch "%S+"

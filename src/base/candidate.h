@@ -5,8 +5,6 @@
 #ifndef MOONCLAVE_BASE_CANDIDATE_H
 #define MOONCLAVE_BASE_CANDIDATE_H
 
-#include <stdbool.h>
-
 /* Returns true if `version` is 1.0.0-rc1, whose level 5 differs from this program's. */
 bool candidate_is_other(const char *version);
 

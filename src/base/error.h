@@ -13,7 +13,6 @@
 #ifndef MOONCLAVE_BASE_ERROR_H
 #define MOONCLAVE_BASE_ERROR_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* clang-format off */

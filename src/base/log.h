@@ -11,7 +11,6 @@
 #ifndef MOONCLAVE_BASE_LOG_H
 #define MOONCLAVE_BASE_LOG_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -149,7 +149,7 @@ uint64_t memory_fraction(unsigned divisor, uint64_t max)
 #define FREE_BYTES_MAX ((size_t)4 << 20)
 
 /* Each free block begins with a pointer to the next block of its list. */
-static _Thread_local struct {
+static thread_local struct {
     void *lists[FREE_LISTS];
     size_t bytes;
 } unused;

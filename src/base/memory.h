@@ -6,7 +6,6 @@
 #ifndef MOONCLAVE_BASE_MEMORY_H
 #define MOONCLAVE_BASE_MEMORY_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -9,7 +9,6 @@
 #ifndef MOONCLAVE_BASE_STDERR_H
 #define MOONCLAVE_BASE_STDERR_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* From now on, stderr_write does not wait. Call it once, before threads start. Programs that do not

@@ -2,7 +2,6 @@
 #ifndef MOONCLAVE_BASE_SUGGEST_H
 #define MOONCLAVE_BASE_SUGGEST_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #define SUGGEST_NAME_MAX 64 /* longer names are not compared */

@@ -67,8 +67,8 @@ static int compare_chunks(const void *a, const void *b)
 
 static const struct chunk *find_chunk(const char *source)
 {
-    static _Thread_local void *chunks;
-    static _Thread_local struct chunk *last;
+    static thread_local void *chunks;
+    static thread_local struct chunk *last;
     if (last != NULL && strcmp(last->source, source) == 0) return last;
 
     struct chunk **found = tfind(&(struct chunk){.source = source}, &chunks, compare_chunks);
@@ -119,9 +119,9 @@ static lua_Hook share(lua_Hook hook)
 
 /* ---- the redirected functions ---- */
 
-extern __typeof__(lua_sethook) __real_lua_sethook, __wrap_lua_sethook;
-extern __typeof__(lua_newstate) __real_lua_newstate, __wrap_lua_newstate;
-extern __typeof__(luaL_newstate) __real_luaL_newstate, __wrap_luaL_newstate;
+extern typeof(lua_sethook) __real_lua_sethook, __wrap_lua_sethook;
+extern typeof(lua_newstate) __real_lua_newstate, __wrap_lua_newstate;
+extern typeof(luaL_newstate) __real_luaL_newstate, __wrap_luaL_newstate;
 
 /* A hook that wants the lines itself, such as the debugger's, keeps them. */
 void __wrap_lua_sethook(lua_State *L, lua_Hook hook, int mask, int count)

@@ -59,7 +59,7 @@ local OPAQUE = {
   host_log_as = true,
   error_set = true,
   sizeof = true,
-  _Static_assert = true,
+  static_assert = true,
 }
 
 -- ---- tokens: { text =, space = the whitespace before it, line = } ----

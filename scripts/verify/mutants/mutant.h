@@ -6,7 +6,6 @@
 #ifndef MOONCLAVE_MUTANT_H
 #define MOONCLAVE_MUTANT_H
 
-#include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 

@@ -7,7 +7,6 @@
 #ifndef MOONCLAVE_BASE_MUTANT_POINTS_H
 #define MOONCLAVE_BASE_MUTANT_POINTS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 extern unsigned mutant_point; /* the mutant that is on; 0: none. From MOONCLAVE_MUTANT */

@@ -51,7 +51,7 @@ static struct {
 
 int LLVMFuzzerRunDriver(int *count, char ***words, int (*one)(const uint8_t *, size_t))
     __attribute__((weak));
-__typeof__(uv_run) __real_uv_run, __wrap_uv_run;
+typeof(uv_run) __real_uv_run, __wrap_uv_run;
 uint64_t __wrap_hash_header(void), __wrap_raft_chunk_checksum(void);
 int __wrap_uv_tcp_connect(void);
 void *__wrap_net_lookup_start(void);

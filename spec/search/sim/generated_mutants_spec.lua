@@ -5,7 +5,6 @@ local shell = require "support.shell"
 
 local PROGRAM = [[
 #include <assert.h>
-#include <stdbool.h>
 #include <stdio.h>
 
 static void host_log(const char *text) { (void)text; }
@@ -46,7 +45,14 @@ describe("the generator of mutants", function()
   local function built(name, source, more)
     write(("%s/%s.c"):format(folder, name), source .. MAIN)
     local printed = output(
-      ("cc -w -I%s -o %s/%s %s/%s.c %s"):format(folder, folder, name, folder, name, more or "")
+      ("$(scripts/needs --cc) -std=c23 -w -I%s -o %s/%s %s/%s.c %s"):format(
+        folder,
+        folder,
+        name,
+        folder,
+        name,
+        more or ""
+      )
     )
     assert.equal("", printed)
     return ("%s/%s"):format(folder, name)

@@ -16,7 +16,6 @@
 #include "base/error.h"
 #include "base/level.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* The maximum nesting depth of a value at each compatibility level. Code that is not replicated,

@@ -25,7 +25,6 @@
 #include "base/error.h"
 #include "base/level.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* clang-format off */

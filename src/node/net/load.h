@@ -15,7 +15,6 @@
 #include "base/msgpack/mp.h"
 #include "node/secure/secret.h"
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

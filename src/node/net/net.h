@@ -25,7 +25,6 @@
 #include "base/error.h"
 #include "node/secure/tls.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/queue.h>
 #include <uv.h>

@@ -6,7 +6,6 @@
 #include "base/error.h"
 #include "base/settings/settings.h"
 
-#include <stdbool.h>
 #include <stddef.h>
 
 /* The exit codes of the program, which `moonclave help` lists. */

@@ -10,8 +10,6 @@
 
 #include "base/buffer.h"
 
-#include <stdbool.h>
-
 struct lua_State;
 
 /* Creates the state and loads the tables. Aborts if that fails, which means that the program is

@@ -3,8 +3,6 @@
 #ifndef MOONCLAVE_NODE_SECURE_PEM_H
 #define MOONCLAVE_NODE_SECURE_PEM_H
 
-#include <stdbool.h>
-
 /* Returns why the file does not have a private key, if `is_key`, or else a certificate. The text is
  * static. Returns null if the file cannot be opened, or seems to have what it should. */
 const char *pem_explain(const char *path, bool is_key);

@@ -41,8 +41,8 @@ struct system_file {
     uint64_t counted_bytes; /* its part of temporary_bytes */
 };
 
-static _Thread_local bool limits_temporary;
-static _Thread_local uint64_t temporary_bytes; /* of the open files, written under that limit */
+static thread_local bool limits_temporary;
+static thread_local uint64_t temporary_bytes; /* of the open files, written under that limit */
 
 static sqlite3_file *below(sqlite3_file *file)
 {
@@ -51,7 +51,7 @@ static sqlite3_file *below(sqlite3_file *file)
 
 /* ---- recognizing a stalled disk ---- */
 
-static _Thread_local _Atomic unsigned *disk_calls; /* null: this thread's are not counted */
+static thread_local _Atomic unsigned *disk_calls; /* null: this thread's are not counted */
 
 void store_count_disk_calls(_Atomic unsigned *counter)
 {

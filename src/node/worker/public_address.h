@@ -2,7 +2,6 @@
 #ifndef MOONCLAVE_NODE_WORKER_PUBLIC_ADDRESS_H
 #define MOONCLAVE_NODE_WORKER_PUBLIC_ADDRESS_H
 
-#include <stdbool.h>
 #include <sys/socket.h>
 
 /* Returns true for a globally reachable unicast address of IPv4 or IPv6 (RFC 6890). An IPv4 address

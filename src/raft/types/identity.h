@@ -11,7 +11,6 @@
 #include "base/format.h"
 #include "base/level.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define ID_MAX      64  /* an id is 1 to 64 letters, digits, - _ . */

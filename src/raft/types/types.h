@@ -15,7 +15,6 @@
 #include "raft/types/identity.h"
 #include "raft/types/provenance.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 

@@ -8,7 +8,6 @@
 #ifndef MOONCLAVE_REPLICATED_CODECS_JSON_TOKENS_H
 #define MOONCLAVE_REPLICATED_CODECS_JSON_TOKENS_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

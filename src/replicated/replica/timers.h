@@ -24,7 +24,6 @@
 #ifndef MOONCLAVE_REPLICATED_REPLICA_TIMERS_H
 #define MOONCLAVE_REPLICATED_REPLICA_TIMERS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define BUDGET_MS 500

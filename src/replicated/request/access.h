@@ -12,7 +12,6 @@
 #include "base/buffer.h"
 #include "base/shares.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Each role includes those before it. UNSET: no role was assigned, which is a bug. */

@@ -9,12 +9,12 @@
 #define BYTES_MAX (2 * RECORD_SIZE_MAX)
 #define HEAD_MAX  9 /* bytes of msgpack for a number, or before a string */
 
-_Static_assert(TABLE_SIZE + (STATE_RECORD_KEYS_MAX + 1) * RUN_SIZE > RECORD_SIZE_MAX,
-               "a table with too many keys must be too large for a record");
-_Static_assert(RECORD_SIZE_MAX < 1 << 11 &&
-                   RECORD_SIZE_MAX / (RECORD_SIZE + RECORD_FIELD_SIZE) + 1 < 1 << 7 &&
-                   RECORD_SIZE_MAX * ITEM_BYTES / RECORD_FIELD_SIZE < 1 << 13,
-               "see struct packed");
+static_assert(TABLE_SIZE + (STATE_RECORD_KEYS_MAX + 1) * RUN_SIZE > RECORD_SIZE_MAX,
+              "a table with too many keys must be too large for a record");
+static_assert(RECORD_SIZE_MAX < 1 << 11 &&
+                  RECORD_SIZE_MAX / (RECORD_SIZE + RECORD_FIELD_SIZE) + 1 < 1 << 7 &&
+                  RECORD_SIZE_MAX * ITEM_BYTES / RECORD_FIELD_SIZE < 1 << 13,
+              "see struct packed");
 
 /* The counts of a record, at all depths. */
 struct totals {

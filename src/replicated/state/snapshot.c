@@ -22,6 +22,8 @@
 
 #include "base/memory.h"
 
+#include <stdckdint.h>
+
 #define ITEM_WORK   32u
 #define LONG_STRING 65536u
 
@@ -126,14 +128,13 @@ static struct state_node **tree_of(struct overlay *overlay, struct state_key key
  * that would overflow, which means that the key was added later. */
 static bool to_original(const struct overlay *overlay, struct state_key *key)
 {
-    return !overlay || key->is_string ||
-           !__builtin_add_overflow(key->integer, overlay->turned, &key->integer);
+    return !overlay || key->is_string || !ckd_add(&key->integer, key->integer, overlay->turned);
 }
 
 /* The opposite of to_original. A key that would overflow becomes the first or the last integer. */
 static struct state_key current_key(const struct overlay *overlay, struct state_key key)
 {
-    if (!key.is_string && __builtin_sub_overflow(key.integer, overlay->turned, &key.integer))
+    if (!key.is_string && ckd_sub(&key.integer, key.integer, overlay->turned))
         key.integer = overlay->turned > 0 ? INT64_MIN : INT64_MAX;
     return key;
 }

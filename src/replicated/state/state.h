@@ -28,7 +28,6 @@
 #include "base/error.h"
 #include "base/msgpack/mp.h" /* VALUE_DEPTH_MAX */
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -13,7 +13,7 @@ struct cached {
     struct buffer key, value;
 };
 
-static _Thread_local struct {
+static thread_local struct {
     struct cached *first;
     size_t count, bytes;
     size_t users; /* the calls of cache_open whose Lua states still exist */

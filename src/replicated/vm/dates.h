@@ -4,7 +4,6 @@
 #define MOONCLAVE_REPLICATED_VM_DATES_H
 
 #include <lua.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Sets `date` and `time` in the field `name` of the table on top, and creates that field if it is

@@ -13,7 +13,6 @@
 #include "base/buffer.h"
 #include "base/error.h"
 
-#include <stdbool.h>
 #include <stddef.h>
 
 struct lua_State;

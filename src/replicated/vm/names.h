@@ -9,7 +9,6 @@
 #ifndef MOONCLAVE_REPLICATED_VM_NAMES_H
 #define MOONCLAVE_REPLICATED_VM_NAMES_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 struct lua_State;

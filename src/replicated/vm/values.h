@@ -15,7 +15,6 @@
 #include "replicated/state/state.h"
 
 #include <lua.h>
-#include <stdbool.h>
 
 /* Returns the string at `index`, borrowed from the stack; its data is null for other types. A
  * number becomes a string. */

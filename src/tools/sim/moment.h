@@ -10,7 +10,6 @@
 #include "base/buffer.h"
 #include "replicated/request/request.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* Only the simulator sees their fields. */

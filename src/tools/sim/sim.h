@@ -14,7 +14,6 @@
 #include "replicated/request/request.h"
 #include "tools/sim/moment.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define SIM_CLIENTS_MAX 28

@@ -21,9 +21,9 @@
 #include "base/msgpack/mp.h"
 #include "raft/types/snapshot_meta.h"
 
-_Static_assert(sizeof(void *) != 8 ||
-                   (sizeof(struct raft) == 2168 && sizeof(struct raft_peer) == 368),
-               "the core has other fields now: save them in this file, and correct these sizes");
+static_assert(sizeof(void *) != 8 ||
+                  (sizeof(struct raft) == 2168 && sizeof(struct raft_peer) == 368),
+              "the core has other fields now: save them in this file, and correct these sizes");
 
 #define GARBAGE 77
 #define COUNTER 1000 /* the value of a counter after loading */
@@ -106,7 +106,7 @@ static struct raft_id server_id(struct codec *codec, struct raft_id id)
     return id_of_server((unsigned)number(codec, server_of_id(&id)));
 }
 
-#define NUMBER(field)         ((field) = (__typeof__(field))number(codec, field))
+#define NUMBER(field)         ((field) = (typeof(field))number(codec, field))
 #define PAST_TIME(field)      ((field) = past_time(codec, field))
 #define DEADLINE(field)       ((field) = deadline(codec, field))
 #define PENDING(field)        ((field) = pending(codec, field))

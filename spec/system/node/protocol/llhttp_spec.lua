@@ -22,7 +22,8 @@ describe("a build against llhttp #extra", function()
     -- llhttp 9 has only the strict mode of llhttp 8. The linker prefers this parser.c to the one in
     -- the archive.
     shell.must(
-      [[env -u LD_PRELOAD cc -shared -fPIC -D_GNU_SOURCE -DMOONCLAVE_LLHTTP -DLLHTTP_STRICT_MODE=1 -Isrc \
+      [[unset LD_PRELOAD; $(scripts/needs --cc) -std=c23 -shared -fPIC -D_GNU_SOURCE \
+      -DMOONCLAVE_LLHTTP -DLLHTTP_STRICT_MODE=1 -Isrc \
       -I'%s' -o '%s/http.so' src/node/protocol/http/parser.c '%s'/*.c '%s/native/http.o' '%s/libmoonclave.a' \
       $(pkg-config --libs simdjson openssl zlib) -lstdc++ -lm]],
       include,

@@ -11,8 +11,8 @@ static const char *date_line(const struct web_connection *connection)
 {
     static const char days[] = "SunMonTueWedThuFriSat";
     static const char months[] = "JanFebMarAprMayJunJulAugSepOctNovDec";
-    static _Thread_local char line[96];
-    static _Thread_local time_t line_s;
+    static thread_local char line[96];
+    static thread_local time_t line_s;
     const time_t now_s = (time_t)(host_wall_ms(connection->base.server->host) / 1000);
     if (now_s != line_s) {
         struct tm date;
@@ -36,7 +36,7 @@ void stamp_request(struct web_connection *connection)
 
 const char *stamp_headers(const struct web_connection *connection)
 {
-    static _Thread_local char lines[160];
+    static thread_local char lines[160];
     char *end = stpcpy(lines, date_line(connection));
     end = stpcpy(end, "x-request-id: ");
     end = stpcpy(end, connection->id);

@@ -10,7 +10,6 @@
 #define MOONCLAVE_NODE_STORE_INSPECT_VFS_OVERLAY_H
 
 #include <sqlite3.h>
-#include <stdbool.h>
 
 /* Returns the overlay over SQLite's default VFS. The first call registers it under its own name. Do
  * not free it. */

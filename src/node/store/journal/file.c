@@ -172,7 +172,7 @@ enum error_code journal_file_grow(struct store *store, uint32_t number, uint32_t
                                   struct error *error)
 {
     /* never written, so it takes no memory */
-    static _Alignas(JOURNAL_ALIGNMENT) uint8_t zeros[ZEROS_SIZE];
+    static alignas(JOURNAL_ALIGNMENT) uint8_t zeros[ZEROS_SIZE];
     struct journal_slot *slot = journal_slot(store, number);
     assert(size > slot->size);
 

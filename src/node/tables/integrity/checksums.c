@@ -67,8 +67,8 @@ struct checked {
 };
 
 static const uint8_t zeros[SQL_PAGE_BYTES];
-static _Thread_local char damage[128];
-static _Thread_local bool has_damage;
+static thread_local char damage[128];
+static thread_local bool has_damage;
 
 static struct checked *checked_of(const sqlite3_file *file)
 {
@@ -445,7 +445,7 @@ static int checked_open(sqlite3_vfs *base, const char *name, sqlite3_file *file,
 void sql_vfs_init(struct sql_vfs *vfs, sqlite3_vfs *below, int page_bytes)
 {
     assert(page_bytes <= SQL_PAGE_BYTES);
-    assert(below->szOsFile % (int)_Alignof(struct checked) == 0);
+    assert(below->szOsFile % (int)alignof(struct checked) == 0);
     *vfs = (struct sql_vfs){.base = *below, .below = below, .page_bytes = page_bytes};
     snprintf(vfs->name, sizeof vfs->name, "checked-%p", (void *)vfs);
     vfs->base.zName = vfs->name;

@@ -10,7 +10,6 @@
 #include "node/tables/integrity/frames.h"
 
 #include <sqlite3.h>
-#include <stdbool.h>
 #include <stdint.h>
 
 #define SQL_PAGE_BYTES    4096

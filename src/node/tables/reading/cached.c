@@ -94,7 +94,7 @@ static int cached_open(sqlite3_vfs *base, const char *name, sqlite3_file *file, 
 void sql_cached_init(struct sql_cached_vfs *vfs)
 {
     *vfs = (struct sql_cached_vfs){.base = *store_vfs(NULL), .descriptors = {-1, -1}};
-    assert(vfs->base.szOsFile % (int)_Alignof(struct cached) == 0);
+    assert(vfs->base.szOsFile % (int)alignof(struct cached) == 0);
     vfs->base.szOsFile += (int)sizeof(struct cached);
     vfs->base.xOpen = cached_open;
 }

@@ -10,7 +10,6 @@
 #define MOONCLAVE_NODE_TABLES_READING_CACHED_H
 
 #include <sqlite3.h>
-#include <stdbool.h>
 
 struct sql_cached_vfs {
     sqlite3_vfs base;

@@ -3,7 +3,6 @@
 
 #include "base/memory.h"
 
-#include <stdbool.h>
 #include <stdio.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
@@ -24,7 +23,7 @@ struct start {
 };
 
 /* of this thread, if select_stack_start has started it */
-static _Thread_local size_t stack_bytes = STACK_BYTES_MIN;
+static thread_local size_t stack_bytes = STACK_BYTES_MIN;
 
 /* Returns true if Linux charges all of a stack to the machine's memory, even if it is not used. */
 static bool is_overcommit_strict(void)

@@ -10,7 +10,6 @@
 #ifndef MOONCLAVE_REPLICATED_REPLICA_SESSIONS_KEY_INDEX_H
 #define MOONCLAVE_REPLICATED_REPLICA_SESSIONS_KEY_INDEX_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -38,7 +38,6 @@
 #include <lauxlib.h>
 #include <lua.h>
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <time.h>

@@ -8,8 +8,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-_Static_assert(FLT_EVAL_METHOD == 0 && sizeof(lua_Number) == 8 && sizeof(lua_Integer) == 8,
-               "replicas need 64-bit numbers without excess precision");
+static_assert(FLT_EVAL_METHOD == 0 && sizeof(lua_Number) == 8 && sizeof(lua_Integer) == 8,
+              "replicas need 64-bit numbers without excess precision");
 
 #define STEPS_PER_CALL 400 /* A call of MPFR takes some microseconds. */
 
@@ -70,7 +70,7 @@ static double charged_power(struct budget *budget, double x, double y)
     return NAN;
 }
 
-static _Thread_local struct budget *running;
+static thread_local struct budget *running;
 
 struct budget *numbers_use(struct budget *budget)
 {

@@ -12,7 +12,6 @@
 #include "base/buffer.h"
 
 #include <lua.h>
-#include <stdbool.h>
 
 #define PATTERN_CAPTURES_MAX 32
 /* No pattern of up to this many bytes is "too complex". That takes 200 levels of recursion, of

@@ -17,7 +17,6 @@
 
 #include "base/buffer.h"
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct vfs_lossy;

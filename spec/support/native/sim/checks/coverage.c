@@ -55,7 +55,7 @@ enum {
     CELLS_ADMIN = CELLS_FAULT + FAULTS * 2,
     CELLS = CELLS_ADMIN + ACTIONS * ADMIN_OUTCOMES
 };
-_Static_assert(CELLS <= SIM_CELLS, "counts.h: SIM_CELLS");
+static_assert(CELLS <= SIM_CELLS, "counts.h: SIM_CELLS");
 
 static enum received received_of(const struct raft_message *message)
 {

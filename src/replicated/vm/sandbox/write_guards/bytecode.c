@@ -35,7 +35,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-_Static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
+static_assert(LUA_VERSION_NUM == 504, "the instructions are those of Lua 5.4");
 
 enum {
     MOVE = 0,

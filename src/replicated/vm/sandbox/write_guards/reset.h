@@ -12,7 +12,6 @@
 #define MOONCLAVE_REPLICATED_VM_SANDBOX_WRITE_GUARDS_RESET_H
 
 #include <lua.h>
-#include <stdbool.h>
 
 /* ---- origins.c: which module has created a value ---- */
 

@@ -7,7 +7,7 @@
 /* This is more than the slots that Lua keeps for itself, also after an overflow. */
 #define SLOTS_SLACK 256
 
-_Static_assert(LUAI_MAXSTACK >= 5 * SLOTS_MAX, "a command cannot reach the limit of Lua's stack");
+static_assert(LUAI_MAXSTACK >= 5 * SLOTS_MAX, "a command cannot reach the limit of Lua's stack");
 
 /* Counts the slots of all frames. The time grows with the square of the number of frames. */
 static uint64_t count_slots(lua_State *L)

@@ -13,7 +13,6 @@
 #define MOONCLAVE_REPLICATED_VM_SANDBOX_WRITE_GUARDS_STACK_H
 
 #include <lua.h>
-#include <stdbool.h>
 
 #define CALLS_MAX 10000  /* The maximum number of nested calls. */
 #define SLOTS_MAX 200000 /* The maximum number of stack slots at a tick. */

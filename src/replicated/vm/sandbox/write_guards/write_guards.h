@@ -30,7 +30,6 @@
 #define MOONCLAVE_REPLICATED_VM_SANDBOX_WRITE_GUARDS_WRITE_GUARDS_H
 
 #include <lua.h>
-#include <stdbool.h>
 
 #define NEWINDEX_CHAIN_MAX 2000 /* Lua follows a chain of __newindex up to this length. */
 
