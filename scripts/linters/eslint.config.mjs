@@ -4,11 +4,11 @@ import { createRequire } from "node:module";
 const load = createRequire(new URL("../../build/linters/", import.meta.url));
 const globals = load("globals");
 
-export default [
+export default load("eslint/config").defineConfig(
   load("@eslint/js").configs.recommended,
   { languageOptions: { globals: { ...globals.browser, ...globals.node } } },
-  ...load("typescript-eslint").config({
+  {
     files: ["**/*.ts", "**/*.mts"],
     extends: load("typescript-eslint").configs.recommended,
-  }),
-];
+  },
+);

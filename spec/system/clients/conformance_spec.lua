@@ -142,9 +142,9 @@ describe("every client library #extra", function()
     function()
       shell.must(
         "cd '%s' && cp node_modules/moonclave/client.* . && mv client.js source.mjs"
-          .. " && '%s/build/typescript/node_modules/.bin/tsc' --noEmit --module nodenext"
-          .. " --target es2022 --skipDefaultLibCheck --allowJs --checkJs --strict false"
-          .. " types.mts source.mjs",
+          .. " && '%s/build/linters/node_modules/typescript-7/bin/tsc' --noEmit"
+          .. " --module nodenext --target esnext --skipDefaultLibCheck --allowJs --checkJs"
+          .. " --strict false types.mts source.mjs",
         folder,
         shell.here
       )

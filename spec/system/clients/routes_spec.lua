@@ -95,7 +95,8 @@ describe("declared routes #extra", function()
       })
       local _, output = shell.run(
         "cd '%s' && '%s/build/clients/node_modules/.bin/swagger-typescript-api' >/dev/null"
-          .. " --path openapi.json && '%s/build/typescript/node_modules/.bin/tsc' --strict"
+          .. " generate --path openapi.json"
+          .. " && '%s/build/linters/node_modules/typescript-7/bin/tsc' --strict"
           .. " --module nodenext --target es2022 --skipDefaultLibCheck main.ts && node main.js",
         c.folder,
         shell.here,

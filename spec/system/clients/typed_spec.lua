@@ -100,7 +100,7 @@ describe("moonclave types", function()
     local folder <close> = project("typescript", "d.ts")
     shell.write(folder.path .. "/results.mts", real_results())
     local _, output = shell.run(
-      "cd '%s' && '%s/build/typescript/node_modules/.bin/tsc' --noEmit --strict"
+      "cd '%s' && '%s/build/linters/node_modules/typescript-7/bin/tsc' --noEmit --strict"
         .. " --module nodenext --target es2022 --skipDefaultLibCheck *.mts",
       folder,
       shell.here

@@ -4,10 +4,11 @@
 const crypto = require("node:crypto");
 const http = require("node:http");
 const { text } = require("node:stream/consumers");
+const { Provider } = require("oidc-provider");
 
 const [port, audience, ...redirects] = process.argv.slice(2);
 const issuer = `http://127.0.0.1:${port}`, ownRedirect = `${issuer}/spec/callback`, resource = "urn:spec:app";
-let Provider, provider, serve, keys = [], keyFetches = 0;
+let provider, serve, keys = [], keyFetches = 0;
 
 // Starts to sign with a new key. The old ones stay in the key set if `keep` is true.
 function changeKeys(keep) {
@@ -76,8 +77,5 @@ async function handle(request, response) {
   return serve(request, response);
 }
 
-import(require.resolve("oidc-provider")).then(module => {
-  Provider = module.default;
-  changeKeys(false);
-  http.createServer(handle).listen(port, "127.0.0.1");
-});
+changeKeys(false);
+http.createServer(handle).listen(port, "127.0.0.1");

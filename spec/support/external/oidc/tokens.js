@@ -1,10 +1,10 @@
 // Tokens by jose, for specs.
 //   node tokens.js make ISSUER AUDIENCE   prints a key set, then a line "NAME TOKEN" for each kind of valid token
 //   node tokens.js check [ALGORITHM PUBLIC_KEY_FILE TOKEN] ...   prints the claim sub of each, or fails
-globalThis.crypto ??= require("node:crypto").webcrypto; // Node.js 18 does not have this global
 const fs = require("node:fs");
+const jose = require("jose");
 
-async function make(jose, iss, aud) {
+async function make(iss, aud) {
   const keys = [], pairs = {}, lines = [], exp = Math.floor(Date.now() / 1000) + 3600;
   async function sign(name, alg, key, claims, header) {
     const token = new jose.SignJWT({ iss, aud, exp, sub: name, ...claims }).setProtectedHeader({ alg, ...header });
@@ -27,7 +27,7 @@ async function make(jose, iss, aud) {
   console.log([JSON.stringify({ keys }), ...lines].join("\n"));
 }
 
-async function check(jose, ...list) {
+async function check(...list) {
   while (list.length > 0) {
     const [alg, file, token] = list.splice(0, 3), text = fs.readFileSync(file, "utf8");
     const key = alg === "HS256" ? Buffer.from(text) : await jose.importSPKI(text, alg);
@@ -35,4 +35,4 @@ async function check(jose, ...list) {
   }
 }
 
-import(require.resolve("jose")).then(jose => ({ make, check })[process.argv[2]](jose, ...process.argv.slice(3)));
+({ make, check })[process.argv[2]](...process.argv.slice(3));

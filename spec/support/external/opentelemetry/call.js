@@ -1,12 +1,17 @@
 // Usage: node call.js PORT. Starts a service, and asks the route /call/:port at PORT to call it.
 // Only the OpenTelemetry SDK writes and reads the trace context. Prints the spans of the client and
 // the service, and the response's headers, as JSON.
-const { SpanKind } = require("@opentelemetry/api");
+const { SpanKind, context, propagation, trace } = require("@opentelemetry/api");
+const { AsyncLocalStorageContextManager } = require("@opentelemetry/context-async-hooks");
+const { W3CTraceContextPropagator } = require("@opentelemetry/core");
 const { HttpInstrumentation } = require("@opentelemetry/instrumentation-http");
-const sdk = require("@opentelemetry/sdk-trace-node");
+const sdk = require("@opentelemetry/sdk-trace");
 
 const exporter = new sdk.InMemorySpanExporter();
-new sdk.NodeTracerProvider({ spanProcessors: [new sdk.SimpleSpanProcessor(exporter)] }).register();
+const spanProcessors = [new sdk.SimpleSpanProcessor({ exporter })];
+trace.setGlobalTracerProvider(new sdk.TracerProvider({ spanProcessors }));
+context.setGlobalContextManager(new AsyncLocalStorageContextManager());
+propagation.setGlobalPropagator(new W3CTraceContextPropagator());
 new HttpInstrumentation().enable();
 const http = require("http"); // The instrumentation patches the module while it loads.
 
