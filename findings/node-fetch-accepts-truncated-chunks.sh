@@ -2,6 +2,7 @@
 # Node.js 20.20.2: fetch accepts a chunked response that lacks its last chunk, if the response has
 # the header "Connection: close". RFC 9112 (section 8) calls such a response incomplete, and the
 # module node:http reports an error. A download from a server that stops midway thus looks whole.
+# In Node.js 26.15.1, fetch fails in both cases.
 #
 #   keep-alive: fetch fails, node:http fails
 #   close: fetch returns "half", node:http fails

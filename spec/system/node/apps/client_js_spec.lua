@@ -49,6 +49,7 @@ describe("/v1/client.js", function()
     local leader = c:leader()
     local words = {
       "--expose-gc",
+      "--test-reporter=tap",
       "spec/system/node/apps/client_js.mjs",
       c.folder .. "/client.mjs",
       secret.operator(c.folder .. "/secret"),
