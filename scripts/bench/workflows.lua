@@ -3,10 +3,8 @@
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
 local restate_cluster = require "scripts.bench.workflows.restate"
-local shell = require "support.shell"
 local shop = require "support.workloads.shop"
 local systems = require "scripts.bench.support.systems"
-local uv = require "luv"
 
 local options = kit.options {
   { "kills", 30, "how often the leader is killed in `orders`" },
@@ -14,7 +12,6 @@ local options = kit.options {
   { "clients", 256, "how many workflows are under way at once in `orders` and `restate`" },
 }
 local APP, PACKAGES = "scripts/bench/workflows", "build/workflows/node_modules"
-local NODE = uv.fs_realpath "build/workflows/node/bin/node" or "node"
 local notes, details = { { "", "measured" } }, {}
 
 local function note(title, figure) table.insert(notes, { title, figure }) end
@@ -198,7 +195,7 @@ local function steps_in_node(c, system, port)
   local process = cluster.process("env", {
     "NODE_PATH=" .. PACKAGES,
     "RESTATE_LOGGING=WARN",
-    NODE,
+    "node",
     APP .. "/steps.js",
     system,
     tostring(port),
@@ -216,10 +213,6 @@ end
 
 local function round_of_restate()
   local c <close> = restate_cluster(PACKAGES)
-  assert(
-    tonumber(shell.must("%s --version", shell.quote(NODE)):match "%d+") >= 22,
-    "Restate's SDK needs Node.js 22"
-  )
   local port = cluster.free_port(c.claims)
   local _ <close> = steps_in_node(c, "restate", port)
   c:start():register(port)

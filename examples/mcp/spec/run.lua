@@ -5,7 +5,6 @@ local secret = require "moonclave.secret"
 local shell = require "support.shell"
 
 local APP, PACKAGES = shell.here .. "/examples/mcp", shell.here .. "/build/mcp"
-local NODE = shell.has "build/mcp/node/bin/node" and PACKAGES .. "/node/bin/node" or "node"
 local LIMIT_MS = 600000
 local BOOKINGS = 6 -- as in client.cjs
 
@@ -23,7 +22,7 @@ function sections.conformance(folder)
   local c <close> = cluster.started { app = folder .. "/app", stable = true, patient = true }
   local suite = PACKAGES .. "/node_modules/.bin/conformance"
   local words = { suite, "server", "--suite", "all", "--url", url(c, "n1") .. "/mcp" }
-  return cluster.execute(NODE, words, { cwd = folder, limit_ms = LIMIT_MS })
+  return cluster.execute("node", words, { cwd = folder, limit_ms = LIMIT_MS })
 end
 
 -- Returns a copy of the example in which `book` has a typo after its question.
@@ -49,7 +48,7 @@ function sections.kills(folder, count)
 
   local words = {
     "NODE_PATH=" .. PACKAGES .. "/node_modules",
-    NODE,
+    "node",
     "examples/mcp/spec/client.cjs",
     token "write",
   }

@@ -5,10 +5,8 @@ local shell = require "support.shell"
 local RUN = "lua5.4 examples/mcp/spec/run.lua %s"
 
 describe("examples/mcp on real nodes #extra", function()
-  local has_node = shell.has "build/mcp/node/bin/node"
-    or shell.run "node --version | grep -qE '^v(2[2-9]|[3-9][0-9])'" == 0
-  if not has_node or not shell.has "build/mcp/node_modules/.bin/conformance" then
-    return pending "needs Node.js 22, and the packages that scripts/deps --mcp installs"
+  if not shell.has "build/mcp/node_modules/.bin/conformance" then
+    return pending "needs the packages that scripts/deps --mcp installs"
   end
 
   it("passes the whole conformance suite", function()

@@ -4,9 +4,8 @@ local shell = require "support.shell"
 local RUN = "lua5.4 examples/streams/spec/run.lua %s"
 
 describe("examples/streams on real nodes #extra", function()
-  local has_node = shell.run "node --version | grep -q '^v[2-9][0-9]'" == 0
-  if not has_node or not shell.has "build/streams/node_modules/.bin/vitest" then
-    return pending "needs Node.js 20, and the packages that scripts/deps --streams installs"
+  if not shell.has "build/streams/node_modules/.bin/vitest" then
+    return pending "needs the packages that scripts/deps --streams installs"
   end
 
   it("passes some parts of the conformance suite that have no short deadlines", function()
