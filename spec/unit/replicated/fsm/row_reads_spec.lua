@@ -312,3 +312,56 @@ describe("ctx.sql", function()
     end)
   end
 end)
+
+describe("the unwritten rows of a table", function()
+  local COUNT = 70 -- so that some tables share a bit (table_bit in rows/overlay/map.c)
+  local APP = [[
+local tables = {}
+local function declare(name, from)
+  tables[name] = { key = { "id" }, columns = { id = "integer" }, renamed_from = from }
+end
+for i = 11, %d do declare("t" .. i) end
+%s
+local function run(_, code, ctx) return assert(load("local sql = ... " .. code))(ctx.sql) end
+return { sql = { tables = tables }, commands = { run = run } }]]
+  local machine, index
+
+  local function with(text) return fsm.bundle { ["fsm.lua"] = APP:format(COUNT + 10, text) } end
+  local function entry()
+    index = index + 1
+    return { index = index }
+  end
+  local function run(code, ...) return machine:apply(entry(), "run", code:format(...)) end
+  local function assert_row(name, id)
+    local code, row = run("return sql.get(%q, { id = %d })", name, id)
+    assert.same({ "ok", { id = id } }, { code, row })
+  end
+
+  before_each(function()
+    machine, index = fsm.new(), 0
+    assert.equal("ok", machine:load(with "", {}, entry()))
+    local FILL = "for i = 11, %d do sql.put('t' .. i, { id = i }) end"
+    assert.equal("ok", (run(FILL, COUNT + 10)))
+    assert_row("t12", 12)
+  end)
+
+  it("are found after other tables were read", function()
+    for i = COUNT + 10, 11, -1 do
+      assert_row("t" .. i, i)
+    end
+  end)
+
+  it("are found after a deploy has changed the order of the tables", function()
+    local RENAME = "tables.t40 = nil declare('b', 't40') declare 'a'"
+    assert.equal("ok", (machine:upgrade(with(RENAME), entry())))
+    assert_row("b", 40)
+    assert_row("t12", 12)
+    assert_row("t11", 11)
+  end)
+
+  it("are found after a command that has deleted them fails", function()
+    local FAIL = "sql.delete('t20', 'all') assert(not sql.get('t20', { id = 20 })) error 'no'"
+    assert.matches(": no$", select(2, run(FAIL)).message)
+    assert_row("t20", 20)
+  end)
+end)

@@ -293,6 +293,7 @@ void overlay_end_schema(struct overlay *overlay, struct slice schema)
     buffer_append_slice(&old.bytes, schema);
     rows_parse_schema(buffer_slice(&old.bytes), &old.tables);
     buffer_append(&overlay->schemas, &old, sizeof old);
+    overlay->tables = 0; /* Otherwise a new table would inherit the bit of one that was read. */
     gaps_clear(&overlay->gaps);
     overlay_clear_map(overlay);
 }
