@@ -12,8 +12,8 @@
  * So a pass hardly pauses once it has read this multiple of the size that the file had at first. */
 #define HURRY_FACTOR   2
 #define HURRY_PAUSE_US 5000
-/* Each question ends a batch of rows early, so an import adds these election timeouts to a pause.
- */
+/* An import adds this many election timeouts to a pause, because each question ends its batch of
+ * rows early. */
 #define IMPORT_TIMEOUTS 30
 
 static void ask(struct host *host, enum range_purpose purpose, struct slice cursor, uint64_t limit)

@@ -123,7 +123,7 @@ void sql_applied(struct host *host, const struct raft_entry *entry)
     const struct machine *machine = &host->machine;
     if (!host->replica.has_sql || host->ports.tables == NULL) return;
     struct rows_event event = {.type = ROWS_EVENT_APPLIED, .changes = host->replica.changes};
-    event.is_import = import_is(entry->payload.bytes);
+    event.is_import = event.changes.size > 0 && import_is(entry->payload.bytes);
     if (machine->reads != NULL && host->replica.app_loaded)
         event.record = machine->reads(machine->context, host->replica.applied);
     if (event.changes.size > 0) note_changed_tables(host, event.changes);

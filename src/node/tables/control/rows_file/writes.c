@@ -40,11 +40,10 @@
 #define STRETCH_QUICK_US  500000     /* a write this short says little about a stretched one */
 #define STRETCH_BYTES_MAX 6          /* the most that behind_bytes is multiplied by */
 #define READER_US         3600000000 /* how long a reader is remembered */
-/* These take the place of READER_US, STRETCH_WRITE_US and STRETCH_BYTES_MAX during an import. It
- * waits before the limit is reached, so no command has to wait for its writes. */
-#define IMPORT_READER_US 10000000
-#define IMPORT_WRITE_US  10000000
-#define IMPORT_BYTES_MAX 7
+/* An import can have larger batches, because it stops short of the limit that delays commands. */
+#define IMPORT_READER_US 10000000 /* replaces READER_US during an import */
+#define IMPORT_WRITE_US  10000000 /* replaces STRETCH_WRITE_US */
+#define IMPORT_BYTES_MAX 7        /* replaces STRETCH_BYTES_MAX */
 #define IMPORT_WAIT_US   30000000 /* the longest that an import waits for one write */
 #define IMPORT_PAUSE_US  1000000  /* an import that has sent nothing for this long may have ended */
 
@@ -183,8 +182,8 @@ bool rows_file_lets_propose(const struct rows_file *file, const struct rows_owne
 }
 
 /* Unlike commands, an import also waits for a long write. Otherwise it would exceed the changes
- * that the machine keeps, and commands that read rows would have to wait. It waits only once it has
- * rows for the next write, so that a flood of commands cannot starve it. */
+ * that the machine keeps, and commands that read rows would have to wait. Each write gets at least
+ * one entry of the import, so that a flood of commands cannot starve it. */
 bool rows_file_lets_import(const struct rows_file *file, const struct rows_owner *owner,
                            size_t bytes)
 {
