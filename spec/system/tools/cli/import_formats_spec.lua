@@ -37,6 +37,20 @@ function terminal.client.rpc(client, called, ...)
 end
 command.run(options, terminal)]]
 
+-- A script for the REPL. It imports a file whose check takes longer than --timeout.
+local LATE = [[
+local options = { %q, addr = %q, table = "people", yes = true, timeout = 60, from = 1 }
+local command = require "moonclave.cli.command.import"
+command.check(options)
+local terminal = require("moonclave.cli.shell.terminal").connect(options)
+local send = terminal.client.command
+function terminal.client.command(client, name, arguments, how)
+  assert(how.timeout == 60, "a request lacks its time")
+  return send(client, name, arguments, how)
+end
+terminal.deadline = 0
+print((select(2, command.run(options, terminal))))]]
+
 local EXPORTED = '{"table":"people","row":{"id":1}}\n'
 
 local folder, c
@@ -94,6 +108,12 @@ describe("moonclave import", function()
   end)
   before_each(function()
     cluster.run(function() post "command/clear" end)
+  end)
+
+  cluster.it("does not count the check of the file towards --timeout", function()
+    shell.write(path "a.csv", "id\n1\n")
+    local script = LATE:format(path "a.csv", c:address "n1")
+    says(0, "imported 1 row", cluster.moonclave("repl", c:address "n1", "-e", script))
   end)
 
   cluster.it("says what to do with a file that it cannot read", function()
