@@ -20,8 +20,10 @@ jobs:
         include:
           - name: deep
             command: MOONCLAVE_DEPTH=deep .ci/run
+            gcc: true
           - name: sanitizers
             command: make asan
+            gcc: true
           - name: coverage
             command: make coverage
           - name: fuzz
@@ -66,11 +68,20 @@ jobs:
           fetch-depth: 0 # The upgrade specs build an earlier release from its commit.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: scripts/deps --all
-      - run: make -s -j"$(nproc)" all natives
-      - if: matrix.micromamba
+      - if: matrix.micromamba || matrix.gcc
         uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      # The sanitizers need GCC 16, which Debian 12 lacks. The other jobs build with its clang-22.
+      - if: matrix.gcc
+        run: |
+          prefix=/usr/local/gcc-16
+          micromamba create -qy -p $prefix -c conda-forge gxx_impl_linux-64=16
+          for name in cc gcc; do
+            printf '#!/bin/sh\nexec %s --sysroot=/ "$@"\n' $prefix/bin/x86_64-conda-linux-gnu-gcc >/usr/local/bin/$name
+            chmod +x /usr/local/bin/$name
+          done
+      - run: make -s -j"$(nproc)" all natives
       - run: (${{ matrix.command }}) 2>&1 | tee build/output.log
 
       # The output has the seeds of failures. A fuzzer leaves its input as TARGET-KIND-HASH.
