@@ -312,7 +312,7 @@ esac]]
       assert.truthy(text:find("is still missing after installing", 1, true), text)
       local wait = "-o DPkg::Lock::Timeout=300 "
       assert.equal(
-        (wait .. "update\n"):rep(3) .. wait .. "install\n",
+        (wait .. "update\n"):rep(3) .. (wait .. "install\n"):rep(2), -- The second is for clang-22.
         shell.must("cat '%s/apt-get.log'", stubs)
       )
       assert.equal("slept\nslept\n", shell.must("cat '%s/sleep.log'", stubs))
