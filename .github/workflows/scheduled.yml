@@ -67,6 +67,9 @@ jobs:
         with:
           fetch-depth: 0 # The upgrade specs build an earlier release from its commit.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - run: scripts/deps --all
       - if: matrix.micromamba || matrix.gcc
         uses: mamba-org/setup-micromamba@v2

@@ -22,6 +22,9 @@ jobs:
         with:
           fetch-depth: 0 # The upgrade specs build an earlier release from its commit.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - run: .ci/run
 
   # Runs the selection of the specs, and those that show that commands have the same outcomes as on x86-64.
