@@ -282,6 +282,15 @@ describe("the commit of `moonclave --version`", function()
 end)
 
 describe("scripts/deps", function()
+  it("stops if Node.js is too old, and says which release it needs", function()
+    local folder <close> = shell.folder()
+    shell.write(folder.path .. "/node", "#!/bin/sh\necho v25.9.0\n")
+    shell.must("chmod +x '%s/node'", folder.path)
+    local text =
+      expect.exit(1, shell.run("PATH='%s':$PATH scripts/deps --streams", folder.path))
+    assert.matches("^scripts/deps: %-%-streams needs Node.js 26 or later.*v25.9.0", text)
+  end)
+
   -- The system has no packages, and its package lists are locked the first two times.
   it(
     "waits for apt's locks, including the package list lock that apt does not wait for",
