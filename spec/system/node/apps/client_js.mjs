@@ -72,6 +72,13 @@ test("leaves nothing that keeps the process alive, even if it is not closed", as
   assert.equal(output, "[]\n");
 });
 
+test("fails instead of rounding a large integer if JSON.parse hides the source text", async t => {
+  const address = await serve(t, (_, response) => response.end("[9007199254740993]"));
+  const { parse } = JSON;
+  t.mock.method(JSON, "parse", (text, revive) => parse(text, revive && ((key, item) => revive(key, item))));
+  await assert.rejects(client(t, { addresses: address, timeout: 1000 }).query("any"), { code: "timeout" });
+});
+
 for (const [name, options] of [["node:http", {}], ["fetch", { fetch }]]) {
   test(`retries a response that is cut off, and closes the connection of an aborted one, with ${name}`, async t => {
     const stop = new AbortController(), sockets = [];
