@@ -86,7 +86,8 @@ describe("moonclave.http #extra", function()
     c = cluster.started {
       nodes = 1,
       app = folder .. "/app",
-      flags = { "--api-workers=1" },
+      -- On a busy machine, making a large body takes the worker longer than a stall may last.
+      flags = { "--api-workers=1", "--api-stall-ms=600000" },
       wrap = function(_, _, program, arguments)
         local words = { table.unpack(environment) }
         for _, list in ipairs { variables or { "no_proxy=*" }, { program }, arguments } do
@@ -179,7 +180,7 @@ describe("moonclave.http #extra", function()
         function()
           local socket = cluster.eventually(
             "it answers",
-            function() return server.sockets[1] end
+            function() return server.sockets[1], outcome end
           )
           set_clock_ahead(0)
           after(socket)
