@@ -76,7 +76,7 @@ test("fails instead of rounding a large integer if JSON.parse hides the source t
   const address = await serve(t, (_, response) => response.end("[9007199254740993]"));
   const { parse } = JSON;
   t.mock.method(JSON, "parse", (text, revive) => parse(text, revive && ((key, item) => revive(key, item))));
-  await assert.rejects(client(t, { addresses: address, timeout: 1000 }).query("any"), { code: "timeout" });
+  await assert.rejects(client(t, { addresses: address, timeout: 0.3 }).query("any"), { code: "timeout" });
 });
 
 for (const [name, options] of [["node:http", {}], ["fetch", { fetch }]]) {
