@@ -28,6 +28,7 @@ describe("scripts/test", function()
     shell.write_files(folder.path, {
       ["Makefile"] = ".DEFAULT:\n\t@:\n",
       ["scripts/deps"] = "#!/bin/sh\n",
+      ["scripts/needs"] = '#!/bin/sh\necho "$CC"\n',
       ["scripts/test"] = shell.read "scripts/test",
       ["spec/support/runner/run"] = '#!/bin/sh\necho "$*"; echo 1 0 0 >>"$MOONCLAVE_COUNTS"\n',
       ["spec/selection.txt"] = selection,

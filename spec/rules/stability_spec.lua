@@ -89,7 +89,8 @@ describe("the page on stability", function()
   )
 
   it("names each of Moonclave's environment variables", function()
-    local reads = shell.must "grep -rh getenv lua src --include=*.lua --include=*.c"
+    local reads =
+      shell.must "grep -rhE 'getenv|environment[.]get' lua src --include=*.lua --include=*.c"
     assert_agree(set_of(reads, "MOONCLAVE_[%u_]+"), set_of(PAGE, "MOONCLAVE_[%u_]+"))
   end)
 end)
