@@ -134,7 +134,8 @@ describe("the kv example", function()
     assert.same({ "a2" }, keys "GET /kv?prefix=a&after=a10")
     assert.same({ "c/" }, keys "GET /kv?prefix=c%2F")
     assert.same({}, keys "GET /kv?prefix=x")
-    for _, limit in ipairs { "0", "-1", "x", "1.5", "" } do
+    assert.same(keys "GET /kv", keys "GET /kv?limit=") -- a blank field of a form
+    for _, limit in ipairs { "0", "-1", "x", "1.5" } do
       assert.equal(400, (kv:request("GET /kv?limit=" .. limit)), limit)
     end
     assert.equal(200, (kv:request "GET /kv?limit=1000000"))
