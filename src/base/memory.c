@@ -110,6 +110,14 @@ void memory_unmap(void *memory, size_t size)
     munmap(memory, whole_pages(size));
 }
 
+void memory_keep_freed(void)
+{
+#ifdef __GLIBC__
+    mallopt(M_MMAP_THRESHOLD, 16 << 20);
+    mallopt(M_TRIM_THRESHOLD, 32 << 20);
+#endif
+}
+
 /* ---- the limit of the process ---- */
 
 #define AMPLE_BYTES (UINT64_C(2) << 30)

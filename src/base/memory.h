@@ -43,6 +43,9 @@ void memory_release(void *memory, size_t size);
  * with the number of free areas, and other threads cannot allocate meanwhile. */
 void memory_trim(void);
 
+/* Has malloc reuse freed blocks of up to 16 MiB, instead of returning their pages to the system. */
+void memory_keep_freed(void);
+
 /* Records how much memory this process may use; 0: not known. Call it before threads start. */
 void memory_set_limit(uint64_t bytes);
 /* Returns the size for a cache or a local limit: that memory divided by `divisor`, but at most

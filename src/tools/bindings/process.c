@@ -17,6 +17,7 @@
  *                             call. From the first call on, these signals and SIGPIPE have no other
  *                             effect.
  *   cores() -> number         Returns the number of processors.
+ *   keep_freed_memory()       See memory_keep_freed in base/memory.h.
  *
  *   child:take() -> bytes     Returns the next message, or nil if none has arrived.
  *   child:ended() -> table    Returns nil while the child runs or sends, and then { status or
@@ -34,6 +35,7 @@
  */
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"
+#include "base/memory.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -391,6 +393,12 @@ static int cores(lua_State *L)
     return push_u64(L, count > 0 ? (uint64_t)count : 1);
 }
 
+static int keep_freed_memory(lua_State *)
+{
+    memory_keep_freed();
+    return 0;
+}
+
 int luaopen_moonclave_process(struct lua_State *L)
 {
     static const luaL_Reg methods[] = {
@@ -399,8 +407,14 @@ int luaopen_moonclave_process(struct lua_State *L)
         {"__gc", collect},        {"signal", signal_group}, {NULL, NULL},
     };
     static const luaL_Reg functions[] = {
-        {"start", start}, {"run", run},         {"wait", wait_for}, {"take_signal", take_signal},
-        {"cores", cores}, {"confine", confine}, {NULL, NULL},
+        {"start", start},
+        {"run", run},
+        {"wait", wait_for},
+        {"take_signal", take_signal},
+        {"cores", cores},
+        {"confine", confine},
+        {"keep_freed_memory", keep_freed_memory},
+        {NULL, NULL},
     };
     define_type(L, CHILD, methods);
     luaL_newlib(L, functions);
