@@ -23,12 +23,17 @@ tables.codes.indexes = { by_code = { "code", unique = true } }
 tables.codes.columns.upper = {
   type = "string?",
   fill_from = { "code" },
-  fill = function(row) return row.code:upper() end,
+  fill = function(row) return row.code and row.code:upper() end,
 }
 
 function fsm.commands.widen(_, args, ctx)
   for id = 1, args.codes do
-    ctx.sql.put("codes", { id = id, code = "c" .. id, n = id <= 10 and id or nil })
+    -- Most rows only make the table large. They have no values, so that the kept data stays small.
+    local has_values = id <= 100 or nil
+    ctx.sql.put(
+      "codes",
+      { id = id, code = has_values and "c" .. id, n = id <= 10 and id or nil }
+    )
   end
   -- The fill could not compute this value again.
   ctx.sql.update("codes", { id = 1 }, { upper = "Own", counts = { { A = 2.0 } } })

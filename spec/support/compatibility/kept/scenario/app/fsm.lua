@@ -71,7 +71,7 @@ fsm.sql = {
       large_rows = true,
     },
     codes = {
-      columns = { id = "integer", code = "string", n = "integer?" },
+      columns = { id = "integer", code = "string?", n = "integer?" },
       key = { "id" },
       indexes = {
         by_code = { "code", unique = true, ignore_case = true },
