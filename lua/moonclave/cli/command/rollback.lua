@@ -20,12 +20,13 @@ the app's `version`, the running app needs an fsm.rollback function that convert
 To undo a rollback, deploy the newer files again. A second rollback does not do that, so you can
 safely repeat the command after a timeout.
 
-  moonclave rollback --dry-run
+  moonclave rollback --dry-run --diff
   moonclave rollback --addr 127.0.0.1:5002 -y
 ]],
   topic = "roll-back",
   connects = true,
   flags = {
+    { "diff", "also print the lines that would change", unstable = true },
     { "dry-run", "only show what would change" },
     { "force", "even if the dry run finds likely problems" },
     { "json", "print everything as one JSON object; needs --yes or --dry-run" },

@@ -5,6 +5,7 @@
 -- sends it with a deploy. The cluster stores it beside the app without reading it, and so backups
 -- have it too. It is a text such as ":2 :3 jobs:2". Each word is the name of a module, which is
 -- empty for the app, and the version that the migration leads to. It has none of the app's data.
+-- The notes of versions.lua follow in the same text.
 --
 -- *Versions* are maps from those names to version numbers.
 local collections = require "moonclave.base.collections"

@@ -2,6 +2,7 @@
 -- logs.
 local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
+local listing = require "moonclave.cli.listing"
 local tty = require "moonclave.tty"
 local warnings = require "moonclave.cli.check.warnings"
 
@@ -44,13 +45,6 @@ function show:path(file)
   return ((self.app:gsub("/+$", "") .. "/" .. file):gsub("^%./", ""))
 end
 
-local function line_of(text, number)
-  for line in (text .. "\n"):gmatch "(.-)\r?\n" do
-    number = number - 1
-    if number == 0 then return (line:gsub("^%s+", "")) end
-  end
-end
-
 -- Prints the text, then the lines of `bundle` that the text and its traceback name. The first
 -- line of the app's own code is always included, however many lines of libraries precede it.
 function show:problem(label, text, bundle, traceback)
@@ -59,16 +53,14 @@ function show:problem(label, text, bundle, traceback)
   local lines = {
     (text:gsub(
       POSITION .. ": ",
-      function(file, number)
-        return files[file] and line_of(files[file], tonumber(number)) and ""
-      end,
+      function(file, number) return listing.line(files[file], tonumber(number)) and "" end,
       POSITIONS_MAX
     )),
   }
 
   local has_own_line = false
   for file, number in (text .. " " .. (traceback or ""):gsub("%b<>", "")):gmatch(POSITION) do
-    local source = files[file] and line_of(files[file], tonumber(number))
+    local source = listing.line(files[file], tonumber(number))
     local line = source and ("%s:%s: %s"):format(self:path(file), number, source)
     local is_first_own = not has_own_line and not file:find "^lua_modules/"
     if line and not seen[line] and (#lines <= POSITIONS_MAX or is_first_own) then

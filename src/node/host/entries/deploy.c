@@ -189,11 +189,15 @@ void host_bundles(const struct host *host, struct buffer *out)
     const struct system *system = &host->replica.system;
     struct mp_map map = mp_map_begin(out);
     mp_put_hex(&map, "hash", system->app_hash);
+    mp_put_u64(&map, "index", system->app_index);
     if (system_inexact(system).size > 0)
         mp_write_string(mp_put(&map, "inexact"), system_inexact(system));
     if (system_previous(system).size > 0)
         mp_write_string(mp_put(&map, "previous"), system_previous(system));
+    if (system->initialised && system->restored_index == system->app_index)
+        mp_put_boolean(&map, "restored", true);
     mp_write_string(mp_put(&map, "running"), system_bundle(system));
+    if (system->initialised) mp_put_u64(&map, "time_ms", system_app_entry(system).time_ms);
 }
 
 raft_index host_app_index(const struct host *host)
