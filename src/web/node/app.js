@@ -1,6 +1,6 @@
 // A form for each query and command, made from GET /v1/app. The parts of the address are the kind and the name.
 import { $, badge, clock, coloured, h, link, millis, show } from "./dom.js";
-import { ask, follow, lacks, mayBeApplied, parse, settles, sleep, token } from "./http.js";
+import { ask, follow, lacks, mayBeApplied, parse, root, settles, sleep, token } from "./http.js";
 
 const SHOWN = 200000; // characters of a result
 // The text of the fields, and the key of each command whose outcome is unknown. These outlast a deploy, which draws the
@@ -187,7 +187,7 @@ function form(app, kind, name, signal) {
     if (![raw, user.input].includes(event?.target)) raw.value = `{${filled.join(",")}}`;
     show(curl, `curl -d ${quoted(raw.value)} \\\n`, token && '  -H "Authorization: Bearer $TOKEN" \\\n',
       Object.entries(userHeader(user.input.value)).map(header => `  -H ${quoted(header.join(": "))} \\\n`),
-      `  ${quoted(location.origin + path)}`);
+      `  ${quoted(root + path)}`);
   };
   signal.onabort = stop;
   for (const one of offersUser ? [...fields, user] : fields) one.input.value = typed.get(one.name) ?? "";

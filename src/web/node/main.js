@@ -1,6 +1,6 @@
 // The frame of the dashboard: sections, theme, token, and the question to the node once a second.
 import { $, clock, facts, h, millis, show } from "./dom.js";
-import { ask, holder, role, sleep, token } from "./http.js";
+import { ask, holder, role, sleep, storageKey, token } from "./http.js";
 import * as app from "./app.js";
 import * as errors from "./errors.js";
 import * as events from "./events.js";
@@ -50,15 +50,16 @@ async function refresh() {
 function showGone(error) {
   const name = status ? `${status.id}, the node of this dashboard,` : "The node of this dashboard";
   const others = status?.configuration.map(server => server.id).filter(id => id !== status.id) ?? [];
+  const isRejected = error.error || error.status < 500; // A proxy answers 502 or 504 for a dead node.
   document.title = "No answer · Moonclave";
-  show($("gone"), h("h2", {}, name, error.status ? ` rejects: ${error.message}` : " does not respond"),
+  show($("gone"), h("h2", {}, name, isRejected ? ` rejects: ${error.message}` : " does not respond"),
     heardAt && `What you see is from ${clock(heardAt)}. `,
     others.length > 0 && `The cluster may be fine: open the dashboard of ${others.join(" or ")}. `,
     "This page keeps trying.");
 }
 
 function showLogin(error) {
-  sessionStorage.removeItem("token");
+  sessionStorage.removeItem(storageKey("token"));
   $("login").hidden = false;
   $("identity").hidden = true;
   $("plain").hidden = isSecureContext;
@@ -72,8 +73,8 @@ function showLogin(error) {
 }
 
 function useToken(text) {
-  if (text) sessionStorage.setItem("token", text);
-  else sessionStorage.removeItem("token");
+  if (text) sessionStorage.setItem(storageKey("token"), text);
+  else sessionStorage.removeItem(storageKey("token"));
   location.reload(); // nothing that the previous token has read stays
   return false;
 }

@@ -47,7 +47,7 @@ export function update(status, { leader, node }, detailed) {
 }
 
 function remedy(name) {
-  const href = `/ui/docs/troubleshoot#${name}`;
+  const href = `docs/troubleshoot#${name}`;
   return name ? [" ", h("small", {}, "Remedy: ", h("a", { href }, name))] : [];
 }
 

@@ -143,7 +143,7 @@ export async function open([name, wanted, id], signal) {
   const modules = Object.keys(app.kinds ?? {}).filter(name => app.kinds[name] === "workflows").sort();
   if (modules.length === 0) {
     $("listing").hidden = true;
-    return show($("trouble"), "The app uses no ", h("a", { href: "/ui/docs/workflows" }, "workflows"), ".");
+    return show($("trouble"), "The app uses no ", h("a", { href: "docs/workflows" }, "workflows"), ".");
   }
   lines = app.waiting_lines;
   module = modules.includes(name) ? name : modules[0];

@@ -195,7 +195,7 @@ describe("the dashboard #extra", function()
         page:sees("#items", "^1 1%.0 9223372036854775807")
         page:choose "9223372036854775807"
         page:sees("#items", '^1 "far"')
-        page:go(site .. '#/state/"items"')
+        page:go(site .. 'ui/#/state/"items"')
         page:sees("#range", "^1–50 of 120 keys")
         page:choose "Next"
         page:sees("#items", "^k051")
@@ -213,7 +213,7 @@ describe("the dashboard #extra", function()
         page:sees("#outcome", "Done")
         fits()
         c:catch_up(own)
-        page:go(site .. '#/state/"items"')
+        page:go(site .. 'ui/#/state/"items"')
         page:sees("#items", ('^"%s" "%s" k001'):format(EVIL, EVIL))
         fits()
         page:reach "Keys that begin with"
@@ -233,7 +233,7 @@ describe("the dashboard #extra", function()
         page:choose "Workflows"
         page:sees("#trouble", "The app uses no workflows")
 
-        page:go(site .. "#/app/query/get")
+        page:go(site .. "ui/#/app/query/get")
         page:sees("#call", "key string of at most 9 characters, required view string %(b%) a b")
         page:reach "key"
         page:type "k001"
@@ -272,7 +272,7 @@ describe("the dashboard #extra", function()
         page:sees("#gone", own .. ", the node of this dashboard, does not respond")
         c:start(own)
         page:sees("#gone", "^$")
-        page:go(site .. "#/events")
+        page:go(site .. "ui/#/events")
         page:sees("#log", "the node has restarted.*identity=operate")
 
         assert.same({}, page.errors)

@@ -384,6 +384,7 @@ bool static_serve(struct web_connection *connection, const struct http_request *
     if (site == NULL) return false;
     if (site->literals == 0 && (!app->loaded || app->load_due || app->api_loading)) return false;
     if (outline_serves(app->outline, http, site->literals, &path_known)) return false;
+    if (*site->path == 0) return send_file(connection, site->folder, slice_text("root.html"));
     size_t size = strlen(site->path) + 1;
     if (http->path.size >= size)
         return send_file(connection, site->folder, slice_from(http->path, size));
