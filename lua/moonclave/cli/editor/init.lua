@@ -174,11 +174,31 @@ end
 function editor:insert(text) self:replace(self.at, self.at, text) end
 
 -- Shows another text of the history. After the newest comes the text that was being typed.
-function editor:recall(index)
+-- `prefix` is the text that the arrows go on searching for.
+function editor:recall(index, prefix)
   if index < 1 or index > #self.history + 1 then return end
   if self.recalled > #self.history then self.draft = self.text end
-  self.recalled = index
+  self.recalled, self.prefix = index, prefix
   self:replace(0, #self.text, self.history[index] or self.draft)
+end
+
+-- Shows the previous (-1) or the next (1) input that begins with the text that was typed before
+-- the cursor. Such a search shows a repeated input only once.
+function editor:browse(step)
+  local history = self.history
+  if self.text ~= history[self.recalled] then -- An edited input begins a new search.
+    self.recalled, self.prefix = #history + 1, self.text:sub(1, self.at)
+  end
+
+  local prefix, newest = self.prefix or "", {}
+  for i, text in ipairs(history) do
+    if text:sub(1, #prefix) == prefix and text ~= self.text then newest[text] = i end
+  end
+  local index = self.recalled + step
+  while prefix ~= "" and history[index] and newest[history[index]] ~= index do
+    index = index + step
+  end
+  self:recall(index, prefix)
 end
 
 -- ---- motions: each takes the text and the cursor's position, and returns a new position ----
@@ -250,12 +270,12 @@ bind_delete({ "\21" }, motions.start, motions.finish, true)
 -- Within several lines the arrows go from line to line, and beyond them through the history.
 bind({ "\27[A", "\27OA" }, function(self)
   local home = motions.home(self.text, self.at)
-  if home == 0 then return self:recall(self.recalled - 1) end
+  if home == 0 then return self:browse(-1) end
   self.at = column_of(self.text, self.at, motions.home(self.text, home - 1))
 end)
 bind({ "\27[B", "\27OB" }, function(self)
   local last = motions.line_end(self.text, self.at)
-  if last == #self.text then return self:recall(self.recalled + 1) end
+  if last == #self.text then return self:browse(1) end
   self.at = column_of(self.text, self.at, last + 1)
 end)
 bind({ "\16" }, function(self) self:recall(self.recalled - 1) end)

@@ -5,7 +5,7 @@ local screens = require "support.clients.screen"
 
 local PROGRAM = [[
 local editor = require "moonclave.cli.editor"
-local history = { "one", "two words", "for\n  three\nend" }
+local history = { "four", "fine", "four", "one", "two words", "for\n  three\nend" }
 local line = editor.new({
   prompt = function() return "\27[1m>\27[0m " end,
   finished = function(text) return not text:find "^do" or text:find "end$" ~= nil end,
@@ -93,6 +93,19 @@ describe("the line editor", function()
       assert.equal("one", typed("C-r", "o", "C-r", "C-r"))
       assert.equal("two words", typed("C-r", "o", "C-r", "C-r", "C-s"))
       assert.equal("mine", typed("mine", "C-r", "one", "C-g"))
+    end)
+  end)
+
+  it("browses only the inputs that begin with the text before the cursor", function()
+    edit(function(_, typed)
+      assert.equal("one", typed("o", "Up", "Up"))
+      assert.equal("one", typed("ox", "Left", "Up"))
+      assert.equal("four", typed("f", "Up", "Up", "Up", "Up"))
+      assert.equal("fine", typed("f", "Up", "Up", "Up", "Up", "Up", "Up"))
+      assert.equal("t!", typed("t", "Up", "Down", "!"))
+      assert.equal("new", typed("new", "Up"))
+      assert.equal("two words", typed("o", "Up", "C-u", "t", "Up"))
+      assert.equal("two words", typed("Up", "Up", "Up", "Up"))
     end)
   end)
 
