@@ -7,7 +7,7 @@
 #define SUGGEST_NAME_MAX 64 /* longer names are not compared */
 
 /* Returns the edit distance of two names of at most SUGGEST_NAME_MAX bytes. `-` and `_` count as
- * equal. */
+ * equal. It decides whether an app loads, so its results are frozen. */
 size_t suggest_distance(const char *a, const char *b);
 /* Returns true if `wrong` is probably a mistyped `name`. *distance then ranks several candidates:
  * lower is closer. */

@@ -145,12 +145,12 @@ local function valid_keys(api, names)
   return valid
 end
 
-local function reject_unknown(key, valid, distance)
-  local meant, distance_min = nil, math.min(#key, 3)
+local function reject_unknown(key, valid, typo_rank)
+  local meant, rank_min = nil, math.huge
   for _, known in ipairs(sorted_keys(valid)) do
-    local wrong = known == key .. ".*" and 0 or distance(key:lower(), known:lower())
-    if wrong < distance_min then
-      meant, distance_min = known, wrong
+    local rank = known == key .. ".*" and 0 or typo_rank(key, known)
+    if rank and rank < rank_min then
+      meant, rank_min = known, rank
     end
   end
   local is_route = key:find "/"
@@ -189,8 +189,8 @@ end
 ---Raises an error if api.access has a rule that is malformed, misplaced or without effect, or if
 ---a declared rule admits callers who cannot make the call.
 ---@param names? table as for M.resolve. If it is nil, the keys are not checked
----@param distance fun(a: string, b: string): integer counts the characters that differ
-function M.check(api, names, distance)
+---@param typo_rank fun(wrong: string, name: string): integer? lower if nearer; nil if not near
+function M.check(api, names, typo_rank)
   local access, valid = api.access or {}, names and valid_keys(api, names)
   local declared = names and names.access or {}
   for key in pairs(access) do
@@ -201,7 +201,7 @@ function M.check(api, names, distance)
 
   for _, key in ipairs(sorted_keys(access)) do
     check_rule(api, "api.lua", key, access[key], valid and valid[key])
-    if valid and not valid[key] then reject_unknown(key, valid, distance) end
+    if valid and not valid[key] then reject_unknown(key, valid, typo_rank) end
     if names and is_own_name(names, key) then
       fail(
         "api.access names `%s`, which is the app's own: move its rule to fsm.lua, as in "

@@ -1,12 +1,13 @@
 -- Runs api.lua, validates the table that it returns, and registers its routes with the node
 -- (src/node/script/api/vm.c). The arguments of this chunk are:
 --   distance(a, b)                    returns the number of characters that differ
+--   typo_rank(wrong, name)            as for access.check
 --   add("routes", pattern, handler)   adds a route
 --   add_tasks                         from tasks.lua
 --   search_app                        the package searcher for the app's modules
 --   declare_secrets                   from secrets.lua
 --   has_file(module)                  returns true if the module is among the app's files
-local distance, add, add_tasks, search_app, declare_secrets, has_file = ...
+local distance, typo_rank, add, add_tasks, search_app, declare_secrets, has_file = ...
 local access = require "moonclave.worker.access"
 local add_modules = require "moonclave.worker.modules".add
 local authenticator = require "moonclave.worker.authenticate"
@@ -220,7 +221,7 @@ local function access_report(app, routes, names, owners)
     authenticate = app.authenticate,
     routes = routes,
   }
-  access.check(api, names, distance)
+  access.check(api, names, typo_rank)
   local report = { authenticates = api.authenticate ~= nil, public = false }
   report.rules, report.declared, report.by_default = access.resolve(api, names or {}, owners)
   for _, rules in ipairs { api.access, names and names.access } do

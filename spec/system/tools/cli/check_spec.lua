@@ -1103,6 +1103,7 @@ describe("moonclave check", function()
     },
     { "access = { flushall = 'admin' }", "", "did you mean `FLUSHALL`" },
     { "access = { ['GET /audit'] = 'admin' }", "", "the app has no such route" },
+    { "access = { admit = 'admin' }", "", "correct or remove the name" },
     { "access = { [''] = 'admin' }", "", "correct or remove the name" },
     { "access = { ['GET /reports/*'] = 'admin' }", "", "the app has no such route" },
     { "access = { ['flows.*'] = 'write' }", "", "the app has no such module" },

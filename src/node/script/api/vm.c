@@ -173,6 +173,15 @@ static int distance(lua_State *L)
     return 1;
 }
 
+/* typo_rank(wrong, name) -> a number that is lower for a likelier typo, or nothing for none */
+static int typo_rank(lua_State *L)
+{
+    size_t rank;
+    if (!suggest_is_near(luaL_checkstring(L, 1), luaL_checkstring(L, 2), &rank)) return 0;
+    lua_pushinteger(L, (lua_Integer)rank);
+    return 1;
+}
+
 /* plain_message(status) -> text, or nil */
 static int plain_message(lua_State *L)
 {
@@ -218,6 +227,7 @@ static void open_libraries(lua_State *L)
 {
     static const luaL_Reg functions[] = {
         {"distance", distance},
+        {"typo_rank", typo_rank},
         {"add", add},
         {"plain_message", plain_message},
         {"limit_time", limit_time},
