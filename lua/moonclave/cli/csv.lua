@@ -134,10 +134,12 @@ end
 ---@param copy table  see backups/rows.lua
 ---@param statement string
 ---@param arguments table?
-function Writer:select_copy(copy, statement, arguments)
+---@param schema table?  the tables, whose names are suggested for mistyped ones
+function Writer:select_copy(copy, statement, arguments, schema)
   local done, code, why = copy:select(statement, arguments, function(page) self:add(page) end)
   if done then return end
   local is_cut = self.bytes > 0 and self.path == "-"
+  why = sql.suggest(why, schema or {}, statement)
   fail(code, "%s%s", why, is_cut and ". The CSV output is incomplete" or "")
 end
 

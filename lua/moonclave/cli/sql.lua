@@ -1,8 +1,11 @@
 -- Ad hoc SQL, for `moonclave sql` and the REPL. `cluster` is the object of cluster.lua, and the
 -- functions raise the same errors.
+local collections = require "moonclave.base.collections"
 local contents_of = require "moonclave.sandbox.indexes".contents_of
 local describe_search = require "moonclave.sandbox.indexes".describe_search
 local errors = require "moonclave.base.errors"
+local masked = require "moonclave.cli.statements".masked
+local nearest = require "moonclave.program".nearest
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsmcore".object
 local plural = require "moonclave.base.format".plural
@@ -11,6 +14,7 @@ local printer = require "moonclave.base.printer"
 local M = {}
 
 local SELECT_S = 65 -- a node ends a SELECT after a minute
+local SCHEMA_S = 2 -- how long a suggestion waits for the names of the tables
 
 M.TABLE_COLUMNS = { "table", "key", "columns", "indexes" }
 
@@ -61,6 +65,10 @@ end
 function M.schema(cluster, name)
   local schema = (cluster:rpc "app".sql or {}).tables or {}
   if not name or schema[name] then return schema end
+  local meant = nearest(name, printer.sorted_keys(schema))
+  if meant then
+    errors.fail("not_found", "there is no table %s: did you mean %s?", name, meant)
+  end
   local names = next(schema) and table.concat(printer.sorted_keys(schema), ", ")
     or "no SQL tables"
   errors.fail("not_found", "there is no table %s: the app has %s", name, names)
@@ -86,6 +94,40 @@ function M.records(result)
   return rows, columns
 end
 
+-- Returns the names of the columns of the tables that a statement mentions, or else of all tables,
+-- and the names of those tables. With `qualifier`, only the table with that name or alias counts.
+function M.names_in(schema, statement, qualifier)
+  local text = masked((statement:gsub('"([%w_]+)"', "%1"))):lower():gsub("%sas%s", " ")
+  local all, mentioned, columns = printer.sorted_keys(schema), {}, {}
+  for _, name in ipairs(all) do
+    local alias = qualifier and qualifier ~= name and "%s+" .. qualifier or ""
+    if text:find("%f[%w_]" .. name .. alias .. "%f[^%w_]") then
+      mentioned[#mentioned + 1] = name
+    end
+  end
+
+  local tables = mentioned[1] and mentioned or all
+  for _, name in ipairs(tables) do
+    collections.append(columns, collections.pluck(schema[name].columns, "name"))
+  end
+  return columns, tables
+end
+
+-- Adds a near name to SQLite's message about an unknown table or column.
+function M.suggest(message, schema, statement)
+  local kind, path = message:lower():match 'no such (%a+): "?([%w_.]+)'
+  if kind ~= "table" and kind ~= "column" then return message end
+  local wrong = path:match "[%w_]*$"
+  local names = kind == "table" and printer.sorted_keys(schema)
+    or M.names_in(schema, statement, path:match "([%w_]+)%.[%w_]*$")
+  local meant = nearest(wrong, names)
+  if not meant or meant == wrong then return message end
+  return ("%s: did you mean %s?"):format(
+    message:gsub(" %- should this be a string.*", ""),
+    meant
+  )
+end
+
 -- Sends the query "$sql". Returns its result, or nil and an error. `options` may have `consistency`
 -- and `timeout`.
 function M.ask(cluster, request, options)
@@ -95,6 +137,11 @@ function M.ask(cluster, request, options)
     consistency = options.consistency,
     timeout = options.timeout or SELECT_S,
   })
+  if err and tostring(err.message):find "no such " then
+    local where = { node = cluster.target, address = cluster.address, timeout = SCHEMA_S }
+    local app = cluster.client:rpc("app", nil, where) or {}
+    err.message = M.suggest(err.message, (app.sql or {}).tables or {}, request.sql)
+  end
   return result, err and errors.of(err)
 end
 

@@ -41,7 +41,7 @@ local function write_csv(cluster, backup, statement, options)
   csv.check_imports(cluster, options, backup)
   local writer = csv.new(options)
   if backup then
-    writer:select_copy(tables_of(backup), statement, options.values)
+    writer:select_copy(tables_of(backup), statement, options.values, backup.sql_tables)
   else
     writer:select(cluster, statement, options.values)
   end
@@ -53,6 +53,7 @@ local function run_statement(cluster, backup, statement, options)
   local result, code, text
   if backup then
     result, code, text = tables_of(backup):select(statement, options.values)
+    if not result then text = sql.suggest(text, backup.sql_tables, statement) end
   else
     result = sql.run(cluster, statement, options.values, options)
   end

@@ -4,6 +4,7 @@ local collections = require "moonclave.base.collections"
 local contents_of = require "moonclave.sandbox.indexes".contents_of
 local describe_search = require "moonclave.sandbox.indexes".describe_search
 local masked = require "moonclave.cli.statements".masked
+local names_in = require "moonclave.cli.sql".names_in
 local printer = require "moonclave.base.printer"
 
 local M = {}
@@ -109,24 +110,13 @@ function M.candidates(schema, text, cursor)
   local head, word = before:lower():match "^(.-)([%w_]*)$"
   if is_open then return "", {} end
 
-  local tables = printer.sorted_keys(schema)
-  if head:find "%sfrom%s+$" or head:find "%sjoin%s+$" then return word, tables end
-
-  local statement = masked(text):lower():gsub("%sas%s", " ")
-  local qualifier, mentioned = head:match "([%w_]+)%.$", {}
-  for _, name in ipairs(tables) do
-    local alias = qualifier and qualifier ~= name and "%s+" .. qualifier or ""
-    if statement:find("%f[%w_]" .. name .. alias .. "%f[^%w_]") then
-      mentioned[#mentioned + 1] = name
-    end
+  if head:find "%sfrom%s+$" or head:find "%sjoin%s+$" then
+    return word, printer.sorted_keys(schema)
   end
 
-  local names = {}
-  for _, name in ipairs(mentioned[1] and mentioned or tables) do
-    if not qualifier then names[#names + 1] = name end
-    collections.append(names, collections.pluck(schema[name].columns, "name"))
-  end
-  return word, names
+  local qualifier = head:match "([%w_]+)%.$"
+  local columns, tables = names_in(schema, text, qualifier)
+  return word, qualifier and columns or collections.append(columns, tables)
 end
 
 local function add_references(lines, schema, name)

@@ -6,6 +6,7 @@ local cluster = require "moonclave.cli.cluster"
 local collections = require "moonclave.base.collections"
 local core = require "moonclave.simcore"
 local fail = require "moonclave.base.errors".fail
+local nearest = require "moonclave.program".nearest
 local plural = require "moonclave.base.format".plural
 local printer = require "moonclave.base.printer"
 local ranges = require("moonclave.fsmcore").ranges
@@ -91,6 +92,23 @@ local function scan(about, range)
   end
 end
 
+-- Prints a note if a missing key of `state` looks like the name of one of its tables. The node is
+-- asked only once for each input, and stderr stays free for the errors of --json.
+local function suggest_table(root, key)
+  local session, tables = root.session, {}
+  if root.checked_for == session.inputs or session.style.format == "json" then return end
+  root.checked_for = session.inputs
+  for _, item in ipairs(page(root, { limit = PAGE_MAX }).items) do
+    if item.count and type(item.key) == "string" then tables[#tables + 1] = item.key end
+  end
+
+  local meant = nearest(key, tables)
+  if not meant then return end
+  local note = "note: %s is nil: did you mean %s?\n"
+  io.stdout:flush()
+  io.stderr:write(note:format(printer.state_path { key }, printer.state_path { meant }))
+end
+
 function handle:__index(key)
   local about = self[ABOUT]
   key = math.type(key) == "float" and math.tointeger(key) or key
@@ -100,6 +118,7 @@ function handle:__index(key)
     return type(copy[key]) == "table" and child(about, key, nil, copy[key]) or copy[key]
   end
   local item = page(about, { from = key, to = key, limit = 1, whole = true }).items[1]
+  if not item and not about.path[1] and type(key) == "string" then suggest_table(about, key) end
   return item and (item.count and child(about, key) or item.value)
 end
 

@@ -162,7 +162,7 @@ describe("the REPL", function()
       printed("-e", "\\d invoices")
     )
     assert.matches("invoices.plan %-> plans", printed("-e", "\\d+ plans;"))
-    assert.matches("no table plan: the app has invoices, plans", complaint("-e", "\\d plan"))
+    assert.matches("no table plan: did you mean plans", complaint("-e", "\\d plan"))
     assert.matches("\\dt ", printed("-e", "\\?"))
   end)
 
