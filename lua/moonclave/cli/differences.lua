@@ -1,6 +1,6 @@
 -- Formats the differences between two states or two tables, for the reports of deploys and of
 -- one-off transactions. stored/changes.lua describes a difference.
-local merge = require "moonclave.base.collections".merge
+local collections = require "moonclave.base.collections"
 local printer = require "moonclave.base.printer"
 
 local M = {}
@@ -9,6 +9,7 @@ local SHOWN_MAX = 100
 local SHOWN_VALUES_MAX = 20 -- in a table of a preview
 local SAME_BYTES_MAX, CONTEXT_BYTES = 60, 20 -- before the first difference between two strings
 
+M.FIRST, M.LAST = 10, 5 -- how many differences a preview shows from each end
 M.SIGNS = { added = "+", removed = "-", changed = "~" }
 
 ---Shortens a long text.
@@ -42,13 +43,13 @@ local function from_first_difference(old, new)
   return "... " .. old:sub(first), "... " .. new:sub(first)
 end
 
----Takes the changes in the preview of a one-off transaction, whose values are whole. Returns a copy
----of their list `first` with shorter values, for M.texts.
-function M.shorten(changes)
-  local first = {}
-  for i, whole in ipairs(changes.first) do
-    local one = merge({}, whole)
-    first[i] = one
+---Takes differences whose values are whole, as in the preview of a one-off transaction. Returns a
+---copy with shorter values.
+function M.shorten(list)
+  local short = {}
+  for i, whole in ipairs(list) do
+    local one = collections.merge({}, whole)
+    short[i] = one
     if type(one.before) == "string" and type(one.after) == "string" then
       one.before, one.after = from_first_difference(one.before, one.after)
     end
@@ -59,37 +60,37 @@ function M.shorten(changes)
       end
     end
   end
-  return { first = first }
+  return short
 end
 
 -- Formats one value of a difference. Returns nil if it is absent.
-local function shown(one, name)
+local function shown(one, name, is_literal)
   local keys, bytes = one[name .. "_keys"], one[name .. "_bytes"]
   if keys then return ("{ %d keys }"):format(keys) end
   if bytes then return ("a string of %d bytes"):format(bytes) end
-  if one[name] ~= nil then return printer.line(one[name], true) end
+  if one[name] ~= nil then return printer.line(one[name], true, is_literal) end
 end
 
----Returns the list changes.first, with each path and value as text.
-function M.texts(changes)
-  local list = {}
-  for i, one in ipairs(changes.first) do
-    local before, after = shown(one, "before"), shown(one, "after")
+---Returns a list of differences with each path and value as text. `is_literal` is as for
+---printer.path.
+function M.texts(list, is_literal)
+  local texts = {}
+  for i, one in ipairs(list) do
+    local before, after = shown(one, "before", is_literal), shown(one, "after", is_literal)
     if one.becomes then
       before, after =
         one.becomes == "array" and "a JSON object" or "a JSON array", "a JSON " .. one.becomes
     elseif before == after and one.before then -- The values differ only in a JSON type.
       before, after = printer.json(one.before), printer.json(one.after)
     end
-    list[i] =
-      { change = one.change, path = printer.path(one.path), before = before, after = after }
+    local path = printer.path(one.path, is_literal)
+    texts[i] = { change = one.change, path = path, before = before, after = after }
   end
-  return list
+  return texts
 end
 
----Appends a line for each element of a result of M.texts.
-function M.add_lines(lines, list)
-  for _, one in ipairs(list) do
+local function add_lines(lines, list)
+  for _, one in ipairs(M.texts(list)) do
     local values = one.change == "changed"
         and M.cut(one.before or "nil") .. " -> " .. M.cut(one.after or "nil")
       or M.cut(one.before or one.after)
@@ -99,6 +100,24 @@ function M.add_lines(lines, list)
       values
     )
   end
+end
+
+---Returns the lines of a preview. `changes` has `first` and `more`, and may have `last` and
+---`skipped`, as in stored/changes.lua.
+function M.lines(changes)
+  local lines = {}
+  add_lines(lines, changes.first)
+  if changes.more and changes.skipped ~= 0 then
+    lines[#lines + 1] = ("          ... %s more"):format(changes.skipped or "and")
+  end
+  add_lines(lines, changes.last or {})
+  return lines
+end
+
+---Returns the list changes.first as a deploy's JSON has it. The list inherits the result of M.lines
+---as `lines`, which JSON therefore omits.
+function M.for_report(changes)
+  return setmetatable(M.texts(changes.first, true), { __index = { lines = M.lines(changes) } })
 end
 
 return M

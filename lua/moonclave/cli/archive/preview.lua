@@ -24,7 +24,7 @@ local GROUPS_SHOWN = 10
 local function find_overdue(...)
   local due, expiries = system_root.overdue(...), fsm.object {}
   for top, count in pairs(due.expiries) do
-    expiries[printer.path { "state", top }] = count
+    expiries[printer.path({ "state", top }, true)] = count
   end
   return { timers = fsm.object(due.timers), expiries = expiries, rows = fsm.object(due.rows) }
 end

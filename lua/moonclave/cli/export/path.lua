@@ -1,6 +1,7 @@
 -- Parses the path of a table of the state, as printer.path writes it. Examples are `items`,
--- `dbs[1].keys` and `["my table"]`.
+-- `dbs[1].keys`, `seats[key(1, 10)]` and `["my table"]`.
 local flags = require "moonclave.cli.shell.flags"
+local ranges = require("moonclave.fsmcore").ranges
 
 -- Returns the list of keys, which is empty without a text. Raises a usage error.
 return function(text)
@@ -18,7 +19,7 @@ return function(text)
     "return state" .. (text:find "^%[" and "" or ".") .. text,
     "=path",
     "t",
-    { state = recorder }
+    { state = recorder, key = ranges.key, math = { huge = math.huge } }
   )
   if not expression or select(2, pcall(expression)) ~= recorder then
     flags.usage(

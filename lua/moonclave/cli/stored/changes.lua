@@ -5,6 +5,7 @@
 -- Items are counted and shown. An item is a value that is not a table, an empty table, or a record:
 -- a table of at most RECORD_MAX plain values, two or more levels below the root. So `items.k1` is
 -- one item with all its fields, and so is each key of a flat `settings`.
+local differences = require "moonclave.cli.differences"
 local null = require "moonclave.channel".null
 local printer = require "moonclave.base.printer"
 local system_root = require "moonclave.cli.stored.system_root"
@@ -12,7 +13,6 @@ local system_root = require "moonclave.cli.stored.system_root"
 local M = {}
 
 local RECORD_MAX, RECORD_DEPTH = 8, 2
-local SHOWN_MAX = 10
 local ENCODED_MAX = 8192 -- for a larger table only the number of its keys is shown
 
 -- A *side* is the position of the walk in one table. Its `count` is nil unless the value at that
@@ -117,26 +117,35 @@ end
 
 -- ---- differences ----
 
-local function show(difference, name, side)
-  if not side.count then
-    difference[name] = side.value
-  elseif side.machine:encode(side.value, ENCODED_MAX) then
-    difference[name] = side.machine:state(side.value)
-  else
-    difference[name .. "_keys"] = side.count
+-- Replaces the machine's handle of a table in a difference with its value, or its number of keys.
+local function read_table(difference, name, machine)
+  local handle = difference[name]
+  if difference[name .. "_keys"] then
+    difference[name] = nil
+    if machine:encode(handle, ENCODED_MAX) then
+      difference[name], difference[name .. "_keys"] = machine:state(handle), nil
+    end
   end
 end
 
--- Counts a difference, and returns it if it is among those that are shown.
+-- Counts a difference, and returns it. It is kept while it is among the first or the last ones.
 local function note(found, path, change, old, new)
   if found.back and not is_kept_at(found.back, path, old, new) then return end
   found[change] = found[change] + (change == "changed" and 1 or count_items(old or new, #path))
-  found.more = #found.first == SHOWN_MAX
-  if found.more then return end
   local difference = { change = change, path = { table.unpack(path) } }
-  if old then show(difference, "before", old) end
-  if new then show(difference, "after", new) end
-  table.insert(found.first, difference)
+  if old then
+    difference.before, difference.before_keys = old.value, old.count
+  end
+  if new then
+    difference.after, difference.after_keys = new.value, new.count
+  end
+
+  found.more = #found.first == differences.FIRST
+  table.insert(found.more and found.last or found.first, difference)
+  if #found.last > differences.LAST then
+    table.remove(found.last, 1)
+    found.skipped = found.skipped + 1
+  end
   return difference
 end
 
@@ -166,6 +175,7 @@ end
 ---  expiries_before, expiries_after  the expiries of the old and the new machine
 ---  first                            the first differences: { change, path = keys, before, after }
 ---  more                             true if `first` is truncated
+---  last, skipped                    the last differences, and how many are in neither list
 ---A new or removed table is one difference. A large table has `before_keys` or `after_keys` instead
 ---of its value. If a table changes its JSON type, the difference has only the new type, as
 ---`becomes`. With the machine `back`, a difference counts only where `back` has the same value as
@@ -178,6 +188,8 @@ function M.between(old, new, back)
     changed = 0,
     first = {},
     more = false,
+    last = {},
+    skipped = 0,
     expiries_before = system_root.count_expiries(old),
     expiries_after = system_root.count_expiries(new),
   }
@@ -187,6 +199,13 @@ function M.between(old, new, back)
     { machine = new },
     function(...) return visit_item(found, ...) end
   )
+
+  for _, list in ipairs { found.first, found.last } do
+    for _, difference in ipairs(list) do
+      read_table(difference, "before", old)
+      read_table(difference, "after", new)
+    end
+  end
   return found
 end
 

@@ -317,14 +317,15 @@ describe("moonclave deploy", function()
       '          - gone  "text"\n',
       '          + flat.three  { "new" }\n',
       '          ~ items.k01  { value = "v1" } -> { ttl = 0, value = "v1" }\n',
-      "            ... and more\n",
+      "          ... 2 more\n          ~ items.k10",
+      "          - list[2]  2\n",
       "it logs   from 1\n",
       "warning   more.lua:2: ",
       "dry run: nothing has changed\n",
     } do
       assert.is_truthy(printed:find(line, 1, true), line .. "in:\n" .. printed)
     end
-    assert.is_nil(printed:find "items%.k11")
+    assert.is_nil(printed:find "items%.k09")
     assert.is_nil(printed:find "\nqueries ")
 
     printed = expect.exit(0, deploy(next_version, "--dry-run", "--json"))

@@ -157,7 +157,7 @@ describe("moonclave exec", function()
       "{ 21 keys }",
       "a string of 5242880 bytes"
     )
-    assert.matches("orders%[20%][^\n]*\n +%.%.%.\n", preview)
+    assert.matches("orders%[20%][^\n]*\n +%+ orders%[21%]", preview)
   end)
 
   cluster.it("shows the output and the line of code that fails", function()
