@@ -1,23 +1,11 @@
 -- Completion with Tab. It reads tables directly and never calls a function, not even a metamethod.
+local format = require "moonclave.base.format"
 local keywords = require "moonclave.base.printer".keywords
+local words = require "moonclave.cli.editor.words"
 
 local M = {}
 
--- These functions take the id of a node.
-local TAKES_ID = {
-  ["member.remove"] = true,
-  ["member.promote"] = true,
-  ["member.demote"] = true,
-  ["member.unpin"] = true,
-  ["member.drain"] = true,
-  ["member.undrain"] = true,
-  ["member.transfer"] = true,
-  on = true,
-  kill = true,
-  start = true,
-  pause = true,
-  partition = true,
-}
+local LISTED_MAX = 200
 
 -- ---- the context of the cursor ----
 
@@ -28,8 +16,9 @@ local TAKES_ID = {
 --   field  true if a field name is expected
 --   seen   the set of fields so far
 --   key    the last of those fields
--- Inside a comment or string, the second result is its kind. For a quoted string, its text and the
--- name before it follow.
+--   place  the number of the current argument or item
+-- Inside a comment or string, the second result is its kind. For a quoted string, its word
+-- (words.lua) and the name before it follow.
 local function scan(text)
   local stack, at, size = {}, 1, #text
   local name
@@ -60,12 +49,13 @@ local function scan(text)
         end
         next_at = next_at + 1
       end
-      if not stop then return stack, "string", text:sub(from), name end
+      if not stop then return stack, "string", words.lua(text:sub(from), char), name end
       at, name = stop + 1, nil
     elseif char == "{" or char == "(" or char == "[" then
       local above = stack[#stack]
       if char == "{" and not name and above and above.open == "(" then name = above.name end
-      stack[#stack + 1] = { open = char, name = name, field = char == "{", seen = {} }
+      stack[#stack + 1] =
+        { open = char, name = name, field = char == "{", seen = {}, place = 1 }
       at, name = at + 1, nil
     elseif char == "}" or char == ")" or char == "]" then
       stack[#stack] = nil
@@ -74,6 +64,7 @@ local function scan(text)
       at = at + 1
     else
       local inner = stack[#stack]
+      if inner and char == "," then inner.place = inner.place + 1 end
       if inner and inner.open == "{" then
         if char == "," or char == ";" then inner.field = true end
         if char == "=" then
@@ -156,12 +147,15 @@ local function common_prefix(list)
       common = common:sub(1, -2)
     end
   end
+  while common ~= "" and list[1]:find("^[\128-\191]", #common + 1) do -- within a character
+    common = common:sub(1, -2)
+  end
   return common
 end
 
 -- Returns the text to append to a name if it is the only candidate.
 local function ending_of(context, name, value)
-  if context.arguments[name] or context.takes_table[name] then return "{" end
+  if context.arguments[name] then return "{" end
   if type(value) == "function" then return "(" end
   return ""
 end
@@ -208,19 +202,6 @@ local function offer_globals(context, word)
     function(name) return ending_of(context, name, found[name]) end
 end
 
-local function offer_command(context, text)
-  local name, rest = text:match "^%s*\\(%a*)(.*)$"
-  if rest == "" then
-    return name, matching(context.commands, name), function() return " " end
-  end
-  local word = rest:match "%s([^%s]*)$" or ""
-  if name == "use" then return word, matching(context.ids(), word) end
-  if name == "d" or name == "dt" then
-    return word, matching(names_in(context.schema()), word)
-  end
-  if name == "format" then return word, matching({ "table", "lua", "json", "csv" }, word) end
-end
-
 -- `callee` is a name such as "put", "command.put" or "locks.acquire".
 local function arguments_of(context, callee)
   return context.arguments[callee:match "[^%.:]+%.[^%.:]+$"]
@@ -235,11 +216,23 @@ local function offer_arguments(context, inner, word)
   return word, matching(rest, word), function() return " = " end
 end
 
+-- Offers the names that a string may have as an argument, or as a field of an argument.
+local function offer_string(context, word, callee, inner)
+  local which = 1
+  if not callee and inner then
+    callee, which = inner.name, not inner.field and inner.key or inner.place
+  end
+  local names = callee and context.strings and context.strings(callee, which, word)
+  return word, matching(names or {}, word.text)
+end
+
+-- Returns the text before the cursor that is completed, the candidates, and optionally a function
+-- that returns the ending for a name. The text is a word (words.lua) if it may have escapes.
 -- `text` is the input before the cursor, and `after` is the rest.
 local function offer(context, text, after)
-  if text:find "^%s*\\" then
-    local prefix, list, ending = offer_command(context, text)
-    if prefix then return prefix, list, ending end
+  if context.line then
+    local word, names = context.line(text)
+    if word then return word, matching(names, word.text) end
     text = text:gsub("^%s*\\%a*%s*%d*%.?%d*", "")
   end
 
@@ -250,28 +243,12 @@ local function offer(context, text, after)
 
   local stack, within, quoted, callee = scan(text)
   local inner = stack[#stack]
-  if within == "string" then
-    callee = callee or inner and inner.name
-    local names = TAKES_ID[callee] and context.ids()
-      or callee == "help" and context.topics()
-      or {}
-    if
-      context.values_of
-      and inner
-      and inner.name
-      and inner.key
-      and not inner.field
-      and callee == inner.name
-    then
-      names = context.values_of(
-        callee:gsub("^command%.", ""):gsub("^query%.", ""),
-        inner.key,
-        quoted
-      ) or names
-    end
-    return quoted, matching(names, quoted), function() return '"' end
-  elseif within then
-    return "", {}
+  if within == "string" then return offer_string(context, quoted, callee, inner) end
+  if within then return "", {} end
+
+  local called, path = text:match "([%w_]+)%(%)(%.[%w_.]*)$"
+  if called and (context.results or {})[called] then
+    return offer_fields({ environment = context.results, arguments = {} }, called .. path)
   end
 
   local word = text:match "[%a_][%w_%.:]*$" or ""
@@ -294,12 +271,16 @@ local function offer(context, text, after)
   return offer_globals(context, word)
 end
 
--- Formats names in columns, as wide as the terminal. Every line ends with a newline.
-function M.list(names, width)
-  local widest = 0
-  for _, name in ipairs(names) do
-    widest = math.max(widest, #name)
+-- Formats names in columns, as wide as the terminal, without their first `skipped` bytes. Every
+-- line ends with a newline.
+local function listing(all, skipped, width)
+  local names, widest = {}, 0
+  for i = 1, math.min(#all, LISTED_MAX) do
+    names[i] = format.printable(format.utf8(all[i]:sub(skipped + 1)))
+    names[i] = names[i]:gsub("[\n\t]", { ["\n"] = "\\n", ["\t"] = "\\t" })
+    widest = math.max(widest, format.width(names[i]))
   end
+
   local across = math.max(1, (width + 2) // (widest + 2))
   local down = (#names + across - 1) // across
   local lines = {}
@@ -307,40 +288,40 @@ function M.list(names, width)
     local cells = {}
     for column = 0, across - 1 do
       local name = names[column * down + row]
-      if name then cells[#cells + 1] = name .. (" "):rep(widest - #name) end
+      if name then cells[#cells + 1] = name .. (" "):rep(widest - format.width(name)) end
     end
     lines[row] = table.concat(cells, "  "):gsub("%s+$", "") .. "\n"
   end
+  if #all > #names then lines[#lines + 1] = ("... and %d more\n"):format(#all - #names) end
   return table.concat(lines)
 end
 
 -- Completes the text at the cursor. Returns how many bytes before the cursor to delete, the text to
 -- insert, and a list of the possible names as text if there are several. `context` has these
--- fields:
+-- fields, of which only the first three are required:
 --   environment            the globals
 --   width                  the width of the terminal
 --   arguments              the names of the arguments of each function that takes a table
---   takes_table            the set of the other functions that take one table
---   commands               the list of backslash commands
---   ids(), topics()        return the ids of the members, and the topics of the help
---   schema()               returns the app's SQL tables by name
+--   results                a table with the keys of a function's result, by the function's name
+--   line(text)             returns the last word (words.lua) and its candidates, unless it is Lua
+--   strings(callee, which, word)
+--                          returns the candidates for a string in a call; `which` is the number of
+--                          the argument, or the name of the field
 --   sql_names(text, after) returns the word before the cursor and its candidates, within a SELECT
---   keys_of(path, prefix)  optional; returns the keys below a path that begins with `state`
---   values_of(name, argument, prefix)
---                          optional; returns the possible values of an argument of an app function
+--   keys_of(path, prefix)  returns the keys below a path that begins with `state`
 function M.complete(context, text, cursor)
-  local before = text:sub(1, cursor)
-  local prefix, list, ending = offer(context, before, text:sub(cursor + 1))
+  local word, list, ending = offer(context, text:sub(1, cursor), text:sub(cursor + 1))
+  if type(word) == "string" then word = words.plain(word) end
   if #list == 0 then return 0, "", nil end
   if #list == 1 then
     local name = list[1]
-    local tail = ending and ending(name) or ""
+    local tail = ending and ending(name) or name:find "/$" and "" or word.closer
     if text:sub(cursor + 1, cursor + #tail) == tail then tail = "" end
-    return #prefix, name .. tail, nil
+    return word.size, word.spell(name) .. tail, nil
   end
   local common = common_prefix(list)
-  if #common > #prefix then return #prefix, common, nil end
-  return 0, "", M.list(list, context.width or 80)
+  if #common > #word.text then return word.size, word.spell(common), nil end
+  return 0, "", listing(list, #(word.text:match "^.*/" or ""), context.width or 80)
 end
 
 return M

@@ -348,14 +348,9 @@ function M:complete(text, at)
   for i, name in ipairs(fine and names or {}) do
     environment[name] = values[i]
   end
-  local function none() return {} end
   return completer.complete({
     environment = environment,
     arguments = {},
-    takes_table = {},
-    commands = {},
-    ids = none,
-    topics = none,
     width = tty.size(),
   }, text, at)
 end

@@ -81,6 +81,8 @@ local function find(command, name)
   end
 end
 
+M.find = find
+
 local function is_setting(command, name)
   if not command.settings then return false end
   for _, row in ipairs(program.settings()) do

@@ -14,6 +14,7 @@ local KINDS = {
   FILE = { "file", "_files" },
   PATH = { "file", "_files" },
   DIR = { "folder", "_files -/" },
+  FOLDER = { "folder", "_files -/" },
   DATA = { "folder", "_files -/" },
   LEVEL = { "debug info warn error", "(debug info warn error)" },
 }
@@ -48,6 +49,8 @@ local function dashed(name) return "--" .. name:gsub("_", "-") end
 -- An argument in lower case lists the words to type, as in "list|get|set". Returns them, or nil for
 -- a placeholder.
 local function words_of(argument) return argument:find "^%l" and { (argument:gsub("|", " ")) } end
+
+M.kind_of, M.flags_of, M.words_of = kind_of, flags_of, words_of -- for Tab in the REPL
 
 -- ---- bash ----
 

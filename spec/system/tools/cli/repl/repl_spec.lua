@@ -226,13 +226,9 @@ describe("Tab completion", function()
       command = { put = print },
     },
     arguments = { put = { "key", "value" }, cas = { "key", "expected", "value" } },
-    takes_table = { add = true },
-    commands = { "format", "use", "quit" },
-    ids = function() return { "n1", "n2", "n10" } end,
-    topics = function() return { "put", "transfer" } end,
     width = 40,
-    values_of = function(name, argument)
-      return name == "put" and argument == "key" and { "apple" }
+    strings = function(callee, which)
+      return callee:find "put$" and which == "key" and { "apple" }
     end,
   }
   local function tab(text, cursor) return { completer.complete(context, text, cursor or #text) } end
@@ -262,14 +258,6 @@ describe("Tab completion", function()
     { 'put{ key = 1, value = "a', nil },
     { "put{ key = mem", "put{ key = members(" },
     { "command.pu", "command.put{" },
-    { 'member.remove"n2', 'member.remove"n2"' },
-    { 'member.remove "', 'member.remove "n' },
-    { 'member.transfer("n1', nil, "n1   n10\n" },
-    { 'help "tr', 'help "transfer"' },
-    { "\\us", "\\use " },
-    { "\\use n2", "\\use n2" },
-    { "\\format j", "\\format json" },
-    { "\\watch 1 mem", "\\watch 1 members(" },
     { "fun", "function" },
     { "'mem", nil },
     { "-- mem", nil },
