@@ -91,6 +91,7 @@ describe("the tools", function()
     text = preview(12)
     assert.equal(24, select(2, text:gsub(" %+ ", "")))
     assert.not_matches("%.%.%.", text)
+    assert.matches("%]  10\n +%.%.%. and more\n$", preview(10001))
     assert.equal(10, #json.decode(preview(100, "--json")).keys.first)
   end)
 
