@@ -23,6 +23,7 @@ function M.plain(typed) return { text = typed, size = #typed, spell = tostring, 
 function M.lua(typed, quote)
   local literal = load("return " .. quote .. typed .. quote, "=word", "t", {})
   ---@param name string
+  ---@return string
   local function spell(name)
     local inner = printer.quote(name):sub(2, -2)
     return quote == "'" and inner:gsub("'", "\\'") or inner
