@@ -10,10 +10,15 @@ function fsm.init() return { people = {}, rooms = {}, online = {}, attempts = {}
 local MESSAGE =
   { room = "integer", number = "integer", author = "string", text = "string", time = "integer" }
 fsm.sql.tables.messages = { columns = MESSAGE, key = { "room", "number" }, keep_ms = YEAR_MS }
+-- A page repeats a message until it is confirmed, which may outlast an idempotency key.
+local RECEIPT = { room = "integer", author = "string", id = "string", number = "integer" }
+fsm.sql.tables.receipts =
+  { columns = RECEIPT, key = { "room", "author", "id" }, keep_ms = YEAR_MS }
 
 local function text(max) return { type = "string", min = 1, max = max } end
 local NAME, ROOM = text(255), "integer"
 local BEFORE = { type = "integer", default = 1 << 53 }
+local ID = require "moonclave.types".optional(text(64))
 fsm.declare = {
   sign_up = { access = "internal", arguments = { name = NAME, hash = text(255) } },
   attempt = { access = "internal", arguments = { name = NAME, address = NAME } },
@@ -26,7 +31,7 @@ fsm.declare = {
   invitations = { access = "user", arguments = {} },
   leave = { access = "user", arguments = { room = ROOM } },
   rooms = { access = "user", arguments = {} },
-  say = { access = "user", arguments = { room = ROOM, text = text(1000) } },
+  say = { access = "user", arguments = { room = ROOM, text = text(1000), id = ID } },
   room = { access = "user", arguments = { room = ROOM } },
   messages = { access = "user", arguments = { room = ROOM, before = BEFORE } },
 }
@@ -68,6 +73,8 @@ local function remove_member(state, room, name, ctx)
   state.people[name].rooms[room.id], room.members[name] = nil, nil
   if count(room.members) > 0 then return end
   ctx.sql.delete("messages", { room = room.id }, "all")
+  local all_authors = { column = "author", from = -math.huge, to = math.huge }
+  ctx.sql.delete("receipts", { room = room.id }, all_authors)
   state.rooms[room.id] = nil
 end
 
@@ -154,10 +161,17 @@ function fsm.commands.leave(state, a, ctx)
   remove_member(state, my_room(state, a.room, ctx), me(ctx), ctx)
 end
 
--- Returns the message's number in its room.
+-- Returns the message's number in its room. A message with an id is posted only once.
 function fsm.commands.say(state, a, ctx)
   local room = my_room(state, a.room, ctx)
+  local receipt = a.id
+    and ctx.sql.get("receipts", { room = room.id, author = me(ctx), id = a.id })
+  if receipt then return receipt.number end
+
   room.said = room.said + 1
+  if a.id then
+    ctx.sql.put("receipts", { room = room.id, author = me(ctx), id = a.id, number = room.said })
+  end
   ctx.sql.put(
     "messages",
     { room = room.id, number = room.said, author = me(ctx), text = a.text, time = ctx.time }

@@ -1,9 +1,11 @@
-// The page. The client retries commands and moves live queries to another node, so no code here handles a failover.
+// The page. The client retries commands and moves live queries to another node, which hides a failover.
 import { connect } from "/v1/client.js"
-import { config, signOut, token } from "./login.js"
+import { config, signOut, token, user } from "./login.js"
 
 const $ = selector => document.querySelector(selector)
 const report = error => { $("#error").textContent = error.message }
+// An error without a status is an outage, which the header shows for as long as it lasts.
+const reportUnlessOutage = error => error.status && report(error)
 
 function element(tag, properties, ...children) {
   const made = Object.assign(document.createElement(tag), properties)
@@ -15,23 +17,16 @@ const PAGE = 100 // the LIMIT of the query `messages`
 let room, stop
 let said = 0 // the number of the room's newest message
 let behind = false, loading = false
-const unsent = [] // messages that the cluster has not confirmed yet
+let sending = false
 
-// The token has expired. The room and the user's words are kept until that user has signed in again.
+// The room and the user's words outlast a reload, and wait for that user if the token has expired.
+const kept = JSON.parse(sessionStorage["resume " + user] ?? "{}")
+const unsent = kept.unsent ?? [] // the arguments of `say` for each message that the cluster has not confirmed yet
+const keep = () => { sessionStorage["resume " + user] = JSON.stringify({ room, unsent, draft: $("#say input").value }) }
+
 function signInAgain() {
-  const draft = [...unsent, $("#say input").value].join(" ").trim()
-  sessionStorage["resume " + $("#me").textContent] = JSON.stringify({ room, draft })
-  signOut()
+  signOut("Your sign-in has expired or was not accepted. Please sign in again.")
   return new Promise(() => {}) // the page is being reloaded
-}
-
-function resume(name) {
-  const kept = JSON.parse(sessionStorage["resume " + name] ?? "null")
-  delete sessionStorage["resume " + name]
-  $("#me").textContent = name
-  if (!kept) return
-  enter(kept.room)
-  $("#say input").value = kept.draft
 }
 
 const home = new URL(import.meta.url).origin
@@ -70,7 +65,7 @@ async function catchUp() {
   while (behind && room) {
     behind = false
     await load().catch(error => {
-      report(error)
+      reportUnlessOutage(error)
       setTimeout(catchUp, 5000)
     })
   }
@@ -98,6 +93,7 @@ function enter(id) {
   for (const button of $("#rooms").children) button.ariaCurrent = button.value == id
   const failed = error => error.code === "no_room" ? enter() : report(error)
   stop = id && app.live("room", { room }, showRoom, failed)
+  showUnsent()
 }
 
 function showRooms(rooms) {
@@ -108,37 +104,67 @@ function showRooms(rooms) {
 function showInvitations(invitations) {
   $("#invitations").replaceChildren(...Object.entries(invitations).map(([from, { title }]) =>
     element("p", {}, `${from} invites you to `,
-      element("button", { onclick: () => send("join", { from }).then(enter, report) }, title))))
+      element("button", { onclick: () => app.command("join", { from }).then(enter, report) }, title))))
 }
 
-// Commands are sent one after another, so that messages keep their order.
-let queue = Promise.resolve()
-const send = (name, args) => queue = queue.catch(() => {}).then(() => app.command(name, args))
+function showUnsent() {
+  const list = $("#messages"), bottom = list.scrollTop + list.clientHeight
+  $("#unsent").replaceChildren(...unsent.filter(message => message.room === room)
+    .map(({ text }) => element("li", {}, text, element("small", {}, "Sending…"))))
+  list.scrollTop = bottom - list.clientHeight // the list above has changed its height
+  keep()
+}
+
+// Puts a text that has failed back into its field, unless the user has typed another one there.
+function giveBack(input, text, error) {
+  input.value ||= text
+  report({ message: `“${text}” ${error.outcomeUnknown ? "may not have been" : "was not"} sent: ${error.message}` })
+}
+
+// Sends the messages in order, however long an outage lasts. `say` ignores a repeated id.
+async function sendUnsent() {
+  showUnsent()
+  if (sending) return
+  sending = true
+  while (unsent.length > 0) {
+    const error = await app.command("say", unsent[0]).then(() => null, error => error)
+    if (error && !error.status) {
+      await new Promise(resolve => setTimeout(resolve, 1000))
+      continue
+    }
+    const { text } = unsent.shift()
+    if (error) giveBack($("#say input"), text, error)
+    showUnsent()
+  }
+  sending = false
+}
 
 function onSubmit(selector, action) {
   $(selector).onsubmit = event => {
     event.preventDefault()
     const input = event.target.elements[0], text = input.value
     input.value = $("#error").textContent = ""
-    action(text).catch(error => {
-      report({ message: `“${text}” ${error.outcomeUnknown ? "may not have been" : "was not"} sent: ${error.message}` })
-    })
+    action(text).catch(error => giveBack(input, text, error))
   }
 }
 
-onSubmit("#create", title => send("create", { title }).then(enter))
-onSubmit("#invite", name => send("invite", { room, name }))
+onSubmit("#create", title => app.command("create", { title }).then(enter))
+onSubmit("#invite", name => app.command("invite", { room, name }))
 onSubmit("#say", text => {
-  unsent.push(text)
-  return send("say", { room, text }).finally(() => unsent.shift())
+  unsent.push({ room, text, id: crypto.getRandomValues(new Uint32Array(4)).join("-") })
+  return sendUnsent()
 })
-$("#leave").onclick = () => send("leave", { room }).catch(report)
+$("#leave").onclick = () => app.command("leave", { room }).catch(report)
 $("#earlier").onclick = () => load($("#messages").firstChild.value).catch(report)
-$("#sign-out").onclick = signOut
+$("#sign-out").onclick = () => signOut()
+onpagehide = keep
 
-const here = () => app.command("here").then(resume, report)
+const here = () => app.command("here").then(name => { $("#me").textContent = name }, reportUnlessOutage)
 here()
 setInterval(here, 30_000)
 app.live("rooms", {}, showRooms, report)
 app.live("invitations", {}, showInvitations, report)
+$("#say input").value = kept.draft ?? ""
+enter(kept.room)
+sendUnsent()
 $("main").hidden = $("#sign-out").hidden = false

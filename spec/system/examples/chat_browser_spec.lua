@@ -460,9 +460,7 @@ describe("the chat example in Chromium #extra", function()
     end
     ann:press "Enter"
     assert.not_equal(old_key, sign_in(ann, "ann@example"))
-    becomes(ann, "document.querySelector('#say input').value", "typed too late")
-    ann:reach "Message"
-    ann:press "Enter"
+    ann:sees("#messages", "typed too late")
     sign_in(bob, "bob@example") -- His page has asked for the new message.
     becomes(bob, MESSAGES, "with the old key,with the new key,typed too late")
   end)

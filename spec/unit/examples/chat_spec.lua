@@ -108,6 +108,25 @@ describe("the chat example", function()
     assert.same({}, c:query("invitations", {}, { user = { id = "bob" } }))
   end)
 
+  it(
+    "posts a message once for each author's id, and deletes its receipt with the room",
+    function()
+      local c <close> = new_cluster()
+      local ann, bob = person(c, "ann"), person(c, "bob")
+      local room = ann("create", { title = "tea" })
+      ann("invite", { room = room, name = "bob" })
+      bob("join", { from = "ann" })
+      local message = { room = room, text = "hello", id = "first" }
+      assert.same(
+        { 1, 2, 1 },
+        { ann("say", message), bob("say", message), ann("say", message) }
+      )
+      ann("leave", { room = room })
+      bob("leave", { room = room })
+      assert.same({}, assert(c:sql "SELECT id FROM receipts"))
+    end
+  )
+
   it("limits rooms and members, and returns messages in pages", function()
     local c <close> = new_cluster()
     local ann = person(c, "ann")
