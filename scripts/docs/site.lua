@@ -24,17 +24,21 @@ local html = require "moonclave.cli.docs.html"
 -- Returns a topic's page. Unlike a node, a static site has no dashboard, and has names of files
 -- in its links.
 local function page(topic)
-  local _, text = html.main { topic = topic }
+  local _, text = html.main { name = topic }
   return (
     text
-      :gsub(' <a href="/ui/">.-</a>', "")
+      :gsub('<a href="%.%./ui/".-</a>', "")
+      :gsub(' data%-ending=""', ' data-ending=".html"')
       :gsub('<a href="%./"', '<a href="index"')
       :gsub('<a href="([%l-]+)([#"])', '<a href="%1.html%2')
   )
 end
 
 write("style.css", read "src/guide/style.css")
+write("browser.js", read "src/guide/browser.js")
+write("search-index.js", select(2, html.main { name = "search-index.js" }))
 write("index.html", page "")
+write("404.html", page "404")
 for _, topic in ipairs(guide.topics()) do
   write(topic.name .. ".html", page(topic.name))
 end

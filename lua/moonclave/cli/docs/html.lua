@@ -1,5 +1,5 @@
--- The guide as web pages, for src/node/server/http/static.c. They have no script, and all their
--- links are relative.
+-- The guide as web pages, for src/node/server/http/static.c and `make site`. All their links are
+-- relative, so they work under any path. src/guide/browser.js adds the search.
 local escape = require "moonclave.base.format".html
 local guide = require "moonclave.cli.docs.guide"
 local markdown = require "moonclave.cli.docs.markdown"
@@ -14,13 +14,23 @@ local PAGE = [[
 <title>$title - Moonclave</title>
 <link rel="icon" href="data:,">
 <link rel="stylesheet" href="style.css">
+<script src="browser.js" defer></script>
 <a class="skip" href="#_text">Skip to the text</a>
-<header><a href="./">Moonclave guide</a> <a href="/ui/">This cluster</a></header>
+<header><a href="./">Moonclave guide</a>
+<search><input type="search" aria-label="Search the guide" placeholder="Search" autocapitalize="none"
+ maxlength="200" data-ending="" hidden></search>
+<a href="../ui/" id="_dashboard">This cluster</a></header>
 <nav aria-label="Topics">$menu</nav>
 <details><summary>Contents</summary><nav aria-label="Topics">$menu</nav></details>
+<section id="_results" aria-label="Search results" hidden><p role="status"></p><ol></ol></section>
 <main id="_text">
 $body</main>
 <footer>$footer</footer>
+]]
+
+local NOT_FOUND = [[
+<h1>Page not found</h1>
+<p>The guide has no page at this address. Use the search, or go to the <a href="./">contents</a>.</p>
 ]]
 
 local function tag(name, inner, more)
@@ -128,18 +138,24 @@ local function menu(topics, name, blocks)
   )
 end
 
--- Returns 0 and the page of `options.topic`, which is "" for the first page.
+-- Returns 0 and the file `options.name`: a topic, "" for the first page, or "search-index.js". The
+-- page for a wrong address is "404", with "../" before it for each folder that its links must leave.
 function M.main(options)
-  local name, topics = options.topic, guide.topics()
+  local up, name = options.name:match "^([./]*)(.*)"
+  if name == "search-index.js" then return 0, require "moonclave.cli.docs.search".script() end
+
   local blocks = guide.blocks(name)
+  local page = PAGE:gsub("%$(%l+)", {
+    title = blocks and escape(markdown.plain(blocks[1].text))
+      or name == "" and "The guide"
+      or "Page not found",
+    menu = menu(guide.topics(), name, blocks or {}),
+    body = name == "404" and NOT_FOUND or render(blocks or guide.contents()),
+    footer = "In a terminal: "
+      .. style.code("moonclave help guide" .. (blocks and "/" .. name or "")),
+  })
   return 0,
-    (PAGE:gsub("%$(%l+)", {
-      title = blocks and escape(markdown.plain(blocks[1].text)) or "The guide",
-      menu = menu(topics, name, blocks or {}),
-      body = render(blocks or guide.contents()),
-      footer = "In a terminal: "
-        .. style.code("moonclave help guide" .. (blocks and "/" .. name or "")),
-    }))
+    (page:gsub(' href="%f[^#"]([^":]*")', ' href="' .. up .. "%1"):gsub(' src="', "%0" .. up))
 end
 
 return M

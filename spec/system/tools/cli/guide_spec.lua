@@ -128,8 +128,8 @@ describe("a node", function()
     local c <close> = cluster.started { nodes = 1 }
     local pages = setmetatable({}, {
       __index = function(pages, name)
-        local answer =
-          c:http("n1", "GET", name:find "^/" and name or "/docs/" .. name:gsub("^%./", ""))
+        local path = name:find "^/" and name or "/docs/" .. name:gsub("^%./", "")
+        local answer = c:http("n1", "GET", (path:gsub("^/docs/%.%./", "/")))
         assert.equal(200, answer.status, name)
         has(answer.headers["content-security-policy"], "default-src 'none'")
         pages[name] = answer.body

@@ -6,7 +6,8 @@
  *
  * Lua turns a topic of the guide into HTML when it is first asked for. That happens on a thread of
  * libuv's pool, so the loop never waits for it. The process keeps the result, as it keeps the
- * library's files once they are read.
+ * library's files once they are read. The search index and the page for a wrong address are made
+ * in the same way. The search itself runs in the browser.
  *
  * No rate limit applies here, so a request must not do work for the bytes of a file that it does
  * not get. The app's files have an index, which keeps what is derived from their contents.
@@ -26,6 +27,9 @@
 
 #define FILE_MAX 64
 #define HTML     "text/html; charset=utf-8"
+/* Two names that lua/moonclave/cli/docs/html.lua knows besides the topics. */
+#define SEARCH_INDEX "search-index.js"
+#define NOT_FOUND    "404"
 
 /* A request belongs to the first row whose path it begins with.
  * A route of the app with at least `literals` fixed segments wins. */
@@ -128,7 +132,8 @@ static void send_to_folder(struct web_connection *connection, const struct http_
     buffer_deinit(&url);
 }
 
-static void send_text(struct web_connection *connection, const char *type, struct slice text)
+static void send_text(struct web_connection *connection, int status, const char *type,
+                      struct slice text)
 {
     const struct http_header headers[] = {
         {slice_text("content-type"), slice_text(type)},
@@ -139,7 +144,7 @@ static void send_text(struct web_connection *connection, const char *type, struc
         {slice_text("x-content-type-options"), slice_text("nosniff")},
         {slice_text("cache-control"), slice_text("no-cache")},
     };
-    web_send(connection, &(struct http_response){200, headers, 4, HTTP_BODY_BYTES, text,
+    web_send(connection, &(struct http_response){status, headers, 4, HTTP_BODY_BYTES, text,
                                                  .caching = HTTP_CACHE_ANY});
 }
 
@@ -151,7 +156,7 @@ static void make(uv_work_t *work)
     struct buffer options = {0};
     struct mp_map map = mp_map_begin(&options);
     int status;
-    mp_put_text(&map, "topic", topic->name);
+    mp_put_text(&map, "name", topic->name);
     const struct library_command command = {.module = "moonclave.cli.docs.html",
                                             .options = buffer_slice(&options),
                                             .text = &topic->html};
@@ -159,10 +164,13 @@ static void make(uv_work_t *work)
     buffer_deinit(&options);
 }
 
-static void send_html(const struct pending *reader, const struct reply *reply)
+/* A reader's `id` is the address of its topic. */
+static void send_made(const struct pending *reader, const struct reply *reply)
 {
+    const char *name = ((const struct topic *)(uintptr_t)reader->id)->name;
     if (reply->code == ERROR_OK)
-        send_text(reader->owner, HTML, reply->body);
+        send_text(reader->owner, strstr(name, NOT_FOUND) ? 404 : 200,
+                  strcmp(name, SEARCH_INDEX) == 0 ? type_of(name) : HTML, reply->body);
     else
         web_reply(reader->owner, reply);
 }
@@ -194,16 +202,27 @@ static bool topic_exists(const char *name)
     return found;
 }
 
-/* Returns false if there is no such topic. All readers of a topic share one job, so that anonymous
- * clients cannot fill the pool. */
-static bool send_topic(struct web_connection *connection, const char *name)
+static struct topic *find_topic(const char *name)
 {
     struct topic *topic = topics;
     while (topic != NULL && strcmp(topic->name, name) != 0)
         topic = topic->next;
+    return topic;
+}
+
+static bool is_made_by_lua(const char *name)
+{
+    if (strchr(name, '.') != NULL) return strcmp(name, SEARCH_INDEX) == 0;
+    return find_topic(name) != NULL || topic_exists(name);
+}
+
+/* All readers of a topic share one job, so that anonymous clients cannot fill the pool. The result
+ * is kept for ever, so `name` must be from a limited set. */
+static void send_topic(struct web_connection *connection, const char *name)
+{
+    struct topic *topic = find_topic(name);
     bool is_made = topic != NULL && topic->readers.size == 0;
     if (topic == NULL) {
-        if (!topic_exists(name)) return false;
         topic = memory_alloc(sizeof *topic);
         *topic =
             (struct topic){.work.data = topic, .server = connection->base.server, .next = topics};
@@ -212,9 +231,23 @@ static bool send_topic(struct web_connection *connection, const char *name)
         uv_queue_work(topic->server->options.loop, &topic->work, make, answer_readers);
     }
     uint8_t request_id[sizeof(uint64_t)];
-    put_u64(request_id, web_hold(connection, (struct pending){send_html, .owner = connection}));
+    const struct pending reader = {send_made, .owner = connection, .id = (uintptr_t)topic};
+    put_u64(request_id, web_hold(connection, reader));
     buffer_append(&topic->readers, request_id, sizeof request_id);
     if (is_made) answer_readers(&topic->work, 0);
+}
+
+/* The links of the page are relative, so there is one page for each depth of the wrong path.
+ * Returns false if the path is too deep. */
+static bool send_not_found(struct web_connection *connection, struct slice path)
+{
+    char name[FILE_MAX + 1] = "";
+    for (size_t i = 0; i < path.size; i++) {
+        if (path.data[i] != '/') continue;
+        if (strlen(name) + sizeof "../" NOT_FOUND > sizeof name) return false;
+        strcat(name, "../");
+    }
+    send_topic(connection, strcat(name, NOT_FOUND));
     return true;
 }
 
@@ -337,14 +370,16 @@ static bool send_file(struct web_connection *connection, const char *folder, str
     char name[FILE_MAX + 1], file[FILE_MAX + 32];
     snprintf(name, sizeof name, "%.*s", SLICE_PRINTF(asked));
     if (strspn(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") != asked.size) return false;
-    if (strcmp(folder, "guide") == 0 && strchr(name, '.') == NULL)
-        return send_topic(connection, name);
+    if (strcmp(folder, "guide") == 0 && is_made_by_lua(name)) {
+        send_topic(connection, name);
+        return true;
+    }
     if (*name == 0) strcpy(name, "index.html");
     const char *type = type_of(name);
     snprintf(file, sizeof file, "src/%s/%s", folder, name);
     struct slice text;
     bool found = type != NULL && find_library_file(file, &text);
-    if (found) send_text(connection, type, text);
+    if (found) send_text(connection, 200, type, text);
     return found;
 }
 
@@ -377,7 +412,7 @@ bool static_serve(struct web_connection *connection, const struct http_request *
 {
     const struct server_app *app = &connection->base.server->app;
     const struct site *site = connection->base.principal.is_public ? NULL : site_of(http->path);
-    bool path_known;
+    bool path_known = false;
     if (!slice_is_listed(http->method, "GET, HEAD")) return false;
     if (send_client(connection, http)) return true;
     if ((site == NULL || site->literals == 0) && serve_public(connection, http)) return true;
@@ -386,8 +421,11 @@ bool static_serve(struct web_connection *connection, const struct http_request *
     if (outline_serves(app->outline, http, site->literals, &path_known)) return false;
     if (*site->path == 0) return send_file(connection, site->folder, slice_text("root.html"));
     size_t size = strlen(site->path) + 1;
-    if (http->path.size >= size)
-        return send_file(connection, site->folder, slice_from(http->path, size));
-    send_to_folder(connection, http);
-    return true;
+    if (http->path.size < size) {
+        send_to_folder(connection, http);
+        return true;
+    }
+    const struct slice name = slice_from(http->path, size);
+    return send_file(connection, site->folder, name) ||
+           (strcmp(site->folder, "guide") == 0 && !path_known && send_not_found(connection, name));
 }

@@ -6,6 +6,18 @@ local tty = require "moonclave.tty"
 
 local WIDTH_MAX = 100
 
+-- Returns true for a wrong TOPIC/SECTION, and for a group of commands followed by a typo.
+-- A search would find their first half, and hide the mistake.
+local function is_misspelled_name(words)
+  local first, separator, second = words:match "^([^/ ]+)([/ ])(%S*)$"
+  if separator == "/" then return first == "guide" or guide.has_topic(first) end
+  return first
+    and (commands.load(first) or {}).subcommands
+    and (
+      commands.suggest(second, first) or not require "moonclave.cli.docs.search".find(second)[1]
+    )
+end
+
 -- Returns a topic, a section, or the result of a search; nil if nothing is found.
 local function from_guide(words)
   local text = require "moonclave.cli.docs.text"
@@ -17,6 +29,7 @@ local function from_guide(words)
   if words == "guide" then return help.topics(width) end
   local blocks = guide.blocks(words)
   if blocks then return text.render(blocks, width, colours) end
+  if is_misspelled_name(words) then return nil end
   return help.search(
     words,
     width,

@@ -52,19 +52,20 @@ end
 -- Searches the guide and the help of the commands. Returns the best section followed by a list of
 -- all matches, or nil. how(name) returns the text that a user types to see a section or a command.
 function M.search(words, width, colours, how)
-  local found, lines, names = guide.search(words), {}, {}
+  local search = require "moonclave.cli.docs.search"
+  local found, lines, names = search.find(words), {}, {}
   if found[1] then
     lines = {
-      text.render(found[1].blocks, width, colours),
-      "\nThis section, and others with the same words:",
+      text.render(search.blocks(found[1], words), width, colours),
+      "\nThis section, and others that match:",
     }
   end
   for i = 1, math.min(#found, FOUND_MAX) do
-    lines[#lines + 1] = "  " .. how(found[i].section)
+    lines[#lines + 1] = "  " .. how(found[i])
   end
 
   for _, name in ipairs(commands.names()) do
-    if #names < FOUND_MAX and guide.has_words(M.command(name), words) then
+    if #names < FOUND_MAX and search.has_words(M.command(name), words) then
       names[#names + 1] = "  " .. how(name)
     end
   end
