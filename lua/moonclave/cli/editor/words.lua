@@ -10,6 +10,7 @@ local M = {}
 ---@field size integer  the number of bytes that were typed for it
 ---@field spell fun(name: string): string  returns the text to type for a name
 ---@field closer string  the text that follows a whole name
+---@field is_lua boolean?  true in a Lua string, where ~/ is not the home folder
 
 ---Returns a word that has no quotes or escapes, such as the rest of the line after `\i`.
 ---@param typed string
@@ -28,7 +29,13 @@ function M.lua(typed, quote)
     local inner = printer.quote(name):sub(2, -2)
     return quote == "'" and inner:gsub("'", "\\'") or inner
   end
-  return { text = literal and literal() or typed, size = #typed, spell = spell, closer = quote }
+  return {
+    text = literal and literal() or typed,
+    size = #typed,
+    spell = spell,
+    closer = quote,
+    is_lua = true,
+  }
 end
 
 ---@param name string
@@ -71,7 +78,7 @@ end
 function M.files(word, prefix)
   local folder, start = (prefix or word.text):match "^(.-)([^/]*)$"
   local place, paths = folder == "" and "./" or folder, {}
-  if word.spell == spell_for_shell and place:find "^~/" then
+  if not word.is_lua and place:find "^~/" then
     place = (os.getenv "HOME" or "~") .. place:sub(2)
   end
 

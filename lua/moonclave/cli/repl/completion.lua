@@ -78,7 +78,8 @@ local function offer_line(known, text)
     or text:match "^%s*help%s+(%a.*)"
   if topic then return words.plain(topic), topics_of(known.app, topic) end
 
-  local word = words.plain(rest or "")
+  local quote, inner = (rest or ""):match "^([\"']?)(.*)"
+  local word = collections.merge(words.plain(inner), { closer = quote })
   if name == "i" or name == "o" or name == "attach" then return word, words.files(word) end
   if name == "use" then return word, known.ids() end
   if name == "d" or name == "dt" then return word, collections.keys(known.schema) end

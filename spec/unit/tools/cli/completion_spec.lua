@@ -73,6 +73,7 @@ describe("Tab in the REPL", function()
     { 'impose{ file = "@/b', nil },
     { 'print "@/b', nil },
     { "\\i @/b ", "\\i @/b c" },
+    { '\\i "@/b', '\\i "@/b c"' },
     { "\\o @/x", nil },
     { "\\attach @/a", "\\attach @/app/" },
     { "\\! cat @/b", "\\! cat @/b\\ c " },
@@ -97,6 +98,15 @@ describe("Tab in the REPL", function()
       function() assert.same({ row[2] or row[1], row[3] }, { tab(row[1]) }) end
     )
   end
+
+  it("takes ~/ for the home folder, except in a Lua string", function()
+    local home = os.getenv "HOME"
+    finally(function() uv.os_setenv("HOME", home or "") end)
+    uv.os_setenv("HOME", folder.path)
+    assert.equal("\\i ~/app/", (tab "\\i ~/a"))
+    assert.equal("\\! ls ~/app/", (tab "\\! ls ~/a"))
+    assert.equal('deploy "~/a', (tab 'deploy "~/a'))
+  end)
 
   it("lists control characters as escapes, and only the first of many names", function()
     assert.matches("app/ .*e\\x1b\\n1", (select(2, tab 'backup "@/')))
