@@ -161,22 +161,24 @@ void link_write_response(struct buffer *out, const struct http_response *http)
     mp_write_u64(out, http->kind);
     mp_write_integer(out, http->original_status);
     mp_write_u64(out, http->may_have_effect);
+    mp_write_u64(out, http->is_read);
     write_headers(out, http->headers, http->header_count);
 }
 
 bool link_read_response(struct slice bytes, struct link_response *response)
 {
     struct mp_reader reader = mp_reader_of(bytes);
-    uint64_t status, kind, original_status, may_have_effect;
+    uint64_t status, kind, original_status, may_have_effect, is_read;
     size_t count;
     if (!mp_read_u64(&reader, &status) || !mp_read_u64(&reader, &kind) ||
         !mp_read_u64(&reader, &original_status) || !mp_read_u64(&reader, &may_have_effect) ||
-        !read_headers(&reader, response->headers, &count))
+        !mp_read_u64(&reader, &is_read) || !read_headers(&reader, response->headers, &count))
         return false;
     response->http = (struct http_response){(int)status, response->headers, count,
                                             (enum http_body)kind, .body = mp_rest(&reader)};
     response->http.original_status = (int)original_status;
     response->http.may_have_effect = may_have_effect != 0;
+    response->http.is_read = is_read != 0;
     return status >= 200 && status <= 599 && kind <= HTTP_BODY_VALUE && original_status <= 599;
 }
 

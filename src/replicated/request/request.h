@@ -226,6 +226,9 @@ struct http_response {
     /* For the head of a handler's stream, which the node may still replace by an error: true if
      * the handler may have had an effect. */
     bool may_have_effect;
+    /* True if the handler has only read. An error then needs no warning about an unknown outcome.
+     */
+    bool is_read;
 };
 
 #endif

@@ -3,7 +3,7 @@
 -- the node can reject a flood by itself (src/node/server/http/errors.c).
 --
 -- pack(value) returns msgpack, and raises an error unless the value is plain data.
--- plain_message(status) is api_plain_message (src/node/script/api/plain_message.h).
+-- plain_message(status, is_read) is api_plain_message (src/node/script/api/plain_message.h).
 local pack, log, plain_message = ...
 local HEADERS_MAX = 16 -- as in src/node/server/http/web.h
 
@@ -23,12 +23,13 @@ local ERRORS = {
 }
 
 -- The messages about limits and outages name settings or tools.
-local function without_advice(status, err)
+local function without_advice(status, err, is_read)
   if err.code == "http_failed" or err.code == "http_too_large" then
     return "a request to another service has failed" -- The original can name a private host.
   end
   if err.code == "commit_unknown" then return plain_message(504) end
-  return (status == 413 or status == 429 or status >= 500) and plain_message(status) or nil
+  return (status == 413 or status == 429 or status >= 500) and plain_message(status, is_read)
+    or nil
 end
 
 -- Turns { name = value or values } into { name, value, name, value, ... }.
@@ -50,9 +51,9 @@ local function flattened(headers)
   return flat
 end
 
-local function prepared(format, row)
+local function prepared(format, row, is_read)
   local status, body, headers =
-    format { status = row[1], code = row[2], message = plain_message(row[1]) }
+    format { status = row[1], code = row[2], message = plain_message(row[1], is_read) }
   if math.type(status) ~= "integer" or status < 200 or status > 599 then
     error("it must return a status from 200 to 599, a body, and optionally headers", 0)
   end
@@ -87,24 +88,29 @@ function M.report(format)
   local report = {}
   for _, row in ipairs(ERRORS) do
     local status = tostring(row[1])
-    local ok, result = pcall(prepared, format, row)
-    if not ok then
+    local function form(is_read)
+      local ok, result = pcall(prepared, format, row, is_read)
+      if ok then return result end
       error(("api.lua: api.format_error fails for the status %s: %s"):format(status, result), 0)
     end
-    report[status] = result
+    local differs = plain_message(row[1], true) ~= plain_message(row[1], false)
+    report[status] = form(false)
+    report[status .. " read"] = differs and form(true) or report[status]
   end
   return report
 end
 
 ---Returns the handler that answers for a handler that has failed. Its argument is
----{ error, status, is_ours }, where `is_ours` is false if the app has written the message.
+---{ error, status, is_ours, is_read }, where `is_ours` is false if the app has written the message,
+---and `is_read` is true if the handler has only read.
 ---@param format? function api.format_error
 function M.handler(format)
   return function(failure)
     local err, status = failure.error, failure.status
     -- The node logs the text and traceback of this error, and then sends its own 500.
     if err.code == "command_failed" then return status, { error = err } end
-    local message = failure.is_ours and without_advice(status, err) or err.message
+    local message = failure.is_ours and without_advice(status, err, failure.is_read)
+      or err.message
     if message ~= err.message and not err.id then -- An error with an id is in the log already.
       log("warn", ("a request for a route got the status %d: %s"):format(status, err.message))
     end

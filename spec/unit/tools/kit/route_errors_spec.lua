@@ -39,6 +39,80 @@ api.route_middleware = { function(request, next)
   error(status)
 end }]]
 
+describe("the message of a route's failure", function()
+  local READS = [[
+local fsm = require "moonclave.fsm" {}
+function fsm.commands.write(state) state.n = (state.n or 0) + 1 end
+function fsm.commands.crash() error "a bug" end
+function fsm.queries.crash() error "a bug" end
+function fsm.queries.read() end
+return fsm]]
+  local STEPS = [[
+local cluster, steps = require "moonclave.cluster", {}
+function steps.read() cluster.query("read", {}, { timeout_ms = 50 }) end
+function steps.write() cluster.command("write", {}, { timeout_ms = 50 }) end
+function steps.count() cluster.command("write", {}, { key = false, timeout_ms = 50 }) end
+function steps.query_bug() cluster.query "crash" end
+function steps.command_bug() cluster.command "crash" end
+function steps.handler_bug() error "a bug" end
+return { format_error = %s, routes = { ["POST /:first/:last"] = { access = "public",
+  handler = function(request) steps[request.params.first]() steps[request.params.last]() end } } }]]
+
+  for _, format in ipairs { "function(err) return err.status, err.message end", "nil" } do
+    local form = format == "nil" and "without" or "with"
+    it(("warns of an effect only after a command, %s format_error"):format(form), function()
+      local folder = shell.folder()
+      finally(folder.remove)
+      shell.write_files(
+        folder.path,
+        { ["fsm.lua"] = READS, ["api.lua"] = STEPS:format(format) }
+      )
+      local c <close> = sim.cluster { app = folder.path, nodes = 1, secret = true }
+      c:command "write" -- The election is over.
+      for _, last in ipairs { "query_bug", "command_bug", "handler_bug" } do
+        for _, first in ipairs { "read", "write", "count" } do
+          local path = ("/%s/%s"):format(first, last)
+          local response = assert(c:request { method = "POST", path = path })
+          assert.equal(500, response.status)
+          if first == "read" then
+            assert.not_matches("taken effect", response.body)
+          elseif form == "with" or last ~= "handler_bug" then
+            assert.matches("taken effect", response.body)
+            assert.not_matches("changed nothing", response.body)
+          end
+        end
+      end
+    end)
+
+    it(
+      ("warns of an effect after a timeout only if it is a command's, %s format_error"):format(
+        form
+      ),
+      function()
+        local folder = shell.folder()
+        finally(folder.remove)
+        shell.write_files(
+          folder.path,
+          { ["fsm.lua"] = READS, ["api.lua"] = STEPS:format(format) }
+        )
+        for step, warns in pairs { read = false, write = true, count = true } do
+          local c <close> = sim.cluster { app = folder.path, nodes = 2, secret = true }
+          c:command "write"
+          local leader = c:leader()
+          c:crash(leader == "n1" and "n2" or "n1")
+          local response =
+            assert(c:request { method = "POST", path = "/" .. step .. "/read", node = leader })
+          assert.same(
+            { 504, warns },
+            { response.status, response.body:find "taken effect" ~= nil },
+            step
+          )
+        end
+      end
+    )
+  end
+end)
+
 describe("an error on a route", function()
   local folder
   before_each(function() folder = shell.folder() end)

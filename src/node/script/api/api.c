@@ -96,6 +96,7 @@ uint64_t exchange_spawn(lua_State *L)
 {
     struct api *api = vm_of(L)->api;
     struct exchange *exchange = exchange_add(vm_of(L), 0, api->running->route);
+    api->running->has_other_effect = true;
     lua_xmove(L, exchange->thread.L, 1);
     exchange->relayed = true; /* no client waits for it */
     exchange->client = api->client;
@@ -122,6 +123,11 @@ bool exchange_handles_route(const struct exchange *exchange)
     return api_is_request(exchange->id) && exchange->route != exchange->vm->authenticate.list;
 }
 
+bool exchange_is_read(const struct exchange *exchange)
+{
+    return exchange->retries.effect_count == 0 && !exchange->has_other_effect;
+}
+
 /* ---- running a handler ---- */
 
 /* The exchange ends before its response is given, because the response may lead to the next
@@ -135,6 +141,7 @@ static void finish(struct api *api, struct exchange *exchange)
     const struct exchange ended = exchange_remove(api, exchange);
     response_read(ended.thread.L, &body, headers, &response);
     response.original_status = ended.original_status;
+    response.is_read = exchange_is_read(&ended);
     /* api.format_error may have chosen the status by the error's code. */
     if (ended.original_status != 0 && request_status_denies_effect(response.status))
         response.status = 504;
@@ -197,6 +204,7 @@ static struct exchange *add_formatter(const struct exchange *failed,
     exchange->is_head = failed->is_head;
     exchange->original_status = failure->original_status;
     exchange->retries.effect_count = failed->retries.effect_count;
+    exchange->has_other_effect = failed->has_other_effect;
     memcpy(exchange->log_id, failed->log_id, LOG_ID_SIZE);
     failure_push(exchange->thread.L, failure, is_ours);
     return exchange;
@@ -237,6 +245,7 @@ static void fail(struct api *api, struct exchange *exchange, bool interrupted)
                                   "the handler failed: find this id in the node's log");
     }
 
+    response.is_read = exchange_is_read(exchange);
     if (exchange->retries.effect_count > 0 && request_status_denies_effect(response.status))
         make_uncertain(&response, &body);
 
@@ -259,6 +268,7 @@ static void await_callback(struct exchange *exchange)
 {
     lua_State *L = exchange->thread.L;
     exchange->awaits_callback = true;
+    if (!exchange->is_safe) exchange->has_other_effect = true;
     lua_getfield(L, LUA_REGISTRYINDEX, AWAITING_CALLBACK);
     lua_pushthread(L);
     lua_pushlightuserdata(L, exchange);
@@ -445,6 +455,7 @@ static void begin(struct api *api, uint64_t id, const struct route *route,
     if (request->id.size > 0) slice_to_text(request->id, exchange->log_id, LOG_ID_SIZE);
     copy_trace(request, &exchange->trace);
     exchange->is_head = slice_is(request->method, "HEAD");
+    exchange->is_safe = exchange->is_head || slice_is(request->method, "GET");
     exchange->may_format = route != api->vm->authenticate.list;
 
     if (request_push(exchange->thread.L, route, request, params, &error) ||

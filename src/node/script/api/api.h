@@ -219,8 +219,8 @@ const char *outline_token_header(const struct outline *outline);
 /* Returns the response of api.format_error for an error of the node with this HTTP status, as a
  * msgpack map within the outline, or no bytes if there is none. The map has "status", "headers" as
  * a flat list, and perhaps a body, which is either in the string "bytes", or encoded as msgpack in
- * the string "value". */
-struct slice outline_error(const struct outline *outline, int status);
+ * the string "value". `is_read` is as in api_plain_message. */
+struct slice outline_error(const struct outline *outline, int status, bool is_read);
 /* Returns the map from worker/cors.lua, or no bytes. */
 struct slice outline_cors(const struct outline *outline);
 /* Returns what worker/load.lua has reported, as one msgpack value: nil for an app without api.lua.

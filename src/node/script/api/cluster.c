@@ -169,6 +169,7 @@ static int submit(lua_State *L, struct request *request, const char *name)
     bool reads = request->kind == REQUEST_QUERY || request->kind == REQUEST_LIVE;
     if (request->term == 0 && !reads) request->term = api->running->term;
     retries_await(&api->running->retries, request, is_effect(L, request));
+    if (!reads && !api->running->retries.awaits_effect) api->running->has_other_effect = true;
     api->running->has_asked_cluster = true;
     const uint64_t request_id = exchange_wait(api);
     api->ports.submit(api->ports.context, request_id, request);

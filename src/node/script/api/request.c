@@ -148,6 +148,8 @@ void failure_push(lua_State *L, const struct http_response *failure, bool is_our
     lua_setfield(L, -2, "status");
     lua_pushboolean(L, is_ours);
     lua_setfield(L, -2, "is_ours");
+    lua_pushboolean(L, failure->is_read);
+    lua_setfield(L, -2, "is_read");
 }
 
 static struct slice string_at(lua_State *L, int table, lua_Integer i)
@@ -173,11 +175,12 @@ struct http_response response_check_head(lua_State *L, struct http_header header
 {
     lua_settop(L, 3);
     flatten_headers(L);
+    const struct exchange *running = vm_of(L)->api->running;
     return (struct http_response){.status = 200,
                                   .headers = headers,
                                   .header_count = read_headers(L, headers),
-                                  .may_have_effect =
-                                      vm_of(L)->api->running->retries.effect_count > 0};
+                                  .may_have_effect = running->retries.effect_count > 0,
+                                  .is_read = exchange_is_read(running)};
 }
 
 void response_read(lua_State *L, const struct buffer *body,

@@ -465,11 +465,11 @@ const char *outline_token_header(const struct outline *outline)
     return outline != NULL && outline->token_header[0] != 0 ? outline->token_header : NULL;
 }
 
-struct slice outline_error(const struct outline *outline, int status)
+struct slice outline_error(const struct outline *outline, int status, bool is_read)
 {
-    char key[16];
+    char key[32];
     struct slice form;
-    snprintf(key, sizeof key, "%d", status);
+    snprintf(key, sizeof key, "%d%s", status, is_read ? " read" : "");
     return outline != NULL && mp_map_get(outline->errors, key, &form) ? form : (struct slice){0};
 }
 

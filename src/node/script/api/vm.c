@@ -182,10 +182,10 @@ static int typo_rank(lua_State *L)
     return 1;
 }
 
-/* plain_message(status) -> text, or nil */
+/* plain_message(status, is_read) -> text, or nil */
 static int plain_message(lua_State *L)
 {
-    lua_pushstring(L, api_plain_message((int)lua_tointeger(L, 1)));
+    lua_pushstring(L, api_plain_message((int)lua_tointeger(L, 1), lua_toboolean(L, 2)));
     return 1;
 }
 

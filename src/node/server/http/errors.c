@@ -78,7 +78,8 @@ static bool hides_message(const struct web_connection *connection, int status,
 static struct slice visible_error(const struct web_connection *connection, int status,
                                   const struct reply *error, struct buffer *plain)
 {
-    const char *message = api_plain_message(error->code == ERROR_COMMIT_UNKNOWN ? 504 : status);
+    const char *message =
+        api_plain_message(error->code == ERROR_COMMIT_UNKNOWN ? 504 : status, connection->is_read);
     if (message == NULL || !hides_message(connection, status, error)) return error->body;
     log_original(connection, status, error->body);
     reply_with_message(error->body, slice_text(message), plain);
@@ -100,7 +101,8 @@ void errors_present(const struct web_connection *connection, int status, const c
     struct server *server = connection->base.server;
     *out = (struct error_response){.http = {.status = status, .headers = out->headers}};
     if (connection->on_route && error->code != ERROR_REJECTED &&
-        use_formatted(outline_error(server->app.outline, status), error->body, out)) {
+        use_formatted(outline_error(server->app.outline, status, connection->is_read), error->body,
+                      out)) {
         log_original(connection, status, error->body);
     } else {
         struct buffer plain = {0};
@@ -116,5 +118,5 @@ void errors_present(const struct web_connection *connection, int status, const c
 bool errors_are_formatted(const struct web_connection *connection)
 {
     return connection->on_route &&
-           outline_error(connection->base.server->app.outline, 500).size > 0;
+           outline_error(connection->base.server->app.outline, 500, false).size > 0;
 }

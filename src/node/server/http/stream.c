@@ -90,4 +90,5 @@ void web_add_headers(struct web_connection *connection, const struct http_respon
     memory_free(connection->cors);
     connection->cors = (char *)lines.data;
     connection->may_have_effect = head->may_have_effect;
+    connection->is_read = head->is_read;
 }

@@ -50,6 +50,7 @@ struct web_connection {
     bool denied_by_app;
     /* The handler may have had an effect, and the stream that it has returned has not begun. */
     bool may_have_effect;
+    bool is_read; /* The request is known to have only read. */
     /* what a handler is writing as the response (stream.c) */
     enum web_streaming streaming;
     struct web_source source;  /* zero unless the response comes in pieces */
