@@ -26,6 +26,7 @@ static const char *const columns[] = {"DEBUG", "INFO ", "WARN ", "ERROR"};
 
 enum log_level log_threshold = LOG_LEVEL_INFO;
 void (*log_sink)(enum log_level level, const char *component, const char *text);
+void (*log_copy)(const char *line, size_t size);
 
 bool log_as_json;
 const char *log_node;
@@ -107,19 +108,27 @@ static bool write_as_json(enum log_level level, const char *component, const cha
     return write_json_line(line, size + 2);
 }
 
-static bool write_as_text(enum log_level level, const char *component, const char *text)
+static size_t plain_line(char line[LINE_MAX_SIZE], enum log_level level, const char *component,
+                         const char *text)
 {
-    char stamp[40], line[LINE_MAX_SIZE];
+    char stamp[40];
     stamp_now(stamp, sizeof stamp);
-    int size = snprintf(line, sizeof line, "%s %s %-6.24s %.*s\n", stamp, columns[level], component,
-                        LOG_TEXT_MAX, text);
-    return stderr_write(line, (size_t)size);
+    return (size_t)snprintf(line, LINE_MAX_SIZE, "%s %s %-6.24s %.*s\n", stamp, columns[level],
+                            component, LOG_TEXT_MAX, text);
 }
 
-static bool write_line(enum log_level level, const char *component, const char *text)
+/* A busy node's access log would push all other lines out of a copy within seconds. */
+static bool is_copied(const char *component)
 {
-    return log_as_json ? write_as_json(level, component, "", text, "")
-                       : write_as_text(level, component, text);
+    return log_copy != NULL && strcmp(component, "access") != 0;
+}
+
+static bool write_line(enum log_level level, const char *component, const char *text, bool copies)
+{
+    char line[LINE_MAX_SIZE];
+    const size_t size = plain_line(line, level, component, text);
+    if (copies) log_copy(line, size);
+    return log_as_json ? write_as_json(level, component, "", text, "") : stderr_write(line, size);
 }
 
 static void count_dropped_line(void)
@@ -140,7 +149,7 @@ void log_report_dropped(void)
     if (count == 0) return;
     snprintf(text, sizeof text, "%" PRIu64 " lines were dropped, because stderr was not read",
              count);
-    if (!write_line(LOG_LEVEL_WARN, "node", text)) unreported_lines += count;
+    if (!write_line(LOG_LEVEL_WARN, "node", text, false)) unreported_lines += count;
 }
 
 void log_write_event(const char *type, const char *data, size_t size)
@@ -214,9 +223,18 @@ void log_write(enum log_level level, const char *component, const char *format, 
     log_report_dropped();
     if (log_sink != NULL)
         log_sink(level, component, text);
-    else if (!write_line(level, component, text))
+    else if (!write_line(level, component, text, is_copied(component)))
         count_dropped_line();
     errno = kept;
+}
+
+/* Writes the text of a plain line that has these parts. Returns the result of snprintf. */
+static int join_fields(char *out, size_t size, const char *request_id, const char *text,
+                       const char *fields)
+{
+    const char *space = *fields != 0 ? " " : "";
+    if (strstr(text, request_id) != NULL) return snprintf(out, size, "%s%s%s", text, space, fields);
+    return snprintf(out, size, "id %s: %s%s%s", request_id, text, space, fields);
 }
 
 void log_write_fields(enum log_level level, const char *component, const char *request_id,
@@ -225,17 +243,21 @@ void log_write_fields(enum log_level level, const char *component, const char *r
     if (level < log_threshold) return;
 
     if (!log_as_json || log_sink != NULL) {
-        const char *space = *fields != 0 ? " " : "";
-        if (strstr(text, request_id) == NULL)
-            log_write(level, component, "id %s: %s%s%s", request_id, text, space, fields);
-        else
-            log_write(level, component, "%s%s%s", text, space, fields);
+        char whole[LOG_TEXT_MAX + 1]; /* One byte more lets log_write mark a truncation. */
+        join_fields(whole, sizeof whole, request_id, text, fields);
+        log_write(level, component, "%s", whole);
         return;
     }
 
     const bool in_text = strlen(fields) > LOG_FIELDS_MAX;
     int kept = errno;
     char whole[LOG_TEXT_MAX];
+    if (is_copied(component)) {
+        char line[LINE_MAX_SIZE];
+        finish_text(whole, join_fields(whole, sizeof whole, request_id, text, fields));
+        log_copy(line, plain_line(line, level, component, whole));
+    }
+
     int size =
         snprintf(whole, sizeof whole, "%s%s%s", text, in_text ? " " : "", in_text ? fields : "");
     finish_text(whole, size);

@@ -29,6 +29,11 @@ extern enum log_level log_threshold;
  * forge a line. */
 extern void (*log_sink)(enum log_level level, const char *component, const char *text);
 
+/* If not null, also receives each line except those of the access log and the events, in the plain
+ * form and with its newline, even if stderr drops it. Set it before threads start. Any thread may
+ * call it, and it must not log. */
+extern void (*log_copy)(const char *line, size_t size);
+
 /* If true, each line is a JSON object with "time", "level", "node", "role", "term", "component" and
  * "text". Set it before threads start. */
 extern bool log_as_json;

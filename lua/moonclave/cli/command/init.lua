@@ -60,6 +60,7 @@ local SECTIONS = {
     "health",
     "errors",
     "source",
+    "log",
     "events",
     "monitor",
     "bench",

@@ -31,6 +31,10 @@ function M.receive_failing(message) failing:receive(message.from, message.calls)
 function M.errors() return errors.part(), true end
 function M.merge_errors(gathered) return errors.merge(gathered), true end
 
+-- `moonclave log` merges the lines itself, which spares the node's event loop.
+function M.log(lines) return { lines = lines }, true end
+function M.merge_log(gathered) return gathered, true end
+
 M.note_error = errors.note
 M.note_version = errors.note_version
 

@@ -52,6 +52,7 @@ local OPERATIONS = {
   { "read", "events", "GET", "/v1/events" },
   { "read", "cluster/overview", "GET, HEAD", "/v1/overview" },
   { "operate", "cluster/errors", "GET, HEAD", "/v1/errors" },
+  { "admin", "cluster/log" },
   { "read", "cluster/traffic", "GET, HEAD", "/v1/traffic" },
   { "operate", "state/page", "POST", "/v1/state" },
   { "admin", "state/import" },

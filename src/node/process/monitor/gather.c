@@ -27,6 +27,7 @@ static const struct {
 } reports[] = {
     {"cluster/errors", "errors", "merge_errors", NULL},
     {"cluster/traffic", "traffic", "merge_traffic", stats_write},
+    {"cluster/log", "log", "merge_log", recent_log_write},
 };
 #define REPORTS (sizeof reports / sizeof *reports)
 

@@ -2,11 +2,12 @@
  * The reports that a node gives about itself. The guide's reference and appendix describe their
  * contents.
  *
- *   status.c    the status tree, and the health report and metrics that are derived from it
- *   stats.c     the calls of each command, query and route, and the sizes of the state's tables
- *   gather.c    reports that are gathered from all members, such as the recent errors
- *   failing.c   the calls that keep failing, which the members tell each other
- *   overview.c  the data of the dashboard: the last five minutes, and the leader's overview
+ *   status.c      the status tree, and the health report and metrics that are derived from it
+ *   stats.c       the calls of each command, query and route, and the sizes of the state's tables
+ *   gather.c      reports that are gathered from all members, such as the recent errors
+ *   recent_log.c  the newest lines of the log
+ *   failing.c     the calls that keep failing, which the members tell each other
+ *   overview.c    the data of the dashboard: the last five minutes, and the leader's overview
  */
 #ifndef MOONCLAVE_NODE_PROCESS_MONITOR_MONITOR_H
 #define MOONCLAVE_NODE_PROCESS_MONITOR_MONITOR_H
@@ -21,6 +22,11 @@ bool stats_write(void *node, struct buffer *out);
 bool metrics_write(void *node, struct buffer *out);
 /* Adds the requests since the previous call to the history of GET /v1/traffic. */
 void stats_sample_traffic(struct node *node);
+
+/* Keeps a copy of the process's newest log lines from now on. Call it before threads start. */
+void recent_log_start(void);
+/* Appends those lines as one msgpack string, the oldest first. */
+bool recent_log_write(void *node, struct buffer *out);
 
 /* Free node->gather after the loop has closed its timers. */
 void gather_open(struct node *node);
