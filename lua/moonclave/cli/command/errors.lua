@@ -6,8 +6,8 @@ local plural = format.plural
 
 local function date(ms) return os.date("!%FT%TZ", ms // 1000) end
 
--- Returns "running" or "previous" if the cluster keeps the version that has failed. A node that lags
--- may blame the previous version for an entry that the running one has executed.
+-- Returns "running" or "previous" if the cluster keeps the version that has failed. A node that
+-- lags may blame the previous version for an entry that the running one has executed.
 local function kept_as(group, kept)
   if kept.running and group.app_hash == kept.running.hash then return "running" end
   local is_later = group.index and kept.index and group.index > kept.index

@@ -77,9 +77,8 @@ local function text_of(report)
     )
   end
   if report.unanswered[1] then
-    texts[#texts + 1] = ("%s did not answer. Such a node is unreachable, is busy, or runs an older release."):format(
-      table.concat(report.unanswered, ", ")
-    )
+    texts[#texts + 1] = table.concat(report.unanswered, ", ")
+      .. " did not answer. Such a node is unreachable, is busy, or runs an older release."
   end
   return table.concat(texts, "\n")
 end

@@ -77,17 +77,13 @@ local function look_up(files, options)
   end
 
   local list, lines = list_files(files, (path:gsub("([^/])$", "%1/")))
-  if list[1] then return { files = list }, lines end
-
-  local meant = program.nearest(path, collections.keys(files))
-  local flag = options.previous and " --previous" or ""
-  return fail(
-    "not_found",
-    "this version has no file %s: %s",
-    path,
-    meant and ("did you mean %s?"):format(meant)
-      or ("`moonclave source%s` lists them"):format(flag)
-  )
+  if not list[1] then
+    local meant = program.nearest(path, collections.keys(files))
+    local advice = meant and ("did you mean %s?"):format(meant)
+      or ("`moonclave source%s` lists them"):format(options.previous and " --previous" or "")
+    fail("not_found", "this version has no file %s: %s", path, advice)
+  end
+  return { files = list }, lines
 end
 
 return {
@@ -121,7 +117,10 @@ You need the role `operate`. `moonclave versions` shows who has deployed the app
   run = function(options, cluster)
     local which = options.previous and "previous" or "running"
     local version = versions.fetch(cluster)[which]
-      or fail("not_found", "the cluster keeps no previous version: see `moonclave versions`")
+    if not version then
+      return fail("not_found", "the cluster keeps no previous version: see `moonclave versions`")
+    end
+
     local report, lines = look_up(version.files, options)
     report.hash = version.hash
     table.insert(lines, 1, ("the %s app (%s)"):format(which, version.hash))

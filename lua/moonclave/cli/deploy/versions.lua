@@ -109,6 +109,7 @@ end
 ---@param is_loaded boolean false if the running app does not load, so that it will not be kept
 ---@return string
 function M.next_notes(kept, hash, options, is_loaded)
+  ---@type versions.Note?, versions.Note?
   local running, previous = kept.running, kept.previous
   if not options.drop_dormant then
     if is_loaded then previous = not options.rollback and running or nil end
