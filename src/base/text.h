@@ -27,4 +27,18 @@ static inline bool text_is_utf16(struct slice text)
            (text.data[1] | text.data[3] | text.data[5]) == 0;
 }
 
+static inline bool begins_with_digit(struct slice text)
+{
+    return text.size > 0 && text.data[0] >= '0' && text.data[0] <= '9';
+}
+
+/* Advances *text past its leading digits, and returns them. */
+static inline struct slice take_digits(struct slice *text)
+{
+    const struct slice whole = *text;
+    while (begins_with_digit(*text))
+        *text = slice_from(*text, 1);
+    return slice_of(whole.data, whole.size - text->size);
+}
+
 #endif

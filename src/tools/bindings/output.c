@@ -9,8 +9,8 @@
  *       each row between two strings, without nulls, _index and _number. An empty list has no last
  *       row.
  *   csv(bytes, separator, is_verbatim, has_header) -> text, rows, formulas
- *       Takes the same msgpack, and returns CSV (cells/writer.h). `formulas` counts the cells that
- *       have got an apostrophe.
+ *       Takes the same msgpack, and returns CSV (protocol/csv/writer.h). `formulas` counts the
+ * cells that have got an apostrophe.
  *
  * The others read a part of a state's msgpack from the position `at` on, and return the position
  * after what they have read. The bytes may end in the middle of a value.
@@ -26,7 +26,7 @@
  *       Skips up to `count` values, and returns how many are left. The elements of a table that it
  *       has only begun to skip are among those.
  */
-#include "tools/bindings/cells/writer.h"
+#include "node/protocol/csv/writer.h"
 #include "tools/bindings/common/fields.h"
 #include "tools/bindings/modules.h"
 #include "replicated/codecs/json.h"

@@ -245,6 +245,13 @@ bool static_serve(struct web_connection *connection, const struct http_request *
 /* Returns true if the app's public/ answers a GET of this path. Uses server->scratch. */
 bool static_has_file(struct server *server, struct slice path);
 
+/* ---- csv.c ---- */
+
+/* Returns true if a query is an ad hoc SELECT whose result is wanted as CSV. */
+bool csv_is_wanted(const struct request *query);
+/* Works like web_wait for such a query. */
+uint64_t csv_wait(struct web_connection *connection);
+
 /* ---- download.c ---- */
 
 /* Answers with a backup. Fails with OVERLOADED if too many backups are open. */

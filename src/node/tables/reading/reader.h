@@ -7,6 +7,7 @@
  *
  * A reply does not tell text from a BLOB that is valid UTF-8. For CSV, the tools therefore add the
  * private key "hex_blobs": true to a SELECT, which then returns bytes as a text such as \x00ff.
+ * Over HTTP, the response is then the CSV itself (node/server/http/csv.c).
  */
 #ifndef MOONCLAVE_NODE_TABLES_READING_READER_H
 #define MOONCLAVE_NODE_TABLES_READING_READER_H

@@ -4,7 +4,7 @@
 #include "base/text.h"
 #include "replicated/codecs/document.h"
 #include "replicated/codecs/json_tokens.h"
-#include "tools/bindings/cells/formula.h"
+#include "node/protocol/csv/formula.h"
 #include "tools/bindings/common/fields.h"
 
 #include <ctype.h>

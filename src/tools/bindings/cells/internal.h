@@ -3,24 +3,11 @@
 #ifndef MOONCLAVE_TOOLS_BINDINGS_CELLS_INTERNAL_H
 #define MOONCLAVE_TOOLS_BINDINGS_CELLS_INTERNAL_H
 
+#include "base/text.h"
 #include "tools/bindings/cells/cells.h"
 
 #define NO_BREAK_SPACE        "\xc2\xa0"
 #define NARROW_NO_BREAK_SPACE "\xe2\x80\xaf"
-
-static inline bool begins_with_digit(struct slice text)
-{
-    return text.size > 0 && text.data[0] >= '0' && text.data[0] <= '9';
-}
-
-/* Advances *text past its leading digits, and returns them. */
-static inline struct slice take_digits(struct slice *text)
-{
-    const struct slice whole = *text;
-    while (begins_with_digit(*text))
-        *text = slice_from(*text, 1);
-    return slice_of(whole.data, whole.size - text->size);
-}
 
 /* Advances *text past a space of the kinds that locales put into numbers and times. */
 static inline bool take_space(struct slice *text)

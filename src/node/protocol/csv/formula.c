@@ -1,7 +1,7 @@
 /* See formula.h. */
-#include "tools/bindings/cells/formula.h"
+#include "node/protocol/csv/formula.h"
 
-#include "tools/bindings/cells/internal.h"
+#include "base/text.h"
 
 static bool is_break(uint8_t byte)
 {

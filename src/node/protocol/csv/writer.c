@@ -1,10 +1,10 @@
 /* See writer.h. */
-#include "tools/bindings/cells/writer.h"
+#include "node/protocol/csv/writer.h"
 
 #include "base/msgpack/mp.h"
 #include "base/text.h"
 #include "replicated/codecs/json.h"
-#include "tools/bindings/cells/formula.h"
+#include "node/protocol/csv/formula.h"
 
 #include <math.h>
 
