@@ -3,15 +3,16 @@ import { $, badge, clock, coloured, h, link, millis, show } from "./dom.js";
 import { ask, follow, lacks, mayBeApplied, parse, root, settles, sleep, token } from "./http.js";
 
 const SHOWN = 200000; // characters of a result
+const EMPTY = '""'; // what to type for the empty string, since an empty field leaves its argument out
 // The text of the fields, and the key of each command whose outcome is unknown. These outlast a deploy, which draws the
 // form again, but every visit begins with a fresh form: an option such as `force` was meant for the previous workflow.
 let draft = {};
-let hasLeader = true;
+let outage = false;
 let showWatched = null; // shows the outcome of the watched query again, while its stream is open
 
-// A live query's stream stays open without a leader, so only the overview shows that one is missing.
-export function update({ leader, node }) {
-  hasLeader = (leader ?? node).health.leads;
+// A live query's stream stays open without a leader, and while the node hangs. `why` names such an outage, or is false.
+export function update(why) {
+  outage = why;
   showWatched?.();
 }
 
@@ -53,9 +54,9 @@ function showRoutes(rules) {
     h("tr", {}, h("td", {}, badge("accent", method)), h("td", {}, h("code", {}, path)), h("td", {}, describeRule(rule)))));
 }
 
-// Fills some fields of the form at `hash`, which the operator is about to open.
-export function suggest(hash, fields) {
-  draft = { hash, typed: new Map(Object.entries(fields)), unsettled: new Map() };
+// Fills some fields of the form at `hash`, which the operator is about to open from the workflow at `back`.
+export function suggest(hash, fields, back) {
+  draft = { hash, back, typed: new Map(Object.entries(fields)), unsettled: new Map() };
 }
 
 addEventListener("hashchange", () => draft.hash === location.hash || (draft = {}));
@@ -73,22 +74,31 @@ function fail(error) {
   if (!error.error) show($("result"), error.message);
 }
 
+// Returns a sentence about `name` if its text is not JSON.
+function complaint(name, text) {
+  try { parse(text) } catch (error) { return `${name} is not valid JSON: ${error.message}` }
+}
+
 // The input has no `name`: an argument's name would hide the form's property of that name.
 function field(name, { type, text, one_of, default: initial } = {}, required = false) {
   const choices = type === "boolean" ? [true, false] : one_of;
   const shown = initial === undefined ? "" : typeof initial === "string" ? initial : JSON.stringify(initial);
   const input = choices
     ? h("select", {}, h("option", { value: "" }, shown && `(${shown})`),
-      choices.map(choice => h("option", { value: String(choice) }, String(choice))))
+      choices.map(choice => String(choice) || EMPTY).map(value => h("option", { value }, value)))
     : h("input", { placeholder: shown, autocomplete: "off", autocapitalize: "off", spellcheck: "false" });
-  const hint = [!type || type === "any" ? "JSON or text" : choices ? type : text.replace(/^an? /, ""),
-    ["record", "map", "list"].includes(type) && "as JSON", required && "required"].filter(Boolean).join(", ");
+  const isAny = !type || type === "any", isText = type === "string" || type === "bytes";
+  const isTable = ["record", "map", "list"].includes(type);
+  const hint = [isAny ? "JSON or text" : choices ? type : text.replace(/^an? /, ""),
+    isTable && "as JSON", required && "required"].filter(Boolean).join(", ");
   // JSON is sent as it was typed, because an escaped $ tells an ordinary key from a tag such as $bytes.
+  // Text that begins like JSON is not sent as a string, which would hide a typing mistake.
   function json() {
-    try { parse(input.value) } catch { return JSON.stringify(input.value) }
-    return type === "string" || type === "bytes" ? JSON.stringify(input.value) : input.value;
+    const { value } = input, isJson = isTable || !isText && (/^\s*["[{]/.test(value) || !complaint(name, value));
+    return isJson || value === EMPTY ? value : JSON.stringify(value);
   }
-  return { name, input, json, label: h("label", {}, h("span", {}, name, " ", h("small", {}, hint)), input) };
+  return { name, input, json, takesText: !choices && (isAny || isText),
+    label: h("label", {}, h("span", {}, name, " ", h("small", {}, hint)), input) };
 }
 
 // The header that makes a call as a user. `text` is an id, a JSON object or empty. A header can only hold ASCII.
@@ -112,8 +122,9 @@ function form(app, kind, name, signal) {
   const raw = h("textarea", { rows: 3, "aria-label": "Arguments as JSON" }, "{}"), curl = h("pre.soft");
   const run = h("button.primary", { disabled: !!rejection }, "Run"), watch = h("button", {}, "Watch");
   if (draft.hash !== location.hash || draft.path && draft.path !== path) suggest(location.hash, {});
-  const { typed, unsettled } = Object.assign(draft, { path });
-  let stream;
+  const { typed, unsettled, back } = Object.assign(draft, { path });
+  const broken = h("p.bad", { id: "broken", role: "status" });
+  let stream, argumentsProblem;
 
   function stop() {
     if (stream) show($("outcome"), "Stopped");
@@ -130,7 +141,7 @@ function form(app, kind, name, signal) {
       headers: userHeader(user.input.value),
       heard(type, value) {
         const time = clock(Date.now());
-        const outcome = () => [`${time} `, !hasLeader ? badge("warn", "No leader: the result may be outdated")
+        const outcome = () => [`${time} `, outage ? badge("warn", `${outage}: the result may be outdated`)
           : type === "failed" ? badge("bad", "Live: error") : badge("good", "Live")];
         showWatched = () => show($("outcome"), outcome());
         report(outcome(), value);
@@ -170,9 +181,9 @@ function form(app, kind, name, signal) {
     const stops = stream && event.submitter === watch;
     stop();
     if (stops || run.ariaDisabled) return;
+    if (broken.textContent) return report([badge("bad", "Not sent"), " The JSON is broken."]);
     run.ariaDisabled = true;
     try {
-      parse(raw.value);
       await (event.submitter === watch ? begin : once)(raw.value);
     } catch (error) {
       if (!signal.aborted) fail(error);
@@ -180,11 +191,16 @@ function form(app, kind, name, signal) {
     run.ariaDisabled = null;
   };
   $("call").oninput = event => {
-    const filled = fields.filter(one => one.input.value !== "")
-      .map(one => `${JSON.stringify(one.name)}:${one.json()}`);
+    const filled = fields.filter(one => one.input.value !== "");
     const quoted = text => `'${text.replaceAll("'", "'\\''")}'`;
     for (const one of [...fields, user]) typed.set(one.name, one.input.value);
-    if (![raw, user.input].includes(event?.target)) raw.value = `{${filled.join(",")}}`;
+    if (event?.target === raw) {
+      argumentsProblem = complaint("The text of the arguments", raw.value);
+    } else if (event?.target !== user.input) {
+      raw.value = `{${filled.map(one => `${JSON.stringify(one.name)}:${one.json()}`).join(",")}}`;
+      argumentsProblem = filled.map(one => complaint(one.name, one.json())).find(Boolean);
+    }
+    show(broken, argumentsProblem ?? complaint(user.name, userHeader(user.input.value)["Moonclave-User"] ?? "{}"));
     show(curl, `curl -d ${quoted(raw.value)} \\\n`, token && '  -H "Authorization: Bearer $TOKEN" \\\n',
       Object.entries(userHeader(user.input.value)).map(header => `  -H ${quoted(header.join(": "))} \\\n`),
       `  ${quoted(root + path)}`);
@@ -195,7 +211,10 @@ function form(app, kind, name, signal) {
   show($("call"), h("div.row", {}, h("h2", {}, name), badge(kind === "query" ? "accent" : "warn", kind),
     rule && h("small", {}, `access: ${describeRule(rule)}`)),
     h("p.soft", {}, app.about[kind][name].split("`").map((part, i) => i % 2 ? h("code", {}, part) : part || null)),
-    fields.map(one => one.label), offersUser && user.label,
-    h("div.row", {}, run, kind === "query" && watch, h("small", {}, rejection)),
+    fields.map(one => one.label), offersUser && user.label, broken,
+    h("div.row", {}, run, kind === "query" && watch, h("small", {}, rejection),
+      back && h("a", { href: back }, "Back to the workflow")),
+    fields.some(one => one.takesText) &&
+      h("small", {}, `An empty field is left out. Type ${EMPTY} for the empty string.`),
     h("details", {}, h("summary.soft", {}, "Arguments as JSON"), raw), curl);
 }

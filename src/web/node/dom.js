@@ -33,6 +33,16 @@ export const badge = (tone, text) => h(`span.badge.${tone}`, {}, text);
 export const facts = pairs => Object.entries(pairs)
   .map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)));
 export const link = (...parts) => "#/" + parts.map(encodeURIComponent).join("/");
+// The end of an address, for a list of [name, value]. It leaves out the empty values.
+export const suffix = pairs => `?${new URLSearchParams(pairs.filter(([, value]) => value))}`.replace(/\?$/, "");
+// Goes to an address, or opens the current one again.
+export const go = hash => hash === location.hash ? onhashchange() : location.hash = hash;
+
+// Lets a button lead to an address, if there is one.
+export function offer(button, hash) {
+  button.ariaDisabled = !hash; // `disabled` would drop the keyboard's focus
+  button.onclick = () => hash && go(hash);
+}
 
 // JSON text with its keys and strings in colour.
 export const coloured = text => text.length > 20000 ? text : text.split(/("(?:[^"\\]|\\.)*":?)/)

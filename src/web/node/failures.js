@@ -1,11 +1,13 @@
-// Background work that has failed: its kinds, or the items of one kind, which is the part of the address. The section
-// asks only when it is opened and after each action, because every request is recorded as an audit event.
-import { $, clock, coloured, counted, h, link, number, show } from "./dom.js";
+// Background work that has failed: its kinds, or the items of one kind, which is the part of the address. Its
+// parameter `after` selects a page. The section asks only when it is opened and after each action, because every
+// request is recorded as an audit event.
+import { $, clock, coloured, counted, go, h, link, number, show, suffix } from "./dom.js";
 import { ask, lacks } from "./http.js";
+import { modulesOf } from "./workflows.js";
 
 const PAGE = 50, BATCH = 200, SHOWN = 2000, WARNINGS = 10; // items, items, characters, warnings
 const DONE = { retry: "Retried", dismiss: "Dismissed" };
-let kind, items, after, latest, isBusy;
+let kind, from, items, after, latest, isBusy;
 
 const time = ms => ms && `${new Date(ms).toLocaleDateString("sv")} ${clock(ms)}`;
 const report = (tone, ...text) => show($("failures-outcome"), h(`span.${tone}`, {}, text));
@@ -37,14 +39,31 @@ async function allItems(of) {
   return all;
 }
 
-async function load(from) {
+// Returns links to the workflows that have failed, or are retrying a call. Most of those are not kept as items.
+async function troubledWorkflows() {
+  const lines = [];
+  for (const module of modulesOf(await ask("/v1/app"))) {
+    const counts = await ask(`/v1/query/${module}.counts`, {});
+    for (const status of ["failing", "failed"].filter(status => counts[status] > 0))
+      lines.push(h("p", {}, h("a", { href: link("workflows", module, status) },
+        `${module}: ${counted(counts[status], `${status} workflow`)}`)));
+  }
+  return lines;
+}
+
+async function load() {
   const mine = latest = {};
   if (lacks("operate")) throw new Error(lacks("operate"));
   const page = await (kind ? askItems(kind, PAGE, from) : ask("/v1/failures"));
+  const workflows = kind ? [] : await troubledWorkflows()
+    .catch(error => [h("p.warn", {}, `The workflows cannot be counted: ${error.message}`)]);
   if (latest !== mine) return;
+  show($("failed-workflows"), workflows);
   ({ items, after } = page);
-  show($("failed-title"), kind ? [h("a", { href: link("failures") }, "All kinds"), ` / ${kind}: ${counted(page.count, "item")}`]
-    : page.kinds.length > 0 ? counted(page.kinds.length, "kind") : "No background work has failed.");
+  show($("failed-title"), kind ? [h("a", { href: link("failures") }, "All kinds"), " / ",
+    from ? h("a", { href: link("failures", kind) }, kind) : kind, `: ${counted(page.count, "item")}`]
+    : page.kinds.length > 0 ? counted(page.kinds.length, "kind")
+    : workflows.length > 0 ? "No other background work has failed." : "No background work has failed.");
   show($("failed-actions"), after !== undefined && button("next", "Next"),
     page.count > 0 && [button("retry", "Retry all"), button("dismiss", "Dismiss all")]);
   show($("failed-columns"), h("th", {}, kind ? "Id" : "Kind"), h("th.number", {}, kind ? "Failures" : "Items"),
@@ -106,8 +125,10 @@ async function change(action, item) {
   await load();
 }
 
-export function open(parts) {
+export function open(parts, _, parameters) {
   [kind] = parts;
+  from = parameters.get("after") ?? undefined;
+  show($("failed-workflows"));
   for (const id of ["failures-outcome", "failed-title", "failed-actions", "failed-columns", "failed"]) show($(id));
   load().catch(error => report("bad", error.message));
 }
@@ -115,7 +136,8 @@ export function open(parts) {
 $("failures").onclick = async event => {
   const { action, position } = event.target.dataset;
   if (!action || isBusy) return;
+  if (action === "next") return go(link("failures", kind) + suffix([["after", String(after)]]));
   isBusy = true;
-  await (action === "next" ? load(after) : change(action, items[position])).catch(error => report("bad", error.message));
+  await change(action, items[position]).catch(error => report("bad", error.message));
   isBusy = false;
 };

@@ -14,17 +14,19 @@ import * as workflows from "./workflows.js";
 const SECTIONS = { overview, errors, state, sql, app, workflows, failures, events };
 let status, heardAt, visit;
 
-// The address is #/SECTION/PART/...; each section has open(parts, signal), and the signal says when it is left.
+// The address is #/SECTION/PART/...?PARAMETERS, so that Back and a reload keep the place. Each section has
+// open(parts, signal, parameters), and the signal says when it is left.
 function route() {
+  const [path, query] = location.hash.split(/\?(.*)/);
   let name, parts;
-  try { [, name, ...parts] = location.hash.split("/").map(decodeURIComponent) } catch { /* the overview, then */ }
+  try { [, name, ...parts] = path.split("/").map(decodeURIComponent) } catch { /* the overview, then */ }
   if (!Object.hasOwn(SECTIONS, name)) name = "overview";
   if (!$("login").hidden) name = null;
   for (const id in SECTIONS) $(id).hidden = id !== name;
   for (const a of document.querySelectorAll("header a")) a.ariaCurrent = a.hash === `#/${name}` ? "page" : null;
   visit?.abort();
   visit = new AbortController();
-  SECTIONS[name]?.open(parts, visit.signal);
+  SECTIONS[name]?.open(parts, visit.signal, new URLSearchParams(query));
 }
 
 async function refresh() {
@@ -41,7 +43,7 @@ async function refresh() {
     ...token && { Token: `${holder} (${role})` },
   }));
   overview.update(now, views, detailed);
-  app.update(views);
+  app.update(!(views.leader ?? views.node).health.leads && "No leader");
   stats.updateTables(figures.tables, views.sql_tables, now.tables_file.bytes);
   if (!before) events.listen();
   if (!before || before.app.hash !== now.app.hash) route();
@@ -49,9 +51,11 @@ async function refresh() {
 
 function showGone(error) {
   const name = status ? `${status.id}, the node of this dashboard,` : "The node of this dashboard";
-  const others = status?.configuration.map(server => server.id).filter(id => id !== status.id) ?? [];
+  const others = status?.configuration.map(server => server.id)
+    .filter(id => id !== status.id && overview.responds.get(id) !== false) ?? [];
   const isRejected = error.error || error.status < 500; // A proxy answers 502 or 504 for a dead node.
   document.title = "No answer · Moonclave";
+  app.update("No answer");
   show($("gone"), h("h2", {}, name, isRejected ? ` rejects: ${error.message}` : " does not respond"),
     heardAt && `What you see is from ${clock(heardAt)}. `,
     others.length > 0 && `The cluster may be fine: open the dashboard of ${others.join(" or ")}. `,
@@ -103,7 +107,10 @@ paint();
 system.onchange = paint;
 onhashchange = () => status && route();
 $("login").onsubmit = () => useToken($("login").token.value.trim());
-$("identity").onclick = () => useToken(null);
+$("identity").onclick = () => {
+  sql.forget();
+  useToken(null);
+};
 $("identity").hidden = !token;
 for (; $("login").hidden; await sleep(1000)) {
   await refresh().catch(error => error.status === 401 ? showLogin(error) : showGone(error));

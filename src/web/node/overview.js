@@ -4,6 +4,7 @@ import { SPAN_MS, chart } from "./chart.js";
 import { elections } from "./events.js";
 import { ask, lacks } from "./http.js";
 import * as traffic from "./traffic.js";
+import { modulesOf } from "./workflows.js";
 
 const STATES = {
   healthy: ["Healthy", "good", "M5 13l5 5L19 7"],
@@ -14,7 +15,11 @@ const STATES = {
 };
 const CALLS_NAMED = 3; // More would push the charts off the first screen.
 const latencies = new Map(); // by time. Only a leader measures them, so they are kept when the leader changes
-let own, members, failing;
+// The list of workflows that a problem of such a module is about, by the problem's code.
+const WORKFLOWS = { failing: "failing", suspended: "suspended", slow: "running", not_taken: "running" };
+let own, members, failing, appHash, workflowModules = [];
+
+export const responds = new Map(); // by id, as last reported. Only a leader knows it of every member.
 
 // The overview is the same for every role, so it lacks the details of the app's problems. This fetches them.
 export async function details({ leader, node }) {
@@ -24,8 +29,13 @@ export async function details({ leader, node }) {
 
 export function update(status, { leader, node }, detailed) {
   const { health } = leader ?? node;
+  if (appHash !== status.app.hash && health.problems.some(one => one.severity)) {
+    appHash = status.app.hash;
+    ask("/v1/app").then(app => workflowModules = modulesOf(app), () => appHash = null);
+  }
   own = node;
   members = (leader ?? node).members;
+  for (const { id, heard } of members) if (heard !== null) responds.set(id, heard);
   failing = health.problems.flatMap(one => one.call ?? []);
   for (const view of [node, leader ?? node]) {
     const skew = node.health.wall_ms - view.health.wall_ms;
@@ -49,6 +59,12 @@ export function update(status, { leader, node }, detailed) {
 function remedy(name) {
   const href = `docs/troubleshoot#${name}`;
   return name ? [" ", h("small", {}, "Remedy: ", h("a", { href }, name))] : [];
+}
+
+function workflowsOf(problem) {
+  const [module, code] = problem.code.split(".");
+  return workflowModules.includes(module) &&
+    [" ", h("a", { href: link("workflows", module, WORKFLOWS[code] ?? "all") }, "Show the workflows")];
 }
 
 const failingCalls = () => [
@@ -80,7 +96,7 @@ function showHealth(best, local, detailed) {
     h("div", {}, h("h1", { "aria-live": "polite" }, word), h("p.soft", {}, summary), failingCalls(),
       [...problems.values(), ...ofApp].map(one =>
         h(one.note ? "p.soft" : one.severity === "critical" ? "p.bad" : "p.warn", {}, `${one.id} ${one.text}`,
-          one.detail && [h("br", {}), h("small", {}, one.detail)], remedy(one.remedy))),
+          workflowsOf(one), one.detail && [h("br", {}), h("small", {}, one.detail)], remedy(one.remedy))),
       !problems.size && !ofApp.length && best.remedy ? h("p.soft", {}, remedy(best.remedy)) : []));
 }
 
@@ -152,7 +168,8 @@ function manage(id) {
   const choice = (value, text, effect) => h("label.choice", {},
     h("input", { type: "radio", name: "action", value, required: true }), text, h("small", {}, effect));
   order(`Manage ${id}`, { id }, [
-    role === "voter" && state !== "leader" && choice("transfer", "Make it the leader", "Requests wait for a moment."),
+    role === "voter" && state !== "leader" && !!own.health.leader && responds.get(id) &&
+      choice("transfer", "Make it the leader", "Requests wait for a moment."),
     role === "voter" ? choice("demote", "Demote it to a learner", "The node keeps its copy, and is pinned as a learner.")
       : choice("promote", "Promote it to a voter", "The node is pinned as a voter, and votes once it has caught up."),
     pin && choice("unpin", "Release its pin", "The membership policy decides its role again."),

@@ -1,20 +1,29 @@
-// Ad hoc SELECTs on the app's SQL tables, which GET /v1/app lists.
-import { $, badge, counted, h, millis, show } from "./dom.js";
-import { ask, lacks } from "./http.js";
+// Ad hoc SELECTs on the app's SQL tables, which GET /v1/app lists. A statement may contain users' data, so it is not
+// a part of the address. Each entry of the tab's history has the statement that has run, and the tab's storage has the
+// typed text.
+import { $, badge, bytes, counted, h, millis, show } from "./dom.js";
+import { ask, lacks, storageKey } from "./http.js";
 
 const SHOWN = 1000; // rows
-let latest;
+const TYPED = storageKey("statement");
+let latest, ran; // `ran` is the statement whose result is shown
 
 const cell = value => value === null ? h("td.soft", {}, "NULL")
   : h("td", {}, typeof value === "string" ? value : JSON.stringify(value));
 
-async function run() {
+async function select(body, options) {
+  if (lacks("operate")) throw new Error(lacks("operate"));
+  return ask("/v1/sql?timeout=55", { ...body, columns: true }, options);
+}
+
+async function run(sql) {
   const began = performance.now(), mine = latest = {};
   let result = { columns: [], rows: [] }, note;
+  if (sql !== history.state?.sql) history[history.state ? "pushState" : "replaceState"]({ sql }, "");
+  ran = sql;
   show($("selected"), "Running…");
   try {
-    if (lacks("operate")) throw new Error(lacks("operate"));
-    result = await ask("/v1/sql?timeout=55", { sql: $("statement").value, columns: true });
+    result = await select({ sql });
     note = [counted(result.rows.length, "row"), result.rows.length > SHOWN && `, of which ${SHOWN} are shown`,
       `, ${millis(performance.now() - began)} `, badge("good", "Done")];
   } catch (error) {
@@ -26,14 +35,54 @@ async function run() {
   show($("rows"), result.rows.slice(0, SHOWN).map(row => h("tr", {}, row.map(cell))));
 }
 
+// The node writes the CSV (src/node/server/http/csv.c), and the file is saved only after all of it has arrived.
+async function download(sql) {
+  const read = async response => [await response.blob(), Number(response.headers.get("moonclave-formulas"))];
+  show($("selected"), "Running…");
+  try {
+    const { leader, node } = await ask("/v1/overview");
+    const isImporting = (leader ?? node).health.problems.some(one => /^import(ing|_stopped)$/.test(one.code));
+    const [file, formulas] = await select({ sql, hex_blobs: true }, { read });
+    const href = URL.createObjectURL(file);
+    h("a", { href, download: "result.csv" }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60000);
+    show($("selected"), `Downloaded result.csv, ${bytes(file.size)}. `,
+      formulas > 0 && `${counted(formulas, "cell")} got an apostrophe, so that a spreadsheet runs no formula. `,
+      isImporting && h("span.warn", {}, "An import is unfinished, so the rows may be incomplete."));
+  } catch (error) {
+    show($("selected"), h("span.bad", {}, `Nothing was downloaded: ${error.message}`,
+      error.error?.code === "too_large" && [". ", h("code", {}, "moonclave sql --csv"), " has no such limit."]));
+  }
+}
+
+function type(text) {
+  $("statement").value = text;
+  $("statement").oninput();
+}
+
+// Shows the result that belongs to the current entry of the history. After a reload, the typed text stays.
+function restore() {
+  const sql = history.state?.sql;
+  if (!sql || sql === ran) return;
+  if (ran) type(sql);
+  run(sql);
+}
+
+export function forget() {
+  sessionStorage.removeItem(TYPED);
+  history.replaceState(null, "");
+}
+
 // Sorts in an order that the table has an index for, so that a large table is not scanned.
 function showLast(table, { indexes, key }) {
   const order = (indexes.find(index => index[0] === "_index") ?? key).map(column => `"${column}" DESC`);
-  $("statement").value = `SELECT * FROM "${table}" ORDER BY ${order.join(", ")} LIMIT 50`;
-  run();
+  type(`SELECT * FROM "${table}" ORDER BY ${order.join(", ")} LIMIT 50`);
+  run($("statement").value);
 }
 
 export async function open(_, signal) {
+  if (ran && !history.state) history.replaceState({ sql: ran }, "");
+  restore();
   const app = await ask("/v1/app").catch(error => show($("selected"), h("span.bad", {}, error.message)));
   if (!app || signal.aborted) return;
   const tables = Object.keys(app.sql?.tables ?? {});
@@ -45,10 +94,13 @@ export async function open(_, signal) {
   };
 }
 
+addEventListener("popstate", () => $("sql").hidden || restore());
+$("statement").value = sessionStorage.getItem(TYPED) ?? "";
+$("statement").oninput = () => sessionStorage.setItem(TYPED, $("statement").value);
 $("statement").onkeydown = event => {
   if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) $("select").requestSubmit();
 };
 $("select").onsubmit = event => {
   event.preventDefault();
-  run();
+  (event.submitter === $("csv") ? download : run)($("statement").value);
 };

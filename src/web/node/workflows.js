@@ -1,21 +1,25 @@
 // The modules of the kind "workflows": a page of the list, or one workflow. The parts of the address are the module's
-// name, a status, "failing" or "all", and an id. The section asks once a second: a live query would replay the listed
-// workflows after each command, and take one of the browser's six connections.
+// name, a status, "failing" or "all", and an id. Its parameters are the fields of the search, and an `after` for each
+// page that Next has led to. The section asks once a second: a live query would replay the listed workflows after each
+// command, and take one of the browser's six connections.
 import { suggest } from "./app.js";
-import { $, badge, clock, coloured, counted, facts, h, link, number, show } from "./dom.js";
-import { ask, sleep } from "./http.js";
+import { $, badge, clock, coloured, counted, facts, go, h, link, number, offer, show, suffix } from "./dom.js";
+import { ask, parse, sleep } from "./http.js";
 
 const SHOWN = 20000, FOLDED = 160; // characters of a value
 const CHILDREN_SHOWN = 20;
 const TONES = { running: "accent", compensating: "warn", suspended: "bad", done: "good", failed: "bad", cancelled: "soft" };
 let lines, module, status; // `lines` has the source text by "FILE:LINE"
-let listed, filters = {}, trail, latest; // `trail` has the `after` of each page up to the shown one
-let refresh; // asks once, and returns whether to ask again
+let search, trail; // the fields of the search as pairs, and the `after` of each page as JSON
+
+export const modulesOf = app => Object.keys(app.kinds ?? {}).filter(name => app.kinds[name] === "workflows").sort();
+const address = (pages, ...parts) =>
+  link("workflows", ...parts) + suffix([...search, ...pages.map(after => ["after", after])]);
 
 const query = (name, body) => ask(`/v1/query/${module}.${name}`, body, { ms: 10000 });
 const time = ms => `${new Date(ms).toLocaleDateString("sv")} ${clock(ms)}`;
 const title = step => step.name ? `${step.kind} ${JSON.stringify(step.name)}` : step.kind;
-const linkTo = id => h("a", { href: link("workflows", module, status, id) }, id);
+const linkTo = id => h("a", { href: address(trail, module, status, id) }, id);
 const statusOf = run => [badge(TONES[run.status], run.status), run.cancelling && [" ", badge("warn", "cancelling")],
   run.failing_calls && [" ", badge("warn", "failing")]];
 
@@ -28,7 +32,8 @@ function position(wait) {
   const at = wait.line && `${wait.file}:${wait.line}`;
   const notes = [at, wait.due && `until ${time(wait.due)}`,
     wait.progress && `${wait.progress.done} of ${wait.progress.total} done, ${wait.progress.open} open`,
-    wait.key && (wait.leased ? `a worker has attempt ${wait.attempt}` : `attempt ${wait.attempt + 1} has not begun`)];
+    wait.key && (wait.leased ? `a worker has attempt ${wait.attempt}` : `attempt ${wait.attempt + 1} has not begun`),
+    wait.key && `idempotency key ${wait.key}`];
   return h("div", {}, h("code", {}, lines[at] ?? title(wait)), h("small", {}, notes.filter(Boolean).join(" · ")),
     wait.failure && h("p.warn", {}, `Last failure: ${wait.failure}`));
 }
@@ -45,24 +50,27 @@ const row = run => h("tr", {}, h("td", {}, linkTo(run.id)),
   h("td", {}, run.problem ? h("code.bad", {}, run.problem) : run.ended ? outcome(run) : run.waits.map(position)),
   h("td.wide", {}, h("time", {}, time(run.started))));
 
-function offer(button, pages) {
-  button.ariaDisabled = !pages; // `disabled` would drop the keyboard's focus
-  button.onclick = () => pages && (trail = pages, refresh());
+function askList() {
+  const { prefix, name, age } = Object.fromEntries(search);
+  const filters = { prefix, name: name || undefined, ...Object.fromEntries(new URLSearchParams(age)) };
+  return Promise.all([filters, query("counts", {}), query("list", {
+    status: TONES[status] && status, failing: status === "failing", ...filters, after: trail[0] && parse(trail.at(-1)),
+  })]);
 }
 
-function showList([counts, page], modules) {
+function showList([filters, counts, page], modules) {
   const all = Object.keys(TONES).reduce((sum, name) => sum + counts[name], 0);
-  const tab = (text, current, ...to) => h("a", { href: link("workflows", ...to), "aria-current": current }, text);
+  const tab = (text, current, ...to) => h("a", { href: address([], ...to), "aria-current": current }, text);
   show($("statuses"), modules.length > 1 && modules.map(name => tab(h("b", {}, name), name === module, name)),
     ["all", ...Object.keys(TONES), "failing"]
       .map(name => tab(`${name} ${number(counts[name] ?? all)}`, name === status, module, name)));
   const order = filters.order || filters.name || filters.min_age_ms || status === "failing"
     ? `${filters.order ?? "oldest"} first` : "in the order of the ids";
-  show($("listed"), page.workflows.length > 0 ? `Page ${trail.length}, ${order}.` : "None.",
+  show($("listed"), page.workflows.length > 0 ? `Page ${trail.length + 1}, ${order}.` : "None.",
     ` ${counted(counts.calls, "open call")}, ${number(counts.queued)} queued.`);
   show($("runs"), page.workflows.map(row));
-  offer($("earlier"), trail.length > 1 && trail.slice(0, -1));
-  offer($("later"), page.after && [...trail, page.after]);
+  offer($("earlier"), trail.length > 0 && address(trail.slice(0, -1), module, status));
+  offer($("later"), page.after && address([...trail, JSON.stringify(page.after)], module, status));
 }
 
 // ---- one workflow ----
@@ -96,22 +104,30 @@ async function askRun(id) {
   return [run, [...children.values()]];
 }
 
+function advice(run, commands) {
+  const calls = run.waits.filter(wait => wait.key);
+  if (run.ended) return commands.includes("retry") && "A retry starts this workflow again with new idempotency keys, " +
+    "so it repeats any effect that was not compensated. Signals that it has received must be sent again.";
+  if (calls.some(wait => wait.kind === "compensation" && wait.failure)) return "The compensation is tried again by " +
+    "itself. If it cannot succeed, do its work by hand, and retry with skip to leave it out.";
+  return run.cancelling && calls.some(wait => wait.kind === "call") && "The cancellation waits for the outcome of the " +
+    "call, which may have had its effect. Cancel with force to abandon the call and to compensate now.";
+}
+
 function showRun([run, children]) {
   const commands = run.status === "done" || run.ended && run.parent ? ["delete"] : run.ended ? ["retry", "delete"]
-    : ["signal", "cancel", "retry"];
+    : run.cancelling || run.error ? ["cancel", "retry"] : ["signal", "cancel", "retry"];
   const part = (name, ...body) => h("div", {}, h("small", {}, name), body);
   $("run").onclick = ({ target }) => { // the links lead to the commands' forms
     const name = commands.find(name => target.hash === link("app", "command", `${module}.${name}`));
     const awaited = name === "signal" && run.waits.find(wait => wait.kind === "wait");
-    if (name) suggest(target.hash, { id: run.id, ...awaited && { name: awaited.name } });
+    if (name) suggest(target.hash, { id: run.id, ...awaited && { name: awaited.name } }, location.hash);
   };
-  show($("run"), h("a", { href: link("workflows", module, status) }, "Back to the list"),
+  show($("run"), h("a", { href: address(trail, module, status) }, "Back to the list"),
     h("div.card.padded", {},
       h("div.row", {}, h("h2", {}, run.id), statusOf(run), commands.map(name =>
         h("a", { href: link("app", "command", `${module}.${name}`) }, name[0].toUpperCase(), name.slice(1), "…"))),
-      run.ended && commands.includes("retry") && h("p", {}, "A retry starts this workflow again with new ",
-        "idempotency keys, so it repeats any effect that was not compensated. ",
-        "Signals that it has received must be sent again."),
+      h("p", {}, advice(run, commands)),
       h("dl", {}, facts({ Workflow: run.name, Version: run.version, Started: time(run.started),
         ...run.ended && { Ended: time(run.ended) }, ...run.unread && { "Unread signals": run.unread } })),
       run.parent && part("Parent", h("div", {}, linkTo(run.parent))),
@@ -130,17 +146,19 @@ function showRun([run, children]) {
 
 // ---- the section ----
 
-export async function open([name, wanted, id], signal) {
+export async function open([name, wanted, id], signal, parameters) {
   const complain = error => show($("trouble"), h("span.bad", {}, error.message));
   const inside = $("workflows").contains(document.activeElement);
-  $("listing").hidden = id !== undefined || !listed;
+  $("listing").hidden = id !== undefined || !module;
   $("run").hidden = id === undefined;
   show($("run"));
   show($("trouble"));
   if (inside && id !== undefined) $("run").focus();
+  for (const field of $("search").querySelectorAll("[name]")) field.value = parameters.get(field.name) ?? "";
+  [search, trail] = [[...new FormData($("search"))], parameters.getAll("after")];
   const app = await ask("/v1/app").catch(complain);
   if (!app || signal.aborted) return;
-  const modules = Object.keys(app.kinds ?? {}).filter(name => app.kinds[name] === "workflows").sort();
+  const modules = modulesOf(app);
   if (modules.length === 0) {
     $("listing").hidden = true;
     return show($("trouble"), "The app uses no ", h("a", { href: "docs/workflows" }, "workflows"), ".");
@@ -148,31 +166,23 @@ export async function open([name, wanted, id], signal) {
   lines = app.waiting_lines;
   module = modules.includes(name) ? name : modules[0];
   status = Object.hasOwn(TONES, wanted) || wanted === "failing" ? wanted : "all";
-  if (listed !== link(module, status)) [listed, trail] = [link(module, status), [undefined]];
   $("listing").hidden = id !== undefined;
 
-  refresh = async () => {
-    const mine = latest = {}, isCurrent = () => latest === mine && !signal.aborted;
+  for (; !signal.aborted; await sleep(1000)) {
+    if (document.hidden) continue;
     try {
-      const result = await (id !== undefined ? askRun(id) : Promise.all([query("counts", {}),
-        query("list", { status: TONES[status] && status, failing: status === "failing", ...filters,
-          after: trail.at(-1) })]));
-      if (!isCurrent()) return true;
+      const result = await (id !== undefined ? askRun(id) : askList());
+      if (signal.aborted) return;
       show($("trouble"));
       (id !== undefined ? showRun : showList)(result, modules);
     } catch (error) {
-      if (isCurrent()) complain(error);
-      return error.status !== 401 && error.status !== 403;
+      if (!signal.aborted) complain(error);
+      if (error.status === 401 || error.status === 403) return;
     }
-    return true;
-  };
-  while (!signal.aborted && (document.hidden || await refresh())) await sleep(1000);
+  }
 }
 
 $("search").onsubmit = event => {
   event.preventDefault();
-  const { prefix, name, age } = Object.fromEntries(new FormData(event.target));
-  filters = { prefix, name: name || undefined, ...Object.fromEntries(new URLSearchParams(age)) };
-  trail = [undefined];
-  refresh();
+  go(link("workflows", module, status) + suffix([...new FormData(event.target)]));
 };

@@ -107,4 +107,39 @@ describe("the dashboard #extra", function()
     c:start(own)
     assert.same({}, page.errors)
   end)
+
+  local function directly(address)
+    return ("http://127.0.0.1:%d/ui/%s"):format(c.nodes[own].http_port, address)
+  end
+
+  cluster.it("does not call a watched query live while its node hangs", function()
+    sign_in(directly "#/app/query/list")
+    page:sees("#call", "Watch")
+    page:choose "Watch"
+    page:sees("#outcome", "Live$")
+    c:signal(own, "sigstop")
+    page:sees("#gone", "does not respond")
+    local outcome = page:eval "outcome.innerText"
+    c:signal(own, "sigcont")
+    assert.not_matches("Live", outcome)
+    page:sees("#outcome", "Live$")
+  end)
+
+  cluster.it("offers a dead node neither as the leader nor for its dashboard", function()
+    local function choices(name)
+      page:choose("Manage " .. name)
+      page:sees("#dialog", "Remove it")
+      local text = page:eval "dialog.innerText"
+      page:press "Escape"
+      return text
+    end
+    page:go(directly "#/overview")
+    c:kill(other)
+    page:sees("#members", other .. " No answer")
+    assert.not_matches("Make it the leader", choices(other))
+
+    c:kill(own)
+    page:sees("#gone", "open the dashboard of n%d%.")
+    assert.not_matches(other, page:eval "gone.innerText")
+  end)
 end)

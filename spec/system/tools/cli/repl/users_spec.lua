@@ -61,7 +61,7 @@ describe("a call as a user", function()
   local in_browser = browser.exists() and cluster.it or pending
   in_browser("can be made in the dashboard #extra", function()
     with_node(function(c, token)
-      local site = ("http://127.0.0.1:%d/#/app/"):format(c.nodes.n1.http_port)
+      local site = ("http://127.0.0.1:%d/ui/#/app/"):format(c.nodes.n1.http_port)
       local page <close> = browser.open(c.folder, site .. "command/act")
       page:sees("#login", "needs a token")
       page:type(token)
