@@ -1,12 +1,12 @@
--- An order of examples/orders whose payment service hangs, as an operator sees and handles it in the
--- dashboard.
+-- An order of examples/orders whose payment service hangs, as an operator sees and handles it in
+-- the dashboard.
 local browser = require "support.clients.browser"
 local cluster = require "support.cluster"
 local shell = require "support.shell"
 local uv = require "luv"
 
--- Returns a payment service that reads requests, and answers them only while `is_up` is true. `keys`
--- has the idempotency key of the last request for each path.
+-- Returns a payment service that reads requests, and answers them only while `is_up` is true.
+-- `keys` has the idempotency key of the last request for each path.
 local function start_service()
   local server = uv.new_tcp()
   local service = setmetatable({ keys = {} }, { __close = function() server:close() end })

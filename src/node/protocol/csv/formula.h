@@ -7,8 +7,8 @@
  * a semicolon, a tab, CR or LF. Such a part needs an apostrophe if it begins with "=". With "+",
  * "-" or "@" it needs one only if it could call something, so that a list of items stays as it is.
  */
-#ifndef MOONCLAVE_TOOLS_BINDINGS_CELLS_FORMULA_H
-#define MOONCLAVE_TOOLS_BINDINGS_CELLS_FORMULA_H
+#ifndef MOONCLAVE_NODE_PROTOCOL_CSV_FORMULA_H
+#define MOONCLAVE_NODE_PROTOCOL_CSV_FORMULA_H
 
 #include "base/buffer.h"
 

@@ -2,8 +2,8 @@
  * Writes the result of a SELECT as CSV (RFC 4180, with LF as the line break). NULL is an empty cell
  * without quotes, and empty text is "". Other values are written as in JSON.
  */
-#ifndef MOONCLAVE_TOOLS_BINDINGS_CELLS_WRITER_H
-#define MOONCLAVE_TOOLS_BINDINGS_CELLS_WRITER_H
+#ifndef MOONCLAVE_NODE_PROTOCOL_CSV_WRITER_H
+#define MOONCLAVE_NODE_PROTOCOL_CSV_WRITER_H
 
 #include "base/buffer.h"
 
