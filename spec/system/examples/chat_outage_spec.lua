@@ -142,13 +142,9 @@ describe("the chat example with an OpenID provider #extra", function()
       enter("Message", "<b>one</b>")
       enter("Message", "two")
       becomes("attempts >= 2", "true")
-      assert.matches(
-        "<b>one</b>Sending…\ntwoSending…",
-        page:eval "document.querySelector('section').innerText",
-        1,
-        true
-      )
+      local shown = page:eval "document.querySelector('section').innerText"
       c:start "n1"
+      assert.matches("<b>one</b>Sending…\ntwoSending…", shown, 1, true)
       has_messages "<b>one</b>,two"
       becomes("document.querySelector('#unsent').checkVisibility()", "false")
       assert.equal("", page:eval "document.querySelector('#error').textContent")
