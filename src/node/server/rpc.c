@@ -21,6 +21,7 @@
  *   backup/archived  params [a report of an archiver (server.h)]; {"committed": index, "leads"}.
  *                    With {"hash_index": n}, also the "state_hash" at a "hash_index" of at most n
  *   state/import     a command whose arguments are those of replicated/fsm/features/import.c
+ *   app/http         params [the bytes of an HTTP request]: the bytes of its response
  *   auth             params [token]: for clients without TLS, where the node has a secret
  *   cluster/expect   params [cluster id]: later requests are rejected unless this node belongs to
  *                    that cluster
@@ -401,7 +402,7 @@ static bool is_wrong_cluster(const struct rpc_client *client, const struct opera
     enum operation_does does = operation != NULL ? operation->does : OPERATION_SUBMIT;
     if (own == client->cluster || does == OPERATION_AUTH || does == OPERATION_EXPECT) return false;
     return own != 0 || does == OPERATION_SUBMIT || does == OPERATION_IMPORT ||
-           does == OPERATION_BACKUP;
+           does == OPERATION_BACKUP || does == OPERATION_TUNNEL;
 }
 
 /* The field `cluster` tells this error from others with the same code. */
@@ -452,6 +453,11 @@ static enum error_code serve(struct rpc_client *client, uint64_t id,
     case OPERATION_ARCHIVED: return note_archived(client, id, params, error);
     case OPERATION_STATE: return browse(client, id, params, error);
     case OPERATION_EVENTS: return subscribers_poll(&client->base, id, params, error);
+    case OPERATION_TUNNEL:
+        return read_one_string(params, &params)
+                   ? tunnel_begin(&client->base, id, params, error)
+                   : error_set(error, ERROR_BAD_REQUEST,
+                               "params are [the bytes of an HTTP request]");
     case OPERATION_AUTH: return authenticate(client, id, params, error);
     case OPERATION_EXPECT: return expect_cluster(client, id, params, error);
     default: return submit(client, id, operation, name, params, error);

@@ -140,6 +140,7 @@ enum server_protocol {
     SERVER_LOCAL, /* msgpack-RPC over the unix socket: the client has full access */
     SERVER_HTTP,
     SERVER_PUBLIC, /* HTTP that serves only the app; the server must have a secret */
+    SERVER_TUNNEL, /* HTTP from a client of msgpack-RPC, which needs no TLS of its own */
 };
 
 /* Takes the stream, including input that is not consumed yet. May close another connection for

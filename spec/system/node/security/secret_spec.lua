@@ -46,6 +46,7 @@ local OPERATIONS = {
   { "read", "app", "GET, HEAD", "/v1/app" },
   { "read", "app/stats", "GET, HEAD", "/v1/app/stats" },
   { "operate", "app/bundles" },
+  { "operate", "app/http" },
   { "operate", "log/commands" },
   { "admin", "app/samples" },
   { "operate", "policy/view" },
