@@ -147,7 +147,9 @@ end
 
 -- Adds CSV to the advice in the error message of a result that is too large.
 function M.advise(message)
-  return (message:gsub("read it in pages.*", "%0, or use `sql --csv`, or csv() in the REPL"))
+  return (
+    message:gsub("read it in pages.*", "%0, or use `moonclave sql --csv`, or csv() in the REPL")
+  )
 end
 
 -- Runs a SELECT, and returns { columns, rows }.

@@ -103,7 +103,8 @@ function M:check_rows()
   if self.reader:has_rows() then return end
   fail(
     "corrupt",
-    "%s lacks the rows of its SQL tables, or some of them: `export --without-rows` can still "
+    "%s lacks the rows of its SQL tables, or some of them: `moonclave export --without-rows` "
+      .. "can still "
       .. "read its state",
     self.name
   )

@@ -229,7 +229,7 @@ config file and the flags of `start` accept the same.
       flags.usage('"%s" is not list, get or set: see `%s help config`', action, arg[0])
     end
     if action == "list" and options[2] then
-      flags.usage "list takes no names: `config get NAME` shows one"
+      flags.usage "list takes no names: `moonclave config get NAME` shows one"
     end
     if action ~= "list" and not options[2] then
       flags.usage "name the settings: config get NAME ..., config set NAME=VALUE ..."

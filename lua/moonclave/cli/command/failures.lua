@@ -1,12 +1,15 @@
 local collections = require "moonclave.base.collections"
 local errors = require "moonclave.base.errors"
 local flags = require "moonclave.cli.shell.flags"
-local plural = require "moonclave.base.format".plural
+local format = require "moonclave.base.format"
+local plural = format.plural
 local printer = require "moonclave.base.printer"
 
 local BATCH = 200 -- how many items one command retries or dismisses
 local REJECTED_SHOWN, WARNINGS_SHOWN = 10, 10
 local DONE = { retry = "retried", dismiss = "dismissed" }
+local WORKFLOW_FILTERS = { failing = "failing = true", failed = 'status = "failed"' }
+local UNTIL_CORRECTED = { index = true, reference = true } -- These kinds need no retry.
 
 local function call(cluster, how, name, arguments)
   local result, err =
@@ -22,11 +25,44 @@ local function printable(text) return text:find "%c" and printer.quote(text) or 
 
 -- ---- listing ----
 
-local function list_kinds(cluster)
+-- Returns the command line for a kind, followed by these words.
+local function command_for(kind, words)
+  return ("`%s failures %s%s`"):format(arg[0], format.argument(kind), words or "")
+end
+
+-- Returns a line for the failed and for the failing workflows of each module. Most of those are not
+-- kept as items.
+local function workflow_lines(cluster)
+  local lines, kinds = {}, cluster:rpc "app".kinds or {}
+  for _, module in ipairs(collections.keys(kinds)) do
+    local counts = kinds[module] == "workflows"
+      and cluster.client:query(module .. ".counts", {}, { timeout = cluster:left() })
+    for _, status in ipairs(counts and { "failing", "failed" } or {}) do
+      if (counts[status] or 0) > 0 then
+        local list = ("%s.list{ %s }"):format(module, WORKFLOW_FILTERS[status])
+        local count = plural(counts[status], status .. " workflow")
+        lines[#lines + 1] = ("%s: see `%s repl -e '%s'`"):format(count, arg[0], list)
+      end
+    end
+  end
+  return lines
+end
+
+local function list_kinds(cluster, options)
   local result = call(cluster, "query", "$failures", {})
-  if not result.kinds[1] then return result, "no background work has failed" end
-  local text = printer.columns(result.kinds, { columns = { "kind", "count", "error" } })
-  return result, text .. ("\n`%s failures KIND` lists the items of a kind."):format(arg[0])
+  local lines = options.json and {} or workflow_lines(cluster)
+  if not result.kinds[1] then
+    lines[#lines + 1] = ("no %sbackground work has failed"):format(lines[1] and "other " or "")
+  else
+    local example = command_for(result.kinds[1].kind)
+    table.insert(
+      lines,
+      1,
+      printer.columns(result.kinds, { columns = { "kind", "count", "error" } })
+    )
+    table.insert(lines, 2, example .. " lists the items of a kind.")
+  end
+  return result, table.concat(lines, "\n")
 end
 
 local function item_text(item)
@@ -48,7 +84,20 @@ local function list_items(cluster, options)
     lines[i] = item_text(item)
   end
   lines[#lines + 1] = ("%d of %d shown"):format(#result.items, result.count)
-    .. (result.after and (": continue with --after %s"):format(result.after) or "")
+  if result.after then
+    local words = " --after " .. format.argument(tostring(result.after))
+    lines[#lines] = ("%s: continue with %s"):format(
+      lines[#lines],
+      command_for(options[1], words)
+    )
+  end
+  if result.items[1] and not UNTIL_CORRECTED[options[1]:match "^(%l+):"] then
+    local text = "Correct the data (see `%s help exec`), or the app with `%s deploy APP`."
+    lines[#lines + 1] = text:format(arg[0], arg[0])
+    lines[#lines + 1] = ("Then %s runs the work again."):format(
+      command_for(options[1], " --retry --all")
+    )
+  end
   return result, table.concat(lines, "\n")
 end
 

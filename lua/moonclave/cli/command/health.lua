@@ -1,12 +1,12 @@
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local health = require "moonclave.node.monitor.health"
+local next_steps = require "moonclave.cli.next_steps"
 local program = require "moonclave.program"
 local remedies = require "moonclave.node.monitor.remedies"
 local view = require "moonclave.cli.shell.view"
 
 local RESPONSE_S = 2.0
-local HELP = "`moonclave help troubleshoot`"
 local STATUS = { healthy = 0, degraded = 1, unavailable = 3, app_degraded = 4 }
 -- The node settings with which the same request can succeed on one node, and be too large for
 -- another. Limits that depend on the load or on the machine may well differ.
@@ -187,12 +187,14 @@ local function add_different_limits(report, settings_by_id)
   })
 end
 
-local function describe_remedy(name, help)
+local function describe_remedy(name)
   local advice = remedies.advice(name)
-  return ("remedy: %s. %sSee %s."):format(name, advice and advice .. " " or "", help)
+  local text = "remedy: %s. %sSee `moonclave help troubleshoot%s`."
+  return text:format(name, advice and advice .. " " or "", advice and "/" .. name or "")
 end
 
--- Returns the leader's health report, with the problems that the other members report.
+-- Returns the leader's health report, with the problems that the other members report, and the
+-- `next` steps.
 local function examine(cluster)
   local first = cluster:rpc "health"
   local responses = ask_members(cluster, first)
@@ -203,11 +205,12 @@ local function examine(cluster)
   add_responses(report, responses)
   add_different_limits(report, settings_by_id)
   health.evaluate(report, channel.null)
+  report.next = next_steps.of(report, cluster)
   return report
 end
 
--- Returns the lines that follow a report's summary. `help` says how to open the guide.
-local function problem_lines(report, help)
+-- Returns the lines that follow a report's summary.
+local function problem_lines(report)
   local lines = {}
   for _, problem in ipairs(report.problems) do
     if report.problems[2] then
@@ -218,8 +221,8 @@ local function problem_lines(report, help)
     end
     if problem.detail then lines[#lines + 1] = "    " .. problem.detail end
   end
-  if report.remedy ~= "" then lines[#lines + 1] = describe_remedy(report.remedy, help) end
-  return lines
+  if report.remedy ~= "" then lines[#lines + 1] = describe_remedy(report.remedy) end
+  return collections.append(lines, next_steps.lines(report.next or {}))
 end
 
 return {
@@ -236,7 +239,8 @@ remembered. If the members differ in their releases of Moonclave, Lua or SQLite,
 Each problem has a remedy, which says what kind of action it needs: wait, check_machine,
 add_capacity, change_setting, fix_app, replace_node, repair or restore_or_deploy. The line that
 begins with "remedy:" names the one to begin with, and `moonclave help troubleshoot` has the steps
-for each.
+for each. For a dead node, a lost majority, a full state and failing calls or timers, a line that
+begins with "next:" introduces the commands to run.
 
 The exit code describes the result. During a rolling restart, it is safe to stop the next node after
 0 or 4.
@@ -256,11 +260,11 @@ The exit code describes the result. During a rolling restart, it is safe to stop
     local text = "unavailable: no node responds: " .. err.failures
     local report = { state = "unavailable", text = text, problems = channel.array {} }
     report.remedy = remedies.of "no_answer"
-    return report, text .. "\n" .. describe_remedy(report.remedy, HELP), STATUS.unavailable
+    return report, text .. "\n" .. describe_remedy(report.remedy), STATUS.unavailable
   end,
   run = function(_, cluster)
     local report = examine(cluster)
-    local lines = { report.text, table.unpack(problem_lines(report, HELP)) }
+    local lines = { report.text, table.unpack(problem_lines(report)) }
     local releases = view.releases(report.servers)
     if releases[2] then collections.append(lines, releases) end
     lines[#lines + 1] = view.keys(report)

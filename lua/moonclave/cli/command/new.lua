@@ -139,7 +139,7 @@ letters, digits, hyphens and underscores. It may also be an existing folder with
       lines[i + 1] = "  " .. file .. (created[file] and "" or " exists already, and was kept")
     end
     lines[#lines + 1] = ("  %s/.types/"):format(path)
-    lines[#lines + 1] = ("Next: %s dev %s    (its README.md explains more)"):format(
+    lines[#lines + 1] = ("Next: %s dev %s    # its README.md explains more"):format(
       arg[0],
       path
     )

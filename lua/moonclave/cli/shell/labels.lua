@@ -9,7 +9,7 @@ local LABELS_MAX = 16
 local BYTES_MAX = 127
 local RESERVED = "^moonclave%."
 local SEVERAL = '"%s" has several labels: separate them by commas in --label, and give them to '
-  .. "`member label` as separate arguments"
+  .. "`moonclave member label` as separate arguments"
 
 -- Returns the name and the text of NAME=TEXT, or nil if the pair has another form. Raises an error
 -- for the slips that would leave a node without its zone.

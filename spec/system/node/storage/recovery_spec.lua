@@ -4,11 +4,11 @@ local expect = require "support.expect"
 local reader = require "support.clients.reader"
 local run = cluster.moonclave
 
--- Returns the commands of a numbered list, without the remarks in parentheses after them.
+-- Returns the commands of a numbered list, without the comments after them.
 local function steps_of(text)
   local steps = {}
   for line in text:gmatch "\n  %d+%. ([^\n]+)" do
-    steps[#steps + 1] = (line:gsub("   %(.*%)$", ""))
+    steps[#steps + 1] = (line:gsub("   #.*", ""))
   end
   return steps
 end
@@ -131,7 +131,7 @@ describe("a cluster that has permanently lost its majority", function()
           name
         )
         assert.is_truthy(steps[2 + i]:find(typed, 1, true), text)
-        assert.matches(name .. " [^\n]* DIR +%(and its other flags", text)
+        assert.matches(name .. " [^\n]* DIR +# and its other flags", text)
         c:join(name, "n1")
       end
       cluster.eventually("both vote", function() return voters(c, "n1") == 3 end)

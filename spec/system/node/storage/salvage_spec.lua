@@ -132,7 +132,7 @@ end
 local function follow_doctor(c, name, ...)
   local advice = expect.exit(70, moonclave("repair", "doctor", c.nodes[name].data))
   local words = {}
-  for word in advice:match "\n  1%. %S+ (.-)   %(":gmatch "%S+" do
+  for word in advice:match "\n  1%. %S+ (.-)   #":gmatch "%S+" do
     words[#words + 1] = word == "salvaged.backup" and c.folder .. "/" .. word or word
   end
   return moonclave(table.unpack(table.move({ ... }, 1, select("#", ...), #words + 1, words)))

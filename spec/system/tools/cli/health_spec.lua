@@ -63,7 +63,11 @@ describe("moonclave health", function()
         return code == 1 and text:match(
           "^degraded: 2 of 3 voters, no further failure can be survived: "
             .. one
-            .. " silent for %d+%.%d s\nremedy: check_machine%. [^\n]*troubleshoot`%.\n$"
+            .. " silent for %d+%.%d s\nremedy: check_machine%. [^\n]*troubleshoot/check_machine`%.\n"
+            .. ("next: [^\n]*\n  moonclave member remove %s\n  moonclave member add %s HOST:PORT\n$"):format(
+              one,
+              one
+            )
         ),
           text
       end)
@@ -138,7 +142,8 @@ describe("moonclave health", function()
       1,
       "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n"
         .. "remedy: add_capacity. Add the disk space, memory, workers or voters that are lacking. "
-        .. "See `moonclave help troubleshoot`.\n",
+        .. "See `moonclave help troubleshoot/add_capacity`.\n"
+        .. "next: Add nodes until there are three:\n  moonclave member add ID HOST:PORT\n",
     }, { code, text })
   end)
 

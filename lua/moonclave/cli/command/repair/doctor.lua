@@ -270,8 +270,8 @@ local function advise(case)
   local function step(text, ...) steps[#steps + 1] = text:format(...) end
   local function salvage_to_backup()
     step(
-      "%s repair salvage %s --output salvaged.backup   (add --from with the folders of other "
-        .. "stopped nodes and the newest backup, if there are any)",
+      "%s repair salvage %s --output salvaged.backup   # add --from with the folders of other "
+        .. "stopped nodes and the newest backup, if there are any",
       program,
       folder
     )
@@ -279,13 +279,13 @@ local function advise(case)
 
   if case.lost_from then -- there are two histories, and people must decide which one to keep
     step(
-      "%s inspect log %s --from %d   (what the others have lost)",
+      "%s inspect log %s --from %d   # what the others have lost",
       program,
       folder,
       case.lost_from
     )
     step(
-      "%s backup %s.backup --addr %s   (what %s has acknowledged since then)",
+      "%s backup %s.backup --addr %s   # what %s has acknowledged since then",
       program,
       leader.id,
       leader.address,
@@ -309,7 +309,7 @@ local function advise(case)
   elseif not case.damaged then
     if case.lacks_rows and case.tables.needed > 0 and not about.servers[2] then
       step(
-        "%s repair salvage %s   (add --from with the newest backup, if there is one)",
+        "%s repair salvage %s   # add --from with the newest backup, if there is one",
         program,
         folder
       )
@@ -347,17 +347,17 @@ local function advise(case)
     step("%s member remove %s --yes --addr %s", program, id, leader.address)
     step("mv %s %s.damaged", folder, folder)
     step(
-      "%s start --join %s --id %s --addr %s --data %s   (and its other flags, without --peers)",
+      "%s start --join %s --id %s --addr %s --data %s   # and its other flags, without --peers",
       program,
       leader.address,
       id,
       own and own.address or "HOST:PORT",
       folder
     )
-    step("%s member list --addr %s   (until %s is a voter again)", program, leader.address, id)
+    step("%s member list --addr %s   # until %s is a voter again", program, leader.address, id)
   elseif case.rejected then
     step(
-      "%s repair doctor %s --secret-file FILE   (with the cluster's secret, to ask the others)",
+      "%s repair doctor %s --secret-file FILE   # with the cluster's secret, to ask the others",
       program,
       folder
     )
@@ -365,7 +365,7 @@ local function advise(case)
     salvage_to_backup()
     step("mv %s %s.damaged", folder, folder)
     step "start the node as a new cluster"
-    step("%s restore salvaged.backup   (or an archive, if that has a higher index)", program)
+    step("%s restore salvaged.backup   # or an archive, if that has a higher index", program)
   else
     step(
       "start the other members, until `%s status --addr %s` names a leader",

@@ -194,17 +194,17 @@ local function print_next_steps(about, others, done)
   )
 
   step(
-    "start --id %s --addr %s --data %s   (and its other flags)",
+    "start --id %s --addr %s --data %s   # and its other flags",
     about.id,
     address,
     about.folder
   )
-  step("snapshot --addr %s   (others then join from it)", address)
+  step("snapshot --addr %s   # others then join from it", address)
   for _, server in ipairs(others) do
     if server.address then
       step(
-        "start --join %s --id %s --addr %s --data DIR   (and its other flags, without --peers. "
-          .. "DIR must be empty: keep its old folder)",
+        "start --join %s --id %s --addr %s --data DIR   # and its other flags, without --peers. "
+          .. "DIR must be empty: keep its old folder",
         address,
         server.id,
         server.address

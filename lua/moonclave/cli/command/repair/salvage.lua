@@ -59,8 +59,8 @@ local function place_foreign(plan, source, own_files)
   fail(
     "id_mismatch",
     "%s is of cluster %s, and not of %s, and no intact row shows that the tables have come from "
-      .. "there: leave it out. If they have, add its rows afterwards with `export --backup` and "
-      .. "`import --mode missing`",
+      .. "there: leave it out. If they have, add its rows afterwards with "
+      .. "`moonclave export --backup BACKUP` and `moonclave import --mode missing`",
     source.name,
     source.cluster,
     plan.sources.cluster
@@ -354,7 +354,7 @@ local function replace_tables(plan, tables, options, terminal, scratch)
     terminal:print(
       (
         "warning: move tables.* out of the folders of %s before any node starts, or the nodes may "
-        .. "have different rows. `repair doctor --rows` compares them"
+        .. "have different rows. `moonclave repair doctor --rows` compares them"
       ):format(table.concat(absent, ", "))
     )
   end
