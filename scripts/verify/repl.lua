@@ -55,7 +55,7 @@ list{};fail{};add(7);state;state.counts;more;state.x = 1;count(state.counts);at(
 status();members();health();leader();config();all(status);on($NODE, status);snapshot();help()
 help "repl";member.transfer($NODE);deploy "app";exec "return 1";shell.status();as("ann", list)
 ("long\n"):rep(20000);error();error({});error("é\0\255");local y;1 +* 2;sql "SELECT * FROM notes"
-\?;\dt;\d notes;\x;\time;\format json;\format table;\history;\use n2;\use;\all leader();\nothing]],
+\?;\dt;\d notes;\x;\timing;\format json;\format table;\history;\use n2;\use;\all leader();\nothing]],
   ";\n"
 )
 local ENDLESS = split(

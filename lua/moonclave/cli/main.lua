@@ -9,6 +9,7 @@ local format = require "moonclave.base.format"
 local M = {}
 
 local BROKEN_PIPE_EXIT = 141 -- what a shell reports if SIGPIPE ends a program
+local IS_IN_REPL = os.getenv "MOONCLAVE_REPL_ADDR" ~= nil -- See repl/shell.lua.
 
 -- Every other error exits with 1.
 local EXIT_CODES = { usage = 2, corrupt = 70, internal = 70, io_error = 74 }
@@ -62,6 +63,7 @@ local function report(err, name)
   if type(err) == "string" then err = format.printable(err) end
   if type(err) ~= "table" or not err.code then error(err, 0) end
   if err.code == "broken_pipe" then return BROKEN_PIPE_EXIT end -- as after `| head`
+  if err.code == "unconfirmed" and IS_IN_REPL then return commands.DECLINED_EXIT end
   io.stdout:flush()
   local message = credentials.redact(tostring(err.message or err.code))
   io.stderr:write("moonclave: ", name and name .. ": " or "", format.printable(message), "\n")
@@ -124,6 +126,7 @@ end
 -- { start = ... }.
 function M.main(options)
   local words = options.words
+  if IS_IN_REPL then _G.arg[0] = "moonclave" end
   if not words[1] then
     io.stderr:write(help().overview(), "\n")
     return EXIT_CODES.usage

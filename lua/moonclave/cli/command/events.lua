@@ -13,7 +13,7 @@ local function line(event)
   local ms = event.time_ms or 0
   local parts = {
     iso8601.format(ms),
-    event.node,
+    event.node or "-",
     event.type,
   }
   for _, name in ipairs(printer.sorted_keys(event.data or {})) do
@@ -47,6 +47,7 @@ local function print_response(cursor, response, options)
 end
 
 return {
+  line = line, -- for the REPL's events()
   summary = "show what happens on a node, as it happens",
   usage = "[--addr HOST:PORT] [--type A,B,C] [--json] [--once | --new]",
   help = [[

@@ -38,6 +38,9 @@ local program = require "moonclave.program"
 
 local M = {}
 
+-- The exit code of a command that the REPL has started, if the user declines to confirm it.
+M.DECLINED_EXIT = 77
+
 -- The commands and groups as `moonclave help` lists them.
 local SECTIONS = {
   { heading = "Write and test an app", "new", "dev", "repl", "check", "sim", "types" },

@@ -2,7 +2,7 @@ local flags = require "moonclave.cli.shell.flags"
 
 return {
   summary = "call the app and manage the cluster in a Lua REPL",
-  usage = "[ADDR | DATA_FOLDER] [-e EXPR ...] [-y] [flags]",
+  usage = "[ADDR | DATA_FOLDER] [-e EXPR ... | -f FILE] [-y] [flags]",
   help = [[
 Opens a Lua REPL that is connected to a cluster. Each command and query of the app is a function, as
 in put{ key = "a", value = "1" }, and `state` is the cluster's state, read-only. Type help() to see
@@ -13,20 +13,24 @@ If you give the data folder of a running node instead, your input runs on the no
 makes loops over a large state faster. Each input then has the sandbox and the limits of a query.
 The node applies no commands while an input runs, so choose a follower for long loops.
 
-In a script, give one or more expressions with -e, or on standard input. The REPL then stops at the
-first error, and operations that need confirmation fail unless you add -y. The exit code is 0 for
-success, 1 if an expression failed or no node responds, and 2 for an invalid command line.
+To run a script, give its file with -f, or send it to standard input. A script is Lua, in which each
+expression shows its value, and may also have any other input of the REPL. With -e, each argument is
+one input. The REPL then stops at the first error, and operations that need confirmation fail unless
+you add -y. The exit code is 0 for success, 1 if an input failed or no node responds, and 2 for an
+invalid command line.
 
   moonclave repl
   moonclave repl -e 'put{ key = "a", value = "1" }' -e 'get{ key = "a" }'
+  moonclave repl -f repair.lua -y
   moonclave repl --json -e 'members()' | jq '.[].id'
   moonclave repl data/n1 -e 'count(state.items)'
 
 Scripts can rely on -e, -y, --json, the exit codes, calls of the app, `state`, `sql` and `member`.
 Text output and the other functions may change: see `moonclave help stability`.
 
-The history is kept in ~/.moonclave_history. Set MOONCLAVE_REPL_HISTORY to use another file, or to
-an empty value to keep no history. Set NO_COLOR to turn colours off.
+At a terminal, the REPL first runs the script ~/.moonclave_repl.lua, and keeps its history in
+~/.moonclave_history. MOONCLAVE_REPL_STARTUP and MOONCLAVE_REPL_HISTORY name other files, or none if
+they are empty. Set NO_COLOR to turn colours off.
 ]],
   arguments = { "ADDR" },
   flags = {
@@ -38,6 +42,14 @@ an empty value to keep no history. Set NO_COLOR to turn colours off.
       list = true,
       value = "EXPR",
     },
+    {
+      "file",
+      "run this script, and exit; same as -f, and may be repeated",
+      short = "f",
+      list = true,
+      value = "FILE",
+      unstable = true,
+    },
     { "json", "print each result as a line of JSON, errors too (on standard error)" },
     { "yes", "do not ask for confirmation; same as -y" },
     flags.SECRET,
@@ -47,6 +59,11 @@ an empty value to keep no history. Set NO_COLOR to turn colours off.
     { "nodes", hidden = true, value = "FOLDER" },
   },
   excludes = { addr = "ADDR" },
+  check = function(options)
+    if options.eval and options.file then
+      flags.usage "-e cannot be used with -f: run the script with -e '\\i FILE'"
+    end
+  end,
   run = function(options)
     options.address, options.expressions = options[1] or options.addr, options.eval
     return nil, nil, 0, { repl = options }

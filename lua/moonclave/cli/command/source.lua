@@ -118,7 +118,10 @@ You need the role `operate`. `moonclave versions` shows who has deployed the app
     local which = options.previous and "previous" or "running"
     local version = versions.fetch(cluster)[which]
     if not version then
-      return fail("not_found", "the cluster keeps no previous version: see `moonclave versions`")
+      return fail(
+        "not_found",
+        "the cluster keeps no previous version: see `moonclave versions`"
+      )
     end
 
     local report, lines = look_up(version.files, options)

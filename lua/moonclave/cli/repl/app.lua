@@ -2,6 +2,7 @@
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local help = require "moonclave.cli.repl.help"
+local internal = require "moonclave.cli.repl.internal"
 local printer = require "moonclave.base.printer"
 local state = require "moonclave.cli.repl.state"
 local workflows = require "moonclave.cli.repl.workflows"
@@ -40,14 +41,15 @@ local function shared_with_range(own, builtin)
   return function(...) return (state.is_handle((...)) and builtin or own)(...) end
 end
 
--- Returns an empty table for the functions of a module. A node does not list the internal ones.
-local function module_table(module)
+-- Returns an empty table for the functions of a module.
+local function module_table(session, module)
   return setmetatable({}, {
     __index = function(_, own)
       if type(own) ~= "string" then return nil end
+      internal.reject(session, module .. "." .. own)
       fail(
         "usage",
-        '%s.%s does not exist, or is internal to the app: help "%s" lists what clients can call',
+        '%s.%s does not exist: help "%s" lists what you can call',
         module,
         own,
         module
@@ -79,8 +81,10 @@ function M.install(session, env, app)
         or state.ranges[name] and shared_with_range(f, state.ranges[name])
         or f
       local module, own = name:match "^([%a_][%w_]*)%.(.+)$"
-      if module and not (reserved.query[module] or reserved.command[module]) then
-        globals[module] = globals[module] or module_table(module)
+      if
+        module and not (rawget(reserved.query, module) or rawget(reserved.command, module))
+      then
+        globals[module] = globals[module] or module_table(session, module)
         globals[module][own] = f
       end
     end

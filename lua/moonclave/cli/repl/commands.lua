@@ -1,10 +1,13 @@
 -- The commands that begin with a backslash. Each gets the console (of terminal.lua or batch.lua)
--- and the rest of its line, and raises { code = "usage", message } if that is wrong.
+-- and the rest of its line, and raises { code = "usage", message } if that is wrong. It returns
+-- false if it has run an input that has failed.
 local collections = require "moonclave.base.collections"
 local describe = require "moonclave.cli.repl.sql".describe
 local help = require "moonclave.cli.repl.help"
 local printer = require "moonclave.base.printer"
+local program = require "moonclave.program"
 local reader = require "moonclave.cli.repl.reader"
+local shell = require "moonclave.cli.repl.shell"
 local sql = require "moonclave.cli.sql"
 local usage = require "moonclave.cli.shell.flags".usage
 
@@ -23,6 +26,11 @@ end
 
 commands["?"] = function(console) console.print(help.backslashes(console.session.style.width)) end
 
+local function print_result(console, text)
+  local session = console.session
+  return (session.output and session.print_line or console.print)(text)
+end
+
 -- Returns a table's name as it may be written in SQL, without quotes and a final semicolon.
 local function table_name(rest) return (rest:lower():gsub('[";]', "")) end
 
@@ -34,7 +42,7 @@ function commands.dt(console, rest)
   end
   if not rows[1] then usage("no table matches %s: \\dt lists them all", wanted) end
   session:hint(rows, { columns = sql.TABLE_COLUMNS })
-  console.print(session:render(rows))
+  print_result(console, session:render(rows))
 end
 
 function commands.d(console, rest)
@@ -42,7 +50,7 @@ function commands.d(console, rest)
   if name == "" or name:find "%*" then return commands.dt(console, rest) end
   local schema = sql.schema(session, name)
   local as_text = session.style.format == "table"
-  console.print(as_text and describe(schema, name) or session:render(schema[name]))
+  print_result(console, as_text and describe(schema, name) or session:render(schema[name]))
 end
 
 function commands.e(console, rest)
@@ -53,21 +61,59 @@ function commands.e(console, rest)
   console.edit ""
 end
 
+-- Returns the new state of a switch that is now `current`.
+local function switched(name, rest, current)
+  local state = ({ on = true, off = false, [""] = not current })[rest]
+  if state == nil then usage("\\%s takes on, off or nothing, not %q", name, rest) end
+  return state
+end
+
 function commands.x(console, rest)
   local style = console.session.style
-  local expanded = ({ on = true, off = false, [""] = not style.expanded })[rest]
-  if expanded == nil then usage("\\x takes on, off or nothing, not %q", rest) end
-  style.expanded = expanded
+  style.expanded = switched("x", rest, style.expanded)
   if not style.whole then
-    console.print("expanded display is " .. (expanded and "on" or "off"))
+    console.print("expanded display is " .. (style.expanded and "on" or "off"))
+  end
+end
+
+function commands.timing(console, rest)
+  console.shows_time = switched("timing", rest, console.shows_time)
+  if not console.session.style.whole then
+    console.print(console.shows_time and "times are shown" or "times are not shown")
   end
 end
 
 function commands.quit(console) console.over = true end
 
-function commands.time(console)
-  console.shows_time = not console.shows_time
-  console.print(console.shows_time and "times are shown" or "times are not shown")
+-- Returns the path that the rest of a line names. It may have quotes, or begin with ~/.
+local function path_of(rest)
+  local path = select(2, rest:match "^([\"'])(.*)%1$") or rest
+  return (path:gsub("^~%f[/]", function() return os.getenv "HOME" end))
+end
+
+function commands.i(console, rest)
+  if rest == "" then usage "\\i takes the name of a script, as in \\i repair.lua" end
+  return console.include(path_of(rest))
+end
+
+function commands.o(console, rest)
+  local session, output = console.session, nil
+  if rest ~= "" then
+    local file, why = program.open_private(path_of(rest), "a")
+    if not file then usage("%s", why) end
+    output = { file = file, path = path_of(rest) }
+  end
+  if session.output then session.output.file:close() end
+  session.output = output
+  if session.style.whole then return end
+  session:print(
+    output and ("results are appended to %s, until \\o"):format(output.path)
+      or "results are shown here"
+  )
+end
+
+commands["!"] = function(console, rest)
+  shell.execute(console.session, rest ~= "" and rest or '"${SHELL:-sh}"')
 end
 
 function commands.format(console, rest)
@@ -113,7 +159,7 @@ function commands.all(console, rest)
     console.session.every = true
     return console.print "every input runs on every member; \\use ends that"
   end
-  console.run("all(" .. printer.quote(rest) .. ")")
+  return console.run("all(" .. printer.quote(rest) .. ")")
 end
 
 function commands.attach(console, rest)
@@ -155,7 +201,7 @@ function M.run(console, name, rest)
     end
     command = commands[near[1]]
   end
-  command(console, rest)
+  return command(console, rest)
 end
 
 return M

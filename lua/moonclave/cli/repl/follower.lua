@@ -123,10 +123,12 @@ local function follow_hint(self, status, now)
 end
 
 -- Returns true if the status is from a node of another cluster. An uninitialized node's cluster id
--- is all zeros.
+-- is all zeros. A cluster that `repair recover` has made of the followed one takes its place.
 local function is_foreign(self, status)
   if not tostring(status.cluster):find "^%x*[1-9a-f]%x*$" then return false end
-  self.cluster = self.cluster or status.cluster
+  if not self.cluster or self.cluster == status.recovered_from then
+    self.cluster = status.cluster
+  end
   return status.cluster ~= self.cluster
 end
 

@@ -13,6 +13,12 @@ M.functions = require "moonclave.cli.repl.functions".rows
 
 -- These rows have the same help fields as those of the functions.
 M.commands = {
+  {
+    "!",
+    "\\! [COMMAND]",
+    "run a line of the shell, or open a shell",
+    examples = { "\\! df -h" },
+  },
   { "?", "\\?", "list the commands that begin with a backslash" },
   {
     "all",
@@ -38,8 +44,23 @@ M.commands = {
   },
   { "help", "\\help", "show the same text as help()" },
   { "history", "\\history [N]", "list the last inputs" },
+  {
+    "i",
+    "\\i FILE",
+    "run a script, and show the value of each expression",
+    details = "A script is Lua, and may also have any other input of the REPL. It ends at its "
+      .. "first error. dofile runs a file of plain Lua, and returns its results.",
+  },
+  {
+    "o",
+    "\\o [FILE]",
+    "append results to a file, in full; without a file, show them again",
+    details = "Errors, previews and questions stay on the screen, and so does the output of the "
+      .. "program's commands. Redirect those as in a shell.",
+    examples = { "\\o report.txt", "moonclave failures >failures.txt" },
+  },
   { "quit", "\\quit", "end the session, as Ctrl-D, exit and quit do" },
-  { "time", "\\time", "turn the display of times on or off" },
+  { "timing", "\\timing [on|off]", "show how long each input takes" },
   {
     "use",
     "\\use [ID]",
@@ -87,9 +108,14 @@ end
 
 local CALLS = 24 -- the width of the column that shows how to call something
 
--- Wraps text to lines of at most `width`; all but the first begin with `margin`.
+-- Wraps text to lines of at most `width`; all but the first begin with `margin`. A command in
+-- backquotes stays on one line, so that it can be pasted.
 function M.wrap(text, width, margin)
-  return table.concat(format.wrap(text, width), "\n" .. (margin or ""))
+  local joined = text:gsub(
+    "`moonclave [^`]*`",
+    function(line) return (line:gsub(" ", "\0")) end
+  )
+  return (table.concat(format.wrap(joined, width), "\n" .. (margin or "")):gsub("\0", " "))
 end
 
 local wrap = M.wrap
@@ -107,7 +133,7 @@ local function list(lines, rows, width)
   end
 end
 
-local BASICS = { "state", "live", "members", "kill", "reset", "help" }
+local BASICS = { "state", "live", "health", "kill", "reset", "help" }
 local CALLS_SHOWN = 12 -- if an app has more functions than this, only their names are listed
 
 -- Adds lines for the commands and queries of a module, or for the app's own if `module` is nil.
@@ -143,6 +169,14 @@ function M.overview(app, width)
       local text = ('%s (see help "%s")'):format(table.concat(modules, ", "), modules[1])
       lines[#lines + 1] = entry("modules:", text, width, 12)
     end
+    local routes = printer.sorted_keys(app.access and app.access.routes or {})
+    for i = 1, math.min(#routes, CALLS_SHOWN) do
+      lines[#lines + 1] =
+        entry(i == 1 and "routes:" or "", ("route %q"):format(routes[i]), width, 12)
+    end
+    if #routes > CALLS_SHOWN then
+      lines[#lines + 1] = entry("", 'and more (see help "route")', width, 12)
+    end
     lines[#lines + 1] = ""
   end
 
@@ -172,11 +206,14 @@ local function repl_topic(width)
   list(lines, M.functions, width)
   lines[#lines + 1] = ""
   list(lines, M.commands, width)
+  lines[#lines + 1] = ""
+  list(lines, require "moonclave.cli.repl.shell".rows(M.functions), width)
   lines[#lines + 1] = "\n"
     .. wrap(
       "If the app has a function with one of these names, NAME{ ... } calls the app, "
         .. "and repl.NAME is the REPL's own. The variable _ holds the last result, and _1, "
-        .. "_2 and so on hold the earlier ones. Ctrl-R searches the history.",
+        .. "_2 and so on hold the earlier ones. Up finds the inputs that begin with what you "
+        .. "have typed, and Ctrl-R searches the history.",
       width
     )
   return table.concat(lines, "\n")
@@ -315,15 +352,12 @@ function M.topic(name, app, width)
   for i, example in ipairs(row.examples or {}) do
     lines[#lines + 1] = (i == 1 and "\n" or "") .. "  " .. example
   end
+  local routes = name == "route" and app and app.access and app.access.routes or {}
+  for i, pattern in ipairs(printer.sorted_keys(routes)) do
+    lines[#lines + 1] = (i == 1 and "\nThe app's routes:\n" or "")
+      .. ("  route %q"):format(pattern)
+  end
   return table.concat(lines, "\n")
-end
-
-function M.topics(app)
-  local names = collections.append({ "repl" }, collections.pluck(M.functions, 1))
-  if not app then return names end
-  collections.append(names, app.commands)
-  collections.append(names, app.queries)
-  return collections.append(names, workflows.modules(app))
 end
 
 return M

@@ -1,12 +1,14 @@
 -- Interprets inputs from new users who do not yet know that the REPL is Lua, such as `exit`,
 -- `status`, `?` and `put a 1`. If the meaning is clear, the input is executed. Otherwise the error
 -- says how to write it.
+local commands = require "moonclave.cli.command"
+local flags = require "moonclave.cli.shell.flags"
 local help = require "moonclave.cli.repl.help"
 local reader = require "moonclave.cli.repl.reader"
 local schema_of = require "moonclave.cli.sql".schema
 local sql = require "moonclave.cli.repl.sql"
 local statements = require "moonclave.cli.statements"
-local usage = require "moonclave.cli.shell.flags".usage
+local usage = flags.usage
 
 local M = {}
 
@@ -40,11 +42,31 @@ local function calls_of(session, text)
   return table.concat(calls, ", ")
 end
 
+-- To Lua, the flag in `deploy "app" --dry-run` is a comment, so the call would run without it.
+local function reject_flag_as_comment(session, name, text)
+  local call, flag = text:match "^(.-)%s%-%-(%l[%w_-]*)"
+  local words = name:gsub("^shell%.", ""):gsub("^repl%.", ""):gsub("%.", " "):gsub("_", "-")
+  local command = call and commands.load(words)
+  if not (command and flags.kind(command, flag) and reader.compile(call, {})) then return end
+  if session.app_names[name] then return end
+  usage(
+    "--%s begins a comment in Lua, so nothing was run. Pass the option { %s = %s }, or type the "
+      .. "whole command as in a shell, beginning with `moonclave %s`",
+    flag,
+    flag:gsub("-", "_"),
+    flags.kind(command, flag) == "boolean" and "true" or "VALUE",
+    words
+  )
+end
+
 -- Returns the Lua text to run. If that cannot be guessed, raises an error that says how to write
 -- it.
 function M.meant(session, text)
   local environment, asked = session.environment, text:match "^%s*%?%s*(.-)%s*$"
   if asked then return asked == "" and "help()" or ("help(%q)"):format(asked) end
+
+  local line = reader.shell_line(text)
+  if line then return ("repl.shell(%q)"):format(line) end
 
   local body, reason = reader.transaction(text)
   if body and (body ~= "" or not lookup(environment, "transaction")) then
@@ -75,10 +97,11 @@ function M.meant(session, text)
     if row and needs_nothing(row) then return name .. "()" end
     return ("help(%q)"):format(name)
   end
-  if rest == "" and known and session.shell[name] == lookup(environment, name) then
+  if rest == "" and known and session.shell[name] and not rawget(environment, name) then
     return ("help(%q)"):format(name)
   end
 
+  reject_flag_as_comment(session, name, text)
   if not rest:find "^[%w%?]" or reader.compile(text, environment) then return text end
   local query, arguments = rest:match "^([%a_][%w_.]*)%s*(.*)$"
   if name == "live" and query then
@@ -98,10 +121,7 @@ function M.meant(session, text)
   local grouped = help.row(help.functions, "member." .. name)
   if grouped then usage("write %s", grouped[2]) end
   if session.shell[name] and not session.app_names[name] then
-    usage(
-      'write the words of a shell command in quotes, and its flags in a table: help "%s" shows how',
-      name
-    )
+    usage("begin a command line with the program's name: `moonclave %s %s`", name, rest)
   end
   return text
 end

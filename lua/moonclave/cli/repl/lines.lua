@@ -1,13 +1,23 @@
--- Joins the lines of a pipe into inputs. reader.finished compiles all lines of an input, so asking
--- it after each line would take quadratic time. In a long input, it is therefore not asked while a
--- bracket, a block or an SQL statement is still open.
+-- Joins the lines of a script into inputs, which end where Lua's statements do. A complete
+-- statement may go on in the next line, so that line is read first, unless a pipe's writer pauses.
+--
+-- reader.finished compiles all lines of an input, so asking it after each line would take quadratic
+-- time. In a long input, it is therefore not asked while a bracket, a block or an SQL statement is
+-- still open.
+local format = require "moonclave.base.format"
 local reader = require "moonclave.cli.repl.reader"
 local sql = require "moonclave.cli.repl.sql"
+local tty = require "moonclave.tty"
+local usage = require "moonclave.cli.shell.flags".usage
 
 local M = {}
 
 -- Up to this many lines, every line is checked, so that a syntax error is reported at once.
 local SHORT_LINES = 20
+-- How long a statement waits for the next line of a pipe. An expression does not wait, because the
+-- writer may be waiting for its value.
+local CONTINUATION_S = 0.2
+local FOREVER_S = 86400
 
 local NESTING = {
   ["("] = 1,
@@ -27,6 +37,8 @@ local NESTING = {
 ---@class repl.Nesting
 ---@field depth integer the number of open brackets and blocks
 ---@field closer? string what ends the open string or long comment
+---@field function_depth? integer the depth outside the outermost open function
+---@field affects_later? boolean true after a local variable, label or `return` of the script itself
 
 ---Returns the position after the end of the open string or comment, or nil if the line lacks it.
 ---@param line string
@@ -59,14 +71,21 @@ local function is_open_after(nesting, line)
       nesting.closer = nil
     end
 
-    at = line:find("[%w_\"'%-(){}%[%]]", at)
+    at = line:find("[%w_\"'%-(){}%[%]:]", at)
     if not at then break end
     local long, level = line:match("^(%-?%-?%[(=*)%[)", at)
     local token = long or line:match("^[%w_]+", at) or line:sub(at, at)
     if not long and line:sub(at, at + 1) == "--" then break end
 
     nesting.closer = long and "]" .. level .. "]" or token:match "^[\"']"
+    if token == "function" then
+      nesting.function_depth = nesting.function_depth or nesting.depth
+    end
+    nesting.affects_later = nesting.affects_later
+      or nesting.depth == 0 and (token == "local" or line:sub(at, at + 1) == "::")
+      or token == "return" and not nesting.function_depth
     nesting.depth, at = nesting.depth + (NESTING[token] or 0), at + #token
+    if nesting.depth == nesting.function_depth then nesting.function_depth = nil end
   end
   return nesting.depth > 0
 end
@@ -88,24 +107,168 @@ local function follow(lines)
   return function(line) return is_open_after(nesting, line) end
 end
 
----Returns an iterator of the inputs. It returns each as soon as its last line has arrived, and an
----unfinished one when the lines end.
----@param next_line fun(): string?
----@return fun(): string?
-function M.inputs(next_line)
+---Returns true if the following inputs belong to the same chunk as this one, because it declares a
+---local variable or a label, jumps to a later one, or may return.
+---@param text string
+---@return boolean
+function M.affects_later(text)
+  local has_keyword = text:find "local"
+    or text:find "return"
+    or text:find "goto"
+    or text:find "::"
+  if not has_keyword or reader.kind(text) ~= "statements" then return false end
+  local nesting = { depth = 0 }
+  for line in text:gmatch "[^\n]+" do
+    is_open_after(nesting, line)
+  end
+  return nesting.affects_later or not load(text)
+end
+
+-- ---- sources ----
+
+---@class repl.Source
+---@field read fun(seconds: number): string|false|nil returns the next line, false if none has
+---  arrived in time, and nil at the end
+---@field file? string the path, unless the source is a pipe
+
+---@param text string
+---@param file? string
+---@return repl.Source
+function M.of_text(text, file)
+  local next_line = text:gsub("[^\n]$", "%0\n"):gmatch "([^\n]*)\n"
+  return { read = function() return next_line() end, file = file }
+end
+
+---Raises an error if the file cannot be read.
+---@param path string
+---@return repl.Source
+function M.of_file(path)
+  local file <close>, why = io.open(path, "rb")
+  if not file then usage("%s", why) end
+  local text, read_error = assert(file):read "a"
+  if not text then usage("%s: %s", path, read_error) end
+  return M.of_text(text, path)
+end
+
+---Reads standard input without a buffer of the C library, which would hide what has arrived.
+---@return repl.Source
+function M.of_stdin()
+  local parts, rest, has_ended = {}, "", false
+  local function read(seconds)
+    while not has_ended and not rest:find "\n" do
+      local bytes, why = tty.keys(seconds)
+      if not bytes and why ~= "ended" then return false end
+      parts[#parts + 1], rest, has_ended = rest, bytes or "", not bytes
+    end
+    local last, after = rest:match "^([^\n]*)\n?(.*)"
+    local line = table.concat(parts) .. last
+    local is_over = has_ended and line == ""
+    parts, rest = {}, after
+    return not is_over and line or nil
+  end
+  return { read = read }
+end
+
+-- ---- inputs ----
+
+---@class repl.Input
+---@field text string
+---@field line? integer the number of its first line in a script
+---@field file? string the path of that script
+
+---Returns the text from its first token on, "" if it has none, or nil if it ends within a comment.
+---@param text string
+---@return string?
+local function from_first_token(text)
+  local level, rest = text:match "^%s*%-%-%[(=*)%[(.*)"
+  if level then
+    rest = rest:match("%]" .. level .. "%](.*)")
+    return rest and from_first_token(rest)
+  end
+  rest = text:match "^%s*%-%-[^\n]*(.*)"
+  return rest and from_first_token(rest) or text:match "^%s*(.*)"
+end
+
+---Returns true if Lua reads `code` as a part of the last statement of `text`.
+---@param text string
+---@param code string  a line from its first token on
+---@return boolean
+local function continues(text, code)
+  local word = code:match "^[%w_]+"
+  if word and word ~= "and" and word ~= "or" or code:find "^;" or code:find "^::" then
+    return false
+  end
+  if text:find ";%s*$" or code:find "^[.:]exit%s*$" or code:find "^[.:]quit%s*$" then
+    return false
+  end
+  return reader.lua_state(text .. "\n" .. code) ~= nil
+end
+
+---Returns an iterator of the inputs, and of whether more code has already arrived. An unfinished
+---input is returned when the lines end. Raises an error if a line continues a returned input.
+---@param source repl.Source
+---@return fun(): repl.Input?, boolean?
+function M.inputs(source)
+  local arrived, taken, count = {}, 0, 0 -- the lines by their numbers
+  local unconfirmed -- the last input, if it was returned before the next token had arrived
+
+  local function peek(number, seconds)
+    while count < number do
+      local line = source.read(seconds)
+      if not line and (line == nil or seconds < FOREVER_S) then return nil end
+      if line then
+        count = count + 1
+        arrived[count] = (count == 1 and format.without_header(line) or line):gsub("\r$", "")
+      end
+    end
+    return arrived[number]
+  end
+
+  -- Returns the next line that has code, from its first token on, and its number.
+  local function next_code(seconds)
+    local number, comment = taken, ""
+    while peek(number + 1, seconds) do
+      number = number + 1
+      comment = comment .. arrived[number] .. "\n"
+      local code = from_first_token(comment)
+      if code and code ~= "" then return code:sub(1, -2), number end
+      if code then comment = "" end
+    end
+  end
+
   return function()
-    local lines, is_open = {}, nil
-    for line in next_line do
-      lines[#lines + 1] = line
-      if not (is_open and is_open(line)) then
-        local text = table.concat(lines, "\n")
-        if reader.finished(text, true) then return text end
+    if unconfirmed then
+      local code, number = next_code(FOREVER_S)
+      if code and continues(unconfirmed, code) then
+        local text = "line %d continues a statement that has already run, because the pipe had "
+          .. "paused: end each statement with a semicolon, or use `moonclave repl -f FILE`"
+        usage(text, number)
+      end
+      unconfirmed = nil
+    end
+
+    local lines, first, is_open, last = {}, taken + 1, nil, 0
+    while peek(taken + 1, FOREVER_S) do
+      taken = taken + 1
+      lines[#lines + 1], arrived[taken] = arrived[taken], nil
+      local may_end = not (is_open and is_open(lines[#lines])) and taken >= last
+      local text = may_end and table.concat(lines, "\n")
+      if text and reader.finished(text, true) then
+        local input = { text = text, line = first, file = source.file }
+        if from_first_token(text) == "" then return input, true end
+
+        local code, number = next_code(0)
+        if not code and reader.kind(text) == "statements" then
+          code, number = next_code(CONTINUATION_S)
+        end
+        unconfirmed = not code and text or nil
+        if not (code and continues(text, code)) then return input, code ~= nil end
+        last = number
       end
       if #lines == SHORT_LINES then is_open = follow(lines) end
     end
-
-    next_line = function() end -- A terminal could deliver more lines after its end of file.
-    return lines[1] and table.concat(lines, "\n")
+    return lines[1] and { text = table.concat(lines, "\n"), line = first, file = source.file },
+      false
   end
 end
 

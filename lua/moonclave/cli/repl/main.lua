@@ -85,10 +85,11 @@ local function report(err, json)
   end
 end
 
--- Runs the REPL, and returns the exit code. `options` may have `address`, `expressions` (a list),
--- `json` and `yes`; and in a local cluster `nodes`, for session.lua, and the folder `app`.
+-- Runs the REPL, and returns the exit code. `options` may have `address`, the lists `expressions`
+-- and `file`, `json` and `yes`; and in a local cluster `nodes`, for session.lua, and the folder
+-- `app`.
 function M.main(options)
-  local interactive = not options.expressions
+  local interactive = not (options.expressions or options.file)
     and not options.json
     and tty.isatty(0)
     and tty.isatty(1)
@@ -121,16 +122,14 @@ function M.main(options)
   }
   session.socket, session.is_inside = made.socket, made.socket ~= nil
   local status
-  if options.expressions then
-    status = batch.expressions(session, options.expressions)
-  elseif interactive then
+  if interactive then
     local version = moonclave._VERSION:match "%S+$"
     status = require "moonclave.cli.repl.terminal".run(
       connection_of(session, made),
       { colours = colours, version = version }
     )
   else
-    status = batch.lines(session, tty.stdin())
+    status = batch.run(session, options)
   end
   io.stdout:flush()
   made.follower:close()

@@ -7,14 +7,39 @@ local M = {}
 -- Returns the name and the rest of a backslash command (`\watch 1 members()`), or nil if the line
 -- is Lua.
 function M.command(text)
-  local name, rest = text:match "^%s*\\([%a?]*)%+?%s*(.-)%s*$"
-  return name, rest
+  local name, rest = text:match "^%s*\\(!)%s*(.-)%s*$"
+  if name then return name, rest end
+  return text:match "^%s*\\([%a?]*)%+?%s*(.-)%s*$"
 end
 
-local function is_cut_off(problem)
+-- If the input is a command line of this program, returns what follows the program's name. The line
+-- may have the backquotes of a message, or the prompt of an example. No such line is valid Lua.
+function M.shell_line(text)
+  local line = text:match "^%s*`([^`]+)`%p?%s*$" or text:match "^%s*%$? *(.*)"
+  if arg and line:sub(1, #arg[0] + 1) == arg[0] .. " " then
+    line = "moonclave" .. line:sub(#arg[0] + 1)
+  end
+  local rest = ("/" .. line):match "^[%w_./~+-]*/moonclave +(%a.-)%s*$"
+  if not rest then return nil end
+  local word = rest:match "^[%w_]+"
+  return word ~= "and" and word ~= "or" and rest or nil
+end
+
+-- A quoted string goes on in the next line only after `\` or `\z`.
+local function is_cut_off(problem, text)
   return problem ~= nil
     and problem:find "near <eof>$" ~= nil
-    and not problem:find "unfinished string"
+    and (not problem:find "unfinished string" or text:find "\\z?%s*$" ~= nil)
+end
+
+-- Returns "whole" if the text is an expression or statements, "begun" if further lines could
+-- complete it, and nil if it is not Lua.
+function M.lua_state(text)
+  local as_expression, expression_problem = load("return " .. text, "=input", "t")
+  if as_expression then return "whole" end
+  local as_statement, problem = load(text, "=input", "t")
+  if as_statement then return "whole" end
+  return (is_cut_off(expression_problem, text) or is_cut_off(problem, text)) and "begun" or nil
 end
 
 -- If the input begins a block `transaction ["REASON"] ... end`, returns the text after that
@@ -31,7 +56,7 @@ end
 -- themselves, outside the transaction.
 local function is_block_finished(body)
   local chunk, problem = load("do " .. body, "=input", "t")
-  if chunk or is_cut_off(problem) then return chunk ~= nil end
+  if chunk or is_cut_off(problem, body) then return chunk ~= nil end
   return (body:find "\nend%s*$" or body:find "^[^\n]* end%s*$") ~= nil
 end
 
@@ -44,10 +69,20 @@ function M.finished(text, from_file)
     return true
   end
   if sql.is_select(text) then return (select(2, statements.split(text))) end
-  local as_expression, expression_problem = load("return " .. text, "=input", "t")
-  if as_expression then return true end
-  local as_statement, problem = load(text, "=input", "t")
-  return as_statement ~= nil or not (is_cut_off(expression_problem) or is_cut_off(problem))
+  if M.shell_line(text) then return not text:find "\\$" end
+  return M.lua_state(text) ~= "begun"
+end
+
+-- Returns "expression", "statements", or "result" for statements that end with `return`. Returns
+-- nil if the input is not Lua. A label may be in another input of the same script.
+function M.kind(text)
+  if sql.is_select(text) or M.transaction(text) then return nil end
+  local chunk, problem = load(text .. "\ndo end", "=input", "t")
+  if load("return " .. text, "=input", "t") and not (chunk and M.is_empty(text)) then
+    return "expression"
+  end
+  if chunk or problem:find "no visible label" then return "statements" end
+  return load(text, "=input", "t") and "result" or nil
 end
 
 -- Compiles an input to a function, or returns nil and the reason. `number` is the input's number,

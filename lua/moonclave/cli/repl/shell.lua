@@ -1,13 +1,17 @@
--- Makes the program's commands available as functions of the REPL. For example,
--- shell.member.label("n1", "zone=a") runs `moonclave member label n1 zone=a`. Each command runs in
--- a separate process, which takes over the terminal and connects to the REPL's cluster.
+-- Runs the program's commands from the REPL. The input `moonclave member label n1 zone=a` and the
+-- call shell.member.label("n1", "zone=a") both run that command, so advice that names a command is
+-- valid in a shell and in the REPL. Each command runs in a separate process, which takes over the
+-- terminal and connects to the REPL's cluster.
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
+local collections = require "moonclave.base.collections"
 local commands = require "moonclave.cli.command"
 local credentials = require "moonclave.client.credentials"
-local fail = require "moonclave.base.errors".fail
+local errors = require "moonclave.base.errors"
+local fail = errors.fail
 local flags = require "moonclave.cli.shell.flags"
 local format = require "moonclave.base.format"
+local names = require "moonclave.base.names"
 local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
 
@@ -15,6 +19,7 @@ local M = {}
 
 -- These commands are only in the table `shell`, because their names would be misleading as globals.
 local NOT_GLOBAL = { start = true, dev = true, repl = true }
+local OF_CONNECTION = collections.set { "--addr", "--config", "--secret-file" }
 
 -- Returns the addresses for --addr: the node chosen with \use; or all nodes, the leader first.
 local function addresses_of(session)
@@ -24,37 +29,34 @@ local function addresses_of(session)
       table.insert(list, node.id == leader and 1 or #list + 1, node.address)
     end
   end
-  return table.concat(list, ",")
+  return table.concat(list[1] and list or session.addresses, ",")
+end
+
+-- Returns the shell code that gives commands the REPL's cluster and credentials as their defaults.
+local function exports_of(session)
+  local code = "export MOONCLAVE_REPL_ADDR=" .. format.shell_word(addresses_of(session))
+  if credentials.secret_file then
+    code = code .. " MOONCLAVE_SECRET_FILE=" .. format.shell_word(credentials.secret_file)
+  end
+  return code .. (credentials.token and "\n" or "; unset MOONCLAVE_TOKEN\n")
 end
 
 -- Returns the flags that the REPL passes to a command, by name.
 local function implied_flags(session, command)
-  local has = {}
-  for _, row in ipairs(command.flags or {}) do
-    has[row[1]], has[row] = true, true
-  end
-  local connects = has[flags.SECRET]
   return {
-    addr = connects and has.addr and addresses_of(session) or nil,
-    secret_file = connects and credentials.secret_file or nil,
-    yes = has.yes and session.yes or nil,
-    json = has.json and session.style.format == "json" or nil,
+    yes = flags.kind(command, "yes") and session.yes or nil,
+    json = flags.kind(command, "json") and session.style.format == "json" or nil,
   }
 end
 
 -- Returns the words of the command line, and whether the caller wants the report as a value.
-local function words_of(session, name, ...)
-  local words, options, wants_value = {}, implied_flags(session, commands.load(name)), false
-  local function add(value, prefix)
-    if
-      type(value) ~= "string"
-      and type(value) ~= "number"
-      and not (prefix and type(value) == "boolean")
-    then
+local function words_of(name, options, ...)
+  local words, wants_value = {}, false
+  local function add(value)
+    if type(value) ~= "string" and type(value) ~= "number" then
       fail("usage", "%s takes texts, numbers and a table of flags: see help %q", name, name)
     end
-    words[#words + 1] = (prefix or "")
-      .. tostring(math.type(value) and math.tointeger(value) or value)
+    words[#words + 1] = tostring(math.type(value) and math.tointeger(value) or value)
   end
 
   for i = 1, select("#", ...) do
@@ -74,52 +76,125 @@ local function words_of(session, name, ...)
   end
 
   for _, flag in ipairs(printer.sorted_keys(options)) do
-    local value = options[flag]
+    local value, dashed = options[flag], flag:gsub("_", "-")
+    local kind = flags.kind(commands.load(name), flag)
+    if not kind then
+      local known = {}
+      for i, row in ipairs(commands.load(name).flags or {}) do
+        known[i] = row[1]:gsub("-", "_")
+      end
+      fail("usage", "%s has no option %s%s", name, flag, names.hint(flag, known))
+    end
     for _, one in ipairs(type(value) == "table" and value or { value }) do
-      add(one, "--" .. flag .. "=")
+      if kind == "boolean" then
+        add("--" .. dashed .. (one == true and "" or "=" .. tostring(one)))
+      else
+        add("--" .. dashed)
+        add(one)
+      end
     end
   end
   return words, wants_value
 end
 
-local function run(session, name, ...)
-  local words, wants_value = words_of(session, name, ...)
+-- Returns what follows `moonclave` in the command line.
+local function line_of(name, words)
+  local parts = { name }
   for i, word in ipairs(words) do
-    words[i] = format.shell_word(word)
+    parts[i + 1] = format.argument(word)
   end
-  local line = ("exec %s %s %s"):format(
-    format.shell_word(program.path()),
-    name,
-    table.concat(words, " ")
-  )
+  return table.concat(parts, " ")
+end
+
+-- Runs shell code, which an error calls `title`. With `wants_value`, returns the lines of JSON that
+-- it has printed.
+local function execute(session, code, title, wants_value)
   if not session.ask_person then
-    line = line .. " </dev/null" -- The REPL's own input may be a pipe.
+    code = "exec </dev/null\n" .. code -- The REPL's own input may be a pipe.
   elseif not wants_value then
-    line = line .. " <&1" -- The command reads from the terminal, instead of the pipe below.
+    code = "exec <&1\n" .. code -- The command reads from the terminal, instead of the pipe below.
   end
   io.stdout:flush()
   session.app_at, session.app_known = nil, nil -- The command may replace the app.
+  session.may_be_recovered = session.may_be_recovered or code:find "repair%s+recover" ~= nil
 
   -- os.execute would ignore Ctrl-C while it waits. The input would then go on after a command that
   -- handles the signal itself, as `import` does.
-  local pipe <close>, values = assert(io.popen(line, wants_value and "r" or "w")), {}
+  local pipe <close> = assert(io.popen(exports_of(session) .. code, wants_value and "r" or "w"))
+  local values = {}
   if wants_value then
     for text in pipe:lines() do
       local bytes = archive.from_json(text)
       values[#values + 1] = bytes and channel.unpack(bytes)[1] or text
     end
   end
+
   local done, how, number = pipe:close()
-  if not done then
-    fail(
-      "command_failed",
-      "%s ended with %s %d",
-      name,
-      how == "exit" and "exit code" or how,
-      number
-    )
+  if done and wants_value then return values[2] ~= nil and values or values[1] end
+  if done then return end
+  if how == "exit" and number == commands.DECLINED_EXIT then fail("unconfirmed", "not done") end
+  local ending = how == "exit" and "exit code" or how
+  local err =
+    errors.new("command_failed", ("`%s` ended with %s %d"):format(title, ending, number))
+  err.exit_code = how == "exit" and number or nil
+  error(err, 0)
+end
+
+local function run(session, name, ...)
+  local words, wants_value = words_of(name, implied_flags(session, commands.load(name)), ...)
+  local line = line_of(name, words)
+  local code = ("exec %s %s"):format(format.shell_word(program.path()), line)
+  return execute(session, code, "moonclave " .. line, wants_value)
+end
+
+-- Runs a line of the shell, in which `moonclave` is this program. The shell outlasts Ctrl-C, so
+-- that the prompt returns only after its commands have ended.
+function M.execute(session, line, title)
+  local program_word = format.shell_word(program.path())
+  local code = ('trap : INT; moonclave() { %s "$@"; }\n%s'):format(program_word, line)
+  execute(session, code, title or line)
+end
+
+-- Runs `moonclave` with the rest of a command line, in the syntax of the shell.
+local function run_line(session, line)
+  if type(line) ~= "string" then
+    fail("usage", 'shell takes a text, as in shell "member list"')
   end
-  if wants_value then return values[2] ~= nil and values or values[1] end
+  local name, rest = line:match "^%s*([%w-]+ [%w-]+)(.*)"
+  if not (name and commands.load(name)) then
+    name, rest = line:match "^%s*([%w-]*)(.*)"
+  end
+  local words = words_of(name, implied_flags(session, commands.load(name) or {}))
+  M.execute(session, "moonclave " .. line_of(name, words) .. rest, "moonclave " .. line)
+end
+
+-- Prepares a command for running in this process, on the REPL's own connection. Takes the arguments
+-- of its function in `shell`. Returns the options, and a function that runs the command and returns
+-- its report and its text.
+function M.prepare(session, name, ...)
+  local command, words = commands.load(name), words_of(name, {}, ...)
+  local options, line = flags.parse(name, command, words), "moonclave " .. line_of(name, words)
+  options.yes = options.yes or session.yes
+  for _, word in ipairs(words) do
+    if OF_CONNECTION[word] then
+      fail("usage", "%s uses the REPL's connection: for another one, run `%s`", name, line)
+    end
+  end
+
+  return options,
+    function()
+      local is_done, report, text = pcall(function()
+        if command.check then command.check(options) end
+        return command.run(options, session)
+      end)
+      if is_done then return report, text end
+      if
+        type(report) == "table" and tostring(report.message):gsub("%b``", ""):find " %-%-%l"
+      then
+        report.message = ("%s\nTo give a flag, add it to `%s`"):format(report.message, line)
+      end
+      error(report, 0)
+    end
 end
 
 -- Returns a function for each command, and a table of functions for each group. The second result
@@ -135,7 +210,21 @@ function M.functions(session)
   for name, value in pairs(all) do
     globals[name] = not NOT_GLOBAL[name] and value or nil
   end
-  return all, globals
+  return setmetatable(all, { __call = function(_, line) run_line(session, line) end }), globals
+end
+
+-- Returns a row of help for each command that has none among `others` (functions/init.lua).
+function M.rows(others)
+  local rows, is_listed = {}, collections.set(collections.pluck(others, 1))
+  for _, name in ipairs(commands.names()) do
+    local command = commands.load(name)
+    local call = (NOT_GLOBAL[name] and "shell." or "") .. name:gsub(" ", "."):gsub("-", "_")
+    if not (is_listed[call] or command.subcommands) then
+      rows[#rows + 1] =
+        { call, call .. (command.arguments and "(...)" or "()"), command.summary }
+    end
+  end
+  return rows
 end
 
 -- Returns the help of the command that a text such as "export" or "shell.member.label" names, or
@@ -146,7 +235,7 @@ function M.help(text)
   local call = name:gsub(" ", "."):gsub("-", "_")
     .. (commands.load(name).subcommands and ".COMMAND" or "")
   return string.format(
-    "shell.%s(ARGUMENT, ..., { FLAG = value })    runs this command of the shell:\n\n%s",
+    "Type this command as in a shell, or call shell.%s(ARGUMENT, ..., { FLAG = value }).\n\n%s",
     call,
     require "moonclave.cli.command.help.text".command(name)
   )

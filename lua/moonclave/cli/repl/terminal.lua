@@ -1,8 +1,6 @@
 -- The REPL at a terminal: reads inputs, runs them and shows the results. The prompt follows the
 -- leader meanwhile.
-local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
-local commands = require "moonclave.cli.repl.commands"
 local completion = require "moonclave.cli.repl.completion"
 local confirm = require "moonclave.base.prompt".confirm
 local editors = require "moonclave.cli.editor"
@@ -10,11 +8,11 @@ local errors = require "moonclave.base.errors"
 local format = require "moonclave.base.format"
 local help = require "moonclave.cli.repl.help"
 local history = require "moonclave.cli.repl.history"
-local hints = require "moonclave.cli.repl.hints"
 local pager = require "moonclave.cli.shell.pager"
 local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
 local reader = require "moonclave.cli.repl.reader"
+local runner = require "moonclave.cli.repl.runner"
 local sql = require "moonclave.cli.repl.sql"
 local tty = require "moonclave.tty"
 
@@ -99,44 +97,32 @@ local function show(console, results, seconds)
 end
 
 local function report_error(console, problem)
-  local paint = printer.painter(console.colours)
-  if type(problem.err) == "table" and problem.err.code == "unconfirmed" then
-    return write "not done"
-  end
+  local paint, err = printer.painter(console.colours), problem.err
+  if type(err) == "table" and err.code == "unconfirmed" then return write "not done" end
   local message, position = console.session:explain(problem)
+  -- A command has already said why it has failed, if it has.
+  if type(err) == "table" and err.exit_code and not (position and position.file) then
+    return write(paint("-- " .. format.printable(err.message), "dim"))
+  end
+
   write(paint("error: ", "error") .. message)
   if not position or #position.text > 200 then return end
-  local where = position.current and "" or "an earlier input, line "
-  write(paint(("  %s%d | "):format(where, position.number), "dim") .. position.text)
+  local where = (position.current or position.file) and "" or "an earlier input, line "
+  write(paint(("  %s%s | "):format(where, position.place), "dim") .. position.text)
 end
 
 -- ---- running ----
 
-local function run_lua(console, text)
-  local began = channel.clock()
-  local ok, results = console.session:evaluate(text)
-  if not ok then return report_error(console, results) end
-  console.is_displaying = true
-  show(console, results, channel.clock() - began)
-  console.is_displaying = false
-  if results.n == 0 and sql.after_comments(text):find "^%s*local%s" then
+local function run(console, text)
+  local is_done = runner.run(console, { text = text })
+  if
+    is_done
+    and sql.after_comments(text):find "^%s*local%s"
+    and reader.kind(text) == "statements"
+  then
     write "note: a local variable ends with its input; omit `local` to keep the variable"
   end
-end
-
-local function run(console, text)
-  local name, rest = reader.command(text)
-  if name then return commands.run(console, name, rest) end
-  if reader.is_empty(text) then return end
-  if hints.ends(console.session.environment, text) then
-    console.over = true
-    return
-  end
-
-  if console.session.every and not reader.transaction(text) then
-    text = "all(" .. printer.quote(text) .. ")"
-  end
-  run_lua(console, text)
+  return is_done
 end
 
 -- Calls `f`, and reports its error or Ctrl-C. An error may be any value of the user's, whose
@@ -166,7 +152,7 @@ local function lines_of(text) return collections.matches(text .. "\n", "(.-)\n")
 local function watch(console, seconds, text)
   local session = console.session
   if not sql.is_select(text) and not reader.compile(text, session.environment) then
-    return run_lua(console, text)
+    return run(console, text)
   end
 
   repeat
@@ -270,6 +256,13 @@ local function greet(console)
   session:app()
 end
 
+-- Scripts do not run this file, so that they mean the same for every user.
+local function run_startup_file(console)
+  local given = os.getenv "MOONCLAVE_REPL_STARTUP"
+  local path = given or (os.getenv "HOME" or "") .. "/.moonclave_repl.lua"
+  if path ~= "" and (given or program.path(path)) then console.include(path) end
+end
+
 -- Adds an input to the history, and runs it.
 local function enter(console, text)
   local lines, ending = split_ending(text)
@@ -308,6 +301,9 @@ local function step(console, editor)
   local style = console.session.style
   style.width = tty.size()
   local text, why, was_empty = read(console, editor)
+  if console.follower.cluster ~= console.session.client.cluster then
+    console.session.may_be_recovered = true
+  end
   style.width = tty.size() -- The window may have been resized meanwhile.
 
   if text then
@@ -333,7 +329,17 @@ function M.run(connection, options)
   }
   console.history_file = history.path()
   console.inputs = history.load(console.history_file)
-  function console.run(text) return run_lua(console, text) end
+  function console.run(text) return run(console, text) end
+  function console.include(path) return runner.file(console, path) end
+  function console.report(problem)
+    console.is_displaying = false
+    report_error(console, problem)
+  end
+  function console.show(results, seconds)
+    console.is_displaying = not console.depth or console.depth == 0
+    show(console, results, seconds)
+    console.is_displaying = false
+  end
   function console.follow(id) console.follower:follow(id) end
   function console.watch(seconds, text) return watch(console, seconds, text) end
   function console.edit(text) console.draft = edit(text) end
@@ -355,6 +361,7 @@ function M.run(connection, options)
   local editor = open_editor(console)
   console.follower:refresh(FIRST_S)
   guarded(console, greet)
+  guarded(console, run_startup_file)
   while not console.over do
     step(console, editor)
   end

@@ -315,6 +315,13 @@ function M.parse(name, command, words)
 
   check_combinations(command, options)
   if options.config and find(command, "config") == M.CONFIG then read_config(options) end
+  if
+    find(command, "secret-file") == M.SECRET
+    and find(command, "addr")
+    and not options.http
+  then
+    options.addr = options.addr or os.getenv "MOONCLAVE_REPL_ADDR" -- See ../repl/shell.lua.
+  end
   for _, row in ipairs(command.flags or {}) do
     local key = row[1]:gsub("-", "_")
     if options[key] == nil then options[key] = row.default end

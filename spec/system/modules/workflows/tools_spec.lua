@@ -110,9 +110,16 @@ describe("a node with suspended workflows", function()
     end
   )
 
+  cluster.it("leads from `moonclave failures` to the failing workflows", function()
+    local address = c:address "n1"
+    local text = expect.exit(0, cluster.moonclave("failures", "--addr", address))
+    local advice = assert(text:match "2 failing workflows: see (`.-`)", text)
+    has(expect.exit(0, cluster.moonclave("repl", address, "-e", advice)), "\na ", "\nb ")
+  end)
+
   cluster.it("explains in the REPL that a command is internal", function()
     local function repl(text) return cluster.moonclave("repl", c:address "n1", "-e", text) end
-    has(expect.exit(1, repl "quota.take{}"), "quota.take does not exist, or is internal")
+    has(expect.exit(1, repl "quota.take{}"), "quota.take is an internal command")
     for _, text in ipairs { 'help "quota"', "quota", "query" } do
       has(expect.exit(0, repl(text)), "used")
     end

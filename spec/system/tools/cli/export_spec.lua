@@ -592,7 +592,7 @@ describe("a cluster's state", function()
         complaint(1, repl "stauts")
       )
       assert.matches(
-        "`export` shows expiry times",
+        "`moonclave export` shows expiry times",
         complaint(1, repl "expires(state, 'items')")
       )
       assert.matches("only the REPL of `moonclave dev`", complaint(1, repl 'kill "n1"'))
@@ -625,7 +625,7 @@ describe("a cluster's state", function()
     end
     eval("local _ = " .. file)
     assert.matches(
-      "no flag %-%-tabel.*export ended with exit code 2",
+      "export has no option tabel: did you mean table%?",
       complaint(1, repl "export{ tabel = 'items' }")
     )
   end)

@@ -4,54 +4,67 @@ local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
 local printer = require "moonclave.base.printer"
+local shell = require "moonclave.cli.repl.shell"
 local view = require "moonclave.cli.shell.view"
 
 local RESPONSE_S = 1.0
 local HEALTH_COLUMNS =
   { "id", "address", "role", "state", "ready", "term", "applied", "behind" }
 
--- ---- health ----
-
--- Adds the problems that a node reports, by the id of the node that has them.
-local function add_problems(says, health)
-  for _, problem in ipairs(health.problems or {}) do
-    local id = problem.id or health.id
-    says[id] = says[id] or {}
-    if not says[id][problem.code] then
-      says[id][problem.code] = true
-      table.insert(says[id], problem.text)
-    end
-  end
+-- Returns the report of a command, which the REPL then shows as the command's text.
+local function with_text(session, report, text)
+  session:hint(report, { text = function() return format.printable(text) end })
+  return report
 end
+
+-- ---- health ----
 
 -- Asks every member, and returns a row for each.
 local function health_rows(session, members)
-  local rows, says, furthest = {}, {}, 0
+  local rows, furthest = {}, 0
   local addresses = collections.pluck(members, "address")
-  local responses = session.client:ask_each(addresses, "status", RESPONSE_S)
-  local healths = session.client:ask_each(addresses, "health", RESPONSE_S)
-
-  for i, member in ipairs(members) do
+  for i, response in ipairs(session.client:ask_each(addresses, "status", RESPONSE_S)) do
+    local member, status = members[i], response.result
     local row = { id = member.id, address = member.address, role = member.role, ready = false }
-    local status, health = responses[i].result, healths[i].result
     if status then
       row.state, row.ready, row.term, row.applied =
         status.role, status.ready, status.term, status.applied_index
       furthest = math.max(furthest, status.applied_index)
     else
       row.state = "gone"
-      -- "127.0.0.1:5004: Connection refused"
-      says[member.id] = { responses[i].err.message:sub(#member.address + 3) }
+      row.says = response.err.message:sub(#member.address + 3) -- after "127.0.0.1:5004: "
     end
-    if status and health then add_problems(says, health) end
     rows[i] = row
   end
 
   for _, row in ipairs(rows) do
     row.behind = row.applied and furthest - row.applied
-    row.says = says[row.id] and table.concat(says[row.id], "; ") or nil
   end
   return rows
+end
+
+-- Returns the report of `moonclave health`, with a row for each of the `members`.
+local function examine(session)
+  local health = require "moonclave.cli.command.health"
+  local members, err = session.client:rpc("members", nil, session:where())
+  if err and err.code ~= "unavailable" then session.explain_call(err, "members") end
+  if err then
+    local report, text = health.unreachable { failures = err.message }
+    return with_text(session, report, text)
+  end
+
+  local report, remarks = health.examine(session), {}
+  report.members = health_rows(session, members)
+  for _, row in ipairs(report.members) do
+    if row.says then remarks[#remarks + 1] = ("%s: %s"):format(row.id, row.says) end
+  end
+  session:hint(report, {
+    rows = function() return report.members end,
+    columns = HEALTH_COLUMNS,
+    note = report.text,
+    remarks = collections.append(remarks, health.problem_lines(report)),
+  })
+  return report
 end
 
 -- ---- settings ----
@@ -98,25 +111,6 @@ local function consequence_of_config(changes, response)
     )
   end
   return table.concat(lines, "\n")
-end
-
--- Formats an event, as in "05:20:55.717 n2  leader  { term = 3 }".
-local function event_line(session, event)
-  if session.style.format == "json" or session.style.format == "lua" then
-    return session:render(event)
-  end
-  local ms = event.time_ms
-  local time = ms and ("%s.%03d"):format(os.date("%H:%M:%S", ms // 1000), ms % 1000) or "-"
-  return ("%s %-4s %-14s %s"):format(
-    time,
-    event.node or "-",
-    event.type,
-    printer.lua(event.data, {
-      colours = session.style.colours,
-      width = math.huge,
-      whole = session.style.whole,
-    })
-  )
 end
 
 -- ---- the functions ----
@@ -176,22 +170,23 @@ return {
   {
     "health",
     "health()",
-    "show whether each member is ready, and any problems",
-    examples = { "health()", "\\watch 1 health()" },
+    "show any problems of the cluster and the app, and what to do next",
+    details = "The value is the report of `moonclave health --json`, which has the `state`, the "
+      .. "`remedy` and the `next` steps, and also a row for each of the `members`.",
+    examples = { "health()", "health().state", "\\watch 1 health()" },
     arguments_max = 0,
-    run = function(session)
-      local health = require "moonclave.cli.command.health"
-      local rows, remarks = health_rows(session, session:rpc "members"), {}
-      for _, row in ipairs(rows) do
-        if row.state == "gone" then
-          remarks[#remarks + 1] = ("%s: %s"):format(row.id, row.says)
-        end
-      end
-      local report = health.examine(session)
-      local problems = health.problem_lines(report, 'help "troubleshoot"')
-      collections.append(remarks, problems)
-      session:hint(rows, { columns = HEALTH_COLUMNS, note = report.text, remarks = remarks })
-      return rows
+    run = examine,
+  },
+  {
+    "errors",
+    "errors()",
+    "show the app's recent errors, by file and line",
+    details = "The value is the report of `moonclave errors --json`.",
+    examples = { "errors{ limit = 3 }", "errors().errors[1]" },
+    arguments_max = 1,
+    run = function(session, options)
+      local _, run = shell.prepare(session, "errors", options or {})
+      return with_text(session, run())
     end,
   },
   {
@@ -233,16 +228,21 @@ return {
   {
     "events",
     "events()",
-    "show events as they happen, until Ctrl-C",
-    details = "With a number, the function returns after that many events.",
-    examples = { "events(5)" },
+    "show a node's past events, and then new ones until Ctrl-C",
+    details = "The options are the flags in `moonclave help events`. With a number, the function "
+      .. "shows only that many new events.",
+    examples = { "events{ once = true }", 'events{ type = "leader" }', "events(5)" },
     arguments_max = 1,
-    run = function(session, count)
+    run = function(session, wanted)
+      if type(wanted) ~= "number" then return session.shell.events(wanted or {}) end
+      local line = require "moonclave.cli.command.events".line
       local next_event = session.client:events { node = session.target }
-      for _ = 1, count or math.maxinteger do
+      for _ = 1, wanted do
         local event, err = next_event()
         if not event then session.explain_call(err, "events") end
-        session.print_line(event_line(session, event))
+        session.print_line(
+          session.style.format == "table" and line(event) or session:render(event)
+        )
       end
     end,
   },

@@ -1,10 +1,10 @@
 -- The REPL's functions that read and change the app and its data. init.lua describes the rows.
-local collections = require "moonclave.base.collections"
 local csv = require "moonclave.cli.csv"
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
 local check_options = require("moonclave.base.names").check
 local program = require "moonclave.program"
+local shell = require "moonclave.cli.repl.shell"
 local sql = require "moonclave.cli.sql"
 local state = require "moonclave.cli.repl.state"
 
@@ -43,13 +43,10 @@ local EXEC_OPTIONS = {
 
 -- ---- commands of the program ----
 
-local BACKUP_S = 60 -- how long a node may take to begin, as in the command `backup`
-
--- Runs a command and prints its text; with options.json, returns its report instead.
-local function run_command(session, name, options)
-  local command = require("moonclave.cli.command." .. name)
-  command.check(options)
-  local report, text = command.run(options, session)
+-- Runs a command that shell.prepare has returned, and prints its text. With options.json, returns
+-- its report instead.
+local function run_command(session, options, run)
+  local report, text = run()
   if options.json then return report end
   if text then session:print(text) end
 end
@@ -169,7 +166,13 @@ return {
       end
 
       local file <close> = options.file and require "moonclave.cli.backups".create(options.file)
-      local writer = csv.new(options, options.file, file)
+      local output = file and { path = options.file, file = file }
+        or session.output and {
+          path = session.output.path,
+          file = { write = function(_, text) session:write_output(text) end },
+        }
+        or {}
+      local writer = csv.new(options, output.path, output.file)
       csv.check_imports(session, options)
       writer:select(session, statement, state.plain(arguments))
       writer:report_formulas "the option `verbatim` of csv()"
@@ -218,40 +221,23 @@ return {
     'deploy "APP"',
     "deploy a new version of the app, after confirmation",
     details = "The new version is first tested on a copy of the state, and is not sent if it "
-      .. "fails. With dry_run = true, the function only shows what would change. With "
-      .. "force, keep_data, same_answers, shorten_retention and show_calls, it acts as with "
-      .. "those flags: see `moonclave help deploy`.",
+      .. "fails. With dry_run = true, the function only shows what would change. The other "
+      .. "options are the flags in `moonclave help deploy` too.",
     examples = { 'deploy "examples/kv"', 'deploy("examples/kv", { dry_run = true })' },
     arguments_max = 2,
     run = function(session, app, options)
       if type(app) ~= "string" then
         fail("usage", 'deploy takes the path of an app, as in deploy "examples/kv"')
       end
-      check_options(
-        "deploy",
-        options,
-        { "dry_run", "force", "shorten_retention", "keep_data", "same_answers", "show_calls" },
-        0
-      )
 
-      local dry = options and options.dry_run
+      local given, run = shell.prepare(session, "deploy", app, options or {})
+      local dry = given.dry_run
       if not dry and not session.ask_person then
         session:confirm("all nodes will switch to the app in " .. app)
       end
 
-      local json = session.style.format == "json" and (dry or session.yes)
-      local report = run_command(session, "deploy", {
-        app,
-        dry_run = dry,
-        force = options and options.force,
-        yes = session.yes,
-        json = json,
-        shorten_retention = options and options.shorten_retention,
-        keep_data = options and options.keep_data,
-        same_answers = options and options.same_answers,
-        show_calls = options and options.show_calls,
-      })
-
+      given.json = given.json or session.style.format == "json" and (dry or session.yes)
+      local report = run_command(session, given, run)
       if not dry then session:ask_app { timeout = 2.0 } end
       if report then return report end
     end,
@@ -268,13 +254,13 @@ return {
       if type(file) ~= "string" then
         fail("usage", 'backup takes the name of a file, as in backup "kv.backup"')
       end
-      check_options("backup", options, { "history", "consistency" }, 0)
-      if not (options and options.consistency == "stale") then
+      local given, run = shell.prepare(session, "backup", file, options or {})
+      if given.consistency ~= "stale" then
         session:warn_without_leader 'the backup waits for one: see help "backup"'
       end
 
-      local given = { file, json = session.style.format == "json", timeout = BACKUP_S }
-      return run_command(session, "backup", collections.merge(given, options))
+      given.json = given.json or session.style.format == "json"
+      return run_command(session, given, run)
     end,
   },
   {

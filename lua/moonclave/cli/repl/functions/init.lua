@@ -17,6 +17,7 @@ M.rows = {}
 collections.append(M.rows, (require "moonclave.cli.repl.functions.cluster"))
 collections.append(M.rows, (require "moonclave.cli.repl.functions.members"))
 collections.append(M.rows, (require "moonclave.cli.repl.functions.data"))
+collections.append(M.rows, (require "moonclave.cli.repl.functions.routes"))
 collections.append(M.rows, (require "moonclave.cli.repl.functions.tools"))
 
 -- Returns the function of a row. An address may follow an id, so that member.drain(leader()) works.

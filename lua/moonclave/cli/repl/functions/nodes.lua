@@ -38,7 +38,7 @@ end
 
 -- The parent has already escaped the app's text, and its own lines may have colours.
 local function show(session, text)
-  if text and text ~= "" then session.print_line(text) end
+  if text and text ~= "" then session.print_message(text) end
 end
 
 -- Replies have the number of their request, because Ctrl-C may have ended the wait for others.

@@ -6,18 +6,28 @@ local state = require "moonclave.cli.repl.state"
 
 return {
   {
+    "moonclave",
+    "moonclave COMMAND ...",
+    "run a command of the program on this cluster, as in a shell",
+    details = "You can paste any command that a message advises. The shell reads the line, so "
+      .. "quotes, pipes and redirections work as usual.",
+    examples = { "moonclave failures timer:interest", "moonclave errors --json >errors.json" },
+  },
+  {
     "shell",
     "shell.NAME(...)",
-    "run any command of the moonclave program on this cluster",
+    "call any command of the moonclave program as a function",
     details = "Pass the command's arguments as strings and numbers, and its flags in a table. "
       .. "With json = true, the function returns the command's output as a value. You can "
-      .. "omit `shell.` if the name has no other meaning in the REPL.",
+      .. "omit `shell.` if the name has no other meaning in the REPL. `shell` itself takes the "
+      .. "rest of a command line.",
     examples = {
       "top()",
       'restore "kv.backup"',
       "bench{ seconds = 2 }",
       'member.label("n1", "zone=a")',
       "shell.health{ json = true }.state",
+      'shell "failures timer:interest --retry --all"',
     },
     value = function(session) return session.shell end,
   },

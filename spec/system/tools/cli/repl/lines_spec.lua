@@ -10,25 +10,14 @@ local function split(text)
     checks = checks + 1
     return finished(...)
   end
-  for input in lines.inputs(text:gmatch "([^\n]*)\n") do
-    inputs[#inputs + 1] = input
+  for input in lines.inputs(lines.of_text(text)) do
+    inputs[#inputs + 1] = input.text
   end
   reader.finished = finished
   return inputs, checks
 end
 
--- Splits a text by asking the reader after every line.
-local function split_slowly(text)
-  local inputs, pending = {}, nil
-  for line in text:gmatch "([^\n]*)\n" do
-    pending = pending and pending .. "\n" .. line or line
-    if reader.finished(pending, true) then
-      inputs[#inputs + 1], pending = pending, nil
-    end
-  end
-  inputs[#inputs + 1] = pending
-  return inputs
-end
+local function bytecode(text) return string.dump(assert(load(text)), true) end
 
 describe("the lines of a pipe", function()
   -- Each row has the beginning of an input, a part that is repeated, and the end.
@@ -51,11 +40,54 @@ describe("the lines of a pipe", function()
     end)
   end
 
-  it("form the same inputs as a check after every line, for the REPL's own source", function()
+  it("end exactly where the statements do, in the REPL's own source", function()
     for _, name in ipairs { "lines", "reader", "sql", "session", "functions/tools" } do
       local text = shell.read(("lua/moonclave/cli/repl/%s.lua"):format(name))
-      assert.same(split_slowly(text), (split(text)))
+      local inputs = split(text)
+      for i, input in ipairs(inputs) do
+        assert(load(input))
+        assert.not_matches("\n%a", (input:gsub("\nend", "")))
+        inputs[i] = ";" .. input
+      end
+      assert.equal(bytecode(text), bytecode(table.concat(inputs, "\n")))
     end
+  end)
+
+  it("stay together if Lua continues a complete statement in the next line", function()
+    for _, input in ipairs {
+      "total = 100\n  - 20",
+      "total = 100 -- a note\n\n--[==[ ]] a\nlong note ]==] * 2",
+      'put\n{ key = "a" }',
+      "a, b\n= f\n(1)\n.field\n:method()\n[1]",
+      "x = a\nand b\nor c",
+      "local x\n<const>\n= f\n'text'",
+      'x = "a\\z\n  b\\\nc"',
+    } do
+      assert.same({ input, "next()" }, (split(input .. "\nnext()\n")))
+    end
+  end)
+
+  it("are apart if the next line cannot continue the statement", function()
+    for _, pair in ipairs {
+      { "f()", "#t" },
+      { "f();", "(g)()" },
+      { "f()", ";(g)()" },
+      { "x = 1", "{ 2 }" },
+      { "f()", "::again::" },
+      { "f()", "android()" },
+      { "f()", ".exit" },
+      { "f()", "/* a report */ SELECT 1;" },
+      { "\\x", '"text"' },
+    } do
+      assert.same(pair, (split(table.concat(pair, "\n"))))
+    end
+  end)
+
+  it("are rejected if they continue a statement that was returned during a pause", function()
+    local arrivals = { "total = 100", false, false, "- 20" }
+    local next_input = lines.inputs { read = function() return table.remove(arrivals, 1) end }
+    assert.equal("total = 100", next_input().text)
+    assert.matches("^line 2 continues a statement", select(2, pcall(next_input)).message)
   end)
 
   it(

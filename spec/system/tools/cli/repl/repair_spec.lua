@@ -32,12 +32,17 @@ n3  127.0.0.1:5003  voter  follower  true      1        7       0
     they begin with { id = 7 } like { id = 1100 }
   [fix_app] a timer of the command bill has failed: `moonclave failures timer:bill` shows why.
     Correct the cause and retry, or dismiss
-remedy: fix_app. Correct the app, its data or a service that it uses. See help "troubleshoot".
+remedy: fix_app. Correct the app, its data or a service that it uses. See
+  `moonclave help troubleshoot/fix_app`.
+next: See the work that has failed:
+  moonclave failures
 n1 leader t1 #7> failures "timer:bill"
 1, due 2026-12-31T04:58:54Z, failed 2026-12-31T04:58:54Z
   arguments  { id = 1100 }
   error      "fsm.lua:10: the order has no price"
 1 of 1 shown
+Correct the data (see `moonclave help exec`), or the app with `moonclave deploy APP`.
+Then `moonclave failures timer:bill --retry --all` runs the work again.
 n1 leader t1 #7> SELECT id, ref, cents FROM orders WHERE id IN (7, 1100);
   id  ref  cents
    7  A-7   1200

@@ -388,7 +388,7 @@ describe("the REPL's help", function()
     for name, value in pairs(session.reserved) do
       if name == "member" or name == "repair" then
         for own in pairs(value) do
-          assert.is_table(help.row(help.functions, name .. "." .. own), own)
+          assert.matches("\n  " .. name .. "%." .. own .. "%f[^%w_]", help.topic "repl")
         end
       elseif _G[name] == nil then
         assert.is_table(help.row(help.functions, name), name)
@@ -401,7 +401,8 @@ describe("the REPL's help", function()
       local text = help.topic(row[1])
       assert.is_truthy(text:find(row[3], 1, true))
       for _, example in ipairs(row.examples or {}) do
-        assert.is_truthy(reader.command(example) or reader.compile(example, {}), example)
+        local is_other = reader.command(example) or reader.shell_line(example)
+        assert.is_truthy(is_other or reader.compile(example, {}), example)
         assert.is_truthy(text:find(example, 1, true))
       end
     end
@@ -610,8 +611,7 @@ describe("moonclave repl", function()
       assert.equal(1, code)
       assert.equal("1\n", text)
       assert.equal(
-        'moonclave: repl: there is no name foo: assign it first, or write "foo" if it is a text. '
-          .. "Only a transaction can call internal commands and queries\n"
+        'moonclave: repl: there is no name foo: assign it first, or write "foo" if it is a text\n'
           .. "  1 | foo()\n",
         complaint
       )
@@ -655,7 +655,7 @@ describe("moonclave repl", function()
         { { 'rpc "no/such"' }, "this node does not know `no/such`" },
         { { "inside '1'" }, "no control socket is attached" },
         { { "\\watch 1 members()" }, "\\watch needs a terminal" },
-        { { "\\nothing" }, "there is no command \\nothing: there are \\?, \\all, " },
+        { { "\\nothing" }, "there is no command \\nothing: there are \\!, \\?, \\all, " },
         { { "\\use n9" }, "there is no node n9; the members are n1, n2, n3" },
       } do
         local words = { address }
@@ -728,10 +728,12 @@ describe("moonclave repl", function()
       assert.same({ 0, "2\n" }, { code, text })
     end)
 
-    it("reads from a pipe, and runs each input as soon as it is complete", function()
-      local code, text, complaint = run(
-        { address },
-        [[
+    it(
+      "reads Lua and backslash commands from a pipe, and runs none if one is unfinished",
+      function()
+        local code, text, complaint = run(
+          { address },
+          [[
 -- a script
 function double(x)
 
@@ -748,18 +750,19 @@ print("a", { 1 })
 \quit
 error "not reached"
 ]]
-      )
-      assert.equal("", complaint)
-      assert.equal(0, code)
-      assert.equal(
-        '8\n[2,"x"]\neverything goes to n2\n"n2"\neverything goes to the leader\n3\na\t[1]\n',
-        text
-      )
-      code, text, complaint = run({ address }, "1\nput{\n")
-      assert.equal(1, code)
-      assert.equal("1\n", text)
-      assert.is_truthy(complaint:find("near <eof>", 1, true), complaint)
-    end)
+        )
+        assert.equal("", complaint)
+        assert.equal(0, code)
+        assert.equal(
+          '8\n[2,"x"]\neverything goes to n2\n"n2"\neverything goes to the leader\n3\na\t[1]\n',
+          text
+        )
+        code, text, complaint = run({ address }, "1\nput{\n")
+        assert.equal(1, code)
+        assert.equal("", text)
+        assert.is_truthy(complaint:find("near <eof>", 1, true), complaint)
+      end
+    )
 
     it("prints one line of JSON for each result or error with --json", function()
       local code, text, complaint = run {
@@ -787,8 +790,7 @@ error "not reached"
       assert.equal(
         '{"error":{"code":"lua_error","line":1,"message":"there is no name foo: '
           .. "assign it first, or "
-          .. 'write \\"foo\\" if it is a text. '
-          .. 'Only a transaction can call internal commands and queries"}}\n',
+          .. 'write \\"foo\\" if it is a text"}}\n',
         complaint
       )
       complaint = select(3, run { address, "--json", "-e", 'delete{ key = "none" }' })
@@ -825,7 +827,7 @@ error "not reached"
         "-e",
         'on("n2", function() return get({ key = "b" }).value end)',
         "-e",
-        "#health(), health()[1].ready",
+        "#health().members, health().members[1].ready",
       }
       assert.equal(0, code)
       assert.equal('n3\nn3\n{ n1 = "n1", n2 = "n2", n3 = "n3" }\ntrue\n2\n3\ntrue\n', text)

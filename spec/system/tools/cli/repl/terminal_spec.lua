@@ -190,7 +190,7 @@ n1 leader t1 #4>]]
 n1 leader t1 #4> member.add{id="n4", address = "127.0.0.1:5004", learner=true}
 n4 does not respond yet. Waiting for it; start it with
   moonclave start --join 127.0.0.1:5001 --id n4 \
-    --addr 127.0.0.1:5004 --insecure --data DIR    (an empty folder)]]
+    --addr 127.0.0.1:5004 --insecure --data DIR    # an empty folder]]
       c.names[4], c.nodes.n4 =
         "n4", { id = "n4", port = port, http_port = http_port, data = c.folder .. "/n4" }
       c:join("n4", "n1", "n2", "n3")
@@ -287,7 +287,10 @@ n3  127.0.0.1:25003  voter  follower  true      3       10       0
 n4  127.0.0.1:25004  voter  gone      false     -        -       -
 n4: Connection refused
 remedy: check_machine. Check that the process runs, and check its machine's
-  network, disk and clock. See help "troubleshoot".
+  network, disk and clock. See `moonclave help troubleshoot/check_machine`.
+next: Start n4. If its machine or its data is lost, replace it:
+  moonclave member remove n4
+  moonclave member add n4 HOST:PORT
 -- 20.3 ms
 n2 leader t3 #10>]]
 
