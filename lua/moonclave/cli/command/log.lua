@@ -98,8 +98,8 @@ the access log. For older lines and those of a stopped node, read the node's sta
 The last example finds the lines about a request by its id. `moonclave events --once` shows past
 events, and `moonclave inspect log` the entries of the replicated log.
 
-You need the role `admin`, because an app may log its secrets. Moonclave's own secrets and tokens are
-never logged. The exit code is 1 if a node did not answer.
+You need the role `admin`, because an app may log its secrets. Moonclave's own secrets and tokens
+are never logged. The exit code is 1 if a node did not answer.
 ]],
   topic = "monitoring",
   unstable = true,

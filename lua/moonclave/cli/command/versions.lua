@@ -39,8 +39,8 @@ return {
   usage = "[flags]",
   help = [[
 Lists the versions of the app that the cluster keeps: the running one, and the previous one, to
-which `moonclave rollback` returns. Each has its `version`, its hash, the time of its deploy, and the
-login name and the token's name of whoever deployed it.
+which `moonclave rollback` returns. Each has its `version`, its hash, the time of its deploy, and
+the login name and the token's name of whoever deployed it.
 
 The names are those that `moonclave deploy` or `moonclave rollback` has sent, and the nodes do not
 verify them. Their own record is the event `audit`. The names are unknown for a cluster's first app,
