@@ -74,9 +74,8 @@ describe("the chat example with an OpenID provider #extra", function()
       shell.must("cp -R examples/chat '%s'", c.app)
       cluster.write_file(
         c.app .. "/config.lua",
-        ("return { nodes = {}, origins = {}, provider = { issuer = %q, audience = 'chat' } }"):format(
-          provider.issuer
-        )
+        "return { nodes = {}, origins = {}, provider = "
+          .. ("{ issuer = %q, audience = 'chat' } }"):format(provider.issuer)
       )
       insecure = origin:gsub("127.0.0.1", "chat.test")
       c.flags = { "--http-origins=" .. insecure:sub(1, -2) }

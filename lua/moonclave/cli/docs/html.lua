@@ -139,7 +139,8 @@ local function menu(topics, name, blocks)
 end
 
 -- Returns 0 and the file `options.name`: a topic, "" for the first page, or "search-index.js". The
--- page for a wrong address is "404", with "../" before it for each folder that its links must leave.
+-- page for a wrong address is "404", with "../" before it for each folder that its links must
+-- leave.
 function M.main(options)
   local up, name = options.name:match "^([./]*)(.*)"
   if name == "search-index.js" then return 0, require "moonclave.cli.docs.search".script() end

@@ -9,7 +9,8 @@ M.FILLERS = [[
 ]]
 
 -- These rules are applied in order to reduce a word to its stem. If a word matches a pattern, it
--- becomes the capture followed by the ending. A pattern must mean the same in Lua and in JavaScript.
+-- becomes the capture followed by the ending. A pattern must mean the same in Lua and in
+-- JavaScript.
 ---@type { [1]: string, [2]: string }[]
 M.STEM_RULES = {
   { "^(..+)ie[sd]$", "y" },
