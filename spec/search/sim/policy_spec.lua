@@ -1,6 +1,8 @@
 -- Membership policies in simulated clusters. Whatever a policy asks for, a majority of the voters
 -- stays reachable, no live member is removed, and all nodes agree in the end. The spec of the
 -- random policies prints how many steps it has judged.
+--
+-- MOONCLAVE_DEPTH=8 plays 480 seeds of random and hostile plans.
 local cluster = require "support.cluster"
 local depth = require "support.depth"
 local search = require "search.sim.search"

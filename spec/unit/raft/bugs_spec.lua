@@ -1,6 +1,9 @@
 -- Known Raft bugs, by number. Each of them has occurred in a production system. Each has at least
 -- one test (a "story") that fails without the corresponding check, which mutants_spec.lua verifies
 -- by disabling that check. The stories are in bugs/, by topic.
+--
+-- The title of a test of the core names the numbered bugs that it covers. If a check is in the host
+-- or the store, its story uses those.
 local bugs = require "unit.raft.bugs.all"
 
 local NAMES = {

@@ -1,5 +1,7 @@
 -- Runs the search of examples/orders, which checks the books of a payment service, on that app and
 -- on variants of it. The search must also find the mistakes that are put into a copy.
+--
+-- MOONCLAVE_DEPTH=deep plays 2,000 seeds.
 local depth = require "support.depth"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"

@@ -1,4 +1,6 @@
 -- The simulator's workload as an app: spec/support/native/sim/workload.c says what it must answer.
+--
+-- It is the state machine of registers.c there, in Lua, and both must agree.
 local fsm = { version = 1, commands = {}, queries = {} }
 
 function fsm.init() return { registers = {}, version = 0 } end

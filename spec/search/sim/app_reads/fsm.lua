@@ -1,4 +1,8 @@
 -- Each register is also a row. The row may be missing, because a backup may lack its rows.
+--
+-- The app keeps the contract of spec/support/native/sim/workload.c, and its state also depends on
+-- the rows that it reads. So runs with `machine = "lua"` check reads together with restores of
+-- backups, deploys and skipped entries.
 local fsm = { version = 1, commands = {}, queries = {} }
 
 fsm.sql = {

@@ -1,4 +1,7 @@
 -- Each register keeps its last values as rows.
+--
+-- The app keeps the contract of spec/support/native/sim/workload.c, so runs with `machine = "lua"`
+-- can restore backups that have rows.
 local fsm = { version = 1, commands = {}, queries = {} }
 
 fsm.sql = {

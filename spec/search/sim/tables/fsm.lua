@@ -1,4 +1,7 @@
 -- Entries that are only added, notes that are replaced and deleted, and events that expire.
+--
+-- The app makes every kind of change to rows, in commands and in timers. The simulator compares
+-- each node's file with its own model of these changes (spec/support/native/sim/rows.c).
 local fsm = { commands = {}, queries = {} }
 
 fsm.sql = {

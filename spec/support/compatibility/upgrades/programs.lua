@@ -1,5 +1,9 @@
 -- Builds other programs than the one under test: this tree with patches, and earlier releases.
 -- Patched files are compiled without optimization, which is several times faster.
+--
+-- A patched build reuses every object of the build under test that the patch does not affect, so it
+-- usually takes a few seconds. A release is built once, into build/commits, while other specs that
+-- need it wait. That needs the history of git; without it, the spec is skipped.
 local patches = require "support.compatibility.upgrades.patches"
 local shell = require "support.shell"
 local uv = require "luv"

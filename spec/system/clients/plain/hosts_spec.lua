@@ -1,4 +1,10 @@
 -- The plain client in each of its hosts, on real nodes and on fake servers.
+--
+-- `scripts/deps --all` brings the hosts: some are in build/unpacked, and Lua 5.5 is in build/lua55
+-- if the system has micromamba. The specs of a host that is missing are skipped. Debian 12 has no
+-- LuaSocket for 5.5; to run these specs there too, let LUA_PATH_5_5 and LUA_CPATH_5_5 lead to
+-- LuaSocket and LuaSec. Debian's copas is too old; to include a current one, set COPAS_PATH to a
+-- Lua path for it and its dependencies.
 local cluster = require "support.cluster"
 local hosts = require "system.clients.plain.hosts_support"
 local secret = require "moonclave.secret"
@@ -8,7 +14,7 @@ local uv = require "luv"
 local HOSTS, MISSING = {}, {}
 local WANTED =
   { "luajit", "lua5.1", "lua5.4", "nginx", "neovim", "tarantool", "cqueues", "haproxy" }
-WANTED[#WANTED + 1] = os.getenv "LUA_CPATH_5_5" and "lua5.5" -- README.md explains these two.
+WANTED[#WANTED + 1] = os.getenv "LUA_CPATH_5_5" and "lua5.5"
 WANTED[#WANTED + 1] = os.getenv "COPAS_PATH" and "copas"
 local WITH_INTEGERS =
   { ["lua5.4"] = true, ["lua5.5"] = true, cqueues = true, copas = true, haproxy = true }

@@ -1,6 +1,8 @@
 -- One scenario for each row of the table of limits. A scenario approaches its limit and sees the
 -- warning, exceeds the limit and sees an error that names the remedy, and then recovers while the
 -- node keeps running.
+--
+-- A limit on a single request warns only in the status, and never in the health report.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shim = require "support.faults.shim"

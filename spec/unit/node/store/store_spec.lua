@@ -1,5 +1,8 @@
 -- Tests the basic contract of the store: persisted data is there after a restart, and a data folder
 -- belongs to one node.
+--
+-- In the specs of the store, crashes and failures run twice: on the database alone, and with a
+-- journal.
 local expect = require "support.expect"
 local hex = require("support.bytes").hex
 local shell = require "support.shell"
