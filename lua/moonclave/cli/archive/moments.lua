@@ -1,5 +1,9 @@
 -- The moments that an archive can restore. A moment is the state after one entry: a snapshot, and
 -- the log up to there.
+--
+-- Each entry has a hash of the whole log before it, and so has each snapshot. The archiver and the
+-- restore both check that chain, so entries of another history are never applied. The replay is in
+-- src/tools/bindings/replica.c.
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local fail = require "moonclave.base.errors".fail

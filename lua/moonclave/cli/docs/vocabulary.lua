@@ -1,4 +1,7 @@
 -- What the search knows about English, and about the words that readers use for our terms.
+--
+-- If readers' words miss a section, add them here or to the section, and to
+-- spec/system/tools/cli/search_spec.lua.
 local M = {}
 
 -- The search ignores these words.

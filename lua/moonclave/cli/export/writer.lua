@@ -1,6 +1,9 @@
 -- Turns the data of a backup into JSON lines. The data is three trees in msgpack
 -- (src/node/host/snapshot/restore.c), of which the last is the state. Only a window of it is in
 -- memory.
+--
+-- An export reads a backup, so it shows one moment. The JSON itself is made in C
+-- (src/tools/bindings/output.c).
 local system_root = require "moonclave.cli.stored.system_root"
 local fail = require "moonclave.base.errors".fail
 local output = require "moonclave.output"

@@ -1,4 +1,8 @@
 -- Chooses how `moonclave import` reads a file.
+--
+-- Each format other than the lines of an export has a reader, which only turns the file into rows.
+-- The command then checks what has been read in the same way for all formats. Work that is repeated
+-- for nearly every line is in C: lines.c, import/ and cells/ in src/tools/bindings.
 local backups = require "moonclave.cli.backups"
 local collections = require "moonclave.base.collections"
 local contents = require "moonclave.cli.import.contents"

@@ -1,5 +1,8 @@
 -- Sends the writes of a finished plan (plan.lua) in batches, one after the other. Each batch is a
 -- command with an idempotency key.
+--
+-- So each batch is applied exactly once, also when the leader changes.
+-- src/replicated/replica/import.c lists the events that end an import.
 local channel = require "moonclave.channel"
 local fail = require "moonclave.base.errors".fail
 local level = require "moonclave.cli.deploy.level"

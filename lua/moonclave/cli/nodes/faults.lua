@@ -1,6 +1,10 @@
 -- The faults that the REPL can inject into a local cluster (children.lua). Each action receives the
 -- cluster and the named nodes. It returns a message for the user, or nil and the reason for
 -- failure.
+--
+-- The nodes are ordinary nodes, and have no code for faults. `kill` and `pause` are signals. For
+-- `partition`, each node listens on 127.0.0.2 and advertises the same port of 127.0.0.1, where its
+-- relay listens (relay.lua). Without a REPL there are no relays.
 local collections = require "moonclave.base.collections"
 local relay = require "moonclave.cli.nodes.relay"
 

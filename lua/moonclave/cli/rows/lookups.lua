@@ -2,6 +2,11 @@
 --
 -- A `select` is a function(statement, arguments) that returns a list of rows, each as a list of its
 -- values. It raises { code, message }.
+--
+-- A tool that runs the state machine gives it a function that answers `ctx.sql.get`, `update` and
+-- `range` (src/tools/bindings/common/lookups.h). If a row is not available, the call has no
+-- outcome, and the tool says why. The formats of keys and changes are known only to C, and the
+-- tools reach them through src/tools/bindings/rows.c.
 local archive = require "moonclave.archive"
 local fail = require "moonclave.base.errors".fail
 local row_formats = require "moonclave.rows"

@@ -1,4 +1,8 @@
 -- Lists what clients can call in an app, with the declared arguments and results.
+--
+-- The types that this folder writes describe the methods of our client libraries. Generators for
+-- OpenAPI make clients of their own, which do not retry or fail over, and the OpenAPI description
+-- needs a running node.
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local errors = require "moonclave.base.errors"

@@ -1,4 +1,9 @@
 -- `moonclave upgrade check`: compares this program with the one that a cluster runs.
+--
+-- The nodes run the previous release, so the files of this folder may ask them only for what that
+-- release provides. For the same reason, the next release depends on this one's `status`, `config`,
+-- `app`, `app/bundles`, `backup/history`, `backup/open`, `backup/read`, `log/commands`, SELECTs,
+-- and tables of read records.
 local add = require "moonclave.cli.upgrade.report".add
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"

@@ -6,6 +6,10 @@
 --
 -- Keys, errors and log lines of the run are untrusted text. They are escaped, as HTML or within
 -- JSON, and the page's script inserts them only as text.
+--
+-- The option `schedule` is the short schedule of a shrunk run: strings, or { text =, step = } or {
+-- text =, time_us = }, which link to that moment. The URL's fragment does, too: #step=1234 or
+-- #t=1.234567. The page's HTML, CSS and JavaScript are in src/web/trace.
 local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
 local records = require "moonclave.kit.sim.record"

@@ -1,4 +1,6 @@
 -- Finds the traps in api.lua and the files that it requires.
+--
+-- These findings stop a deploy, so a rule reports nothing where it cannot follow a value.
 local decoding = require "moonclave.cli.check.api.decoding"
 local patches = require "moonclave.cli.check.api.patches"
 local programs = require "moonclave.cli.check.api.program"

@@ -1,6 +1,9 @@
 -- Runs an app's source on formulas instead of data (values.lua), and tells the rules of its calls
 -- and assignments. It takes both sides of each branch, runs the body of a loop once, and follows
 -- calls into the app's own functions. So it reaches code that no made-up argument would reach.
+--
+-- None of the app's code is executed. The runner does not follow metatables, recursion or the code
+-- of rocks, and a value that it cannot follow causes no finding.
 local paths = require "moonclave.cli.check.paths.path"
 local values = require "moonclave.cli.check.paths.values"
 

@@ -1,4 +1,8 @@
--- The workers of a module that uses the runner, in seeded runs. README.md describes them.
+-- The workers of a module that uses the runner, in seeded runs.
+--
+-- The simulated clients send the workers' requests, so the requests meet all faults of the cluster.
+-- This file also plays an outside worker that loses, delays and repeats calls. Virtual time
+-- advances for the runners whenever one of the workers' requests has an outcome.
 local callers = require "moonclave.kit.sim.callers"
 local checks = require "moonclave.modules.runner.sim.checks"
 local json = require "moonclave.json"

@@ -1,6 +1,11 @@
 -- A runner in the simulator: the real ../worker.lua in a simulated process. The simulated
 -- clients send its requests. Its attempts are also slow, hang and fail, and its limits are so small
 -- that a short run reaches them.
+--
+-- A runner lives for a few leases. Then it is killed, or it drains as it does after a deploy or
+-- SIGTERM, and a new one starts. Some runners drain without a connection, as a leader does that was
+-- cut off. An action that blocks its process is not simulated: scripts/verify/workflows runs such
+-- actions on real nodes.
 local classify_error = require "moonclave.worker.classify_error"
 local json = require "moonclave.json"
 local names = require "moonclave.base.names"
