@@ -1,5 +1,5 @@
 /* The struct that all parts of the state machine share, its errors, and its long calls.
- * src/replicated/vm/README.md describes the order of those parts. */
+ * src/replicated/fsm/README.md describes the order of those parts. */
 #ifndef MOONCLAVE_REPLICATED_FSM_CORE_CORE_H
 #define MOONCLAVE_REPLICATED_FSM_CORE_CORE_H
 
