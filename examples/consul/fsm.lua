@@ -89,7 +89,7 @@ local function invalid(format, ...) return nil, format:format(...), true end
 -- met, or `invalid` if the request is wrong.
 local verbs = {}
 
--- As in Consul, a plain write keeps the lock, but resets the number of acquisitions.
+-- As in Consul 1.7.3, a plain write keeps the lock, but resets the number of acquisitions.
 function verbs.set(state, op, entry, index)
   return store(state, op, index, entry and entry.session, 0)
 end

@@ -82,8 +82,8 @@ function side:own_sessions(sessions)
   return own
 end
 
--- For a write that changes nothing, Consul reports an index that it does not store, as findings/
--- shows. The ModifyIndex of results without a value is therefore compared only by later reads.
+-- For a write that changes nothing, Consul 1.7.3 reports an index that it does not store.
+-- The ModifyIndex of results without a value is therefore compared only by later reads.
 local function comparable_txn(response)
   for _, result in ipairs(response.Results ~= NULL and response.Results or {}) do
     if result.KV.Value == NULL then result.KV.ModifyIndex = nil end

@@ -37,7 +37,8 @@ function M:key(watched)
   return watched and watched.key or self.prefix .. self.random:choice(KEYS)
 end
 
--- Consul can miss the deletion of a tree above a watched prefix, as findings/ shows.
+-- In Consul 1.7.3, deleting a tree above a watched prefix can lower the prefix's index, so a
+-- blocking query misses the deletion.
 function M:tree(watched)
   return watched and watched.key or self.prefix .. self.random:choice(PREFIXES)
 end

@@ -14,8 +14,8 @@ const stopping = once(process, "SIGTERM");
 let resumed = 0;
 
 // Returns a response whose first piece has arrived, and whose body ends normally if the node breaks
-// off. The SDK forgets its position if it reads no event from a resumed stream
-// (findings/mcp-sdk-forgets-last-event-id.sh), and a broken body loses the pieces that are unread.
+// off. Version 1.32.3 of the SDK forgets its Last-Event-ID if it reads no event from a resumed
+// stream, and a broken body loses the pieces that are unread.
 async function relay(response) {
   if (!response.body) return response;
   const reader = response.body.getReader();

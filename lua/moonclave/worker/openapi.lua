@@ -163,8 +163,8 @@ function schema_of(declared, how, place, is_in_patch)
     local text = { type = "string", nullable = schema.nullable, enum = schema.enum }
     schema = { anyOf = { text, TAGGED_BYTES }, [min] = schema[min], [max] = schema[max] }
   elseif kind == "record" then
-    -- `nullable` has no effect beside a reference, and in the named schema it would cost the record
-    -- its type: see findings/redocly-nullable-schema-loses-type.sh.
+    -- `nullable` has no effect beside a reference, and the generators for Go and Python of Redocly
+    -- CLI 2.77.0 make no type for a named schema that is nullable itself.
     local reference = add_record(declared, how, place)
     if not schema.nullable then return reference end
     schema = { anyOf = { reference, { enum = { null } } } }

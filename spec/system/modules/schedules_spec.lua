@@ -30,12 +30,12 @@ describe("a cron line in a time zone", function()
 
   -- All dates are in the past, where new releases of tzdata do not change the rules.
   for claim, case in pairs {
-    -- APScheduler 3.11.2 skips this run (findings/apscheduler-skips-midnight.sh).
+    -- APScheduler 3.11.2 skips this run.
     ["runs at midnight on the day after the clocks go forward"] = {
       { "0 0 * * *", "America/New_York", "2024-03-09 12:00" },
       "10 00:00-0500, 11 00:00-0400, 12 00:00-0400",
     },
-    -- croniter 1.3.5 runs this job twice (findings/croniter-noon-twice.sh).
+    -- croniter 1.3.5 runs this job twice, at 11:00 and 12:00, if its zone comes from zoneinfo.
     ["runs once at noon on the day on which the clocks go forward"] = {
       { "0 12 * * *", "America/New_York", "2024-03-09 12:00" },
       "09 12:00-0500, 10 12:00-0400, 11 12:00-0400",

@@ -284,9 +284,9 @@ int sql_change(struct sql_connection *writer, struct slice changes, size_t *done
 
 #define PAGE_BYTES_MAX (256u << 10) /* A result ends with the row that reaches this size. */
 
-/* For a comparison of row values with < or >, SQLite visits all rows that equal the bound. So such
- * a bound is extended to the whole key, with the lowest value of each column, or with a blob, which
- * is above all integers and strings. */
+/* For a comparison of row values with < or >, SQLite 3.40.1 visits all rows that equal the bound.
+ * So such a bound is extended to the whole key, with the lowest value of each column, or with a
+ * blob, which is above all integers and strings. */
 static void append_bound(struct buffer *sql, struct slice table, unsigned count,
                          const char *comparison)
 {

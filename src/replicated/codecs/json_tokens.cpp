@@ -3,8 +3,8 @@
  *
  * It uses simdjson's On-Demand interface, because the DOM interface gives no positions and rejects
  * large integers. On-Demand validates only the values that are read, so every value is read.
- * Floats are converted by strtod, because simdjson 3.0.1 gets long ones wrong
- * (findings/simdjson-misreads-long-fractions.sh).
+ * Floats are converted by strtod, because the On-Demand interface of simdjson 3.0.1 returns a wrong
+ * value for a number that begins with "0." and has more than 19 significant digits.
  *
  * The text is parsed as the only element of an array. simdjson's releases differ in how they treat
  * the top level of a document (a byte order mark, long numbers, text after the value), and they

@@ -86,9 +86,9 @@ static uint64_t index_factor(int64_t index, unsigned depth)
     return factor;
 }
 
-/* The seeds of two depths must be far apart. XXH3 combines a seed with the bytes before it mixes
- * them, so "k10" with one seed has the same hash as "k11" with the next, and two paths would share
- * a monomial. */
+/* The seeds of two depths must be far apart. XXH3 of xxHash 0.8.1 combines a seed with the bytes
+ * before it mixes them, so "k10" with one seed has the same hash as "k11" with the next, and two
+ * paths would share a monomial. */
 uint64_t key_factor(struct state_key key, unsigned depth)
 {
     if (key.is_string)

@@ -405,7 +405,7 @@ describe("a range after a value in the middle of the key", function()
     cluster.run(function() c:close() end)
   end)
 
-  -- See findings/sqlite-row-value-visits-equal-rows.sh.
+  -- For a comparison such as (a, b) > (1, 1), SQLite 3.40.1 visits every row that equals the bound.
   cluster.it("does not read the rows that have this value #extra", function()
     c = cluster.new { nodes = 1 }
     c.app = c.folder .. "/fsm.lua"

@@ -542,7 +542,7 @@ describe("the file of the SQL tables #extra", function()
     end
   )
 
-  -- SQLite 3.40.1 reports an empty file as missing (findings/sqlite-empty-file-is-missing.sh).
+  -- In SQLite 3.40.1, the VFS for Unix reports an empty file, such as a truncated WAL, as missing.
   cluster.it(
     "remains usable after its WAL has grown during a backup and was truncated",
     function()

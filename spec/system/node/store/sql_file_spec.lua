@@ -335,7 +335,8 @@ describe("the file of the SQL tables", function()
     )
   end)
 
-  -- The checksum VFS of SQLite 3.40.1 loses them (findings/sqlite-cksumvfs-drops-wal.sh).
+  -- The checksum VFS of SQLite 3.40.1 changes a page after the checksum of its WAL frame has been
+  -- computed, so recovery drops the commits in the WAL.
   it("keeps its commits and checksums when sqlite3 recovers and checkpoints its WAL", function()
     local writer <close> = opened()
     assert(writer:run("write", { index = 3, bytes = puts(1, 1000, "b") }))

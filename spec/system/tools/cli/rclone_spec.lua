@@ -1,6 +1,6 @@
 -- `backup --follow --via rclone` against the servers of `rclone serve`. Their remotes have no
 -- checksums, and only coarse times or none. With rclone 1.60.1 and 1.73.3, `copyto` then skips a
--- file of the same size (findings/rclone-copyto-skips-same-size.sh).
+-- file of the same size and reports success, unless it is given --ignore-times.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local shell = require "support.shell"

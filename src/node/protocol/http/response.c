@@ -203,8 +203,8 @@ bool http_write_head(struct buffer *out, const char *defaults, const struct http
     return !head_only && !is_reset && may_have_body(response->status);
 }
 
-/* A chunked response never announces the end of its connection, because some clients would then
- * accept a truncated body (findings/node-fetch-accepts-truncated-chunks.sh). */
+/* A chunked response never announces the end of its connection, because some clients, such as
+ * fetch in Node.js 20.20.2, would then accept a body that lacks its last chunk. */
 void http_write_stream_head(struct buffer *out, const char *defaults,
                             const struct http_response *response, bool chunked)
 {

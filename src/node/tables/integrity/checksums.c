@@ -25,12 +25,12 @@
  * stamps reveal this: a page of the database file is newer than the file's last commit, or, if that
  * checkpoint was interrupted, older than a dropped frame that the last commit includes.
  *
- * Deleted rows. With secure_delete, SQLite zeroes deleted cells and free pages. But when it moves
- * cells between the pages of a b-tree, it leaves copies in the unallocated middle of a page, and
- * does not erase those later. That region is zeroed whenever a page is written to the WAL. So the
- * database file, and every copy and backup of it, has only the rows that exist, whichever program
- * has made the checkpoints. The exception is a deleted rowid that still separates two pages in
- * their parent. A purge removes it (writing/separators.c).
+ * Deleted rows. With secure_delete, SQLite 3.40.1 zeroes deleted cells and free pages. But when it
+ * moves cells between the pages of a b-tree, it leaves copies in the unallocated middle of a page,
+ * and does not erase those later. That region is zeroed whenever a page is written to the WAL. So
+ * the database file, and every copy and backup of it, has only the rows that exist, whichever
+ * program has made the checkpoints. The exception is a deleted rowid that still separates two pages
+ * in their parent. A purge removes it (writing/separators.c).
  */
 #include "node/tables/integrity/checksums.h"
 

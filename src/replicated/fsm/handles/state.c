@@ -312,7 +312,7 @@ static int fields_next(lua_State *L)
 
 /* The iterator of pairs. A call with other arguments than its table and its last key is passed on
  * to next. The last key is not kept in an upvalue, where each key would become old for the
- * generational collector. */
+ * generational collector of Lua 5.4.4. */
 static int pairs_next(lua_State *L)
 {
     struct walk *walk = running_walk(L);

@@ -88,8 +88,8 @@ static struct slice quote_subnormal(lua_State *L, int at, struct slice format, s
     return print_as_text(L, at, format, offset);
 }
 
-/* Rejects what only some releases of Lua accept, and "%#g", for which glibc drops zeros that musl
- * prints. `from` points after the percent sign, and `letter` at the conversion. */
+/* Rejects what only some releases of Lua accept, and "%#g", for which glibc 2.36 drops zeros that
+ * musl prints. `from` points after the percent sign, and `letter` at the conversion. */
 static void check_conversion(lua_State *L, const char *from, const char *letter)
 {
     const char *flags = strchr("cps", *letter)    ? "-"
