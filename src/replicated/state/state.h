@@ -156,7 +156,7 @@ bool state_is_open(const struct state *state); /* between begin and commit or ro
 /* Returns a measure of the work that the transaction has done, in bytes: the keys and values
  * written, plus 32 for each item and 16 for each element that was permuted. */
 uint64_t state_written(const struct state *state);
-/* The tree's size in bytes (README.md compares it with real memory). It depends on the content
+/* The tree's size in bytes (README.md says what it leaves out). It depends on the content
  * alone, so it is equal on every node and platform. O(1). */
 uint64_t state_bytes(const struct state *state);
 /* Returns how much the puts of this transaction have added to state_bytes. Removals are not
