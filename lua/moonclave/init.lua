@@ -1,5 +1,5 @@
 -- The RPC client: `require "moonclave"`. It connects to a cluster, sends commands and queries, and
--- follows the leader. client/README.md has a first script, and documents every call.
+-- follows the leader. client/README.md has a first script, and client/client.lua every call.
 local channel = require "moonclave.channel"
 local client = require "moonclave.client.client"
 

@@ -1,5 +1,42 @@
 -- `make bench WHAT=bulk`: imports, exports, new rules, reads and range deletes of a large table,
--- against an earlier program and beside Postgres (README.md).
+-- against an earlier program and beside Postgres.
+--
+-- The table has `--rows` rows of six columns and 150 bytes. Its "rules" are a unique index on
+-- e-mail addresses, which arrive in random order, and a reference. Each program has three nodes,
+-- and Postgres is one server, except in `imports`. The first run builds release 1.1.0 from git with
+-- `RELEASE=1`, unless `--against` names another program.
+--
+-- The sections are:
+--   imports     an import of each format into new clusters. The lines of an export are compared
+--               with the earlier program, in key order and with the e-mail address as a random key.
+--               CSV is compared with `COPY` into Postgres with two synchronous standbys. These
+--               three are medians of `--rounds` rounds
+--   growth      imports of CSV with `--rows` rows and with ten times as many, in key order and with
+--               random keys
+--   plain       an import into the table without rules. Then, on the same rows: an export, a
+--               declared SELECT by key, a Lua query of 20 rows, and a deploy that adds the rules,
+--               until they are ready
+--   rules       an import into the table with its rules
+--   state       an import of the same data as records of the state, without Postgres
+--   ranges      commands that mix range deletes (apps/ranges.lua) with reads, inserts and
+--               rollbacks, on one node with 10,000 accounts of three rows, without Postgres. The
+--               figures are medians of `--rounds` rounds
+--   large_rows  a table with a string key (apps/large_rows.lua) and rows of 1 MB, 1.2 kB or 100
+--               bytes, on one node, without Postgres. Only this program has the option
+--               `large_rows`. Reads are medians of `--rounds` rounds
+--
+-- - Processor time includes all threads and child processes. For the nodes, it runs until they have
+--   written all rows and are idle, which for Postgres includes a checkpoint. Bytes are `wchar` of
+--   `/proc/PID/io`, which includes write calls on sockets.
+-- - During each import, export and deploy, another client inserts a row into another table of
+--   Moonclave every 20 ms, without waiting for the previous response. The nodes' figures include
+--   these commands. With fewer than 100 commands, the p99 is the longest time.
+-- - The two reads have four HTTP clients at the leader, and are medians of `--rounds` rounds.
+--   Imports, exports and deploys are measured once.
+-- - Postgres imports CSV with `COPY`, exports JSON, and runs both reads as prepared statements.
+--   Like Moonclave, it gets an index on the referring column.
+-- - A section fails unless each node has all rows, the export equals the imported data, and the
+--   rules reject a duplicate and an orphan.
 local baseline = require "scripts.bench.support.baseline"
 local cluster = require "support.cluster"
 local datasets = require "scripts.bench.support.datasets"

@@ -1,5 +1,26 @@
 -- `make bench WHAT=instructions`: compares the instructions that two builds of Moonclave need for a
--- request (README.md).
+-- request.
+--
+-- It counts the instructions of a put, a put that a follower forwards, and a get. It uses
+-- callgrind, so it also works on a busy machine. One cluster differs by up to 1% from the next,
+-- mainly because Lua seeds its string hashes at random. The benchmark therefore starts several
+-- clusters of each program, and prints the change of the means with its standard error. A change of
+-- less than twice that error may be noise; `--rounds` reduces it. Both programs must be built with
+-- the same flags. For two ordinary builds:
+--
+--   make bench WHAT=instructions \
+--     ARGS='--only=puts --program=build/moonclave --against=../old/build/moonclave'
+--
+-- The section `routes` sends one request at a time to an empty route, and counts a single node
+-- together with its worker. The section `users` does the same as a user, whose key
+-- `api.authenticate` looks up with a query. Releases before 1.2 cache that result. The section
+-- `http` sends one put at a time over HTTP, and counts a single node without its worker. With
+-- `--flags=--access-log`, only the measured program writes an access log. The section `workflows`
+-- counts a single node while it runs workflows of three calls, one at a time, with the benchmark as
+-- their worker. The section `queues` does the same for jobs, each of which is pushed, taken and
+-- acknowledged. The section `commands` counts a single node while it runs ordinary application code
+-- (apps/ordinary.lua), such as an order book or a game's tick. The section `patterns` counts one
+-- call of each of ten ordinary patterns (apps/patterns/api.lua) in `api.lua`, without the request.
 local baseline = require "scripts.bench.support.baseline"
 local callgrind = require "support.measure.callgrind"
 local cluster = require "support.cluster"

@@ -1,5 +1,18 @@
 -- Measures linearizable reads at a follower that is far from the leader, beside etcd. Every node is
 -- a region of its own: all connections between nodes pass through relays that delay them.
+--
+-- `make bench WHAT=regions` has the sections `three` and `five`, for that many voters. A relay
+-- delays all traffic between two nodes by 35 ms in each direction (`--distance`). Clients are next
+-- to their node, and use HTTP on both systems.
+--
+-- - A figure is the median of `--rounds` linearizable reads at one follower, which begin at random
+--   moments.
+-- - "Beside other readers", four more clients keep reading at that follower, and four at the
+--   leader.
+-- - The bytes are those that pass the relays during reads of a value of 200 kB, minus those of an
+--   equally long idle time.
+-- - The relays limit no bandwidth and lose no packets. They run in the benchmark's process, so a
+--   busy machine adds to the delay.
 local cluster = require "support.cluster"
 local delays = require "support.faults.delays"
 local kit = require "scripts.bench.support.kit"

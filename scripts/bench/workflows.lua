@@ -1,5 +1,34 @@
--- `make bench WHAT=workflows`: orders while leaders are killed, and three steps beside Restate
--- (README.md).
+-- `make bench WHAT=workflows`: orders while leaders are killed, and three steps beside Restate.
+--
+-- The sections are:
+--   orders   `examples/orders` with its `api.lua` and the three programs of `examples/workers`. The
+--            leader is killed in the middle of each of 30 shares of the orders, and is restarted
+--   restate  workflows of three steps: how many a second, their latency at 20 a second, and the
+--            memory of an idle node
+--
+-- Of 20 orders, one is sold out, one is rejected by the payment service, one is approved, and one
+-- is not approved and refunded. For another one, the service charges and then answers with 503. The
+-- section fails unless each order ends as it should, each charge and refund has one key, and stock
+-- and money add up (`spec/support/workloads/shop.lua`). Its time includes the leases of the last
+-- killed leader.
+--
+-- The comparison with Restate:
+--
+-- - Both have three nodes, sync their logs, and survive the loss of one node. Restate has
+--   `default-replication = 2` and no telemetry. All else is the default on both. Restate calls its
+--   makers, so the whole script runs in a network namespace of its own.
+-- - Each of 256 clients starts a workflow, waits for its result, and starts the next. The clients
+--   are spread over the nodes.
+-- - A step adds one to a number, outside the state machine, and its result is durable before the
+--   next step begins. On Restate that is `ctx.run` in one process of Node.js. On Moonclave it is
+--   `flow:call`, done by `api.lua` or by one process of Node.js. The row of `flow:command` is for
+--   scale: its three steps are one transaction, and cannot do outside work.
+-- - Restate takes processor time when it is idle. So each round starts each system anew, and only
+--   one runs at a time.
+-- - Memory and processor time are those of the nodes with their child processes, without Node.js.
+--   Idle memory is measured after 96 workflows.
+-- - Few cores favour Moonclave. Restate spreads its 24 partitions over all cores and nodes. Each
+--   node of Moonclave runs all workflows on one core.
 local cluster = require "support.cluster"
 local kit = require "scripts.bench.support.kit"
 local restate_cluster = require "scripts.bench.workflows.restate"

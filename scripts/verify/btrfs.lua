@@ -4,6 +4,8 @@
 --
 -- With OLD_PROGRAM, such as 1.0.0-rc2, that program writes the follower's data folder first, and is
 -- killed. Its files lack the flag that turns off copy-on-write.
+--
+-- This fails on Linux 6.1, which ignores `chattr +C` for mapped files.
 local cluster = require "support.cluster"
 
 local FILLINGS = assert(math.tointeger(tonumber(arg[1] or 10)), "FILLINGS must be an integer")

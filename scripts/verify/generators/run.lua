@@ -2,6 +2,8 @@
 -- examples/warehouse and for the app in this folder. Each declared type must reach the client, and
 -- main.go and main.mts must compile, and get the right results from real nodes.
 --   scripts/verify/generators/run
+--
+-- Every record must have a type, and large integers must stay exact.
 local cluster = require "support.cluster"
 local json = require "dkjson"
 local shell = require "support.shell"

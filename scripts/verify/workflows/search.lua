@@ -12,6 +12,8 @@
 --     rejected call must be dismissed first.
 --
 -- Usage: scripts/verify/workflows/run search [NAME=VALUE ...], with the names in `options`.
+--
+-- With `seed=17`, it prints the story of that one seed.
 local machines = require "native.machine"
 local play = require "scripts.verify.workflows.search.play"
 local releases = require "support.compatibility.releases"

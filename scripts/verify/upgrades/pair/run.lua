@@ -8,6 +8,9 @@
 -- PROGRAM is the previous release, by default built from spec/rules/releases/COMMITS. The seed
 -- repeats the order of the nodes and faults, but not the timing. MOONCLAVE_KEEP=1 keeps the logs.
 -- The programs need different versions, so before the release's commit use `make VERSION=X.Y.Z`.
+--
+-- It checks the history, the hashes, live queries, snapshots in both directions, the archive, and
+-- the tools of both releases. It takes five to ten minutes.
 local archives = require "scripts.verify.upgrades.pair.archive"
 local assert = require "luassert"
 local check_tools = require "scripts.verify.upgrades.pair.tools"
