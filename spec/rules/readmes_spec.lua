@@ -13,7 +13,8 @@ describe("the READMEs outside the guide", function()
   if not uv.fs_stat ".git" then return pending "this tree is not a clone" end
 
   it("have at most 35,000 words in all", function()
-    local paths = shell.lines(shell.must "git ls-files -- README.md '*/README.md' ':!src/guide'")
+    local paths =
+      shell.lines(shell.must "git ls-files -- README.md '*/README.md' ':!src/guide'")
     local words = 0
     for _, path in ipairs(paths) do
       -- Git still lists a deleted file until the deletion is staged.
