@@ -25,13 +25,17 @@ local function add_sources(report, cluster)
     return
   end
 
-  local newest
+  local newest, in_previous = nil, {}
   for _, group in ipairs(report.errors) do
     group.kept = kept_as(group, kept)
     group.source = group.kept and listing.line(kept[group.kept].files[group.file], group.line)
     newest = newest or group.app_hash and group
+    if group.kept == "previous" then in_previous[group.source or group.message] = true end
   end
-  if newest and newest.kept == "running" and kept.previous then
+
+  -- A rollback does not help if the previous version has failed on the same line of code.
+  local is_new = newest and not in_previous[newest.source or newest.message]
+  if is_new and newest.kept == "running" and kept.previous then
     report.remedy = "moonclave rollback"
   end
 end

@@ -42,19 +42,30 @@ local function calls_of(session, text)
   return table.concat(calls, ", ")
 end
 
+-- Returns the name and the flag, if a line calls a command's function and goes on with its flag.
+local function find_flag(session, line)
+  local call, flag = line:match "^(.-)%s%-%-(%l[%w_-]*)"
+  if not call or call:find "%-%-" or (select(2, load(call)) or ""):find "unfinished string" then
+    return
+  end
+  for name, after in call:gmatch "([%a_][%w_.]*)%s*()" do
+    local words = name:gsub("^shell%.", ""):gsub("^repl%.", ""):gsub("%.", " "):gsub("_", "-")
+    local is_called = call:find("^[({\"']", after) or call:match "^%s*(.-)%s*$" == name
+    local command = is_called and not session.app_names[name] and commands.load(words)
+    if command and flags.kind(command, flag) then return words, flag end
+  end
+end
+
 -- To Lua, the flag in `deploy "app" --dry-run` is a comment, so the call would run without it.
-local function reject_flag_as_comment(session, name, text)
-  local call, flag = text:match "^(.-)%s%-%-(%l[%w_-]*)"
-  local words = name:gsub("^shell%.", ""):gsub("^repl%.", ""):gsub("%.", " "):gsub("_", "-")
-  local command = call and commands.load(words)
-  if not (command and flags.kind(command, flag) and reader.compile(call, {})) then return end
-  if session.app_names[name] then return end
+local function reject_flag_as_comment(session, line)
+  local words, flag = find_flag(session, line)
+  if not words then return end
   usage(
     "--%s begins a comment in Lua, so nothing was run. Pass the option { %s = %s }, or type the "
       .. "whole command as in a shell, beginning with `moonclave %s`",
     flag,
     flag:gsub("-", "_"),
-    flags.kind(command, flag) == "boolean" and "true" or "VALUE",
+    flags.kind(commands.load(words), flag) == "boolean" and "true" or "VALUE",
     words
   )
 end
@@ -89,6 +100,10 @@ function M.meant(session, text)
     )
   end
 
+  for one in text:gmatch "[^\n]+" do
+    if one:find "%s%-%-%l" then reject_flag_as_comment(session, one) end
+  end
+
   local name, rest = text:match "^%s*([%a_][%w_.]*)%s*(.-)%s*$"
   if not name or session.is_inside then return text end
   local row = help.row(help.functions, name)
@@ -101,7 +116,6 @@ function M.meant(session, text)
     return ("help(%q)"):format(name)
   end
 
-  reject_flag_as_comment(session, name, text)
   if not rest:find "^[%w%?]" or reader.compile(text, environment) then return text end
   local query, arguments = rest:match "^([%a_][%w_.]*)%s*(.*)$"
   if name == "live" and query then

@@ -63,7 +63,7 @@ local function guarded(session, name, tool, is_own)
 
     local kind = kind_of(session, name)
     local how = (". For the program's own %s, write repl.%s"):format(name, name)
-    if kind == nil and has_table then
+    if kind == nil then
       fail("unavailable", "no node responds, so %s could be a function of the app%s", name, how)
     end
     if not kind then return tool(...) end

@@ -38,6 +38,7 @@ local NESTING = {
 ---@field depth integer the number of open brackets and blocks
 ---@field closer? string what ends the open string or long comment
 ---@field function_depth? integer the depth outside the outermost open function
+---@field last? string the last word, bracket, quote or semicolon
 ---@field affects_later? boolean true after a local variable, label or `return` of the script itself
 
 ---Returns the position after the end of the open string or comment, or nil if the line lacks it.
@@ -71,7 +72,7 @@ local function is_open_after(nesting, line)
       nesting.closer = nil
     end
 
-    at = line:find("[%w_\"'%-(){}%[%]:]", at)
+    at = line:find("[%w_\"'%-(){}%[%]:;]", at)
     if not at then break end
     local long, level = line:match("^(%-?%-?%[(=*)%[)", at)
     local token = long or line:match("^[%w_]+", at) or line:sub(at, at)
@@ -81,6 +82,7 @@ local function is_open_after(nesting, line)
     if token == "function" then
       nesting.function_depth = nesting.function_depth or nesting.depth
     end
+    if not token:find "^%-%-" then nesting.last = token end
     nesting.affects_later = nesting.affects_later
       or nesting.depth == 0 and (token == "local" or line:sub(at, at + 1) == "::")
       or token == "return" and not nesting.function_depth
@@ -107,6 +109,24 @@ local function follow(lines)
   return function(line) return is_open_after(nesting, line) end
 end
 
+---@param text string
+---@return repl.Nesting
+local function scan(text)
+  local nesting = { depth = 0 }
+  for line in text:gmatch "[^\n]+" do
+    is_open_after(nesting, line)
+  end
+  return nesting
+end
+
+---Returns true if the text's last token is this one. Most texts do not contain it at all.
+---@param text string
+---@param token string
+---@return boolean
+local function ends_with(text, token)
+  return text:find(token, 1, true) ~= nil and scan(text).last == token
+end
+
 ---Returns true if the following inputs belong to the same chunk as this one, because it declares a
 ---local variable or a label, jumps to a later one, or may return.
 ---@param text string
@@ -117,11 +137,7 @@ function M.affects_later(text)
     or text:find "goto"
     or text:find "::"
   if not has_keyword or reader.kind(text) ~= "statements" then return false end
-  local nesting = { depth = 0 }
-  for line in text:gmatch "[^\n]+" do
-    is_open_after(nesting, line)
-  end
-  return nesting.affects_later or not load(text)
+  return scan(text).affects_later or not load(text)
 end
 
 -- ---- sources ----
@@ -198,7 +214,7 @@ local function continues(text, code)
   if word and word ~= "and" and word ~= "or" or code:find "^;" or code:find "^::" then
     return false
   end
-  if text:find ";%s*$" or code:find "^[.:]exit%s*$" or code:find "^[.:]quit%s*$" then
+  if ends_with(text, ";") or code:find "^[.:]exit%s*$" or code:find "^[.:]quit%s*$" then
     return false
   end
   return reader.lua_state(text .. "\n" .. code) ~= nil
@@ -253,7 +269,10 @@ function M.inputs(source)
       lines[#lines + 1], arrived[taken] = arrived[taken], nil
       local may_end = not (is_open and is_open(lines[#lines])) and taken >= last
       local text = may_end and table.concat(lines, "\n")
-      if text and reader.finished(text, true) then
+      local is_finished = text and reader.finished(text, true)
+      if is_finished and ends_with(text, "return") and reader.kind(text) == "result" then
+        last = math.maxinteger -- To Lua, all that follows is the value to return.
+      elseif is_finished then
         local input = { text = text, line = first, file = source.file }
         if from_first_token(text) == "" then return input, true end
 

@@ -40,10 +40,14 @@ local function parse_target(where)
   return { socket }, socket
 end
 
-local function connect(where)
+local function connect(where, expected)
   local addresses, socket = parse_target(where)
-  local client, err =
-    moonclave.connect { addresses = addresses, timeout = TIMEOUT_S, session = false }
+  local client, err = moonclave.connect {
+    addresses = addresses,
+    timeout = TIMEOUT_S,
+    session = false,
+    cluster = expected,
+  }
   if not client then
     if err.code == "unauthorized" then return nil, cluster.explain_rejection(err, where) end
     if socket then
@@ -99,7 +103,10 @@ function M.main(options)
     and os.getenv "TERM" ~= "dumb"
   if interactive then require "moonclave.cli.repl.interrupts".install() end
 
-  local made, err = connect(options.address or "127.0.0.1:5001")
+  local made, err = connect(
+    options.address or "127.0.0.1:5001",
+    not options[1] and options.expected_cluster or nil
+  )
   if not made then
     report(err, options.json)
     return 1

@@ -108,11 +108,17 @@ end
 ---Returns the code that stands for an input in a chunk, and the code that ends it. That end goes on
 ---the next line, because the input may end with a comment.
 ---@param session table
----@param text string
+---@param texts string[]  of the inputs up to this one
 ---@param i integer
 ---@return string, string
-local function code_of(session, text, i)
-  local kind = not hints.ends(session.environment, text) and reader.kind(text)
+local function code_of(session, texts, i)
+  local text = texts[i]
+  local ends = hints.ends(session.environment, text)
+  if ends and text:find "^%s*%a" then -- The script may have a function of that name.
+    ends =
+      not table.concat(texts, "\n", 1, i - 1):find("%f[%w_]" .. text:match "%a+" .. "%f[^%w_]")
+  end
+  local kind = not ends and reader.kind(text)
   if kind == "statements" then return text, "" end
   if not kind then
     return ("if not _run(%d) then return end;"):format(i) .. text:gsub("[^\n]+", ""), ""
@@ -134,8 +140,9 @@ end
 local function run_together(console, inputs)
   local session, texts, parts, closer = console.session, {}, {}, ""
   for i, input in ipairs(inputs) do
-    local code, next_closer = code_of(session, input.text, i)
-    texts[i], parts[i], closer = input.text, closer .. code, next_closer
+    texts[i] = input.text
+    local code, next_closer = code_of(session, texts, i)
+    parts[i], closer = closer .. code, next_closer
   end
   local whole =
     { text = table.concat(texts, "\n"), line = inputs[1].line, file = inputs[1].file }
@@ -165,7 +172,7 @@ local function run_together(console, inputs)
   return evaluate(console, whole, code, show_values, run_other) and not has_failed
 end
 
----Returns the first input that is certain to fail for its syntax, or nil.
+---Returns the first input that is certain to fail for its syntax, or for a flag in a comment.
 ---@param session table
 ---@param inputs repl.Input[]
 ---@return repl.Input?
@@ -175,9 +182,11 @@ local function find_invalid(session, inputs)
     local command = reader.command(text)
     if command and ("quit"):find(command, 1, true) == 1 then return nil end
     if hints.ends(session.environment, text) then return nil end
-    if not (command or reader.kind(text)) then
+    if not command and (not reader.kind(text) or text:find "%s%-%-%l") then
       local is_known, code = pcall(hints.meant, session, text)
-      if not (is_known and reader.compile(code, {})) then return input end
+      if not (is_known and (reader.kind(text) or reader.compile(code, {}))) then
+        return input
+      end
     end
   end
 end
@@ -200,7 +209,10 @@ function M.script(console, source)
     end
 
     local invalid = find_invalid(console.session, inputs)
-    if invalid then return M.run(console, invalid) and false end
+    if invalid then
+      M.run(console, invalid) -- This only reports its error.
+      return false
+    end
 
     for i, input in ipairs(inputs) do
       if i == first_joined then

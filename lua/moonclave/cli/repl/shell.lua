@@ -34,7 +34,10 @@ end
 
 -- Returns the shell code that gives commands the REPL's cluster and credentials as their defaults.
 local function exports_of(session)
-  local code = "export MOONCLAVE_REPL_ADDR=" .. format.shell_word(addresses_of(session))
+  local code = "export MOONCLAVE_REPL_ADDR="
+    .. format.shell_word(addresses_of(session))
+    .. " MOONCLAVE_REPL_CLUSTER="
+    .. format.shell_word(session.client.cluster or "")
   if credentials.secret_file then
     code = code .. " MOONCLAVE_SECRET_FILE=" .. format.shell_word(credentials.secret_file)
   end

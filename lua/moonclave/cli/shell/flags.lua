@@ -248,6 +248,15 @@ local function read_config(options)
     options.addr or address, options.secret_file or file["secret-file"]
 end
 
+-- If the REPL has started this command (../repl/shell.lua), sets the addresses of the REPL's cluster,
+-- and its id as `expected_cluster`.
+local function use_cluster_of_repl(options)
+  options.addr = os.getenv "MOONCLAVE_REPL_ADDR"
+  options.expected_cluster = options.addr
+    and (os.getenv "MOONCLAVE_REPL_CLUSTER" or ""):match ".+"
+  if options.addr and options.http then usage "--http needs --addr with the HTTP addresses" end
+end
+
 -- Raises an error if the options break the command's `excludes` or `requires`. It runs before the
 -- defaults are filled in.
 local function check_combinations(command, options)
@@ -315,13 +324,8 @@ function M.parse(name, command, words)
 
   check_combinations(command, options)
   if options.config and find(command, "config") == M.CONFIG then read_config(options) end
-  if
-    find(command, "secret-file") == M.SECRET
-    and find(command, "addr")
-    and not options.http
-  then
-    options.addr = options.addr or os.getenv "MOONCLAVE_REPL_ADDR" -- See ../repl/shell.lua.
-  end
+  local connects = find(command, "secret-file") == M.SECRET and find(command, "addr")
+  if connects and not options.addr then use_cluster_of_repl(options) end
   for _, row in ipairs(command.flags or {}) do
     local key = row[1]:gsub("-", "_")
     if options[key] == nil then options[key] = row.default end

@@ -38,10 +38,14 @@ terminal.__close = function(self) self.client:close() end
 
 -- Connects to one node. Returns nil and the reason if the node does not respond. If the node
 -- rejects the credentials, the third result is an error that says so.
-local function open(address, seconds)
+local function open(address, seconds, expected)
   flags.check_address(address)
-  local client, err =
-    moonclave.connect { addresses = { address }, timeout = seconds, session = false }
+  local client, err = moonclave.connect {
+    addresses = { address },
+    timeout = seconds,
+    session = false,
+    cluster = expected,
+  }
   if client then return client end
   if err.code == "unauthorized" then
     return nil, err.message, cluster.explain_rejection(err, address)
@@ -50,12 +54,13 @@ local function open(address, seconds)
 end
 
 -- Connects to the first node that answers. A node that has not joined a cluster is used only if no
--- other answers.
-local function open_any(addresses)
+-- other answers. `expected` is the id of the only cluster to accept, or nil.
+local function open_any(addresses, expected)
   local fallback, fallback_address
   local failures, rejection = {}, nil
   for i, address in ipairs(addresses) do
-    local client, why, rejected = open(address, addresses[2] and CONNECT_S or CONNECT_S_ALONE)
+    local client, why, rejected =
+      open(address, addresses[2] and CONNECT_S or CONNECT_S_ALONE, expected)
     rejection = rejection or rejected
     if client and (#addresses == 1 or client:leader()) then return client, address end
     if client and fallback then client:close() end
@@ -88,7 +93,7 @@ function terminal.alone(options) return setmetatable({ json = options.json }, te
 function terminal.connect(options)
   local addresses = collections.matches(options.addr, "[^,%s]+")
   if not addresses[1] then fail("usage", "--addr: no address given") end
-  local client, address = open_any(addresses)
+  local client, address = open_any(addresses, options.expected_cluster)
   return setmetatable({
     client = client,
     address = address,

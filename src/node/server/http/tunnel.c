@@ -10,6 +10,7 @@
 
 #include <errno.h>
 #include <sys/socket.h>
+#include <unistd.h>
 
 #define RESPONSE_BYTES_MAX (16u << 20)
 
@@ -17,11 +18,15 @@ struct tunnel {
     struct connection *client;
     struct net_stream *stream;
     uint64_t request_id;
+    int far_end; /* until the HTTP connection has taken it; then -1 */
+    struct deferred accept;
 };
 
 static void tunnel_free(void *context)
 {
     struct tunnel *tunnel = context;
+    net_cancel_deferred(&tunnel->accept);
+    if (tunnel->far_end >= 0) close(tunnel->far_end);
     net_stream_close(tunnel->stream);
     memory_free(tunnel);
 }
@@ -64,6 +69,17 @@ static void closed(void *context, const char *why)
     fail(tunnel, why);
 }
 
+/* On a full node, a new connection closes another, which may be the tunnel's own client. So this
+ * does not run while that client is being served, and the tunnel may be gone afterwards. */
+static void accept_far_end(void *context)
+{
+    struct tunnel *tunnel = context;
+    struct server *server = tunnel->client->server;
+    struct net_stream *stream = net_stream_open(server->net, tunnel->far_end);
+    tunnel->far_end = -1;
+    web_accept(server, stream, SERVER_TUNNEL, web_dispatch);
+}
+
 enum error_code tunnel_begin(struct connection *client, uint64_t id, struct slice request,
                              struct error *error)
 {
@@ -76,10 +92,11 @@ enum error_code tunnel_begin(struct connection *client, uint64_t id, struct slic
     struct tunnel *tunnel = memory_alloc(sizeof *tunnel);
     const struct pending pending = {.owner = tunnel, .id = id, .cancel = tunnel_free};
     *tunnel = (struct tunnel){client, net_stream_open(server->net, ends[0]),
-                              pending_add(server, &client->pending, pending)};
+                              pending_add(server, &client->pending, pending), ends[1],
+                              .accept = {.run = accept_far_end, .context = tunnel}};
     net_stream_bind(tunnel->stream, &events, tunnel);
     net_stream_track(tunnel->stream, NET_CLIENT);
     buffer_append_slice(net_stream_output(tunnel->stream), request);
-    web_accept(server, net_stream_open(server->net, ends[1]), SERVER_TUNNEL, web_dispatch);
+    net_defer(server->net, &tunnel->accept);
     return ERROR_OK;
 }

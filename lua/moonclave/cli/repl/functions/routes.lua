@@ -8,9 +8,11 @@ local credentials = require "moonclave.client.credentials"
 local errors = require "moonclave.base.errors"
 local fail = errors.fail
 local printer = require "moonclave.base.printer"
+local secret = require "moonclave.secret"
 local state = require "moonclave.cli.repl.state"
 
 local TIMEOUT_S = 30
+local TOKEN_S = 300 -- allows for a node's clock that is ahead
 local USAGE =
   'route takes a method, a path and optionally a body, as in route("POST /orders", {})'
 local BODY_SHOWN = 500 -- in the message of an error
@@ -19,25 +21,36 @@ local BODY_SHOWN = 500 -- in the message of an error
 ---@return string
 local function percent_encoded(character) return ("%%%02X"):format(character:byte()) end
 
----Returns the headers of a request by their names in lower case. Credentials of the caller replace
----those of the REPL.
+---Returns a token that is safe to show to the app's handlers, which can read the request's headers.
+---The REPL's own credentials would let them operate the cluster.
+---@param role string
+---@return string?
+local function short_token(role)
+  if credentials.token or not credentials.secret_file then return nil end
+  local token, code, why =
+    secret.token(credentials.secret_file, role, "repl", os.time() + TOKEN_S)
+  return token or fail(code, "%s", why)
+end
+
+---Returns the headers of a request by their names in lower case.
 ---@param session table
 ---@param method string
----@param given table<string, any>
+---@param options table  those of `route`
 ---@return table<string, any>
-local function headers_of(session, method, given)
+local function headers_of(session, method, options)
   local headers = { host = "localhost" }
   if method ~= "GET" and method ~= "HEAD" then
     headers["idempotency-key"] = session:new_key()
   end
-  for name, value in pairs(given) do
+  for name, value in pairs(options.headers or {}) do
     if not tostring(name):find "^[%w_-]+$" or tostring(value):find "%c" then
       fail("usage", "route: the header %s has an invalid name or value", printer.lua(name))
     end
     headers[tostring(name):lower()] = value
   end
 
-  local token = not (headers.authorization or headers.cookie) and credentials.get()
+  local token = not (headers.authorization or headers.cookie)
+    and short_token(options.role or "write")
   if token then headers.authorization = "Bearer " .. token end
   return headers
 end
@@ -45,17 +58,18 @@ end
 ---@param session table
 ---@param line string  the method and the path
 ---@param body any
----@param given_headers table<string, any>
+---@param options table
 ---@return string
-local function request_of(session, line, body, given_headers)
+local function request_of(session, line, body, options)
   local method, path = line:match "^(%u+) +(/.*)"
   if not method then fail("usage", USAGE) end
   local parameter = path:match "^[^?]-/([:*][%a_][%w_]*)"
   if parameter then fail("usage", "route: replace %s in the path with its value", parameter) end
 
-  local headers = headers_of(session, method, given_headers)
+  local headers = headers_of(session, method, options)
   if body ~= nil and type(body) ~= "string" then
-    body = printer.json(state.plain(body))
+    local is_bare = type(body) == "table" and not next(body) and not getmetatable(body)
+    body = is_bare and "{}" or printer.json(state.plain(body))
     headers["content-type"] = headers["content-type"] or "application/json"
   end
   headers["content-length"], headers.connection = #(body or ""), "close"
@@ -115,6 +129,7 @@ local function raise(response)
     type(own.code) == "string" and own.code or "rejected",
     ("%s (status %d)"):format(tostring(text):sub(1, BODY_SHOWN), response.status)
   )
+  if response.status == 401 then err.message = err.message .. ': see help "route"' end
   error(collections.merge(err, { status = response.status, body = body }), 0)
 end
 
@@ -125,9 +140,10 @@ return {
     "call a route of the app's api.lua",
     details = "A table is sent as JSON, and a string as it is. The result has the response's "
       .. "status, headers and body, which is decoded if it is JSON. A status from 400 on is an "
-      .. "error. The options are `headers` and `timeout`, in seconds. The request has the REPL's "
-      .. "credentials, unless you give the header authorization or cookie. This needs the role "
-      .. "`operate`.",
+      .. "error. The options are `headers`, `role`, and `timeout` in seconds. If the REPL has the "
+      .. "cluster's secret, the request has a token for five minutes, with the role `write` unless "
+      .. "you name another. To call as a user, or if the REPL has only a token, give the header "
+      .. "authorization or cookie. The REPL itself needs the role `operate`.",
     examples = {
       'route "GET /orders/7?fields=all".body',
       'route("POST /orders", { item = "tea" }, { headers = { cookie = "session=..." } })',
@@ -138,10 +154,10 @@ return {
       if session.user then
         fail("usage", "a route cannot run as a user: give the user's header")
       end
-      check_options("route", options, { "headers", "timeout" }, 0)
+      check_options("route", options, { "headers", "role", "timeout" }, 0)
       options = options or {}
 
-      local request = request_of(session, line, body, options.headers or {})
+      local request = request_of(session, line, body, options)
       local where = session:where(options.timeout or TIMEOUT_S)
       local text, err = session.client:rpc("app/http", { request }, where)
       if err and err.code == "timeout" then

@@ -1,6 +1,7 @@
 -- The REPL with an app whose functions are all internal, and have the names of the program's tools.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
+local moonclave = require "moonclave"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
 
@@ -22,6 +23,8 @@ return { routes = {
   end },
   ["GET /echo/:text"] = function(request) return 200, request.params.text .. (request.headers.x or "") end,
   ["GET /gone"] = function() return 410, { error = { code = "gone", message = "it is gone" } } end,
+  ["GET /token"] = function(request) return 200, request.headers.authorization end,
+  ["POST /empty"] = { body = { by = "integer?" }, handler = function() return 200, "empty" end },
   ["GET /large"] = function() return 200, ("x"):rep(900000) end,
 } }]]
 
@@ -85,7 +88,7 @@ describe("the REPL with an app whose functions are internal", function()
     assert.matches("dry run", printed "moonclave rollback --dry-run")
   end)
 
-  it("lists the routes, and calls them with the REPL's credentials", function()
+  it("lists the routes, and calls them", function()
     assert.matches(
       '\n  routes: +route "GET /echo/:text"\n.*route "POST /n"\n',
       printed "help()"
@@ -95,6 +98,12 @@ describe("the REPL with an app whose functions are internal", function()
     local call = 'route("GET /echo/grün #1", nil, { headers = { X = "!" } }).body'
     assert.equal("grün #1!\n", printed(call))
     assert.equal("900000\n", printed '#route "GET /large".body')
+  end)
+
+  it("shows the app only a short token that cannot operate the cluster", function()
+    local expires = printed 'route "GET /token".body':match "^Bearer mct1%.write%.repl%.(%d+)%."
+    assert.is_true(tonumber(expires) <= os.time() + 300)
+    assert.equal("empty\n", printed 'route("POST /empty", {}).body')
   end)
 
   it("fails for an error of a route, and for a request that it cannot make", function()
@@ -113,5 +122,34 @@ describe("the REPL with an app whose functions are internal", function()
     local request =
       [[rpc("app/http", { "GET /v1/status HTTP/1.1\r\nconnection: close\r\nhost: a\r\n\r\n" })]]
     assert.matches("^HTTP/1.1 401", printed(request))
+  end)
+
+  cluster.it("does not stop a node that has no space for a further connection", function()
+    printed "repl.config{ clients_max = 2 }"
+    local clients, address = {}, { c:address "n1" }
+    local file = secret_flag:match "=(.*)"
+    for i = 1, 17 do
+      clients[i] =
+        moonclave.connect { addresses = address, secret_file = file, session = false }
+    end
+    local token = assert(secret.token(file, "operate", "guest", os.time() + 600))
+    local guest <close> =
+      assert(moonclave.connect { addresses = address, token = token, session = false })
+    guest:rpc(
+      "app/http",
+      { "GET /gone HTTP/1.1\r\nconnection: close\r\n\r\n" },
+      { timeout = 2 }
+    )
+    for _, client in pairs(clients) do
+      client:close()
+    end
+    assert.equal("n1\n", printed "status().id")
+  end)
+
+  cluster.it("does not run the tool while no node can tell whose name it is", function()
+    local fake = { client = { rpc = function() end }, shell = { rollback = error } }
+    local fallbacks = { rollback = function() return "the tool" end }
+    require "moonclave.cli.repl.internal".guard(fake, { command = {}, query = {} }, fallbacks)
+    assert.equal("unavailable", select(2, pcall(fallbacks.rollback)).code)
   end)
 end)

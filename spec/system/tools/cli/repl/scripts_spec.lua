@@ -17,6 +17,9 @@ local LUA = {
   ["a jump backwards"] = "n = 0\n::again::\nn = n + 1\nprint(n)\nif n < 3 then goto again end\n",
   ["a variable that is closed"] = 'local _ <close> = setmetatable({}, { __close = function() print "closed" end })\n'
     .. 'print "first" -- the end',
+  ["a comment that ends with a semicolon"] = "total = 100 -- price;\n  - 20\nprint(total)\n",
+  ["a local function named quit"] = 'local function quit() print "a" end\nquit()\nprint "b"\n',
+  ["a value in the line after return"] = 'return\nprint "a"\n',
   ["code that it loads"] = 'x = 5\nprint(load "return x"())\n',
   ["a string of several lines"] = 'print("a\\z\n  b", [[\nc\nd]])\n',
 }
@@ -90,6 +93,30 @@ describe("a script in the REPL", function()
     local path = file("half.lua", 'put{ key = "half", value = "1" }\nx = = 2\n')
     assert.matches("half.lua:2 | x = = 2", select(2, expect.exit(1, run("-f", path))), 1, true)
     assert.equal("nil\n", stored "half")
+  end)
+
+  it("keeps its own variable `_`, and does not go on after a bare return", function()
+    assert.same({ 0, "2\n2\n3\n5\n", "" }, { piped "1 + 1\n_\n_ = 5\n1 + 2\n_\n" })
+    assert.equal("", (expect.exit(1, piped "print(1)\nreturn\nprint(2)\nprint(3)\n")))
+  end)
+
+  it("runs nothing if a flag would be a comment, wherever the call stands", function()
+    for _, call in ipairs {
+      'local app = "examples/queue"\ndeploy(app) --dry-run',
+      'if true then\n  x = deploy "examples/queue" --dry-run\nend',
+    } do
+      local printed, complaint = expect.exit(1, piped("print(1)\n" .. call .. "\n", "-y"))
+      assert.equal("", printed)
+      assert.matches("begins a comment in Lua", complaint)
+    end
+    assert.equal("deploy 'a' --force\n", (expect.exit(0, piped [[print "deploy 'a' --force"]])))
+  end)
+
+  it("sends no command line to another cluster at the REPL's address", function()
+    local line = "\\! MOONCLAVE_REPL_CLUSTER=00000000000000ab moonclave snapshot"
+    assert.matches("not to 00000000000000ab", select(2, expect.exit(1, run("-e", line))))
+    local id = expect.exit(0, run("-e", "status().cluster"))
+    assert.equal(id, (expect.exit(0, run("-e", "\\! echo $MOONCLAVE_REPL_CLUSTER"))))
   end)
 
   it("is rejected if it is missing, is not UTF-8, or keeps including itself", function()
