@@ -281,7 +281,7 @@ local function explain_how_to_start(self, server)
   self:print(
     (
       "%s does not respond yet. Waiting for it; start it with\n"
-      .. "  %s start --join %s --id %s \\\n    --addr %s %s --data DIR    # an empty folder"
+      .. "  %s start --join %s --id %s \\\n    --addr %s %s --data EMPTY_DIR  # and its other flags"
     ):format(
       server.id,
       self.program_name,

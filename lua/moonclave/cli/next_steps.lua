@@ -8,7 +8,7 @@ local M = {}
 
 local RESPONSE_S = 2.0
 local TABLES_SHOWN = 3
-local ABSENCES = { no_answer = true, silent = true }
+local ABSENCES = collections.set { "no_answer", "silent" }
 
 ---@class next_steps.Step
 ---@field text string  when and why to run the commands
@@ -25,7 +25,7 @@ local function add(steps, text, ...)
   steps[#steps + 1] = { text = text, commands = commands }
 end
 
----Returns the members that do not respond, other than the drained ones, and those that do.
+---Returns the members that respond to nobody, other than the drained ones, and the others.
 ---@param report table
 ---@return table[] absent
 ---@return table[] present
@@ -35,7 +35,7 @@ local function split_members(report)
     if ABSENCES[problem.code] and not problem.note then is_absent[problem.id] = true end
   end
   for _, server in ipairs(report.servers) do
-    table.insert(is_absent[server.id] and absent or present, server)
+    table.insert(is_absent[server.id] and not server.responds and absent or present, server)
   end
   return absent, present
 end
@@ -111,7 +111,7 @@ end
 
 ---Returns the steps for a report of the command `health`. For a full state, also sets the report's
 ---`largest_tables`.
----@param report table
+---@param report table  its `servers` have `responds` if they have responded to this program
 ---@param cluster table  see cluster.lua
 ---@return next_steps.Step[]
 function M.of(report, cluster)

@@ -205,6 +205,13 @@ local function examine(cluster)
   add_responses(report, responses)
   add_different_limits(report, settings_by_id)
   health.evaluate(report, channel.null)
+  local responds = {}
+  for _, response in ipairs(responses) do
+    responds[response.id] = response.result ~= nil
+  end
+  for _, server in ipairs(report.servers) do
+    server.responds = responds[server.id]
+  end
   report.next = next_steps.of(report, cluster)
   return report
 end

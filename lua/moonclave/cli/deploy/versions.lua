@@ -93,6 +93,15 @@ function M.read(bundles)
   }
 end
 
+---Containers often set no variable with the user's name.
+---@return string?
+local function login_name()
+  local name = environment.get "SUDO_USER" or environment.get "USER" or ""
+  if name ~= "" then return name end
+  local pipe <close> = assert(io.popen "id -un 2>/dev/null")
+  return pipe:read()
+end
+
 ---Like `read`, but asks the cluster, and raises an error if it has no app.
 ---@param cluster table
 ---@return versions.Kept
@@ -116,7 +125,7 @@ function M.next_notes(kept, hash, options, is_loaded)
     running = {
       hash = hash,
       action = options.rollback and "rollback" or "deploy",
-      user = environment.get "SUDO_USER" or environment.get "USER" or environment.get "LOGNAME",
+      user = login_name(),
       token = (credentials.token or ""):match "^mct1%.%l+%.([%w_-]+)%.",
     }
   end

@@ -24,7 +24,7 @@ local function new_console(session)
   local console = { session = session, print = session.print_message, inputs = {} }
   function console.follow() end
   function console.report(problem) report_error(session, problem) end
-  function console.run(text) return runner.run(console, { text = text }) end
+  function console.run(text) return runner.enter(console, text) end
   function console.include(path) return runner.file(console, path) end
   local function terminal_only(what)
     return function() errors.fail("usage", "%s needs a terminal", what) end

@@ -100,7 +100,7 @@ function commands.o(console, rest)
   local session, output = console.session, nil
   if rest ~= "" then
     local file, why = program.open_private(path_of(rest), "a")
-    if not file then usage("%s", why) end
+    if not file then usage("%s: %s", rest, why) end
     output = { file = file, path = path_of(rest) }
   end
   if session.output then session.output.file:close() end

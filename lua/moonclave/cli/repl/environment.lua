@@ -2,6 +2,7 @@
 -- app.lua adds the app's functions.
 local collections = require "moonclave.base.collections"
 local cluster = require "moonclave.cli.cluster"
+local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
 local functions = require "moonclave.cli.repl.functions"
 local help = require "moonclave.cli.repl.help"
@@ -70,7 +71,15 @@ local function close_environment(session, fallbacks)
       local app = session:ask_app { timeout = 1.0 } -- a deploy may just have added the name
       if rawget(env, name) then return rawget(env, name) end
       if not (app and next(app.commands)) then
-        cluster.require_app(session.client:rpc("status", nil, { timeout = 1.0 }) or {})
+        local status = session.client:rpc("status", nil, { timeout = 1.0 })
+        cluster.require_app(status or {})
+        if not (status and status.ready) then
+          fail(
+            "unavailable",
+            "%s may be a function of the app, which is not known now: see health()",
+            name
+          )
+        end
       end
 
       internal.reject(session, name)

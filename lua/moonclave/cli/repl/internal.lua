@@ -2,6 +2,7 @@
 -- name, such as `rollback`, and says how to call that function instead.
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
+local names = require "moonclave.base.names"
 local state = require "moonclave.cli.repl.state"
 
 local M = {}
@@ -30,7 +31,7 @@ local function fail_internal(name, kind, ending)
   fail(
     "usage",
     "%s is an internal %s of the app. Call it through a route (help() lists them), or in a "
-      .. "transaction, as in `transaction return %s(%q, {}) end`%s",
+      .. "transaction, with its arguments in the table: `transaction return %s(%q, {}) end`%s",
     name,
     kind,
     kind,
@@ -90,7 +91,11 @@ function M.guard(session, env, fallbacks)
       for own in pairs(collections.merge(collections.merge({}, session.shell[name]), tool)) do
         group[own] = guarded(session, name .. "." .. own, tool[own], globals == env)
       end
-      globals[name] = group
+      local function reject_unknown(_, own)
+        M.reject(session, ("%s.%s"):format(name, own))
+        fail("usage", "%s has no function %s%s", name, own, names.hint(own, names.of(group)))
+      end
+      globals[name] = setmetatable(group, { __index = reject_unknown })
     end
   end
 

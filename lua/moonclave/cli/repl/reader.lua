@@ -60,6 +60,19 @@ local function is_block_finished(body)
   return (body:find "\nend%s*$" or body:find "^[^\n]* end%s*$") ~= nil
 end
 
+-- A command line goes on within quotes, and after a backslash.
+local function is_shell_finished(text)
+  local quote, in_comment = nil, false
+  for character in text:gsub("\\[^']", ""):gsub("(%S)#+", "%1"):gmatch "([\"'#\n])" do
+    if character == quote or character == "\n" and in_comment then
+      quote, in_comment = nil, false
+    elseif not quote and not in_comment and character ~= "\n" then
+      in_comment, quote = character == "#", character ~= "#" and character or nil
+    end
+  end
+  return not quote and not text:find "\\$"
+end
+
 -- Returns true if the input is complete. At a terminal an empty line ends any input but a
 -- transaction, so that the user can leave an input that cannot be completed.
 function M.finished(text, from_file)
@@ -69,7 +82,7 @@ function M.finished(text, from_file)
     return true
   end
   if sql.is_select(text) then return (select(2, statements.split(text))) end
-  if M.shell_line(text) then return not text:find "\\$" end
+  if M.shell_line(text) then return is_shell_finished(text) end
   return M.lua_state(text) ~= "begun"
 end
 

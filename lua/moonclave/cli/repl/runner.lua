@@ -226,6 +226,22 @@ function M.script(console, source)
   return true
 end
 
+---Runs a text that was typed, pasted or given with -e. It is one input, unless it has several lines,
+---of which one is a command line or a backslash command. Then it is a script.
+---@param console repl.Console
+---@param text string
+---@return boolean
+function M.enter(console, text)
+  if text:find "\n" then
+    for input in lines.inputs(lines.of_text(text)) do
+      if reader.command(input.text) or reader.shell_line(input.text) then
+        return M.script(console, lines.of_text(text))
+      end
+    end
+  end
+  return M.run(console, { text = text })
+end
+
 ---Runs the script in a file, as M.script does. Raises an error if the file cannot be read.
 ---@param console repl.Console
 ---@param path string

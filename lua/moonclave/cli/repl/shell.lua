@@ -154,7 +154,7 @@ end
 -- that the prompt returns only after its commands have ended.
 function M.execute(session, line, title)
   local program_word = format.shell_word(program.path())
-  local code = ('trap : INT; moonclave() { %s "$@"; }\n%s'):format(program_word, line)
+  local code = ('trap "exit 130" INT; moonclave() { %s "$@"; }\n%s'):format(program_word, line)
   execute(session, code, title or line)
 end
 

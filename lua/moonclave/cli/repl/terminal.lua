@@ -114,7 +114,7 @@ end
 -- ---- running ----
 
 local function run(console, text)
-  local is_done = runner.run(console, { text = text })
+  local is_done = runner.enter(console, text)
   if
     is_done
     and sql.after_comments(text):find "^%s*local%s"
@@ -360,6 +360,7 @@ function M.run(connection, options)
 
   local editor = open_editor(console)
   console.follower:refresh(FIRST_S)
+  console.session.style.width = tty.size()
   guarded(console, greet)
   guarded(console, run_startup_file)
   while not console.over do

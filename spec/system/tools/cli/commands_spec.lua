@@ -224,7 +224,7 @@ describe("the program's name", function()
       {
         "cd '%s' && ./moonclave new shop",
         { path },
-        "\nNext: ./moonclave dev shop    (its README",
+        "\nNext: ./moonclave dev shop    # its README",
       },
       { "cd '%s' && ./moonclave sim", { path }, "which app? `./moonclave sim APP`" },
     } do
@@ -401,7 +401,7 @@ describe("a change of voters", function()
       "n9 does not respond yet. Waiting for it; start it with\n  "
         .. cluster.program
         .. " start --join 127.9.9.9:5001 --id n9 \\\n    --addr 127.0.0.1:1 "
-        .. "--insecure --data DIR    # an empty folder\n"
+        .. "--insecure --data EMPTY_DIR  # and its other flags\n"
         .. "n9 is added\n"
         .. UNKNOWN,
       "admin/add",

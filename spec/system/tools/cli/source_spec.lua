@@ -152,6 +152,17 @@ describe("what a cluster runs", function()
     end
   )
 
+  cluster.it("advises no rollback to a version that has failed on the same line", function()
+    run("deploy", app "same", "-y", "--force")
+    fail_query()
+    assert.matches("`moonclave rollback`", run "errors")
+    shell.write(folder .. "/same/fsm.lua", "-- a remark\n" .. FSM:format "same")
+    run_as("", 0, "deploy", folder .. "/same", "-y", "--force")
+    fail_query()
+    assert.not_matches("rollback", run "errors")
+    assert.equal(shell.must "id -un":match "%S+", kept().running.user)
+  end)
+
   it("has no author if another program has deployed it", function()
     local fsm = require "moonclave.fsmcore"
     local old, new =

@@ -57,6 +57,10 @@ local function examine(session)
   report.members = health_rows(session, members)
   for _, row in ipairs(report.members) do
     if row.says then remarks[#remarks + 1] = ("%s: %s"):format(row.id, row.says) end
+    if row.says and session.mailbox then -- The REPL of `dev` can start its nodes.
+      local commands = { ("start %q"):format(row.id) }
+      table.insert(report.next, 1, { text = "Start or resume " .. row.id, commands = commands })
+    end
   end
   session:hint(report, {
     rows = function() return report.members end,

@@ -61,8 +61,9 @@ end
 ---@param options table
 ---@return string
 local function request_of(session, line, body, options)
-  local method, path = line:match "^(%u+) +(/.*)"
+  local method, path = line:match "^(%a+) +(/.*)"
   if not method then fail("usage", USAGE) end
+  method = method:upper()
   local parameter = path:match "^[^?]-/([:*][%a_][%w_]*)"
   if parameter then fail("usage", "route: replace %s in the path with its value", parameter) end
 
@@ -129,6 +130,9 @@ local function raise(response)
     type(own.code) == "string" and own.code or "rejected",
     ("%s (status %d)"):format(tostring(text):sub(1, BODY_SHOWN), response.status)
   )
+  if own.id then
+    err.message = ("%s. The id is %s: see errors()"):format(err.message, own.id)
+  end
   if response.status == 401 then err.message = err.message .. ': see help "route"' end
   error(collections.merge(err, { status = response.status, body = body }), 0)
 end
@@ -165,7 +169,7 @@ return {
       end
       if err then session.explain_call(err, "app/http") end
 
-      local response = response_of(text, line:find "^HEAD" ~= nil)
+      local response = response_of(text, request:find "^HEAD" ~= nil)
       if response.status >= 400 then raise(response) end
       session:hint(response, {
         text = function(_, style)

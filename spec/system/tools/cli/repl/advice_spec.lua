@@ -127,6 +127,7 @@ describe("the advice in the REPL", function()
       assert.matches("{ once = true }", text, 1, true)
       assert.matches(" n1 started ", expect.exit(0, run "events{ once = true }"))
 
+      assert.matches("did you mean remove%?", expect.exit(1, run 'member.remov "n1"'))
       text = expect.exit(1, run "member list")
       assert.matches("^id +address", expect.exit(0, run(text:match "`.-`")))
     end

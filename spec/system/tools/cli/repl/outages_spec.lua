@@ -175,6 +175,7 @@ describe("an operator at the REPL", function()
     await_health(c, "^unavailable: no leader")
 
     operator:enter "health()"
+    assert.not_matches("member remove", operator.printed)
     c:stop "n1"
     local steps = operator:paste("repair recover", { DATA = c.nodes.n1.data }, function(screen)
       screen:expect "type the node's id %(n1%):$"

@@ -119,6 +119,26 @@ describe("a script in the REPL", function()
     assert.equal(id, (expect.exit(0, run("-e", "\\! echo $MOONCLAVE_REPL_CLUSTER"))))
   end)
 
+  cluster.it(
+    "that is pasted may mix command lines with Lua, and stops if one is declined",
+    function()
+      local screen <close> = screens.open(
+        { cluster.program, "repl", c:address "n1" },
+        { environment = { HOME = folder .. "/none" } }
+      )
+      screen:expect "#%d+>$"
+      screen:paste "6 * 7\nmoonclave exec -e 'state.a = 1\nstate.b = 2' # it's asked\nmoonclave config set clients_max=77"
+      screen:keys "Enter"
+      screen:expect "\n42 .*%[y/N%]$"
+      screen:type "n\n"
+      screen:expect "\nnot done\n[^\n]*>$"
+      assert.not_equal(
+        "77\n",
+        (expect.exit(0, run("-e", "config().settings.clients_max.value")))
+      )
+    end
+  )
+
   it("is rejected if it is missing, is not UTF-8, or keeps including itself", function()
     for path, why in pairs {
       [folder .. "/none.lua"] = "No such file",
@@ -164,7 +184,7 @@ describe("a script in the REPL", function()
     function()
       local path = file(
         ".moonclave_repl.lua",
-        "\\timing off\nlocal n = 6\nfunction f() return n * 7 end\n"
+        "1 + 1\n\\timing off\nlocal n = 6\nfunction f() return n * 7 end\n"
       )
       local screen <close> = screens.open(
         { cluster.program, "repl", c:address "n1" },

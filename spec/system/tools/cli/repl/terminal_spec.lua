@@ -190,7 +190,7 @@ n1 leader t1 #4>]]
 n1 leader t1 #4> member.add{id="n4", address = "127.0.0.1:5004", learner=true}
 n4 does not respond yet. Waiting for it; start it with
   moonclave start --join 127.0.0.1:5001 --id n4 \
-    --addr 127.0.0.1:5004 --insecure --data DIR    # an empty folder]]
+    --addr 127.0.0.1:5004 --insecure --data EMPTY_DIR  # and its other flags]]
       c.names[4], c.nodes.n4 =
         "n4", { id = "n4", port = port, http_port = http_port, data = c.folder .. "/n4" }
       c:join("n4", "n1", "n2", "n3")
