@@ -226,8 +226,8 @@ function M.script(console, source)
   return true
 end
 
----Runs a text that was typed, pasted or given with -e. It is one input, unless it has several lines,
----of which one is a command line or a backslash command. Then it is a script.
+---Runs a text that was typed, pasted or given with -e. It is one input, unless it has several
+---lines, of which one is a command line or a backslash command. Then it is a script.
 ---@param console repl.Console
 ---@param text string
 ---@return boolean

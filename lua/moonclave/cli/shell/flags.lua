@@ -248,8 +248,8 @@ local function read_config(options)
     options.addr or address, options.secret_file or file["secret-file"]
 end
 
--- If the REPL has started this command (../repl/shell.lua), sets the addresses of the REPL's cluster,
--- and its id as `expected_cluster`.
+-- If the REPL has started this command (../repl/shell.lua), sets the addresses of the REPL's
+-- cluster, and its id as `expected_cluster`.
 local function use_cluster_of_repl(options)
   options.addr = os.getenv "MOONCLAVE_REPL_ADDR"
   options.expected_cluster = options.addr

@@ -63,11 +63,10 @@ describe("moonclave health", function()
         return code == 1 and text:match(
           "^degraded: 2 of 3 voters, no further failure can be survived: "
             .. one
-            .. " silent for %d+%.%d s\nremedy: check_machine%. [^\n]*troubleshoot/check_machine`%.\n"
-            .. ("next: [^\n]*\n  moonclave member remove %s\n  moonclave member add %s HOST:PORT\n$"):format(
-              one,
-              one
-            )
+            .. " silent for %d+%.%d s\nremedy: check_machine%. "
+            .. "[^\n]*troubleshoot/check_machine`%.\n"
+            .. ("next: [^\n]*\n  moonclave member remove %s\n"):format(one)
+            .. ("  moonclave member add %s HOST:PORT\n$"):format(one)
         ),
           text
       end)
