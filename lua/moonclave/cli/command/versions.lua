@@ -44,7 +44,7 @@ the login name and the token's name of whoever deployed it.
 
 The names are those that `moonclave deploy` or `moonclave rollback` has sent, and the nodes do not
 verify them. Their own record is the event `audit`. The names are unknown for a cluster's first app,
-and after a deploy with a release before 1.2.0. Nodes of such a release do not report the time.
+and for a deploy below compatibility level 7 (see `moonclave help upgrade finalize`).
 
   moonclave versions
 

@@ -1,9 +1,9 @@
 -- The versions of the app that a cluster keeps, and who has deployed them when.
 --
 -- The cluster itself knows only the time of the last deploy. This program notes the rest in the
--- text that the cluster stores for inexact.lua. So the notes are in snapshots and backups, at every
--- compatibility level. Each is a word "@HASH,ACTION,TIME_MS,USER,TOKEN", in which only the hash
--- cannot be empty. The first is about the running app, and the second about the previous one.
+-- text that the cluster stores for inexact.lua. So the notes are in snapshots and backups. Each
+-- is a word "@HASH,ACTION,TIME_MS,USER,TOKEN", in which only the hash cannot be empty. The first is
+-- about the running app, and the second about the previous one.
 --
 -- A deploy by another program deletes the notes, or leaves them as they were. They therefore count
 -- only if their hashes are those of the kept versions.
@@ -13,6 +13,9 @@ local environment = require "moonclave.base.environment"
 local fsm = require "moonclave.fsmcore"
 
 local M = {}
+
+---Below this compatibility level, a deploy writes no notes, so that its entry stays as it was.
+M.NOTES_LEVEL = 7
 
 local NAME_BYTES_MAX = 64
 

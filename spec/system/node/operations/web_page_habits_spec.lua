@@ -222,11 +222,12 @@ describe("the dashboard #extra", function()
   end)
 
   cluster.it("says when a form's JSON is broken, and does not send it", function()
-    for label, text in pairs {
-      value = '{"a":1',
-      list = "1,2",
-      ["Arguments as JSON"] = "{a}",
+    for _, row in ipairs {
+      { "list", "1,2" },
+      { "Arguments as JSON", "{a}" },
+      { "value", '{"a":1' },
     } do
+      local label, text = table.unpack(row)
       open("#/app/query/flows.counts", "#call", "^flows.counts")
       open("#/app/query/echo", "#call", "^echo")
       if label:find "JSON" then

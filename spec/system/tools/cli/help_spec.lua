@@ -99,7 +99,8 @@ describe("the commands", function()
         assert.same({ 2, help_of(group).whole }, { run(group) })
         assert.same({ 2, help_of(group).whole }, { run(group .. " --json") })
         for _, name in ipairs(subcommands) do
-          local meant = name == "check" and name or group .. " " .. name -- also a command itself
+          local is_command_too = name == "check" or name == "log"
+          local meant = is_command_too and name or group .. " " .. name
           assert.same({ 0, help_of(meant).whole }, { run("help " .. name) })
         end
       end

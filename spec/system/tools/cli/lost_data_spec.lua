@@ -217,7 +217,10 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
   cluster.it("has a log in which a deploy names both apps by their hashes", function()
     local text = offline("inspect", "log", path "archive", "--type=deploy")
     local files = "{ api.lua %(%d+ bytes%), fsm.lua %(%d+ bytes%) }"
-    assert.matches(files .. ", replaces = app " .. ("%x"):rep(16) .. "\n", text)
+    assert.matches(
+      files .. ', inexact = "@[^"]*", replaces = app ' .. ("%x"):rep(16) .. "\n",
+      text
+    )
   end)
 
   cluster.it(

@@ -47,7 +47,7 @@ describe("what a cluster runs", function()
     shell.must("chmod 600 '%s/secret'", folder)
     token = assert(secret.token(folder .. "/secret", "admin", "ci", 4102444800))
     cluster.run(function()
-      local flags = { "--secret-file=" .. folder .. "/secret", "--initial-level=6" }
+      local flags = { "--secret-file=" .. folder .. "/secret" }
       c = cluster.new { nodes = 1, app = app "first", flags = flags }
       c.headers = { authorization = "Bearer " .. token }
       c:start()
