@@ -132,4 +132,23 @@ describe("the advice in the REPL", function()
       assert.matches("^id +address", expect.exit(0, run(text:match "`.-`")))
     end
   )
+
+  cluster.it("does not call the app's function a typo while no node knows the app", function()
+    local c <close> = cluster.new { nodes = 3 }
+    c:launch "n1"
+    cluster.eventually("n1 responds", function() return c:status "n1" end)
+    local text = expect.exit(1, cluster.moonclave("repl", c:address "n1", "-e", "put{}"))
+    assert.matches("put may be a function of the app", text)
+  end)
+
+  it("is to replace a silent member only if it does not respond to the REPL either", function()
+    local function steps(responds)
+      local report = { leads = true, voters = 3, problems = { { code = "silent", id = "n3" } } }
+      report.servers =
+        { { id = "n1" }, { id = "n2" }, { id = "n3", votes = true, responds = responds } }
+      return require "moonclave.cli.next_steps".of(report, {})
+    end
+    assert.equal("moonclave member remove n3", steps(false)[1].commands[1])
+    assert.same({}, steps(true))
+  end)
 end)
