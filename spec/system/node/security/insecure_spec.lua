@@ -123,18 +123,3 @@ describe("a node that other machines can reach", function()
     end
   end)
 end)
-
-it("the nodes of `scripts/demo --check` start without MOONCLAVE_INSECURE #extra", function()
-  local folder <close> = shell.folder()
-  local script = [[. ./scripts/local-cluster.sh; trap cluster_stop EXIT
-    cluster_start "$0" examples/kv && cluster_wait]]
-  expect.exit(
-    0,
-    shell.run(
-      "env -u MOONCLAVE_INSECURE -u LD_PRELOAD BUILD=%s sh -c %s %s",
-      shell.quote(shell.build),
-      shell.quote(script),
-      shell.quote(folder.path)
-    )
-  )
-end)

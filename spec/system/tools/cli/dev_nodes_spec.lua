@@ -23,7 +23,11 @@ describe("moonclave dev --no-repl", function()
         local folder = cluster.folder() -- the nodes' data are in a temporary folder within this one
         local screen <close> = screens.open(
           { cluster.program, "dev", "--no-open", "examples/counter.lua", "--no-repl" },
-          { columns = 200, rows = 100, environment = { TMPDIR = folder } }
+          {
+            columns = 200,
+            rows = 100,
+            environment = { TMPDIR = folder, MOONCLAVE_INSECURE = "" },
+          }
         )
         screen:expect("Ctrl%-C to stop%.", 60000)
 
