@@ -4,8 +4,8 @@ local collections = require "moonclave.base.collections"
 local contents_of = require "moonclave.sandbox.indexes".contents_of
 local describe_search = require "moonclave.sandbox.indexes".describe_search
 local errors = require "moonclave.base.errors"
-local masked = require "moonclave.cli.statements".masked
 local nearest = require "moonclave.program".nearest
+local normalized = require "moonclave.cli.statements".normalized
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsmcore".object
 local plural = require "moonclave.base.format".plural
@@ -97,7 +97,7 @@ end
 -- Returns the names of the columns of the tables that a statement mentions, or else of all tables,
 -- and the names of those tables. With `qualifier`, only the table with that name or alias counts.
 function M.names_in(schema, statement, qualifier)
-  local text = masked((statement:gsub('"([%w_]+)"', "%1"))):lower():gsub("%sas%s", " ")
+  local text = normalized(statement):gsub(" as ", " ")
   local all, mentioned, columns = printer.sorted_keys(schema), {}, {}
   for _, name in ipairs(all) do
     local alias = qualifier and qualifier ~= name and "%s+" .. qualifier or ""

@@ -1,5 +1,7 @@
--- Splits SQL into statements, and reads those of `moonclave sql` from its argument or from stdin.
+-- Normalizes SQL, splits it into statements, and reads those of `moonclave sql` from its argument
+-- or from stdin.
 local flags = require "moonclave.cli.shell.flags"
+local tokens_of = require "moonclave.sandbox.sql_tokens"
 local tty = require "moonclave.tty"
 
 local M = {}
@@ -11,37 +13,41 @@ local BYTES_MAX = 16 << 20
 local CLOSERS =
   { ["'"] = "'", ['"'] = '"', ["`"] = "`", ["["] = "]", ["--"] = "\n", ["/*"] = "*/" }
 
----Returns a text of the same length, in which comments are spaces and quoted parts are question
----marks. The second result is true if the text ends inside quotes or a block comment.
----@param text string
+---Returns a statement in a form that patterns can search: its tokens in lower case, with a space
+---between them, except in `table.column`. Strings are empty, and names have no quotes.
+---@param statement string
 ---@return string
----@return boolean
-function M.masked(text)
-  local parts, at = {}, 1
-  while at <= #text do
-    local opener = CLOSERS[text:sub(at, at + 1)] and text:sub(at, at + 1) or text:sub(at, at)
-    local part = opener
-    if CLOSERS[opener] then
-      local _, last = text:find(CLOSERS[opener], at + #opener, true)
-      part = (#opener == 1 and "?" or " "):rep((last or #text) - at + 1)
-      if not last then return table.concat(parts) .. part, opener ~= "--" end
-    end
-    parts[#parts + 1], at = part, at + #part
+function M.normalized(statement)
+  local words = {}
+  for i, token in ipairs(tokens_of(statement)) do
+    local word = token.kind == "name" and token.text:gsub("[^%w_]", "_") or token.source
+    words[i] = token.kind == "w" and "''" or word:lower()
   end
-  return table.concat(parts), false
+  local text = table.concat(words, " "):gsub("' '", "") -- 'it''s' is two tokens
+  return (text:gsub("(%f[%w_][%a_][%w_]*) %. %f[%a_*?]", "%1."))
 end
 
----Returns the statements of an input, and whether the last one ends with a semicolon.
+---Returns the statements of an input, and whether the last one ends with a semicolon. They must
+---keep their spaces and comments, which tokens lack, so this function skips the quotes by itself.
 ---@param text string
 ---@return string[]
 ---@return boolean
 function M.split(text)
-  local mask, is_open = M.masked(text)
-  local list = {}
-  for first, after in mask:gmatch "()[^;%s][^;]*()" do
-    list[#list + 1] = text:sub(first --[[@as integer]], after - 1)
+  local list, first, is_ended = {}, nil, false
+  local at = text:find "%S"
+  while at do
+    local opener = CLOSERS[text:sub(at, at + 1)] and text:sub(at, at + 1) or text:sub(at, at)
+    if opener == ";" then
+      list[#list + 1], first, is_ended = first and text:sub(first, at - 1), nil, true
+    elseif #opener == 1 then
+      first, is_ended = first or at, false
+    end
+    local _, last = text:find(CLOSERS[opener] or "", at + #opener, true)
+    if not last and opener == "/*" then is_ended = false end
+    at = last and text:find(first and "[-/;'\"`[]" or "%S", last + 1)
   end
-  return list, not is_open and mask:find ";%s*$" ~= nil
+  list[#list + 1] = first and text:sub(first)
+  return list, is_ended
 end
 
 ---@return string

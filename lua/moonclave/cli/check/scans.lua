@@ -3,6 +3,7 @@
 local by_name = require "moonclave.sandbox.declaration".by_name
 local collections = require "moonclave.base.collections"
 local names = require "moonclave.base.names"
+local normalized = require "moonclave.cli.statements".normalized
 
 local M = {}
 
@@ -45,7 +46,7 @@ end
 local function clause_words(text, alias)
   return coroutine.wrap(function()
     local level, previous = {}, nil -- one level for each open parenthesis
-    for word in text:gsub("[()]", " %0 "):gmatch "[%w_.:()]+" do
+    for word in text:gmatch "[%w_.:()]+" do
       if word == "(" then
         local reads = level.reads and previous ~= "filter" and previous ~= "over"
         level = { outer = level, clause = level.clause, reads = reads }
@@ -187,7 +188,7 @@ end
 ---@return string name  of the table, or the alias if it stands for no declared table
 ---@return string advice
 function M.advise(statement, alias, tables)
-  local text = statement:lower():gsub("%b''", "''"):gsub('"', "")
+  local text = normalized(statement)
   local name = table_named(text, alias:lower(), tables)
   if not name then return alias, NARROW end
   local columns, filters = deciding_columns(text, alias:lower(), tables[name])

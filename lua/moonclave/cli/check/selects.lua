@@ -2,6 +2,7 @@
 -- because nodes with different releases of SQLite could disagree about whether the app loads.
 local collections = require "moonclave.base.collections"
 local names = require "moonclave.base.names"
+local normalized = require "moonclave.cli.statements".normalized
 local scans = require "moonclave.cli.check.scans"
 local schema = require "moonclave.sandbox.schema"
 local tokens_of = require "moonclave.sandbox.sql_tokens"
@@ -23,12 +24,12 @@ local ENDS_TERM =
   collections.set { ",", ")", ";", "asc", "desc", "collate", "nulls", "limit", "having" }
 
 local function searches_raw_text(statement)
-  local text = statement:lower()
+  local text = normalized(statement)
   return text:find "_search%s*%(%s*:" or text:find "%smatch%s+:"
 end
 
 local function unites_star(statement)
-  local text = statement:lower():gsub("%b''", " ")
+  local text = normalized(statement)
   local has_star = text:find "%f[%w_]select%s*%*" or text:find "[,.]%s*%*"
   return has_star and text:find "%f[%w_]union%s+all%f[^%w_]"
 end
@@ -54,7 +55,7 @@ end
 -- its tables has the index for that.
 local function lacking_index(statement, tables)
   local first, is_in_clause, uses_index = nil, false, false
-  for word in statement:lower():gsub("%b''", " "):gmatch "[%w_]+" do
+  for word in normalized(statement):gmatch "[%w_]+" do
     if tables[word] and schema.has_write_order(tables[word]) then return nil end
     first = first or tables[word] and word
     is_in_clause = word == "where"

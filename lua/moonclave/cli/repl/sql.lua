@@ -3,9 +3,10 @@
 local collections = require "moonclave.base.collections"
 local contents_of = require "moonclave.sandbox.indexes".contents_of
 local describe_search = require "moonclave.sandbox.indexes".describe_search
-local masked = require "moonclave.cli.statements".masked
 local names_in = require "moonclave.cli.sql".names_in
+local normalized = require "moonclave.cli.statements".normalized
 local printer = require "moonclave.base.printer"
+local tokens_of = require "moonclave.sandbox.sql_tokens"
 
 local M = {}
 
@@ -62,10 +63,10 @@ end
 -- `declared` is the schema of its table.
 function M.transaction_for(text, declared)
   local verb, name = M.write_of(text)
-  local assignments = masked(text):lower():gsub("%swhere%s.*", "")
+  local assignments = normalized(text):gsub(" where [^=].*", "")
   local columns = {}
   for _, column in ipairs(declared.columns) do
-    if verb == "insert" or assignments:find("[%s,]" .. column.name .. "%s*=") then
+    if verb == "insert" or assignments:find(" " .. column.name .. " =") then
       columns[#columns + 1] = column.name
     end
   end
@@ -87,17 +88,26 @@ function M.columns_of(statement, rows)
     end
   end
 
-  local outer = masked(statement)
-    :lower()
-    :gsub("%b()", function(part) return ("?"):rep(#part) end)
-  local start = outer:match "%f[%w_]select%f[^%w_]()" or 1
-  local stop = outer:find("%f[%w_]from%f[^%w_]", start) or #outer + 1
+  local spelled = {} -- A column without an alias has the text of its expression as its name.
+  for name in pairs(present) do
+    spelled[table.concat(collections.pluck(tokens_of(name), "source"), " ")] = name
+  end
 
-  for first, after in outer:sub(1, stop - 1):gmatch("()[^,]*[^,%s]()", start) do
-    local item = statement:sub(first, after - 1):gsub("^%s+", "")
-    local name = present[item] and item or item:match '"([^"]*)"$' or item:match "[%w_]*$"
-    if present[name] then
-      columns[#columns + 1], present[name] = name, nil
+  local tokens, depth, item = tokens_of(statement .. "\nFROM"), 0, nil
+  for i, token in ipairs(tokens) do
+    local word = depth == 0 and token.source:lower()
+    depth = depth + (token.kind == "(" and 1 or token.kind == ")" and -1 or 0)
+    if item and (word == "," or word == "from") then
+      local name = spelled[table.concat(item, " ")] or tokens[i - 1].text
+      if present[name] then
+        columns[#columns + 1], present[name] = name, nil
+      end
+      if word == "from" then break end
+      item = {}
+    elseif item then
+      item[#item + 1] = token.source
+    elseif word == "select" then
+      item = {}
     end
   end
   return collections.append(columns, printer.sorted_keys(present))
@@ -106,15 +116,16 @@ end
 -- Returns the word before the cursor, and the names that could stand there. These are the tables
 -- after FROM and JOIN, and otherwise the columns of the tables that the statement mentions.
 function M.candidates(schema, text, cursor)
-  local before, is_open = masked(text:sub(1, cursor))
-  local head, word = before:lower():match "^(.-)([%w_]*)$"
-  if is_open then return "", {} end
+  local before, word = text:sub(1, cursor):lower():match "^(.-)([%w_]*)$"
+  -- The question mark stands for the word. A comment swallows it, and an open quote is a token.
+  local head = " " .. normalized(before .. "?")
+  if not head:find "%?$" or head:find " ['\"`[] " then return "", {} end
 
-  if head:find "%sfrom%s+$" or head:find "%sjoin%s+$" then
+  if head:find " from %?$" or head:find " join %?$" then
     return word, printer.sorted_keys(schema)
   end
 
-  local qualifier = head:match "([%w_]+)%.$"
+  local qualifier = head:match "([%w_]+)%.%?$"
   local columns, tables = names_in(schema, text, qualifier)
   return word, qualifier and columns or collections.append(columns, tables)
 end

@@ -134,3 +134,12 @@ it("check does not advise a comparison that the SELECT already has #extra", func
     assert.matches(advice, note("", rest), 1, true)
   end
 end)
+
+it("check reads neither comments nor strings as part of a SELECT", function()
+  for _, rest in ipairs {
+    "-- it's not WHERE status LIKE :text\nWHERE name = :text AND z != 'a'",
+    "WHERE /* status LIKE */ [x] . `name` = 'it''s status LIKE'",
+  } do
+    assert.matches("begins with `name`", note("", rest), 1, true)
+  end
+end)
