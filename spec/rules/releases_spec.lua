@@ -15,9 +15,11 @@ for _, release in ipairs(releases.kept()) do
       function() checks.modules(release) end
     )
 
-    if not releases.is_rc1(release) then
+    if not releases.is_before_1_0(release) then
       it("no golden value or record was rewritten", function() checks.records(release) end)
+    end
 
+    if not releases.is_rc1(release) then
       it(
         "its log replays with the same hashes, replies and steps",
         function() checks.replay(release) end

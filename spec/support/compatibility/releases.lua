@@ -18,6 +18,9 @@ function M.version() return shell.read "Makefile":match "\nVERSION +%?= (%S+)" e
 ---Returns true for 1.0.0-rc1, after which level 5 still changed. Only its backups are promised.
 function M.is_rc1(release) return release.version == "1.0.0-rc1" end
 
+---Returns true for a candidate of 1.0.0. Its folder has only what is needed to check stored data.
+function M.is_before_1_0(release) return release.version:find "^1%.0%.0%-" ~= nil end
+
 -- Returns a text that sorts like the version. A candidate precedes its release.
 local function sort_key(version)
   local major, minor, patch, candidate = version:match "^(%d+)%.(%d+)%.(%d+)%D*(%d*)$"

@@ -8,10 +8,12 @@ local shell = require "support.shell"
 local uv = require "luv"
 
 -- The releases of one level share their formats, and differ only in their modules. Returns a tag
--- that leaves a spec to the deep run, unless this is the first release of its level.
+-- that leaves a spec to the deep run, unless this is the first release of its level. Data from
+-- before 1.0.0 does not count as the first, and is the only data with the oldest modules.
 local function deep_unless_first(release)
+  if releases.is_before_1_0(release) then return " #extra" end
   for _, other in ipairs(releases.list()) do
-    if other.level == release.level then
+    if other.level == release.level and not releases.is_before_1_0(other) then
       return other.version == release.version and "" or " #deep"
     end
   end
@@ -55,6 +57,7 @@ for _, release in ipairs(releases.kept()) do
       function() checks.continue(release, "archive") end
     )
 
+    if releases.is_before_1_0(release) then return end
     cluster.it(
       "writes its formats while the cluster has its level" .. tag,
       function() checks.formats(release) end
