@@ -460,8 +460,8 @@ describe("the replicated code", function()
       if is_candidate and not contains(replicated, path) then list[#list + 1] = path end
     end
     assert.same({
-      "src/base/candidate.c",
       "src/base/histogram.c",
+      "src/base/release.c",
       "src/base/shares.c",
       "src/base/uri.c",
       "src/replicated/state/clone.c",

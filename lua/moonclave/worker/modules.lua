@@ -25,8 +25,8 @@ end
 local function part_of(api, module, has_file)
   if not has_file(module.api) then
     fail(
-      "the app lacks %s, the worker half of its module %s: add that file. If the app is from "
-        .. "release 1.0.0-rc1, deploy its source with this program, or restore with --app",
+      "the app lacks %s, the worker half of its module %s: add that file, deploy the app's "
+        .. "source with this program, or restore with --app",
       module.api,
       module.name
     )

@@ -331,9 +331,7 @@ static enum error_code call_backup(struct rpc_client *client, uint64_t id,
     return client->backup != NULL ? ERROR_OK : error->code;
 }
 
-/* A report without an index records nothing, and only asks for the commit index. The archiver of
- * 1.0.0-rc1 sends no `log_format`. It would mark this node's entries as its own release's, and no
- * program could replay them. */
+/* A report without an index records nothing, and only asks for the commit index. */
 static enum error_code note_archived(struct rpc_client *client, uint64_t id, struct slice params,
                                      struct error *error)
 {
@@ -343,12 +341,7 @@ static enum error_code note_archived(struct rpc_client *client, uint64_t id, str
     if (options_read_params(params, &report, &(struct request){0}, NULL, error) != ERROR_OK)
         return error->code;
 
-    uint64_t index, hash, log_format;
-    if (mp_get_u64(report, "index", &index) && !mp_get_u64(report, "log_format", &log_format))
-        return error_set(error, ERROR_VERSION,
-                         "this archiver is too old for the node: run the archiver of release %s, "
-                         "and give it a new archive",
-                         MOONCLAVE_VERSION);
+    uint64_t index, hash;
     server->ports.backup_archived(server->ports.context, report);
 
     struct mp_map map = mp_map_begin(&out);

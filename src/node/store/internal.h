@@ -28,8 +28,8 @@
 #include <inttypes.h>
 
 #define STORE_APPLICATION_ID 0x4d434c56 /* "MCLV" */
-/* The database's format version. The layout has always been the same. The earlier numbers mark the
- * releases whose log this program would apply differently: 1 is up to 0.6.0, and 2 is 1.0.0-rc1. */
+/* The database's format version. The layout has always been the same. The earlier numbers mark
+ * logs from before 1.0.0, which this program would apply differently. */
 #define STORE_FORMAT           3
 #define STORE_PAGE_SIZE        4096
 #define STORE_CHECKPOINT_PAGES 1000

@@ -10,7 +10,6 @@
  */
 #include "raft/types/configuration.h"
 
-#include "base/level.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"
 
@@ -570,9 +569,6 @@ static enum error_code read_server_field(struct mp_reader *reader, struct slice 
         return mp_read_u64(reader, &server->incarnation)
                    ? ERROR_OK
                    : malformed(error, "an incarnation is not a number");
-    if (slice_is(key, "priority")) /* in a file that 1.0.0-rc1 has converted from an older backup */
-        return error_set(error, ERROR_VERSION, "configuration: its format is too old: %s",
-                         level_upgrade_steps(0));
 
     if (slice_is(key, "role")) {
         uint32_t role;

@@ -19,7 +19,7 @@
  *   random() -> number                 Returns a number from 0 up to, but not including, 1.
  *   upgrade_steps(level) -> text       Says how to get from a level that is too old to this
  *                                      release.
- *   is_other_candidate(version) -> boolean    See base/candidate.h.
+ *   is_too_old(version) -> boolean     See base/release.h.
  *
  *   channel:send(method, params) -> id, offset    Queues a request with packed params, which ends
  *                                                 at this offset.
@@ -45,7 +45,7 @@
  *
  * A channel that the other side has closed keeps the responses that have been read.
  */
-#include "base/candidate.h"
+#include "base/release.h"
 #include "base/level.h"
 #include "base/msgpack/mp.h"
 #include "tools/bindings/common/fields.h"
@@ -560,9 +560,9 @@ static int upgrade_steps(lua_State *L)
     return 1;
 }
 
-static int is_other_candidate(lua_State *L)
+static int is_too_old(lua_State *L)
 {
-    lua_pushboolean(L, candidate_is_other(luaL_checkstring(L, 1)));
+    lua_pushboolean(L, release_is_too_old(luaL_checkstring(L, 1)));
     return 1;
 }
 
@@ -593,7 +593,7 @@ int luaopen_moonclave_channel(lua_State *L)
         {"resolve", resolve},
         {"set", new_set},
         {"clock", monotonic},
-        {"is_other_candidate", is_other_candidate},
+        {"is_too_old", is_too_old},
         {"random", random_unit},
         {"unpack", unpack},
         {"upgrade_steps", upgrade_steps},

@@ -32,14 +32,13 @@ function M.of_next_app(cluster, status)
   return math.max(min, max)
 end
 
---- Raises an error if the node with this `status` runs 1.0.0-rc1. Its level has the same number as
---- this program's, but behaves differently.
+--- Raises an error if the release of the node with this `status` is too old for this program.
 function M.check_release(status)
-  if not channel.is_other_candidate(status.version or "") then return end
+  if not channel.is_too_old(status.version or "") then return end
   fail(
     "version",
-    "nothing was sent: the cluster runs the release candidate %s, and this program is %s: use the "
-      .. "release that the nodes run. To move the data, see `moonclave help guide/upgrade`",
+    "nothing was sent: the cluster runs %s, which is too old for this program, %s: use the "
+      .. "release that the nodes run, and see `moonclave help guide/upgrade`",
     status.version,
     channel.version
   )

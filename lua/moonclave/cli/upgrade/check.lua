@@ -73,9 +73,9 @@ local function check_members(report, leader, health)
   for _, member in ipairs(members) do
     if not member.version then
       add(report.not_covered, "member", "%s, whose release is not known", member.id)
-    elseif channel.is_other_candidate(member.version) then
-      local text = "%s runs the release candidate %s, which cannot share a cluster with another "
-        .. "release: take a backup with it, and restore that in a new cluster"
+    elseif channel.is_too_old(member.version) then
+      local text = "%s runs %s, which is too old to share a cluster with this program: see "
+        .. "`moonclave help guide/upgrade`"
       add(report.problems, "release", text, member.id, member.version)
     end
   end

@@ -486,16 +486,6 @@ describe("an archive of one node #extra", function()
     expect.exit(0, end_archiver "sigterm")
   end)
 
-  cluster.it(
-    "cannot be written by the archiver of 1.0.0-rc1, whose report lacks a format",
-    function()
-      local client <close> =
-        assert(require("moonclave").connect { addresses = { c:address "n1" } })
-      local _, err = client:rpc("backup/archived", { { index = 1 } })
-      assert.matches("this archiver is too old for the node", err.message)
-    end
-  )
-
   cluster.it("has its last log file replaced if that file is damaged", function()
     local last = place .. "/" .. table.remove(names "log")
     flip(last, #shell.read(last))

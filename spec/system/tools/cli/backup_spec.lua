@@ -244,14 +244,14 @@ describe("a backup file", function()
     end
   end)
 
-  it("that 1.0.0-rc1 has converted is rejected with the advice to use that release", function()
+  it("whose members have an unknown field is rejected, but not reported as damaged", function()
     local converted = with_changed_meta(function(meta)
       local members = base.unpack(meta.configuration)
       members.servers[1].priority = 0
       meta.configuration = base.pack(members)
     end)
     local text = expect.exit(1, verify(converted))
-    assert.matches("too old: move it to release 1.0.0-rc1", text, 1, true)
+    assert.matches('key "priority" is not known', text, 1, true)
     assert.not_matches("damaged", text)
   end)
 

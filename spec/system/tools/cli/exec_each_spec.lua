@@ -406,7 +406,7 @@ describe("moonclave exec --each", function()
     local RUNS = { { "--resume" }, { "--each=notes" }, { "--each=notes", "--restart" } }
     for _, flags in ipairs(RUNS) do
       local text = expect.exit(1, exec("return", table.unpack(flags)))
-      has(text, "from release 1.0.0-rc1", "moonclave exec --abandon")
+      has(text, "a run that names no table", "moonclave exec --abandon")
     end
     local next_batch = { code = "", each = "notes", batch_size = 1, run = 1, batch = 2 }
     c.headers = { Authorization = "Bearer mct1.admin.dev" }

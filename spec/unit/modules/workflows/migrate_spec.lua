@@ -19,16 +19,13 @@ describe("the workflows module", function()
     assert.same({ true, false }, { app:query("fits", "a"), (app:query("fits", "b")) })
   end)
 
-  it("rejects data of its version 1, with the advice to use 1.0.0-rc1", function()
+  it("rejects data of its version 1, and says how to drop it", function()
     local machine = fsm.new()
     local old = fsm.bundle { ["fsm.lua"] = OF_VERSION_1 }
     assert.equal("ok", (machine:load(old, {}, { index = 1, term = 1 })))
     local new = fsm.bundle { ["fsm.lua"] = workflows.source "" }
     local code, text = machine:upgrade(new, { index = 2, term = 1 })
     assert.not_equal("ok", code)
-    assert.matches(
-      "module flows has version 1, .* 1%.0%.0%-rc1 .* dormant %-%-drop flows",
-      text
-    )
+    assert.matches("module flows has version 1, .* dormant %-%-drop flows", text)
   end)
 end)

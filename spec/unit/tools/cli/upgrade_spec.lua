@@ -251,15 +251,18 @@ describe("the check of a cluster whose level this program does not run", functio
     assert.matches("use a newer release", text_of(report_for(high, high).problems))
   end)
 
-  it("has a problem with a member that runs 1.0.0-rc1, but not with a later release", function()
-    local function problems(version)
-      return text_of(report_for(0, 0, { id = "n1", version = version }).problems)
+  it(
+    "has a problem with a member whose release is too old, but not with a later one",
+    function()
+      local function problems(version)
+        return text_of(report_for(0, 0, { id = "n1", version = version }).problems)
+      end
+      assert.matches("release: n1 runs 1.0.0%-rc2, which is too old", problems "1.0.0-rc2")
+      for _, version in ipairs { "1.0.0", "1.1.0-rc1" } do
+        assert.not_matches("too old", problems(version))
+      end
     end
-    assert.matches("release: n1 runs the release candidate 1.0.0%-rc1", problems "1.0.0-rc1")
-    for _, version in ipairs { "1.0.0-rc2", "1.0.0", "1.1.0-rc1" } do
-      assert.not_matches("candidate", problems(version))
-    end
-  end)
+  )
 
   it("names the members that have other releases of Lua or SQLite", function()
     local n1 = { id = "n1", version = "1", lua = fsm.LUA .. "0", sqlite = fsm.SQLITE }

@@ -7,7 +7,7 @@
  *
  * That is not enough on btrfs, where a page needs a new block after each writeback, unless its file
  * has the flag of `chattr +C`. New files inherit that flag from the data folder. Files that were
- * copied there, or written by 1.0.0-rc2, may lack it, and only an empty file can get it.
+ * copied there, or created before 1.0.0, may lack it, and only an empty file can get it.
  *
  * The flag only lowers the risk. Linux 6.1 ignores it for mapped files, and on any kernel a write
  * can fail when the space for metadata is full. The guide therefore recommends ext4 or XFS.

@@ -406,10 +406,19 @@ describe("an unknown node", function()
         text
       )
     end
-    local _, code, text = w:hello("n2", "n1", { version = "1.0.0-rc1" })
-    assert.are.equal("version", code)
-    assert.matches("^n2 runs the release candidate 1.0.0%-rc1, and n1 runs .* a backup", text)
-    assert.is_nil(say { version = "1.0.0-rc2" })
+    for _, version in ipairs { "0.10.0", "1.0.0-rc1", "1.0.0-rc2" } do
+      local _, code, text = w:hello("n2", "n1", { version = version })
+      assert.are.equal("version", code)
+      assert.matches(
+        "n2 runs " .. version .. ", but n1 shares a cluster only with",
+        text,
+        1,
+        true
+      )
+    end
+    for _, version in ipairs { "1.0.0", "1.1.0", "1.2.0-rc1", "1.10.0", "10.0.0" } do
+      assert.is_nil(say { version = version })
+    end
     assert.are.equal("bad_request", say { incarnation = 0 })
     assert.are.equal("bad_request", say { id = "a b" })
     assert.are.equal(0, w.n1:logged "Lua")

@@ -1,9 +1,9 @@
--- The commands that change a cluster's data or keep its log reject a cluster of 1.0.0-rc1.
+-- The commands that change a cluster's data or keep its log reject a release that is too old.
 local channel = require "moonclave.channel"
 local levels = require "moonclave.cli.deploy.level"
 
 local ADVICE =
-  "nothing was sent: the cluster runs the release candidate 1.0.0%-rc1, .* use the release"
+  "nothing was sent: the cluster runs 1.0.0%-rc1, which is too old .* use the release"
 local OLD = { version = "1.0.0-rc1", level = channel.level_max }
 
 local function message_of(...)
@@ -12,10 +12,10 @@ local function message_of(...)
   return err.message
 end
 
-describe("a cluster that runs 1.0.0-rc1", function()
-  it("gets no deploy, unlike a cluster of 1.0.0-rc2 with the same level", function()
+describe("a cluster whose release is too old", function()
+  it("gets no deploy, unlike a cluster of 1.1.0 with the same level", function()
     assert.matches(ADVICE, message_of(levels.check, "", OLD))
-    levels.check("", { version = "1.0.0-rc2", level = channel.level_max })
+    levels.check("", { version = "1.1.0", level = channel.level_max })
   end)
 
   it("gets no exec and no import", function()
