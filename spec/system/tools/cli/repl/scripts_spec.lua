@@ -127,7 +127,10 @@ describe("a script in the REPL", function()
         { environment = { HOME = folder .. "/none" } }
       )
       screen:expect "#%d+>$"
-      screen:paste "6 * 7\nmoonclave exec -e 'state.a = 1\nstate.b = 2' # it's asked\nmoonclave config set clients_max=77"
+      screen:paste(
+        "6 * 7\nmoonclave exec -e 'state.a = 1\nstate.b = 2' # it's asked\n"
+          .. "moonclave config set clients_max=77"
+      )
       screen:keys "Enter"
       screen:expect "\n42 .*%[y/N%]$"
       screen:type "n\n"
