@@ -2,8 +2,8 @@
 -- running, catch up after each filling, and have every acknowledged row at the end.
 -- Usage: scripts/verify/btrfs [FILLINGS (10)] [OLD_PROGRAM].
 --
--- With OLD_PROGRAM, such as 1.0.0-rc2, that program writes the follower's data folder first, and is
--- killed. Its files lack the flag that turns off copy-on-write.
+-- With OLD_PROGRAM, which must be 1.1.0 or later, that program writes the follower's data folder
+-- first, and is killed.
 --
 -- This fails on Linux 6.1, which ignores `chattr +C` for mapped files.
 local cluster = require "support.cluster"

@@ -157,6 +157,18 @@ function cluster.require_app(status)
   )
 end
 
+-- Raises an error if the release of the node with this `status` is too old for this program.
+function cluster.check_release(status)
+  if not channel.is_too_old(status.version or "") then return end
+  fail(
+    "version",
+    "nothing was sent: the cluster runs %s, which is too old for this program, %s: use the "
+      .. "release that the nodes run, and see `moonclave help guide/upgrade`",
+    status.version,
+    channel.version
+  )
+end
+
 -- Raises the error of a command that cannot go on, because current_status has found no node.
 function cluster.fail_unconfirmed()
   fail(

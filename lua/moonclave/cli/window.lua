@@ -38,7 +38,7 @@ function M:back_off()
 end
 
 -- Returns a function that returns the next bytes of the backup or history that is open on `node`,
--- or "" at the end. A node of release 1.0.0 always sends one piece.
+-- or "" at the end.
 function M.reader(node)
   local window = M.new()
   return function()

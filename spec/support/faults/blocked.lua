@@ -46,9 +46,8 @@ local Blocked = {}
 Blocked.__index = Blocked
 
 ---Starts three nodes. The result has their cluster `c`, their `network`, and the paths of a
----`next_app` with a migration and of a `fill_app` with a new column. `options.programs` has the
----path of another program for some nodes, by name. With `options.has_secret`, requests and commands
----use an admin token.
+---`next_app` with a migration and of a `fill_app` with a new column. With `options.has_secret`,
+---requests and commands use an admin token.
 function M.new(options)
   options = options or {}
   local c = cluster.new { patient = true }
@@ -75,7 +74,6 @@ function M.new(options)
   local sanitizer, library = table.unpack(shim.gated_strcoll(c.folder .. "/gates"))
   function c.options.wrap(_, name, program, arguments)
     local gates = ("GATES=%s/gate-%s-"):format(c.folder, name)
-    program = options.programs and options.programs[name] or program
     return "/usr/bin/env", { sanitizer, library, gates, program, table.unpack(arguments) }
   end
 

@@ -10,33 +10,48 @@ local releases = require "support.compatibility.releases"
 
 local M = {}
 
-local old_commit
+local commits = {}
 for _, release in ipairs(releases.list()) do
-  if release.version == "1.0.0" then old_commit = release.commit end
+  commits[release.version] = release.commit
 end
 
----Returns the path of the program of 1.0.0.
-function M.old_program() return programs.of_commit(old_commit) end
+---Returns the path of the program of 1.0.0, whose data this program opens.
+function M.old_program() return programs.of_commit(commits["1.0.0"]) end
 
----Like cluster.it, for a spec that runs nodes of 1.0.0. It is pending if git lacks that release.
-function M.it_with_old_nodes(title, body)
-  local busted = require "busted"
-  if not programs.has_commit(old_commit) then
-    return busted.pending(title .. ": git lacks the commit of 1.0.0; use a full clone")
+---Returns the path of the program of 1.1.0, whose nodes can share a cluster with this program.
+function M.previous_program() return programs.of_commit(commits["1.1.0"]) end
+
+---Returns a function like cluster.it, for specs that run the releases with these versions. Such a
+---spec is pending if git lacks one of them.
+function M.it_with(...)
+  local versions = { ... }
+  return function(title, body)
+    local busted = require "busted"
+    for _, version in ipairs(versions) do
+      if not programs.has_commit(commits[version]) then
+        return busted.pending(
+          ("%s: git lacks release %s; use a full clone"):format(title, version)
+        )
+      end
+    end
+    busted.it(title, function()
+      for _, version in ipairs(versions) do
+        programs.of_commit(commits[version]) -- Building it would block the loop.
+      end
+      cluster.run(body)
+    end)
   end
-  busted.it(title, function()
-    programs.of_commit(old_commit) -- Building it would block the loop.
-    cluster.run(body)
-  end)
 end
+
+M.it_with_old_nodes, M.it_with_previous_nodes = M.it_with "1.0.0", M.it_with "1.1.0"
 
 ---Returns a cluster that is not yet started, with the proxy in front of each node in `links`.
----`options` are those of cluster.new, and `old`: the names of the nodes that run 1.0.0.
+---`options` are those of cluster.new, and `old`: the names of the nodes that run 1.1.0.
 function M.new(options)
   local c = cluster.new(options)
   local program_of, peers = {}, {}
   for _, name in ipairs(c.options.old or {}) do
-    program_of[name] = programs.of_commit(old_commit)
+    program_of[name] = M.previous_program()
   end
 
   c.links = {}

@@ -2,6 +2,7 @@
 -- verified while it is read (backups/reader.lua).
 local archive = require "moonclave.archive"
 local channel = require "moonclave.channel"
+local check_release = require "moonclave.cli.cluster".check_release
 local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
 local fsm = require "moonclave.fsmcore"
@@ -152,7 +153,7 @@ end
 
 -- Begins a backup of a node. Returns { index, bytes }, and a function that returns the next piece,
 -- or "" at the end. `scratch` is a temporary folder if the node lacks rows of its SQL tables.
-local function open_backup(node, status, options, scratch)
+local function open_backup(node, options, scratch)
   local consistency, timeout = options.consistency or "linearizable", options.timeout or 60
   if scratch then
     local path, index = replay_state(node, consistency, timeout, scratch.path)
@@ -162,10 +163,8 @@ local function open_backup(node, status, options, scratch)
     return opened, function() return file:read(PIECE_BYTES) or "" end
   end
 
-  -- A node of 1.0.0, which runs only level 5, would reject the argument `level_max`.
-  local level_max = (status.level_max or 0) > 5 and channel.level_max or nil
   local opened = node:rpc("backup/open", {
-    { tables = options.tables or false, level_max = level_max },
+    { tables = options.tables or false, level_max = channel.level_max },
     { consistency = consistency, timeout = timeout },
   }, timeout + 2)
   return opened, windows.reader(node)
@@ -185,6 +184,7 @@ end
 function M.fetch(cluster, options)
   local node = M.one_node(cluster)
   local status = node:rpc("status", nil, options.timeout or 60)
+  check_release(status)
   node.require_app(status)
 
   local lacks_rows = status.tables == "lacking"
@@ -198,7 +198,7 @@ function M.fetch(cluster, options)
   end
 
   local scratch <close> = lacks_rows and storages.temporary()
-  local opened, read = open_backup(node, status, options, scratch)
+  local opened, read = open_backup(node, options, scratch)
   local reader, done = readers.new(options.stream), 0
   if options.begin then options.begin(opened.index) end
 

@@ -1,7 +1,7 @@
+local check_release = require "moonclave.cli.cluster".check_release
 local exec = require "moonclave.cli.exec"
 local flags = require "moonclave.cli.shell.flags"
 local format = require "moonclave.base.format"
-local level = require "moonclave.cli.deploy.level"
 
 local function read_code(path)
   if path == "-" then return io.read "a" end
@@ -102,7 +102,7 @@ names it and changes nothing, until you add --accept-deploy with its index.
   end,
   run = function(options, cluster)
     local status = cluster:rpc "status"
-    level.check_release(status)
+    check_release(status)
     cluster.require_app(status)
     return exec.run(cluster, options.code, options)
   end,

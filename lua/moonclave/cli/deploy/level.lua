@@ -1,6 +1,7 @@
 -- Finds out whether an app needs a higher compatibility level than the cluster runs. A leader with
 -- an older release cannot tell that from a mistake in the app.
 local channel = require "moonclave.channel"
+local check_release = require "moonclave.cli.cluster".check_release
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 
@@ -32,23 +33,11 @@ function M.of_next_app(cluster, status)
   return math.max(min, max)
 end
 
---- Raises an error if the release of the node with this `status` is too old for this program.
-function M.check_release(status)
-  if not channel.is_too_old(status.version or "") then return end
-  fail(
-    "version",
-    "nothing was sent: the cluster runs %s, which is too old for this program, %s: use the "
-      .. "release that the nodes run, and see `moonclave help guide/upgrade`",
-    status.version,
-    channel.version
-  )
-end
-
---- Like check_release, but also raises an error if this program no longer runs the level in
---- `status`, because its modules and its requests may rely on the next one. A cluster without an
+--- Like cluster.check_release, but also raises an error if this program no longer runs the level
+--- in `status`, because its modules and its requests may rely on the next one. A cluster without an
 --- app has no level yet.
 function M.check_supported(status)
-  M.check_release(status)
+  check_release(status)
   if status.level > 0 and status.level < channel.level_min then
     fail(
       "version",

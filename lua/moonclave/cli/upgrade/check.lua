@@ -74,8 +74,8 @@ local function check_members(report, leader, health)
     if not member.version then
       add(report.not_covered, "member", "%s, whose release is not known", member.id)
     elseif channel.is_too_old(member.version) then
-      local text = "%s runs %s, which is too old to share a cluster with this program: see "
-        .. "`moonclave help guide/upgrade`"
+      local text = "%s runs %s, which is too old to share a cluster with this program: "
+        .. "`moonclave help guide/upgrade` names the release to install first"
       add(report.problems, "release", text, member.id, member.version)
     end
   end
@@ -123,7 +123,7 @@ return function(cluster, timeout)
   local leader = cluster:ask_leader "status"
   check_members(report, leader, cluster:ask_leader "health")
   check_restart(report, cluster, status, leader)
-  if check_level(report, status) then
+  if check_level(report, status) and not channel.is_too_old(status.version or "") then
     local app, succeeded = replay(report, node, status)
     if app then
       check_app(report, node, app, succeeded)

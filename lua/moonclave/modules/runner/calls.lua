@@ -10,7 +10,7 @@
 --                                     run in, or for "space" to store its outcome
 --   state.served[action]              the time at which a worker last took a call of the action
 --   state.salt                        16 random hexadecimal digits, which the module includes in
---                                     its keys. State that 1.0.0-rc1 has created has none
+--                                     its keys. Data from queue version 1 or workflows 2 has none
 --
 -- The lane with the fewest leased calls is served first, so a group whose calls are slow does not
 -- collect the slots of the others. Ticket numbers only increase, and a lane gets a new ticket with

@@ -14,6 +14,10 @@ local shell = require "support.shell"
 
 local M = { it = proxied_cluster.it_with_old_nodes, program = proxied_cluster.old_program }
 
+---Like M.it, for a spec that also runs M.previous_program, which is 1.1.0.
+M.it_with_previous = proxied_cluster.it_with("1.0.0", "1.1.0")
+M.previous_program = proxied_cluster.previous_program
+
 ---The level to which `upgrade finalize` raises such a cluster.
 M.LEVEL = require("moonclave.channel").level_max
 
@@ -69,12 +73,16 @@ function methods:facts(name)
   )
 end
 
----Stops each node in turn, starts it with `program`, and waits until it has replayed its log.
+---Stops all nodes, because those of 1.0.0 share no cluster with this program. Then starts them with
+---`program`, and waits until they have replayed their logs.
 function methods:restart_with(program)
+  self:stop(table.unpack(self.names))
   for _, name in ipairs(self.names) do
-    self:stop(name)
     self.programs[name] = program
-    self:start(name)
+  end
+  self:start(table.unpack(self.names))
+
+  for _, name in ipairs(self.names) do
     cluster.eventually(name .. " has applied its log", function()
       local status = self:facts(name)
       return status.applied_index >= status.last_index

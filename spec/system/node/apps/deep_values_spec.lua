@@ -255,19 +255,20 @@ describe("at level 6", function()
   end)
 end)
 
-describe("at level 5, beside a node of 1.0.0,", function()
-  local old = releases.list()[2]
+describe("at level 5, beside a node of 1.1.0,", function()
+  local old = releases.list()[3]
   local it_with_release = programs.has_commit(old.commit) and cluster.it or pending
   local ADVICE = "24 .*upgrade finalize"
 
   it_with_release(
     "deep values are rejected until finalize, and connections stay open",
     function()
-      assert.equal("1.0.0", old.version)
+      assert.equal("1.1.0", old.version)
       local program_of = { n1 = cluster.program, n2 = programs.of_commit(old.commit) }
       local c <close> = cluster.started {
         nodes = 2,
         app = app.path,
+        flags = { "--initial-level=5" },
         wrap = function(_, name, _, words) return program_of[name], words end,
       }
       local function lead(node)

@@ -229,28 +229,28 @@ describe("moonclave.http #extra", function()
 end)
 
 describe("a deploy of an app that uses the option http2 #extra", function()
-  proxied_cluster.it_with_old_nodes("is stopped until every member knows it", function()
+  proxied_cluster.it_with_previous_nodes("is stopped until every member knows it", function()
     local app <close> = shell.folder()
     shell.write_files(app.path, { ["fsm.lua"] = FSM })
-    local program = proxied_cluster.old_program()
+    local program = proxied_cluster.previous_program()
     local c <close> = cluster.started {
       nodes = 1,
       app = app.path,
       wrap = function(_, _, _, arguments) return program, arguments end,
     }
     shell.write(app.path .. "/api.lua", (API:gsub("%(options%)", '{ url = "", http2 = true }')))
-    local function deploy()
-      return cluster.moonclave(
-        "deploy",
-        app.path,
-        "--yes",
-        "--addr=127.0.0.1:" .. c.nodes.n1.port
-      )
+    -- Until its release, this program has the version of the previous one.
+    local function deploy(version)
+      local script = [[require("moonclave.channel").version = %q
+        os.exit((require("moonclave.cli.main").main { words = { "deploy", %q, "--yes", %q } }))]]
+      local address = "--addr=" .. c:address "n1"
+      version = version or require("moonclave.channel").version
+      return cluster.moonclave("repl", address, "-e", script:format(version, app.path, address))
     end
 
-    local code, text = deploy()
+    local code, text = deploy "1.2.0"
     assert.equal(1, code, text)
-    assert.matches("api.lua:6: n1 runs 1.0.0, which rejects the option `http2`", text)
+    assert.matches("api.lua:6: n1 runs 1.1.0, which rejects the option `http2`", text)
 
     c:stop "n1"
     program, c.app = cluster.program, false

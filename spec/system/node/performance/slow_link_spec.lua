@@ -67,11 +67,11 @@ describe("a transfer that takes longer than the limit of silence #extra", functi
     end
   end
 
-  -- n1 sends `bytes` to n2 in `count` entries. That takes 16 seconds, and a silent connection would
+  -- n1 sends `bytes` to n2 in one entry. That takes 16 seconds, and a silent connection would
   -- be replaced within 10. With `hands_over`, n3 becomes the leader meanwhile, so that the transfer
   -- is between two followers, and Raft's messages give no sign of life.
   local function transfer(case)
-    local bytes, count = case.bytes or 112000, case.count or 1
+    local bytes = case.bytes or 112000
     local c <close> = proxied_cluster.new { old = case.old }
     proxied_cluster.start(c)
     -- A new leader sends several entries at a time only after the follower has acknowledged one.
@@ -84,9 +84,7 @@ describe("a transfer that takes longer than the limit of silence #extra", functi
     local accepted, wanted = link.accepted, connection.bytes + bytes
 
     link.bytes_per_second = bytes // 16
-    for i = 1, count do
-      assert.equal(200, c:http("n1", "PUT", "/kv/" .. i, ("x"):rep(bytes // count)).status)
-    end
+    assert.equal(200, c:http("n1", "PUT", "/kv/1", ("x"):rep(bytes)).status)
     if case.hands_over then proxied_cluster.lead(c, "n3") end
     cluster.eventually(
       "the transfer has ended",
@@ -105,14 +103,15 @@ describe("a transfer that takes longer than the limit of silence #extra", functi
     cluster.all(bodies)
   end
 
-  proxied_cluster.it_with_old_nodes("is not cut off, also beside a node of 1.0.0", function()
-    transfer_all {
-      { hands_over = true },
-      { bytes = 400000 }, -- more than the proxy's socket holds, so its TCP window closes
-      { old = { "n2" } },
-      { old = { "n2" }, hands_over = true },
-      { old = { "n2" }, hands_over = true, count = 7 }, -- no single frame counts as large
-      { old = { "n1" }, hands_over = true },
-    }
-  end)
+  proxied_cluster.it_with_previous_nodes(
+    "is not cut off, also beside a node of 1.1.0",
+    function()
+      transfer_all {
+        { hands_over = true },
+        { bytes = 400000 }, -- more than the proxy's socket holds, so its TCP window closes
+        { old = { "n2" }, hands_over = true },
+        { old = { "n1" }, hands_over = true },
+      }
+    end
+  )
 end)

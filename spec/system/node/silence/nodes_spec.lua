@@ -36,13 +36,16 @@ describe("a connection between nodes #extra", function()
     assert.equal(1, number(c, "n2", "snapshots_installed"))
   end)
 
-  proxied_cluster.it_with_old_nodes("is replaced if it leads to a node of 1.0.0", function()
-    local c <close> = proxied_cluster.new { old = { "n2" } }
-    proxied_cluster.start(c)
-    proxied_cluster.link(c, "n1", "n2"):silence "swallowed"
-    put(c, "n1", "1")
-    c:catch_up "n2"
-  end)
+  proxied_cluster.it_with_previous_nodes(
+    "is replaced if it leads to a node of 1.1.0",
+    function()
+      local c <close> = proxied_cluster.new { old = { "n2" } }
+      proxied_cluster.start(c)
+      proxied_cluster.link(c, "n1", "n2"):silence "swallowed"
+      put(c, "n1", "1")
+      c:catch_up "n2"
+    end
+  )
 
   cluster.it("is replaced before the limit of silence if its packets are lost", function()
     local c <close> = proxied_cluster.new { nodes = 2 }

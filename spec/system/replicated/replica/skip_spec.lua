@@ -3,8 +3,6 @@
 local blocked = require "support.faults.blocked"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
-local programs = require "support.compatibility.upgrades.programs"
-local releases = require "support.compatibility.releases"
 
 local EXIT_UNAVAILABLE = 3
 
@@ -225,28 +223,6 @@ describe("`repair skip` #extra", function()
 
     b:halt_by_kills "n1"
     assert.matches("That write is then lost", expect.exit(0, b:skip(index, "--force")))
-    assert.is_false(b:await_agreement "a")
-  end)
-
-  local old = releases.list()[2]
-  local it_with_release = programs.has_commit(old.commit) and cluster.it or pending
-
-  it_with_release("needs --force, and stops nothing before, if a member runs 1.0.0", function()
-    assert.equal("1.0.0", old.version)
-    local b <close> = blocked.new { programs = { n3 = programs.of_commit(old.commit) } }
-    b:close_gate "a"
-    b:send("put", "a")
-    local index = b:await_named("n1", "n2")
-    assert.matches(
-      "n3: it runs 1.0.0, which cannot be",
-      expect.exit(1, b:skip(index, "--force"))
-    )
-    b:halt_by_kills "n3"
-    assert.matches("n3: it runs 1.0.0.*add %-%-force", expect.exit(1, b:skip(index)))
-    assert.is_falsy(b.c.nodes.n1.process.exited or b.c.nodes.n2.process.exited)
-
-    b:supervise()
-    expect.exit(0, b:skip(index, "--force"))
     assert.is_false(b:await_agreement "a")
   end)
 end)

@@ -32,10 +32,18 @@ local function add(c, id)
 end
 
 -- Returns an upgraded cluster in which 1 was added, its leader, and the list of its followers.
-local function upgraded()
+-- With `previous`, the cluster is first finalized with that program.
+local function upgraded(previous)
   local flags = { "--election-timeout-ms=400" }
   local c = from_1_0.cluster { fsm = APP, wrap = shim.wrap, flags = flags }
   add(c, 1)
+  if previous then
+    c:restart_with(previous)
+    cluster.eventually(
+      "the previous release has finalized",
+      function() return c:run(previous, "upgrade", "finalize", "--yes") == 0 end
+    )
+  end
   c:restart_with(c.new)
   local leader = c:leader()
   return c, leader, c:others(leader)
@@ -106,28 +114,31 @@ describe("finalize loses nothing if the leader dies", function()
     end
   )
 
-  from_1_0.it("with the only copy of the entry, and returns with 1.0.0", function()
-    local c <close>, leader, followers = upgraded()
-    -- The followers write nothing more while they wait for the sync of this command.
-    set_disks(c, followers, { sync_ms = STALLED_MS })
-    append(c, { leader, table.unpack(followers) }, function() send_add(c, leader, 2) end)
-    append(c, { leader }, finalize_at(c, leader))
-    c:kill(table.unpack(c.names))
-    set_disks(c, followers, {})
-    c:start(table.unpack(followers))
-    add(c, 4)
+  from_1_0.it_with_previous(
+    "with the only copy of the entry, and returns with 1.1.0",
+    function()
+      local c <close>, leader, followers = upgraded(from_1_0.previous_program())
+      -- The followers write nothing more while they wait for the sync of this command.
+      set_disks(c, followers, { sync_ms = STALLED_MS })
+      append(c, { leader, table.unpack(followers) }, function() send_add(c, leader, 2) end)
+      append(c, { leader }, finalize_at(c, leader))
+      c:kill(table.unpack(c.names))
+      set_disks(c, followers, {})
+      c:start(table.unpack(followers))
+      add(c, 4)
 
-    -- On a busy machine, a follower may have written both entries at once.
-    if c:facts(c:leader()).level == 5 then
-      c.programs[leader] = c.old
+      -- On a busy machine, a follower may have written both entries at once.
+      if c:facts(c:leader()).level == 6 then
+        c.programs[leader] = from_1_0.previous_program()
+        c:start(leader)
+        c:catch_up(leader)
+        c:stop(leader)
+      end
+      c.programs[leader] = c.new
       c:start(leader)
-      c:catch_up(leader)
-      c:stop(leader)
+      finish(c)
     end
-    c.programs[leader] = c.new
-    c:start(leader)
-    finish(c)
-  end)
+  )
 
   from_1_0.it(
     "after the entry is applied, but before any node has its snapshot #deep",

@@ -111,7 +111,7 @@ describe("a cluster that begins at level 5", function()
 end)
 
 describe("upgrade finalize stops before its dry run", function()
-  local old = releases.list()[2]
+  local old = releases.list()[3]
   local it_with_release = programs.has_commit(old.commit) and cluster.it or pending
 
   local function finalize(c, name)
@@ -119,8 +119,8 @@ describe("upgrade finalize stops before its dry run", function()
     return expect.exit(1, cluster.moonclave("upgrade", "finalize", "--yes", address))
   end
 
-  it_with_release("if a follower runs 1.0.0, even if that follower is asked", function()
-    assert.equal("1.0.0", old.version)
+  it_with_release("if a follower runs 1.1.0, even if that follower is asked", function()
+    assert.equal("1.1.0", old.version)
     local program_of = { n1 = cluster.program, n2 = programs.of_commit(old.commit) }
     local c <close> = cluster.started {
       nodes = 2,

@@ -54,6 +54,11 @@ from_1_0.it(
     local c <close> = from_1_0.cluster { nodes = 1, fsm = UNSAFE }
     add_rows(c)
     c:must(c.old, "backup", c:path "old.backup")
+    assert.matches(
+      "n1 runs 1.0.0, which is too old",
+      expect.exit(1, c:run(c.new, "upgrade", "check"))
+    )
+    c:restart_with(OLD)
     assert.matches(FINDING, expect.exit(1, c:run(c.new, "upgrade", "check")))
     c:restart_with(c.new)
     assert.matches(FINDING, expect.exit(1, c:run(c.new, "upgrade", "finalize", "--yes")))
@@ -101,8 +106,18 @@ from_1_0.it(
     end
 
     add_rows(c)
-    restart("n1", c.new)
+
+    -- A rolling upgrade from 1.0.0 goes through 1.1.0, and a node that has skipped it says so.
+    c:stop "n1"
+    c.programs.n1 = c.new
+    c:launch "n1"
+    cluster.eventually(
+      "n1 rejects n2",
+      function() return c:log("n1"):find "n2 runs 1%.0%.0, [^\n]*every node to 1%.1%.0 first" end
+    )
+    restart("n1", OLD)
     restart("n2", OLD)
+    restart("n1", c.new)
     assert.matches("now at level 6", finalize())
     assert.matches(
       "n2 runs a release",

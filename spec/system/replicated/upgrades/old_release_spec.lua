@@ -169,6 +169,9 @@ describe("a backup", function()
         expect_rejection(cluster.execute(c.old, { "restore", "--verify", path }))
         expect_rejection(cluster.execute(c.old, { "export", "--backup", path }))
         expect_rejection(earlier:run(c.old, "restore", path, "--yes", "--force"))
+      end
+      earlier:restart_with(c.new)
+      for _, path in ipairs { backups .. "/plain", backups .. "/documents" } do
         local text = expect.exit(1, earlier:run(c.new, "restore", path, "--yes", "--force"))
         assert.matches(NEEDS .. ", the cluster runs level 5", text)
       end
@@ -185,26 +188,33 @@ describe("a backup", function()
     end
   )
 
-  from_1_0.it("of the newest level fails its dry run on an empty cluster of 1.0.0", function()
-    local c <close> = started()
-    local path = c:path "documents"
-    c:restart_with(c.new)
-    c:finalize()
-    use_level_6(c)
-    c:must(c.new, "backup", path)
+  from_1_0.it_with_previous(
+    "of the newest level fails its dry run on an empty cluster of 1.1.0",
+    function()
+      local c <close> = started()
+      local path = c:path "documents"
+      c:restart_with(c.new)
+      c:finalize()
+      use_level_6(c)
+      c:must(c.new, "backup", path)
 
-    local empty <close> = from_1_0.cluster { nodes = 1, app = false }
-    await_leader(empty)
-    local text = expect.exit(1, empty:run(c.new, "restore", path, "--dry-run"))
-    assert.matches(NEEDS .. ", the cluster would begin at level 5", text)
+      local empty <close> = from_1_0.cluster { nodes = 1, app = false }
+      await_leader(empty)
+      empty:stop "n1"
+      empty.programs.n1 = from_1_0.previous_program()
+      empty:launch()
+      await_leader(empty)
+      local text = expect.exit(1, empty:run(c.new, "restore", path, "--dry-run"))
+      assert.matches(NEEDS .. ", the cluster would begin at level 6", text)
 
-    empty:stop "n1"
-    empty.programs.n1 = c.new
-    empty:launch()
-    await_leader(empty)
-    empty:must(c.new, "restore", path, "--yes")
-    assert.equal("ad: a d12", contents(empty))
-  end)
+      empty:stop "n1"
+      empty.programs.n1 = c.new
+      empty:launch()
+      await_leader(empty)
+      empty:must(c.new, "restore", path, "--yes")
+      assert.equal("ad: a d12", contents(empty))
+    end
+  )
 end)
 
 -- That export would have each document as a string. 1.0.0's import takes such a file for valid, so
@@ -212,7 +222,7 @@ end)
 from_1_0.it("1.0.0 cannot export a finalized cluster, whose documents it misreads", function()
   local c <close> = started()
   local path = c:path "export.jsonl"
-  c:must(c.new, "export", path)
+  assert.matches("runs 1.0.0, which is too old", expect.exit(1, c:run(c.new, "export", path)))
   c:restart_with(c.new)
   c:must(c.old, "export", path)
   local before = shell.read(path)

@@ -316,12 +316,12 @@ describe("backup, the dry run of a deploy and restore work", function()
     expect_letter(c, c.names, "b")
   end
 
-  proxied_cluster.it_with_old_nodes(
-    "with this tool and nodes of 1.0.0",
+  proxied_cluster.it_with_previous_nodes(
+    "with this tool and nodes of 1.1.0",
     function() check(cluster.program, { "n1", "n2", "n3" }) end
   )
-  proxied_cluster.it_with_old_nodes(
-    "with the tool of 1.0.0 and these nodes",
-    function() check(proxied_cluster.old_program()) end
+  proxied_cluster.it_with_previous_nodes(
+    "with the tool of 1.1.0 and these nodes",
+    function() check(proxied_cluster.previous_program()) end
   )
 end)

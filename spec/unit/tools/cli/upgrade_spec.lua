@@ -257,8 +257,8 @@ describe("the check of a cluster whose level this program does not run", functio
       local function problems(version)
         return text_of(report_for(0, 0, { id = "n1", version = version }).problems)
       end
-      assert.matches("release: n1 runs 1.0.0%-rc2, which is too old", problems "1.0.0-rc2")
-      for _, version in ipairs { "1.0.0", "1.1.0-rc1" } do
+      assert.matches("release: n1 runs 1.0.0, which is too old", problems "1.0.0")
+      for _, version in ipairs { "1.1.0", "1.2.0-rc1" } do
         assert.not_matches("too old", problems(version))
       end
     end

@@ -170,7 +170,7 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     }
 
     switch (frame->type) {
-    case WIRE_ALIVE: incoming->silence.sends_alive = true; return true;
+    case WIRE_ALIVE: return true;
     case WIRE_FORWARD:
         host_forwarded(host, &incoming->from, frame->forward.request_id, &frame->forward.request);
         return true;
@@ -301,26 +301,14 @@ bool incoming_send(struct node *node, const struct raft_id *id, const struct wir
     return true;
 }
 
-/* A node of 1.0.0 sends nothing on an idle connection. Its newest connection is therefore kept for
- * as long as the node answers on the connection in the other direction. */
-static bool may_be_idle(const struct incoming *incoming)
-{
-    return !incoming->silence.sends_alive &&
-           incoming == newest_from(incoming->node, &incoming->id) &&
-           peers_connected(incoming->node, &incoming->id);
-}
-
 void incoming_check_silence(struct node *node)
 {
     for (struct incoming *at = LIST_FIRST(&node->peers->incoming), *next; at != NULL; at = next) {
         next = LIST_NEXT(at, link);
-        if (may_be_idle(at)) {
-            at->silence.ms = 0;
-        } else if (silence_is_too_long(node, &at->silence, 0)) {
+        if (silence_is_too_long(node, &at->silence))
             closed(at, "nothing arrives on it");
-        } else if (at->silence.sends_alive) {
+        else if (at->accepted)
             silence_write_alive(at->stream);
-        }
     }
 }
 

@@ -14,14 +14,6 @@
 #include <stdio.h>
 #include <string.h>
 
-/* A node of 1.0.0 gives no sign of life except its responses to hellos, which wait behind the data
- * on a slow link. It is therefore sent a hello after every HELLO_EVERY_BYTES. No hello can
- * interrupt a frame, so the connection may be silent for longer while a larger frame is on its way.
- */
-#define HELLO_EVERY_BYTES 16384
-#define EXTRA_MS_PER_MIB  40000 /* for each MiB, or part of it, of the largest frame */
-#define MIB               1048576
-
 /* ---- sending ---- */
 
 static struct outgoing *peers_find(struct peers *peers, const struct raft_id *id)
@@ -56,41 +48,11 @@ bool peers_is_behind(void *context, const struct raft_id *id)
            net_stream_queued(peer->stream) > node->options->settings.peer_queue_bytes_max / 8;
 }
 
-static void ask_for_hello(struct outgoing *peer)
-{
-    peers_write_hello(peer->node, net_stream_output(peer->stream));
-    peer->hellos_unanswered++;
-    peer->bytes_since_hello = 0;
-}
-
-/* Once all hellos are answered, only the frames after the last one can still be on their way. */
-static void count_response(struct outgoing *peer)
-{
-    if (peer->hellos_unanswered > 0) peer->hellos_unanswered--;
-    if (peer->hellos_unanswered == 0 && peer->largest_frame_bytes > peer->bytes_since_hello)
-        peer->largest_frame_bytes = peer->bytes_since_hello;
-}
-
-static void write_between_hellos(struct outgoing *peer, const struct wire_frame *frame)
-{
-    if (peer->bytes_since_hello >= HELLO_EVERY_BYTES) ask_for_hello(peer);
-
-    struct buffer *out = net_stream_output(peer->stream);
-    size_t before = out->size;
-    wire_encode(frame, out);
-    size_t size = out->size - before;
-    peer->bytes_since_hello += size;
-    if (size > peer->largest_frame_bytes) peer->largest_frame_bytes = size;
-}
-
 bool peers_send_frame(struct node *node, const struct raft_id *to, const struct wire_frame *frame)
 {
     struct outgoing *peer = peers_find(node->peers, to);
     if (peer == NULL || !peer->ready || !can_queue(peer)) return false;
-    if (peer->silence.sends_alive)
-        wire_encode(frame, net_stream_output(peer->stream));
-    else
-        write_between_hellos(peer, frame);
+    wire_encode(frame, net_stream_output(peer->stream));
     return true;
 }
 
@@ -157,7 +119,7 @@ void peers_resend_hello(struct node *node)
         /* A peer that has not answered the first hello yet also gets the new hello, because the
          * first is out of date. */
         struct outgoing *peer = peers->outgoing[i];
-        if (peer->stream != NULL) ask_for_hello(peer);
+        if (peer->stream != NULL) peers_write_hello(node, net_stream_output(peer->stream));
     }
     incoming_resend_hello(node);
 }
@@ -205,7 +167,6 @@ static void disconnect(struct outgoing *peer)
     peer->stream = NULL;
     peer->ready = false;
     peer->silence = (struct silence){0};
-    peer->hellos_unanswered = peer->bytes_since_hello = peer->largest_frame_bytes = 0;
 }
 
 /* Closes the connection of a hint if its address belongs to a node that is already connected,
@@ -357,15 +318,12 @@ static bool frame_received(void *context, const struct wire_frame *frame, struct
     if (peer->ready && wire_is_message(frame->type))
         return peers_receive(peer->node, &peer->from, frame, error);
     if (frame->type == WIRE_HELLO) {
-        count_response(peer);
         hello_received(context, &frame->hello);
     } else if (frame->type == WIRE_HELLO_REJECTED) {
         rejected(context, frame);
     } else if (frame->type == WIRE_SEEN && peer->ready) {
         seen_received(peer->node, frame);
-    } else if (frame->type == WIRE_ALIVE && peer->ready) {
-        peer->silence.sends_alive = true;
-    } else {
+    } else if (frame->type != WIRE_ALIVE || !peer->ready) {
         error_set(error, ERROR_BAD_REQUEST,
                   "it sent a message on a connection that only this node may use");
         return false;
@@ -437,12 +395,6 @@ static struct outgoing *outgoing_new(struct node *node, const struct host_peer *
 
 /* ---- silent connections ---- */
 
-static uint64_t extra_silence_ms(const struct outgoing *peer)
-{
-    if (peer->silence.sends_alive || peer->largest_frame_bytes <= HELLO_EVERY_BYTES) return 0;
-    return (peer->largest_frame_bytes - HELLO_EVERY_BYTES + MIB - 1) / MIB * EXTRA_MS_PER_MIB;
-}
-
 /* Lost packets are noticed sooner than other silence. After a partition has healed, a new
  * connection is faster than the retransmissions of an old one. */
 static bool loses_packets(const struct outgoing *peer)
@@ -460,12 +412,10 @@ void outgoing_check_silence(struct node *node)
 
         if (loses_packets(peer))
             closed(peer, "connection timed out");
-        else if (silence_is_too_long(node, &peer->silence, extra_silence_ms(peer)))
+        else if (silence_is_too_long(node, &peer->silence))
             drop_connection(peer, LOG_LEVEL_WARN, "it has stopped answering; connecting again");
-        else if (peer->silence.sends_alive)
-            silence_write_alive(peer->stream);
         else
-            ask_for_hello(peer);
+            silence_write_alive(peer->stream);
     }
 }
 

@@ -26,9 +26,6 @@
  * Both ends therefore send an ALIVE frame after their first hello and then at regular intervals,
  * and close a connection on which nothing arrives (silence.c). A long transfer is not cut off: its
  * receiver sees the data, and its sender sees the ALIVE frames in the idle direction.
- *
- * A node of 1.0.0 skips ALIVE frames and sends none, so it is sent hellos, which it answers. It
- * does not replace its own connections when they go silent.
  */
 #ifndef MOONCLAVE_NODE_PROCESS_PEER_PEERS_H
 #define MOONCLAVE_NODE_PROCESS_PEER_PEERS_H
@@ -50,8 +47,7 @@ struct frames {
 
 /* What one end of a connection has heard from the other end. Initially zero. */
 struct silence {
-    uint64_t ms;      /* how long nothing has arrived, in whole intervals between checks */
-    bool sends_alive; /* an ALIVE frame has arrived, so the other node is newer than 1.0.0 */
+    uint64_t ms; /* how long nothing has arrived, in whole intervals between checks */
 };
 
 struct outgoing {
@@ -65,8 +61,6 @@ struct outgoing {
     struct identity from;      /* the identity in its last accepted hello */
     struct frames frames;
     struct silence silence;
-    /* These estimate which data a node of 1.0.0 may still be receiving. */
-    size_t hellos_unanswered, bytes_since_hello, largest_frame_bytes;
     bool ready; /* its hello was accepted: messages may be sent */
     bool failed_before;
     /* After a change of secret, the connection `next` replaces this one as soon as it is ready. */
@@ -126,9 +120,8 @@ void silence_start_checks(struct peers *peers);
 /* These close the connections that have been silent for too long, and write to the others. */
 void incoming_check_silence(struct node *node);
 void outgoing_check_silence(struct node *node);
-/* Counts one check of a connection. Returns true if nothing has arrived on it for the usual limit
- * plus `extra_ms`. */
-bool silence_is_too_long(const struct node *node, struct silence *silence, uint64_t extra_ms);
+/* Counts one check of a connection. Returns true if nothing has arrived on it for too long. */
+bool silence_is_too_long(const struct node *node, struct silence *silence);
 void silence_write_alive(struct net_stream *stream);
 
 /* ---- frames.c: a stream as a sequence of frames ---- */

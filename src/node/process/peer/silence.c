@@ -26,11 +26,11 @@ void silence_start_checks(struct peers *peers)
     uv_timer_start(&peers->silence_timer, check, CHECK_INTERVAL_MS, CHECK_INTERVAL_MS);
 }
 
-bool silence_is_too_long(const struct node *node, struct silence *silence, uint64_t extra_ms)
+bool silence_is_too_long(const struct node *node, struct silence *silence)
 {
     uint64_t limit_ms = LIMIT_TIMEOUTS * node->options->settings.election_timeout_ms;
     if (limit_ms < LIMIT_MS_MIN) limit_ms = LIMIT_MS_MIN;
-    if (silence->ms >= limit_ms + extra_ms) return true;
+    if (silence->ms >= limit_ms) return true;
     silence->ms += CHECK_INTERVAL_MS;
     return false;
 }

@@ -1,6 +1,7 @@
 -- A skip is safe only if no member has ever applied the entry, and none still can. This command
 -- therefore proposes it only after every member has agreed to halt before the entry, in one round
 -- of requests. src/node/host/entries/skip.c has the members' side.
+local check_release = require "moonclave.cli.cluster".check_release
 local errors = require "moonclave.base.errors"
 local flags = require "moonclave.cli.shell.flags"
 local prompt = require "moonclave.base.prompt"
@@ -24,33 +25,15 @@ local TIMERS_WAIT = "Timers that were due at that entry have not run, including 
 
 -- ---- asking the members ----
 
--- A node of 1.0.0 cannot be asked to halt, and does not tell what it applied before its restart.
-local function response_of_old_release(status, index)
-  if status.applied_index >= index then return { refusal = "it has applied that entry" } end
-  if status.halted_at == index then
-    return {
-      halts = true,
-      risk = "it runs 1.0.0, which does not tell what it has applied before",
-    }
-  end
-  return {
-    obstacle = "it runs 1.0.0, which cannot be asked to halt. Upgrade or stop it, or kill it twice "
-      .. "while it is running the entry",
-  }
-end
-
 -- Sends the action `halt` to a member. Returns its result, or a table with one of these texts:
 --   refusal   why the member will never agree
---   obstacle  why the member, which responds, cannot agree now
 --   absence   why the member has not responded
 local function ask(cluster, member, arguments)
   local where = { address = member.current_address or member.address, timeout = RESPONSE_S }
   local status, err = cluster.client:rpc("status", nil, where)
   if not status then return { absence = "it cannot be asked: " .. err.message } end
   if status.id ~= member.id then return { absence = "another node has its address" } end
-  if not status.halt_requested_at then
-    return response_of_old_release(status, arguments.index)
-  end
+  check_release(status)
 
   local result
   result, err = cluster.client:admin("halt", arguments, where)
@@ -109,12 +92,11 @@ end
 -- Raises an error if the entry should not be skipped. Otherwise returns a line for each member that
 -- needs --force, and the set of those members.
 local function review(cluster, members, responses, index, force)
-  local refusing, hindered = any(responses, "refusal"), any(responses, "obstacle")
+  local refusing = any(responses, "refusal")
   -- Members may still be halted by an earlier run of this command.
   if refusing then
     fail_refused(cluster, any(responses, "halts") and members or {}, index, refusing)
   end
-  if hindered then fail("conflict", "not done: %s: %s", hindered.id, hindered.obstacle) end
   if not any(responses, "halts") and not any(responses, "running") then
     local absent = any(responses, "absence")
     fail(
@@ -166,9 +148,7 @@ local function try_round(cluster, status, index, forced)
   if any(responses, "skipped") then return true end
 
   for _, response in ipairs(responses) do
-    -- A member that has returned to 1.0.0 during this command names a risk, but cannot refuse.
-    response.refusal = response.refusal or not forced[response.id] and response.risk
-    response.obstacle = response.obstacle or not forced[response.id] and response.absence
+    response.obstacle = not forced[response.id] and response.absence
   end
   local refusing, hindered = any(responses, "refusal"), any(responses, "obstacle")
   if refusing then fail_refused(cluster, status.configuration, index, refusing) end
@@ -245,9 +225,8 @@ minute before a power loss, so let nodes finish their replay after one.
 
 After a skipped deploy, or step of a fill or an index, you have a minute to deploy a corrected app.
 
---force is needed if a member does not respond, runs 1.0.0, was removed, or has applied the entry
-earlier and now crashes on it. It can lose an acknowledged write, and change the results of later
-commands.
+--force is needed if a member does not respond, was removed, or has applied the entry earlier and
+now crashes on it. It can lose an acknowledged write, and change the results of later commands.
 
   moonclave repair skip 4711 --addr 127.0.0.1:5001
 ]],

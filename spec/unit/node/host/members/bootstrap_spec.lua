@@ -406,7 +406,7 @@ describe("an unknown node", function()
         text
       )
     end
-    for _, version in ipairs { "0.10.0", "1.0.0-rc1", "1.0.0-rc2" } do
+    for _, version in ipairs { "0.10.0", "1.0.0-rc1", "1.0.0", "1.0.1", "1.1.0-rc1" } do
       local _, code, text = w:hello("n2", "n1", { version = version })
       assert.are.equal("version", code)
       assert.matches(
@@ -416,7 +416,7 @@ describe("an unknown node", function()
         true
       )
     end
-    for _, version in ipairs { "1.0.0", "1.1.0", "1.2.0-rc1", "1.10.0", "10.0.0" } do
+    for _, version in ipairs { "1.1.0", "1.1.1", "1.2.0-rc1", "1.10.0", "10.0.0" } do
       assert.is_nil(say { version = version })
     end
     assert.are.equal("bad_request", say { incarnation = 0 })
