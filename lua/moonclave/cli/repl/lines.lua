@@ -268,8 +268,8 @@ function M.inputs(source)
       taken = taken + 1
       lines[#lines + 1], arrived[taken] = arrived[taken], nil
       local may_end = not (is_open and is_open(lines[#lines])) and taken >= last
-      local text = may_end and table.concat(lines, "\n")
-      local is_finished = text and reader.finished(text, true)
+      local text = may_end and table.concat(lines, "\n") or ""
+      local is_finished = may_end and reader.finished(text, true)
       if is_finished and ends_with(text, "return") and reader.kind(text) == "result" then
         last = math.maxinteger -- To Lua, all that follows is the value to return.
       elseif is_finished then
