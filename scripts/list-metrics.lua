@@ -28,5 +28,5 @@ local function rewrite(page, heading, is_debug)
   assert(output:write(text))
 end
 
-rewrite("src/guide/reference/monitoring.md", "Metrics", false)
-rewrite("src/guide/appendix/monitoring-tools.md", "Debug metrics", true)
+rewrite("src/guide/monitoring.md", "Metrics", false)
+rewrite("src/guide/monitoring-tools.md", "Debug metrics", true)

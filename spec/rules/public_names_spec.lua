@@ -42,7 +42,7 @@ local function shown_code()
     if path:find "%.lua$" then
       local is_check = path:find "^examples/[^/]+/spec/" and not path:find "_spec%.lua$"
       if not is_check then table.insert(texts, shell.read(path)) end
-    elseif not path:find "/appendix/" then
+    else
       for block in shell.read(path):gmatch "```lua[^\n]*(.-)```" do
         table.insert(texts, block)
       end

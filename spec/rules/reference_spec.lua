@@ -69,14 +69,6 @@ local STOCK = shell.must(
 )
 
 describe("the guide's reference", function()
-  it("is up to date with the annotations", function()
-    local path = "src/guide/reference/lua-api.md"
-    assert(
-      reference.page "lua/moonclave" == shell.read(path),
-      path .. " is old: run `make reference`"
-    )
-  end)
-
   -- The sandbox cannot be listed. So a script tries each name of Lua, and each word in quotes in
   -- the sandbox's source.
   it("lists exactly the names in the sandbox", function()

@@ -76,7 +76,7 @@ describe("the table of remedies", function()
   end)
 
   it("equals the table in the guide's reference", function()
-    local page = shell.read "src/guide/reference/monitoring.md"
+    local page = shell.read "src/guide/monitoring.md"
     local written, real = {}, listed "codes"
     for code, name in pairs(listed "module_codes") do
       real["MODULE." .. code] = name
@@ -94,7 +94,7 @@ describe("the table of remedies", function()
     for _, remedy in ipairs(remedies.LIST) do
       names[remedy.name] = true
     end
-    local page = shell.read "src/guide/howto/troubleshoot.md"
+    local page = shell.read "src/guide/troubleshoot.md"
     assert.same(names, add_matches({}, page, "\n### ([%l_]+)\n"))
   end)
 end)

@@ -4,7 +4,7 @@
 local public_names = require "support.source.public_names"
 local shell = require "support.shell"
 
-local PATH = "src/guide/reference/stability.md"
+local PATH = "src/guide/stability.md"
 local PAGE = shell.read(PATH)
 
 -- Returns "stable" or "unstable" for each name in the page's table of this subject.

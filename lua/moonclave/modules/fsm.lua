@@ -1,7 +1,7 @@
 -- The beginning of every app: `local fsm = require "moonclave.fsm" { version = 1 }`. This file runs
 -- in the state machine, and is deployed with the app. When fsm.lua has returned, the host calls
 -- __assemble (src/replicated/fsm/load.c), which adds the commands, queries and tables of the app's
--- modules (guide/reference/modules.md) to its own. If the app has no modules, the host calls its
+-- modules (guide/modules.md) to its own. If the app has no modules, the host calls its
 -- migrate and rollback functions directly, and the state has only the app's own keys.
 -- luacheck: read globals debug.getinfo
 local failures = require "moonclave.failures"

@@ -1,5 +1,5 @@
 -- Resolves the declared access and api.access into one rule for each command, query and route of an
--- app. guide/reference/security.md describes them, and the node enforces the result
+-- app. guide/security.md describes them, and the node enforces the result
 -- (src/node/server/connections.c).
 local Rule = require "moonclave.worker.rule"
 local objection = require "moonclave.sandbox.access".objection

@@ -40,7 +40,7 @@ local function http(method, target, headers, body)
   return format:format(method, target, lines, length) .. (body or "")
 end
 
--- Returns a row whose requests count against user_rate_max, as guide/reference/security.md says.
+-- Returns a row whose requests count against user_rate_max, as guide/security.md says.
 local function charged(name, expect, method, target, headers, body, inflated)
   local header_bytes = #table.concat(headers or {}, "\r\n")
   local extra = math.min((#target + #(inflated or body or "")) // 1024, 64)

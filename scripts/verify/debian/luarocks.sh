@@ -9,6 +9,6 @@ echo 'ann ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/ann
 mv /source /home/ann/moonclave
 chown -R ann: /home/ann
 
-sed -n '/^## Install with LuaRocks/,/^```$/s/^\$ //p' /guide/howto/install.md >/tmp/commands
+sed -n '/^## Install with LuaRocks/,/^```$/s/^\$ //p' /guide/install.md >/tmp/commands
 grep -q '^luarocks install' /tmp/commands
 exec su - ann -c 'cd moonclave && bash -ev /tmp/commands'

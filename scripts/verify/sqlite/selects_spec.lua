@@ -68,7 +68,7 @@ end)
 
 describe("the SELECTs of the documents", function()
   local count = 0
-  for _, page in ipairs(shell.lines(shell.must "ls README.md src/guide/*/*.md examples/*/*.md")) do
+  for _, page in ipairs(shell.lines(shell.must "ls README.md src/guide/*.md examples/*/*.md")) do
     for _, statement in ipairs(statements_of(page)) do
       count = count + 1
       it(("run, in %s: %s"):format(page, (statement:gsub("%s+", " "))), function()

@@ -1,4 +1,4 @@
--- A new level only adds, accepts more and charges less (src/guide/reference/stability.md).
+-- A new level only adds, accepts more and charges less (src/guide/stability.md).
 local channel = require "moonclave.channel"
 local measure = require "rules.behaviour.measure"
 local releases = require "support.compatibility.releases"

@@ -1,7 +1,7 @@
 -- Ajv, a validator of JSON Schema, judges random bodies for random types by the node's OpenAPI
 -- description. It must accept exactly the bodies that the node accepts, and all of its responses.
 --
--- The bodies leave out what the node accepts beyond the description (guide/reference/clients.md):
+-- The bodies leave out what the node accepts beyond the description (guide/clients.md):
 -- numbers and booleans as text, {"$bytes": ...} for a string, and in a command, [] for an object
 -- and {} for a list, because a client in Lua has only one empty table.
 local depth = require "support.depth"

@@ -49,7 +49,7 @@ local READ_ONLY = { health = true, status = true, events = true }
 local UNITS = { us = "", ms = "", s = "", bytes = "", kB = "", MB = "" }
 
 -- Returns the path of a topic of the guide, such as "http".
-function reader.path(topic) return (shell.must("ls src/guide/*/%s.md", topic):gsub("\n", "")) end
+function reader.path(topic) return ("src/guide/%s.md"):format(topic) end
 
 function reader.new(folder)
   local self =

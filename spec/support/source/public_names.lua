@@ -1,5 +1,5 @@
 -- Collects Moonclave's public names for spec/rules/public_names.txt, which `make reference` writes.
--- A line is `KIND STABILITY NAME`. src/guide/reference/stability.md defines the stabilities. Each
+-- A line is `KIND STABILITY NAME`. src/guide/stability.md defines the stabilities. Each
 -- name has an *owner*, which is "host" or a shipped module, and the file has a section for each.
 --
 -- The Lua names come from their annotations. A name is unstable if its description, or that of its
@@ -18,7 +18,7 @@ local M = { PATH = "spec/rules/public_names.txt" }
 
 local HEAD = [[
 # Every public name of Moonclave: KIND STABILITY NAME. `make reference` writes this file.
-# src/guide/reference/stability.md says what is promised for a stable name.
+# src/guide/stability.md says what is promised for a stable name.
 ]]
 
 local META = "lua/moonclave/kit/meta/"
@@ -116,7 +116,7 @@ return names]]
 ---Returns the guide's arguments of a worker's command `work`, each with true if it is unstable.
 function M.work_arguments()
   local arguments = {}
-  local text = shell.read "src/guide/reference/actions.md":match "\n### Taking calls\n(.-)\n#"
+  local text = shell.read "src/guide/actions.md":match "\n### Taking calls\n(.-)\n#"
   for name, description in text:gmatch "\n| `([%w_]+)` |([^\n]*)" do
     arguments[name] = description:find "^ Unstable%." ~= nil
   end
@@ -140,7 +140,7 @@ end
 
 -- The guide's tables describe what a module can define, and the fields that its ctx adds.
 local function add_module_interface(add)
-  local text = shell.read "src/guide/reference/modules.md":match "\n## The module interface\n.*"
+  local text = shell.read "src/guide/modules.md":match "\n## The module interface\n.*"
   for names, description in text:gmatch "\n| (`[^|]*`) |([^\n]*)" do
     for name in names:gsub(" in .*", ""):gmatch "`([%w_.]+)" do
       add("module-interface", description:find "^ Unstable%.", name)
@@ -168,7 +168,7 @@ end
 
 -- Returns the shipped modules that report each code, according to the guide's table.
 local function owners_of_module_codes()
-  local owners, page = {}, shell.read "src/guide/reference/modules.md"
+  local owners, page = {}, shell.read "src/guide/modules.md"
   local text = page:match "\n## Problems of the shipped modules\n(.-)\n#"
   for modules, code in text:gmatch "\n| ([%a, ]+) | `([%l_]+)` |" do
     owners[code] = owners[code] or {}
@@ -199,7 +199,7 @@ end
 
 -- spec/system/tools/cli/guide_spec.lua compares these tables of the guide with the server's.
 local function add_routes(add)
-  for _, page in ipairs { "reference/http", "appendix/unstable-routes" } do
+  for _, page in ipairs { "http", "unstable-routes" } do
     local text = shell.read("src/guide/" .. page .. ".md") .. "\n## "
     for methods, path in text:match "\n## Routes\n(.-)\n## ":gmatch "\n| `([%u, ]+) (/%S*)`" do
       for method in methods:gmatch "%u+" do

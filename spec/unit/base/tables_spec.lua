@@ -79,7 +79,7 @@ describe("the table of errors", function()
       return file:read "a"
     end
     local guide, client =
-      read "src/guide/reference/http.md", read "lua/moonclave/client/errors.lua"
+      read "src/guide/http.md", read "lua/moonclave/client/errors.lua"
     local listed, public = {}, {}
     for status, code in guide:gmatch "\n| (%d%d%d) | `([%l_]+)` |" do
       listed[code] = tonumber(status)

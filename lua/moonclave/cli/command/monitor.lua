@@ -1,4 +1,4 @@
--- The alert rules are made from the table of alerts in guide/appendix/monitoring-tools.md, and
+-- The alert rules are made from the table of alerts in guide/monitoring-tools.md, and
 -- the Grafana board from the metrics in monitor/metrics.lua.
 local collections = require "moonclave.base.collections"
 local flags = require "moonclave.cli.shell.flags"
@@ -9,7 +9,7 @@ local prometheus = require "moonclave.node.monitor.prometheus"
 -- Returns the cells of each row of the table under a heading.
 local function rows_of(heading)
   local page, rows =
-    require "moonclave.library".read "src/guide/appendix/monitoring-tools.md", {}
+    require "moonclave.library".read "src/guide/monitoring-tools.md", {}
   for line in page:match("\n## " .. heading .. "\n.-\n|%-[-|]+\n(.-\n)\n"):gmatch "[^\n]+" do
     rows[#rows + 1] = collections.matches(line, " ([^|]*) |")
   end

@@ -1,5 +1,5 @@
 -- Asks an app's modules what a deploy or a restore means for their work, on a copy of the state.
--- guide/reference/modules.md describes their functions `review` and `health`.
+-- guide/modules.md describes their functions `review` and `health`.
 --
 -- A *problem* is one of those functions' problems, with its `module`, `count` and `severity` set.
 local collections = require "moonclave.base.collections"

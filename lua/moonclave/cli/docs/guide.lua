@@ -1,6 +1,5 @@
--- The topics of the guide and their sections. A topic is the file
--- src/guide/PART/TOPIC.md, and its name is unique among all parts. The guide's README.md
--- lists the topics in the order of reading.
+-- The topics of the guide and their sections. A topic is the file src/guide/TOPIC.md. The guide's
+-- README.md lists the topics in the order of reading.
 local collections = require "moonclave.base.collections"
 local markdown = require "moonclave.cli.docs.markdown"
 
@@ -22,8 +21,8 @@ function M.topics()
   local part, group
   for line in (read_file "README.md" or ""):gmatch "[^\n]+" do
     part, group = line:match "^## (.*)" or part, line:match "^###? (.*)" or group
-    local title, path, name = line:match "^%- %[(.*)%]%((%l+/([%l-]+)%.md)%)$"
-    if title then
+    local title, path, name = line:match "^%- %[(.*)%]%((([%l-]+)%.md)%)"
+    if title and read_file(path) then
       listed[name] = { name = name, title = title, path = path, part = part, group = group }
       listed[#listed + 1] = listed[name]
     end
@@ -75,9 +74,9 @@ end
 function M.target(link)
   if link:find "^https?://" then return "web", link end
   if link:find "^#" then return "topic", link end
-  local name, anchor = link:gsub("^%.%./", ""):gsub("^%l+/", ""):match "^([%l-]+)%.md(.*)"
+  local name, anchor = link:match "^([%l-]+)%.md(.*)"
   if name then return "topic", name .. anchor end
-  local path, ups = "src/guide/part/" .. link:gsub("#.*", ""), 1
+  local path, ups = "src/guide/" .. link:gsub("#.*", ""), 1
   while ups > 0 do
     path, ups = path:gsub("%w+/%.%./", "", 1)
   end

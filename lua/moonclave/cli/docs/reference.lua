@@ -31,12 +31,12 @@ local SIM = {
 local HEAD = [[
 # Lua API
 
-This page lists the functions, tables and fields that apps can use.
+This page is generated from the annotations that editors also use for completion. It lists the
+functions, tables and fields that apps can use.
 
 To look up a single entry, run `moonclave help expire` in a shell, or `help "expire"` in the REPL.
 A `?` after a name or type means that the value is optional or can be nil. Any release may change a
-name whose description begins with "Unstable."; all others are [stable](stability.md#lua). The page
-is generated from the annotations that editors also use for completion.]]
+name whose description begins with "Unstable."; all others are [stable](stability.md).]]
 
 local function escape(text)
   return (
@@ -159,13 +159,6 @@ function M.page(folder)
     )
   end
   return table.concat(out, "\n\n") .. "\n"
-end
-
--- Writes the page into the folder `guide`. Raises an error if the file cannot be written.
-function M.write(folder, guide)
-  local text = M.page(folder)
-  local file <close> = assert(io.open(guide .. "/reference/lua-api.md", "w"))
-  assert(file:write(text))
 end
 
 return M

@@ -23,7 +23,7 @@ local M = {}
 -- What a term is worth in each place. Repetitions in the text approach TEXT, as in BM25.
 -- The words of a heading also divide SHARED among them, so that a short heading wins.
 local TEXT, HEADING, SHARED, WHOLE_HEADING, PAGE_TITLE, FIRST_CELL = 2, 1.2, 2.4, 3, 0.7, 1
-local SYNONYM, PHRASE, PAIR, HOW_TO = 0.8, 4, 0.5, 1.2 -- factors
+local SYNONYM, PHRASE, PAIR = 0.8, 4, 0.5 -- factors
 local USUAL_LENGTH, EXCERPT_BYTES = 120, 110
 
 local FILLERS = collections.set(collections.matches(vocabulary.FILLERS, "%S+"))
@@ -185,8 +185,7 @@ local function weights_of(term)
 
   local rarity = math.log(1 + #sections / found)
   for id, fit in pairs(fits) do
-    local factor = sections[id].topic.path:find "^howto/" and HOW_TO or 1
-    fits[id] = math.ceil(4 * fit * rarity * factor)
+    fits[id] = math.ceil(4 * fit * rarity)
   end
   return found > 0 and fits or nil
 end

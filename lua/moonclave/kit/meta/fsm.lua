@@ -48,7 +48,7 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---  them.
 ---@field expected_errors? string[] The rejections, such as "paid" or a module's "locks.held", that
 ---  end background work without
----  [a failure](../concepts/background-work.md#when-background-work-fails).
+---  [a failure](background-work.md#when-background-work-fails).
 ---@field reset_after_each_call? string[] The libraries that may
 ---  [write to their own variables](libraries.md#libraries-that-keep-a-cache). Their changes are
 ---  undone when each call ends.

@@ -1,5 +1,5 @@
 -- The problems of a module's calls, for the module's health function
--- (guide/reference/monitoring.md).
+-- (guide/monitoring.md).
 --
 -- A `message` names only things from the app's source, such as an action. Ids and error texts may
 -- be the data of users, so they belong into `detail`. Everything here reads indexes, so the cost

@@ -1,5 +1,5 @@
 -- Workflows in the simulator. The simulated clients start, signal and cancel workflows, and send
--- the requests of unreliable workers (../runner/sim). guide/reference/testing.md describes the
+-- the requests of unreliable workers (../runner/sim). guide/testing.md describes the
 -- settings.
 local collections = require "moonclave.base.collections"
 local crypto = require "moonclave.kit.sim.crypto"

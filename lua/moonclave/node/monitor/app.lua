@@ -1,5 +1,5 @@
 -- The problems of the app, as opposed to those of the cluster: what its health functions report,
--- and calls, timers and tasks that fail. guide/reference/monitoring.md describes them.
+-- and calls, timers and tasks that fail. guide/monitoring.md describes them.
 --
 -- `status.app_health` is the result of fsm_health (src/replicated/fsm/fsm.h). It contains whatever
 -- the app has returned, so everything in it is checked here. An error in this file would make

@@ -1,4 +1,4 @@
--- Reading SQL tables (guide/reference/sql.md), with the app in spec/support/apps/notes. The tests
+-- Reading SQL tables (guide/sql.md), with the app in spec/support/apps/notes. The tests
 -- share one cluster and depend on their order.
 local cluster = require "support.cluster"
 local expect = require "support.expect"

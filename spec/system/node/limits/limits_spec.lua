@@ -409,7 +409,7 @@ describe("the limit", function()
   end)
 
   it("in every row of limits.h has a scenario and is listed in the guide", function()
-    local guide = cluster.read_file "src/guide/reference/operating.md"
+    local guide = cluster.read_file "src/guide/operating.md"
     local missing = {}
     for name in pairs(WAYS_OUT) do
       if not scenarios[name] or not guide:find("\n| `" .. name .. "` |", 1, true) then

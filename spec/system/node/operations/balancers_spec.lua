@@ -1,12 +1,12 @@
 -- Debian's HAProxy and nginx in front of three nodes, with the configurations of
--- guide/howto/balancers.md. Only the addresses are replaced. The nodes have no secret, so their
+-- guide/balancers.md. Only the addresses are replaced. The nodes have no secret, so their
 -- HTTP port stands in for the public port.
 local cluster = require "support.cluster"
 local depth = require "support.depth"
 local shell = require "support.shell"
 
 local UNPACKED = shell.here .. "/build/unpacked"
-local PAGE = shell.read "src/guide/howto/balancers.md"
+local PAGE = shell.read "src/guide/balancers.md"
 
 local FSM = [[
 local fsm = { commands = {}, queries = {} }

@@ -171,9 +171,9 @@ describe("the metrics", function()
     local c <close> = cluster.started { nodes = 1 }
     local families, order = metrics(c, "n1")
     local section = cluster
-      .read_file("src/guide/reference/monitoring.md")
+      .read_file("src/guide/monitoring.md")
       :match "\n## Metrics\n(.-)\n## " .. cluster
-      .read_file("src/guide/appendix/monitoring-tools.md")
+      .read_file("src/guide/monitoring-tools.md")
       :match "\n## Debug metrics\n.*"
     local told = {}
     for row in section:gmatch "\n(|[^\n]*)" do

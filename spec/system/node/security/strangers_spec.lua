@@ -1,4 +1,4 @@
--- The limits for users and anonymous clients (guide/reference/security.md). The tests act as a
+-- The limits for users and anonymous clients (guide/security.md). The tests act as a
 -- trusted proxy, so that each has its own addresses.
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"

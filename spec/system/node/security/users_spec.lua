@@ -1,4 +1,4 @@
--- The users of an app (guide/reference/users.md). spec/support/apps/inboxes is the app;
+-- The users of an app (guide/users.md). spec/support/apps/inboxes is the app;
 -- secret_spec.lua has the table of roles.
 local cluster = require "support.cluster"
 local moonclave = require "moonclave"

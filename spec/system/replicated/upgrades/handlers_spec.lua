@@ -1,4 +1,4 @@
--- Upgrading a node must not break a deployed handler (src/guide/reference/stability.md). The real
+-- Upgrading a node must not break a deployed handler (src/guide/stability.md). The real
 -- 1.0.0 deploys awkward handlers, and this program takes over its data folder.
 local cluster = require "support.cluster"
 local proxied_cluster = require "support.faults.proxied_cluster"

@@ -541,7 +541,7 @@ describe("the real library #extra", function()
   it("Penlight's objects are stored and rebuilt by the example of the guide", function()
     local files = rock("pl.utils", "pl/")
     files["fsm.lua"] =
-      shell.read "src/guide/howto/use-libraries.md":match "## Store an object.-```lua\n(.-)```"
+      shell.read "src/guide/use-libraries.md":match "## Store an object.-```lua\n(.-)```"
     local machine = support.machine(files)
     for i = 1, 2 do
       local code, reply = machine:apply(
@@ -559,7 +559,7 @@ describe("the real library #extra", function()
       ["tsconfig.json"] = '{ "compilerOptions": { "target": "esnext", "lib": '
         .. '["esnext"], "types": [], '
         .. '"skipLibCheck": true }, "tstl": { "luaTarget": "5.4", "noImplicitSelf": true } }',
-      ["fsm.ts"] = shell.read "src/guide/howto/use-libraries.md":match "```ts\n(.-)```"
+      ["fsm.ts"] = shell.read "src/guide/use-libraries.md":match "```ts\n(.-)```"
         .. [[
         class Sized extends Error { get size() { return 1; } }
         class Small extends Sized {}

@@ -117,7 +117,7 @@ describe("moonclave dev", function()
       author.sees "1 changed"
       assert.matches('"count":8', author.asks "/items/fig")
       for line in
-        shell.read "src/guide/howto/develop.md":match "```text\n(.-)```":gmatch "[^\n]+"
+        shell.read "src/guide/develop.md":match "```text\n(.-)```":gmatch "[^\n]+"
       do
         assert.matches(
           line:sub(10):gsub("http.*9091", author.url),

@@ -190,7 +190,7 @@ end)
 describe("moonclave events", function()
   cluster.it("documents every event type in its help and in the guide", function()
     local _, help = moonclave("help", "events")
-    local guide = cluster.read_file "src/guide/reference/monitoring.md"
+    local guide = cluster.read_file "src/guide/monitoring.md"
     for _, kind in ipairs(base.event_types "") do
       assert(help:find("%f[%l_]" .. kind .. "%f[^%l_]"), kind .. " is not in the help")
       assert(guide:find("`" .. kind .. "`", 1, true), kind .. " is not in the guide")

@@ -20,7 +20,7 @@ describe("make site", function()
       for _, name in ipairs(shell.lines(shell.must("ls %s", shell.quote(site)))) do
         files[name] = shell.read(site .. name)
       end
-      for _, path in ipairs(shell.lines(shell.must "ls src/guide/*/*.md")) do
+      for _, path in ipairs(shell.lines(shell.must "ls src/guide/[a-z]*.md")) do
         assert(files[path:match "([^/]+)%.md$" .. ".html"], path .. " has no page")
       end
 

@@ -64,7 +64,7 @@ describe("a workflow", function()
   end)
 
   it("is not left behind by the guide's command that erases a person", function()
-    local guide <close> = assert(io.open "src/guide/howto/erasure.md")
+    local guide <close> = assert(io.open "src/guide/erasure.md")
     local app = apps.new([[
       function flows.define.main(flow) flow:call "x" end
       local orders = { columns = { person = "string", number = "integer" }, key = { "person", "number" } }

@@ -1,4 +1,4 @@
--- A call from api.lua returns its result or raises (guide/reference/routes.md).
+-- A call from api.lua returns its result or raises (guide/routes.md).
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 

@@ -1,4 +1,4 @@
--- The form of errors on an app's routes (guide/reference/routes.md).
+-- The form of errors on an app's routes (guide/routes.md).
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 

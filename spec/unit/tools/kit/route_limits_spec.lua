@@ -1,4 +1,4 @@
--- The limits that an app declares for its routes and users (guide/reference/security.md).
+-- The limits that an app declares for its routes and users (guide/security.md).
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 

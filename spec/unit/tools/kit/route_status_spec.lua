@@ -1,4 +1,4 @@
--- The status of an error that follows a handler's command (guide/reference/routes.md).
+-- The status of an error that follows a handler's command (guide/routes.md).
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
 

@@ -190,14 +190,10 @@ static void answer_readers(uv_work_t *work, int status)
 
 static bool topic_exists(const char *name)
 {
-    static const char *const parts[] = {"tutorials", "concepts", "howto", "reference", "appendix"};
     char file[FILE_MAX + 32];
     struct buffer text = {0};
-    bool found = *name == 0;
-    for (size_t i = 0; !found && i < sizeof parts / sizeof *parts; i++) {
-        snprintf(file, sizeof file, "src/guide/%s/%s.md", parts[i], name);
-        found = library_read(file, &text);
-    }
+    snprintf(file, sizeof file, "src/guide/%s.md", name);
+    bool found = *name == 0 || (strcmp(name, "README") != 0 && library_read(file, &text));
     buffer_deinit(&text);
     return found;
 }

@@ -1,0 +1,23 @@
+-- The guide stays short enough to read, and its generated pages agree with the program.
+local generated = require "scripts.docs.generated"
+local shell = require "support.shell"
+
+describe("a generated page of the guide", function()
+  for path, text in pairs(generated.pages()) do
+    it(path .. " is up to date, and says that it is generated", function()
+      assert(text == shell.read(path), path .. " is old: run `make reference`")
+      assert.matches("generated", text:match(("[^\n]*\n"):rep(5)))
+    end)
+  end
+end)
+
+it("the Lua fragments in the guide compile", function()
+  local count = 0
+  for _, page in ipairs(shell.lines(shell.must "ls src/guide/*.md")) do
+    for block in shell.read(page):gmatch "```lua fragment\n(.-)```" do
+      assert(load(block, "@" .. page))
+      count = count + 1
+    end
+  end
+  assert.is_true(count > 10)
+end)

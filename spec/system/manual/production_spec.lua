@@ -1,0 +1,158 @@
+-- The guide's production cluster, with its secret, certificates and tokens, on this machine.
+local cluster = require "support.cluster"
+local reader = require "support.clients.reader"
+local shell = require "support.shell"
+local uv = require "luv"
+
+describe("the guide's production cluster", function()
+  local page = cluster.read_file(reader.path "start-a-cluster"):gsub("/etc/moonclave/", "")
+
+  local function install_certificate(folder)
+    local group = page:match("\nSupplementaryGroups=(%S+)"):gsub("%p", "%%%0")
+    shell.must(
+      "cd '%s' && %s 2>&1 && %s",
+      folder,
+      (page:match("%$ (openssl .-)\n```"):gsub("DNS:", "DNS:localhost,DNS:")),
+      (page:match("sudo (install [^\n]*tls%.key)\n"):gsub(group, "$(id -g)"))
+    )
+  end
+
+  local function start_nodes(someone)
+    local start = "env CREDENTIALS_DIRECTORY=copies moonclave start --config nN.lua "
+      .. "--data data/nN --access-log 2>nN.log & nN=$!"
+    for i = 1, 3 do
+      someone:type((start:gsub("nN", "n" .. i)))
+    end
+  end
+
+  -- Types the `sudo moonclave` command of that name on a page, and checks what it prints.
+  local function type_from(someone, topic, name)
+    local text = cluster.read_file(reader.path(topic)):gsub("/etc/moonclave/", "")
+    someone:type(text:match("\n%$ sudo (moonclave " .. name .. " [^\n]*)\n(.-)\n[$`]"))
+  end
+
+  -- Saves the files of a text's examples, and runs none of its commands.
+  local function save_files(someone, text)
+    for before, block in text:gmatch "(.-)```[%l ]*\n(.-)```" do
+      someone:save(before, block)
+    end
+  end
+
+  -- Follows one numbered step of the page on the first node.
+  local function follow_step(someone, number)
+    local text = page
+      :match("\n## " .. number .. "%. (.-)\n## ")
+      :gsub("\\\n", "")
+      :gsub("%$ sudo ", "$ ")
+      :gsub("10%.0%.0%.1", "127.0.0.1")
+      :gsub("8081", "9094")
+    save_files(someone, text)
+    for block in text:gmatch "```text(\n.-)```" do
+      for command, shown in reader.commands(block) do
+        someone:type(command, shown)
+      end
+    end
+  end
+
+  -- Follows the page up to its first deploy, and takes the place of systemd: it copies the files
+  -- that LoadCredential= names. The app is the shop with locks.
+  local function install(someone, folder)
+    local function run(line) shell.must("cd '%s' && %s", folder, line) end
+    run "mkdir secrets copies shop && echo key >secrets/PAY_KEY"
+    save_files(someone, cluster.read_file(reader.path "deploy-a-change"))
+    run [[sed -i '$i fsm.use("locks", require "moonclave.locks")' shop/fsm.lua]]
+    run [[echo 'return { access = { ["locks.acquire"] = "write" } }' >shop/api.lua]]
+    install_certificate(folder)
+    someone:type("moonclave secret >secrets/cluster.secret", "")
+    for name, path in page:gmatch "\nLoadCredential=(.-):(%S+)" do
+      run(("cp -p %s copies/%s"):format(path, name))
+    end
+    for i = 1, 3 do
+      local own = page
+        :match("```lua\n(.-)```")
+        :gsub('id = "n1"', ('id = "n%d"'):format(i))
+        :gsub('addr = "10%.0%.0%.1', 'addr = "10.0.0.' .. i)
+        :gsub("10%.0%.0%.(%d):5001", "127.0.0.1:500%1")
+        :gsub("9091", "909" .. i)
+        :gsub("0%.0%.0%.0:8081", "127.0.0.1:909" .. i + 3)
+      someone:save(("Save this as `n%d.lua`:"):format(i), own)
+    end
+    start_nodes(someone)
+    type_from(someone, "restore-a-backup", "health")
+    type_from(someone, "start-a-cluster", "deploy")
+    type_from(someone, "start-a-cluster", "health")
+  end
+
+  cluster.it("serves HTTPS, also after a renewal", function()
+    cluster.in_folder(function(folder)
+      local someone <close> = reader.new(folder)
+      install(someone, folder)
+      local curl = "curl -s --retry 20 --retry-delay 1 --retry-all-errors --cacert tls.crt "
+      someone:type(curl .. "https://localhost:9091/readyz", '{"ready":true}')
+      install_certificate(folder)
+      someone:type(curl .. "https://localhost:9094/readyz", '{"ready":true}')
+    end)
+  end)
+
+  cluster.it("accepts a token, and a deploy of a route that reads a secret #extra", function()
+    cluster.in_folder(function(folder)
+      local someone <close> = reader.new(folder)
+      install(someone, folder)
+      follow_step(someone, 6)
+      follow_step(someone, 8)
+    end)
+  end)
+
+  -- Prints the fencing token of one new lock after another. Any error ends the program.
+  local CLIENT = [[
+import itertools, time, moonclave
+client = moonclave.connect(
+    ["https://localhost:9094", "https://localhost:9095", "https://localhost:9096"],
+    token=open("token").read().strip(), ca_file="tls.crt", timeout=140)
+for n in itertools.count():
+    print(client.command("locks.acquire", {"name": str(n), "owner": "a"})["token"], flush=True)
+    time.sleep(0.05)
+]]
+
+  cluster.it(
+    "acknowledges nothing between the loss of all disks and a restore #extra",
+    function()
+      cluster.in_folder(function(folder)
+        local someone <close> = reader.new(folder)
+        install(someone, folder)
+        someone:type("moonclave token --name app --role write --config n1.lua >token", "")
+        someone:save("Save this as `client.py`:", CLIENT)
+        local python = "env PYTHONPATH='%s/src/clients/python' python3 -B client.py"
+        someone:type(python:format(uv.cwd()) .. " >tokens 2>errors & client=$!")
+        local function read(name) return cluster.read_file(folder .. "/" .. name) end
+        local function tokens() return shell.lines(read "tokens") end
+        local function await_tokens(more)
+          local wanted = #tokens() + more
+          cluster.eventually("locks", function() return #tokens() >= wanted, read "errors" end)
+        end
+        await_tokens(2)
+        someone:type("moonclave backup shop.backup --config n1.lua", "shop.backup: index ...")
+        await_tokens(10)
+        for i = 1, 3 do
+          someone:type("kill -9 $n" .. i)
+        end
+        shell.must("cd '%s' && rm -r data n?.log", folder)
+        start_nodes(someone)
+        type_from(someone, "restore-a-backup", "health")
+        local before = #tokens()
+        cluster.eventually("the client retries", function()
+          local logs = read "n1.log" .. read "n2.log" .. read "n3.log"
+          return select(2, logs:gsub("/v1/command/[^\n]*:503", "")) >= 4, logs .. read "errors"
+        end)
+        assert.equal(before, #tokens())
+        type_from(someone, "restore-a-backup", "restore")
+        await_tokens(3)
+        local all = tokens()
+        for i = 2, #all do
+          assert.is_true(tonumber(all[i]) > tonumber(all[i - 1]), read "tokens")
+        end
+        someone:type "kill -9 $client"
+      end)
+    end
+  )
+end)
