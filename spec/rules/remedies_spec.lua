@@ -1,5 +1,5 @@
--- Every problem code that the source can report has exactly one row in the table of remedies, and
--- the guide says the same as that table.
+-- Every problem code that the source can report has exactly one row in the table of remedies.
+local collections = require "moonclave.base.collections"
 local remedies = require "moonclave.node.monitor.remedies"
 local shell = require "support.shell"
 
@@ -14,7 +14,9 @@ end
 local function listed(field)
   local codes = {}
   for _, remedy in ipairs(remedies.LIST) do
-    for code in (remedy[field] or ""):gmatch "%S+" do
+    local own = field == "codes" and collections.matches(remedy.codes, "%S+")
+      or collections.keys(remedy.module_codes or {})
+    for _, code in ipairs(own) do
       assert.is_nil(codes[code], code .. " is listed twice")
       codes[code] = remedy.name
     end
@@ -73,28 +75,5 @@ describe("the table of remedies", function()
     for name in pairs(named) do
       assert(remedies.advice(name), name .. " is not a remedy")
     end
-  end)
-
-  it("equals the table in the guide's reference", function()
-    local page = shell.read "src/guide/monitoring.md"
-    local written, real = {}, listed "codes"
-    for code, name in pairs(listed "module_codes") do
-      real["MODULE." .. code] = name
-    end
-    for name, cell in page:match "\n### Remedies\n(.-)\n#":gmatch "\n| %[`(.-)`%]%b() |([^\n]*)" do
-      for code in cell:gmatch "`(.-)`" do
-        written[code] = name
-      end
-    end
-    assert.same(real, written)
-  end)
-
-  it("has a section for each remedy on the troubleshooting page", function()
-    local names = {}
-    for _, remedy in ipairs(remedies.LIST) do
-      names[remedy.name] = true
-    end
-    local page = shell.read "src/guide/troubleshoot.md"
-    assert.same(names, add_matches({}, page, "\n### ([%l_]+)\n"))
   end)
 end)

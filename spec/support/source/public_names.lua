@@ -166,31 +166,17 @@ local function add_command_line(add)
   end
 end
 
--- Returns the shipped modules that report each code, according to the guide's table.
-local function owners_of_module_codes()
-  local owners, page = {}, shell.read "src/guide/modules.md"
-  local text = page:match "\n## Problems of the shipped modules\n(.-)\n#"
-  for modules, code in text:gmatch "\n| ([%a, ]+) | `([%l_]+)` |" do
-    owners[code] = owners[code] or {}
-    for name in modules:lower():gmatch "%l+" do
-      if SHIPPED[name] then table.insert(owners[code], name) end
-    end
-  end
-  return owners
-end
-
 local function add_codes(add)
   local errors = shell.read "src/base/error.h":match "#define ERROR_TABLE(.-)\n\n"
   for code in errors:gmatch 'X%([%u_]+, +[1-9]%d*, "([%l_]+)"' do
     add("error-code", false, code)
   end
-  local owners = owners_of_module_codes()
   for _, remedy in ipairs(remedies.LIST) do
     for code in remedy.codes:gmatch "%S+" do
       add("health-code", true, code)
     end
-    for code in (remedy.module_codes or ""):gmatch "%S+" do
-      for _, owner in ipairs(assert(owners[code], "the guide lacks the code " .. code)) do
+    for code, owners in pairs(remedy.module_codes or {}) do
+      for owner in owners:gmatch "%S+" do
         add("health-code", true, "MODULE." .. code, owner)
       end
     end

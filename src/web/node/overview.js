@@ -57,7 +57,7 @@ export function update(status, { leader, node }, detailed) {
 }
 
 function remedy(name) {
-  const href = `docs/troubleshoot#${name}`;
+  const href = `docs/problems#${name}`;
   return name ? [" ", h("small", {}, "Remedy: ", h("a", { href }, name))] : [];
 }
 

@@ -117,10 +117,16 @@ group, which shows the message, traceback and request id of the latest, and that
 still keeps the version. Only bugs are listed. To retry background work that has failed, use
 `moonclave failures`.
 
+Each node keeps its 100 most recent groups until it restarts. The list omits rejections, and errors
+that fsm.lua catches itself. It also omits a status 500 that a handler returns itself, a failed
+http.request (502 or 504) and a call of an unknown command (404), which --access-log records.
+`moonclave source fsm.lua:12` shows the deployed code around a line.
+
   moonclave errors
   moonclave errors --json
 
-You need the role `operate`. The exit code is 1 if a node did not answer.
+You need the role `operate`, because messages may contain the app's data. The exit code is 1 if a
+node did not answer.
 ]],
   topic = "monitoring",
   unstable = true,

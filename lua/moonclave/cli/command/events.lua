@@ -60,6 +60,7 @@ exec.
 
   moonclave events --type leader,configuration --json
 ]],
+  topic = "events",
   connects = true,
   flags = {
     { "type", "only events of these types", value = "A,B,C" },

@@ -189,7 +189,7 @@ end
 
 local function describe_remedy(name)
   local advice = remedies.advice(name)
-  local text = "remedy: %s. %sSee `moonclave help troubleshoot%s`."
+  local text = "remedy: %s. %sSee `moonclave help problems%s`."
   return text:format(name, advice and advice .. " " or "", advice and "/" .. name or "")
 end
 
@@ -245,9 +245,9 @@ remembered. If the members differ in their releases of Moonclave, Lua or SQLite,
 
 Each problem has a remedy, which says what kind of action it needs: wait, check_machine,
 add_capacity, change_setting, fix_app, replace_node, repair or restore_or_deploy. The line that
-begins with "remedy:" names the one to begin with, and `moonclave help troubleshoot` has the steps
-for each. For a dead node, a lost majority, a full state and failing calls or timers, a line that
-begins with "next:" introduces the commands to run.
+begins with "remedy:" names the one to begin with, and `moonclave help problems` has the steps for
+each. For a dead node, a lost majority, a full state and failing calls or timers, a line that begins
+with "next:" introduces the commands to run.
 
 The exit code describes the result. During a rolling restart, it is safe to stop the next node after
 0 or 4.
@@ -260,6 +260,28 @@ The exit code describes the result. During a rolling restart, it is safe to stop
   4  The cluster is healthy, but the app reports a problem, such as suspended workflows.
 
   moonclave health --addr 10.0.0.1:5001,10.0.0.2:5001 || page-somebody
+
+With --json, and at GET /v1/health, a report has these fields. The leader's is the most complete.
+
+  state         healthy, app_degraded, degraded or unavailable.
+  text          The one-line summary.
+  why           The unstable code of the most important problem, or "".
+  remedy        The remedy to begin with, or "" if there is nothing to do, as during a drain.
+  level         The compatibility level, or 0 before the cluster has an app.
+  voters        The number of voters.
+  voters_good   The number of healthy voters. It is null unless the report is the leader's.
+  survives      How many further failures the cluster can survive, or null in the same case.
+  fatal_zones   The zones whose loss would now stop the cluster. Only the leader reports them, and
+                only if a voter has a zone.
+  servers       Each member's id, address and zone, and whether it is drained, votes, and is good:
+                reachable, up to date and able to write. Its version, level_min, level_max, lua and
+                sqlite are included if they are known.
+  problems      Each problem's code, remedy and text, and the id of its node. `disables` means that
+                the node is not good, and `note` that the problem is only informational. The app's
+                problems also have a severity, a count and sometimes a detail. An unfinished import
+                lists the SQL `tables` that it has locked.
+  keys          The number of stored idempotency keys.
+  key_reach_ms  The age of the oldest of those keys.
 ]],
   connects = true,
   flags = { { "json", "one JSON object, with every problem" } },

@@ -1,20 +1,9 @@
--- The alert rules are made from the table of alerts in guide/monitoring-tools.md, and
--- the Grafana board from the metrics in monitor/metrics.lua.
-local collections = require "moonclave.base.collections"
+-- The alert rules are made from monitor/alerts.lua, and the Grafana board from monitor/metrics.lua.
+local alert_rules = require "moonclave.node.monitor.alerts"
 local flags = require "moonclave.cli.shell.flags"
 local json = require "moonclave.base.printer".json
 local metric_groups = require "moonclave.node.monitor.metrics"
 local prometheus = require "moonclave.node.monitor.prometheus"
-
--- Returns the cells of each row of the table under a heading.
-local function rows_of(heading)
-  local page, rows =
-    require "moonclave.library".read "src/guide/monitoring-tools.md", {}
-  for line in page:match("\n## " .. heading .. "\n.-\n|%-[-|]+\n(.-\n)\n"):gmatch "[^\n]+" do
-    rows[#rows + 1] = collections.matches(line, " ([^|]*) |")
-  end
-  return rows
-end
 
 -- Limits each metric of an expression to the series that match.
 local function scoped(expression, matcher)
@@ -40,14 +29,13 @@ local RULE = [[
 
 local function alerts(job)
   local parts = { "groups:\n  - name: " .. json(job) .. "\n    rules:" }
-  for _, row in ipairs(rows_of "Alert rules") do
-    local name, severity, expression, lasts, advice = table.unpack(row)
+  for _, rule in ipairs(alert_rules) do
     parts[#parts + 1] = RULE:format(
-      name,
-      scoped(expression:sub(2, -2), "job=" .. json(job)),
-      lasts,
-      severity,
-      json(advice)
+      rule.name,
+      scoped(rule.condition, "job=" .. json(job)),
+      rule.duration,
+      rule.severity,
+      json(rule.summary)
     )
   end
   return table.concat(parts, "\n")

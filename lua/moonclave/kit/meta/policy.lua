@@ -7,7 +7,7 @@ An app's optional `policy.lua` decides which nodes may join the cluster, which o
 when a node is removed. Apps without this file use the default policy.
 ]]
 
----The [membership policy](operating.md#the-membership-policy) that `policy.lua` returns: a table of
+---The [membership policy](members.md#the-membership-policy) that `policy.lua` returns: a table of
 ---functions that decide which nodes belong to the cluster and which of them vote. The leader calls
 ---`plan` every `policy_interval_ms`, and `admit` whenever a node asks to join. A function that you
 ---omit is taken from the default policy. An unknown field causes the app to be rejected.
@@ -22,7 +22,19 @@ when a node is removed. Apps without this file use the default policy.
 ---leader logs the problem, and shows it as `policy.problem` in its status.
 ---
 ---The leader takes one safe step at a time towards the membership that `policy.lua` wants. Safety
----comes first, then an operator's pins and drains, and then the plan.
+---comes first, then an operator's pins and drains, and then the plan. If no step is possible for
+---long, `moonclave health` reports `plan_stuck` with the reason. The leader takes no step that
+---would:
+---
+---- leave no majority of voters that respond and keep up, or fewer voters than `policy_voters_min`.
+---  Only a voter that has lost its data may be removed despite that minimum.
+---- make the majority depend on a drained member, if it does not already.
+---- give a vote to a node that has not stored the log, or, while all voters respond, has not
+---  applied it.
+---- give one zone a majority on the way to a plan that has three zones and avoids that.
+---- move the leadership to a node that is not stable, is about to stop or is less fit, or move it
+---  within 16 election timeouts of the last change of leader.
+---- remove a member that is not dead, unless an empty node is waiting to take its place.
 ---@class moonclave.policy
 ---@field admit? fun(member: moonclave.policy.member, view: moonclave.policy.view): true?, string?
 ---  Decides whether a node may join. It returns true, or nil and a reason to send to the node.
@@ -66,7 +78,8 @@ when a node is removed. Apps without this file use the default policy.
 ---  vote, and leads whenever it is stable.
 ---@field replicas? string A label, such as "role=replica". Members with this label never vote,
 ---  unless an operator pins them. One that has a vote already keeps it for as long as
----  `policy_voters_min` requires that.
+---  `policy_voters_min` requires that. Use this option or `fixed_role` instead of deleting a member
+---  from the plan's `voters`, because no spare would get its vote then.
 ---@field tiebreakers? string A label, such as "role=tiebreaker". Members with this label are the
 ---  first to get a vote, but hand the leadership to another voter.
 ---@field replace_wiped? boolean If true, a member that is `wiped` is removed, so that it can join
@@ -87,7 +100,7 @@ when a node is removed. Apps without this file use the default policy.
 ---@field leader boolean True if the node is the current leader.
 ---@field healthy boolean True if the node responds, and keeps up with the leader.
 ---@field fitness string "fit", or the reason why the node is
----  [not fit to lead](operating.md#which-node-leads), such as "halted". The leader does not
+---  [not fit to lead](old:operating.md#which-node-leads), such as "halted". The leader does not
 ---  hand over to a node that is less fit than itself.
 ---@field stable_ms integer The number of milliseconds for which the node has been continuously
 ---  healthy, or 0 if it is unhealthy. The count continues when the leader changes, except for the
@@ -95,8 +108,8 @@ when a node is removed. Apps without this file use the default policy.
 ---@field silent_ms integer The number of milliseconds since the node last responded. The count
 ---  continues when the leader changes.
 ---@field unhealthy_ms integer Unstable. The number of milliseconds for which the node has been
----  continuously unhealthy, even if it responds. Time counts only while a majority of the voters
----  keeps up.
+---  continuously unhealthy, even if it responds, as when its disk is full or stalled, it has
+---  halted, or it stays behind. Time counts only while a majority of the voters keeps up.
 ---@field lag integer Unstable. The number of log entries by which the node is behind the leader.
 ---@field pin? "voter"|"learner" The role that an operator has pinned, if any.
 ---@field drained boolean True if an operator has drained the node or its zone.
@@ -109,7 +122,8 @@ when a node is removed. Apps without this file use the default policy.
 ---@field load number The share of the clients' recent requests that arrived at this node, from 0
 ---  to 1. It is 0 for all nodes of an idle cluster.
 ---@field labels table<string, string> The labels that an operator has given to the node, by name.
----@field zone? string The node's `zone` label, if it has one.
+---@field zone? string The node's `zone` label, if it has one. A node that joins has its labels
+---  from the beginning, but the first nodes of a cluster get theirs just after the first election.
 
 ---The information that the functions in `policy.lua` receive about the whole cluster, as observed
 ---by the leader.

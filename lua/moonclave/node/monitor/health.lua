@@ -1,6 +1,6 @@
 -- The health report, which says whether the cluster can lose a node. A node makes a report from
 -- its own status for GET /v1/health. `moonclave health` merges the problems of several reports, and
--- evaluates the result again. guide/monitoring.md describes the keys of a report.
+-- evaluates the result again. `moonclave help health` describes the keys of a report.
 --
 -- The app's problems (app.lua) have a state of their own, "app_degraded". Restarting or replacing a
 -- node cannot cure them, so they must not look like a fault of the cluster.

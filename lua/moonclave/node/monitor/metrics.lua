@@ -1,5 +1,5 @@
 -- Every metric that a node serves at /metrics, in groups. `moonclave monitor grafana` draws a graph
--- of each, and `make reference` writes their names into the guide.
+-- of each, and `make reference` writes them into the guide, below the `note` of their group.
 --
 -- A metric is { name, source, help }:
 --
@@ -125,7 +125,9 @@ return {
       "size of the proposed entries that are not committed" },
     { "log_cache_bytes", "log_cache_bytes", "size of the entries cached in memory" },
   },
-  { title = "Members",
+  { title = "Members", note = [[
+Only the leader exports the metrics that begin with `peer_`. It is the node on which
+`moonclave_role{role="leader"}` is 1.]],
     { "voters", count_voters, "nodes that vote" },
     { "learners", function(s) return #s.configuration - count_voters(s) end,
       "nodes that do not vote" },
@@ -255,7 +257,18 @@ return {
     { "http_responses_total", "", "HTTP responses by the class of their status",
       each = responses, labels = "class" },
   },
-  { title = "App",
+  { title = "App", note = [[
+The label `kind` is `command`, `query`, `route` or `authenticate`. The `name` of a route is its
+pattern, such as `GET /kv/:key`, which `request:set_operation` can divide further. The calls include
+those of timers and live queries. An error is a Lua error, an exceeded limit or a full state, and a
+rejection is an error code of the app or an invalid argument.
+
+Add up the nodes' counts of queries and routes, but take those of commands from one node, because
+every node runs every command. A node resets the counts whenever it loads the app: at startup, at a
+deploy, and when it receives a snapshot.
+
+The tables include only names that appear in the app's source code, and are absent if the state has
+more than 100 top-level keys.]],
     { "app_problems", "count", "how many things have a problem that the app or a module reports",
       each = app_problems, labels = "code,severity" },
     { "app_failing_calls", "failures",
@@ -327,7 +340,9 @@ return {
     { "replicated_time_seconds", "time_ms", "the clock that state machines see" },
     { "events_total", "", "events by type", each = "measurements.events", labels = "type" },
   },
-  { title = "Latency",
+  { title = "Latency", note = [[
+These are histograms, with buckets that double from 64 microseconds to 67 seconds. The label `kind`
+is `app`, `command`, `query`, `session`, `admin` or `node`.]],
     { "command_duration_seconds", "measurements.proposal",
       "time from a command's arrival to its successful answer" },
     { "commit_duration_seconds", "measurements.commit",

@@ -170,16 +170,9 @@ describe("the metrics", function()
   cluster.it("match the table in the guide exactly", function()
     local c <close> = cluster.started { nodes = 1 }
     local families, order = metrics(c, "n1")
-    local section = cluster
-      .read_file("src/guide/monitoring.md")
-      :match "\n## Metrics\n(.-)\n## " .. cluster
-      .read_file("src/guide/monitoring-tools.md")
-      :match "\n## Debug metrics\n.*"
     local told = {}
-    for row in section:gmatch "\n(|[^\n]*)" do
-      for name in row:gmatch "`([%l_]+)[^`]*`" do
-        told[name] = true
-      end
+    for name in cluster.read_file("src/guide/metrics.md"):gmatch "\n| `([%l_]+)" do
+      told[name] = true
     end
     for _, family in ipairs(order) do
       local name = family.name:gsub("^moonclave_", "")
@@ -187,7 +180,7 @@ describe("the metrics", function()
       told[name] = nil
     end
     for name in pairs(told) do
-      local known = name == "moonclave_" or families["moonclave_" .. name]
+      local known = families["moonclave_" .. name]
       assert(known, name .. " is in the guide only")
     end
   end)

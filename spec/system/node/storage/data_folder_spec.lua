@@ -218,9 +218,19 @@ describe("a data folder", function()
         on the data folder of n1 says how to bring them back]]
       )
 
-      local function here(line) return line:gsub("data/n1", data) end
-      local text =
-        expect.exit(70, reader.command("repair-tools", "moonclave repair doctor", here, 70))
+      local text = expect.exit(70, run("repair", "doctor", data))
+      reader.contains(
+        text,
+        [[
+        what to do:
+        1. moonclave inspect log /srv/data/n1 --from 8   # what the others have lost
+        2. moonclave backup n2.backup --addr 127.0.0.1:5002   # what n2 has acknowledged since then
+        3. to bring it back: stop the other nodes, then `moonclave repair recover /srv/data/n1
+           --id n1`, and follow its steps. What n2 has acknowledged since then is then only in
+           its backup
+        4. or, to give it up and continue with what n2 has, run these commands:
+        5. moonclave member remove n1 --yes --addr 127.0.0.1:5002]]
+      )
       assert.is_truthy(
         text:find("are committed here, and " .. leader .. " leads without them", 1, true),
         text

@@ -274,7 +274,7 @@ describe("an entry that crashes every process", function()
     assert.is_truthy(text:find("no member has halted before entry", 1, true), text)
     assert.are.equal(2, (run("repair", "skip", "many", "--addr", address)))
     code, text = reader.command(
-      "repair-tools",
+      "failures",
       "moonclave repair skip",
       function(line) return line:gsub("%d+", { ["4711"] = 4, ["5001"] = c.nodes.n1.port }) end
     )

@@ -288,7 +288,7 @@ describe("a node that computes a different result", function()
       local function here(line) return line .. " --addr " .. c:address "n1" end
       cluster.eventually(
         "a choice",
-        function() return reader.command("repair-tools", "moonclave repair choose", here) == 0 end
+        function() return reader.command("failures", "moonclave repair choose", here) == 0 end
       )
       for _, name in ipairs(c.names) do
         answers(c, name, "cost", "8.5")

@@ -64,7 +64,7 @@ describe("moonclave health", function()
           "^degraded: 2 of 3 voters, no further failure can be survived: "
             .. one
             .. " silent for %d+%.%d s\nremedy: check_machine%. "
-            .. "[^\n]*troubleshoot/check_machine`%.\n"
+            .. "[^\n]*problems/check_machine`%.\n"
             .. ("next: [^\n]*\n  moonclave member remove %s\n"):format(one)
             .. ("  moonclave member add %s HOST:PORT\n$"):format(one)
         ),
@@ -141,7 +141,7 @@ describe("moonclave health", function()
       1,
       "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n"
         .. "remedy: add_capacity. Add the disk space, memory, workers or voters that are lacking. "
-        .. "See `moonclave help troubleshoot/add_capacity`.\n"
+        .. "See `moonclave help problems/add_capacity`.\n"
         .. "next: Add nodes until there are three:\n  moonclave member add ID HOST:PORT\n",
     }, { code, text })
   end)
@@ -188,12 +188,10 @@ describe("moonclave health", function()
 end)
 
 describe("moonclave events", function()
-  cluster.it("documents every event type in its help and in the guide", function()
+  cluster.it("documents every event type in its help", function()
     local _, help = moonclave("help", "events")
-    local guide = cluster.read_file "src/guide/monitoring.md"
     for _, kind in ipairs(base.event_types "") do
       assert(help:find("%f[%l_]" .. kind .. "%f[^%l_]"), kind .. " is not in the help")
-      assert(guide:find("`" .. kind .. "`", 1, true), kind .. " is not in the guide")
     end
   end)
 

@@ -182,8 +182,7 @@ describe("moonclave monitor", function()
     function()
       cluster.in_folder(function(folder)
         local someone <close> = reader.new(folder)
-        assert.equal(3, someone:follow(reader.path "set-up-monitoring"))
-        assert.equal(7, someone:follow(reader.path "monitoring"))
+        assert.equal(5, someone:follow(reader.path "monitoring"))
         cluster.eventually("the leader knows its peers", function()
           local served = shell.must(
             "LD_PRELOAD= curl -s --noproxy '*' 'http://127.0.0.1:[%d-%d]/metrics'",

@@ -540,6 +540,10 @@ has an intact copy, and how to repair the node. If the folder is intact, the com
 leader has every entry that this node knows to be committed. This detects a cluster whose data
 folders were replaced by older copies.
 
+A folder can pass although it has lost data: if all its files were replaced with older copies, or if
+damage has cleanly removed the last half second of writes before a power loss. The other nodes
+usually notice both. Run this command, like `repair recover`, as the node's user or as root.
+
 With --rows, the command instead compares the SQL tables of the running members, and reports the
 first row of each table that differs.
 

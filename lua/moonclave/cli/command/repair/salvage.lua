@@ -472,12 +472,19 @@ without a lost row. Before changing anything, the command lists what is lost and
 confirmation. The old files are kept. Run it on one node only, because the other nodes then fetch a
 copy.
 
+Give the folders of all members, because each may have rows that the others have lost. If the logs
+reach back to a backup, nothing is lost. The machine needs disk space for the new tables, and for
+those in the backups. --outdated fills ranges of lost keys from an older backup, or from a damaged
+file of unknown age, and can bring back deleted rows and old values there.
+
 With --output, no folder is changed. Instead, the command writes a backup of the newest state that
 it can rebuild from intact snapshots and log entries. This works even if the log is too damaged for
 a node to start.
 
 If the command cannot verify the saved rows, or cannot list all lost ones, it still writes its
-result, but exits with code 1.
+result, but exits with code 1. Rows are "not verified", and may be outdated, if another program has
+changed their file or the disk has lost a write. A lost write goes unnoticed in a file that also has
+unreadable pages.
 
 For an archive, make a backup first: `moonclave restore DIR --to latest --output FILE`.
 

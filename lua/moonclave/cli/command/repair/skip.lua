@@ -223,6 +223,8 @@ the command waits until you or their supervisor have started them again. If any 
 applied the entry, nothing is skipped. However, a member can forget what it applied in the last half
 minute before a power loss, so let nodes finish their replay after one.
 
+Run `moonclave snapshot` after a skip, so that new members never receive the entry.
+
 After a skipped deploy, or step of a fill or an index, you have a minute to deploy a corrected app.
 
 --force is needed if a member does not respond, was removed, or has applied the entry earlier and

@@ -33,7 +33,7 @@ n3  127.0.0.1:5003  voter  follower  true      1        7       0
   [fix_app] a timer of the command bill has failed: `moonclave failures timer:bill` shows why.
     Correct the cause and retry, or dismiss
 remedy: fix_app. Correct the app, its data or a service that it uses. See
-  `moonclave help troubleshoot/fix_app`.
+  `moonclave help problems/fix_app`.
 next: See the work that has failed:
   moonclave failures
 n1 leader t1 #7> failures "timer:bill"

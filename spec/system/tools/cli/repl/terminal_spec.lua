@@ -287,7 +287,7 @@ n3  127.0.0.1:25003  voter  follower  true      3       10       0
 n4  127.0.0.1:25004  voter  gone      false     -        -       -
 n4: Connection refused
 remedy: check_machine. Check that the process runs, and check its machine's
-  network, disk and clock. See `moonclave help troubleshoot/check_machine`.
+  network, disk and clock. See `moonclave help problems/check_machine`.
 next: Start n4. If its machine or its data is lost, replace it:
   moonclave member remove n4
   moonclave member add n4 HOST:PORT
