@@ -1,5 +1,5 @@
 -- Lists background work that has failed. This is the query $failures, which runs in the app's
--- sandbox (src/replicated/fsm/features/failures.c). guide/http.md describes its arguments
+-- sandbox (src/replicated/fsm/features/failures.c). guide/endpoints.md describes its arguments
 -- and its results. No log entry runs this file, so any release may change it.
 --
 -- `work` is the table of ../sandbox/failures.lua, which finds the kinds of work and their ids. That

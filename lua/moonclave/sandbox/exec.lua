@@ -1,6 +1,6 @@
 -- Runs the code of a one-off transaction in the app's sandbox, and reports its effects. It must
 -- change what its preview has shown, and a batch must be the next one of its run.
--- src/replicated/fsm/features/exec.c provides `host`, and guide/http.md describes the
+-- src/replicated/fsm/features/exec.c provides `host`, and guide/endpoints.md describes the
 -- request and the result.
 -- luacheck: read globals copy moonclave range
 local request, state, ctx, host, is_dry_run, app_version, value_bytes_max = ...

@@ -1,5 +1,5 @@
 -- Retries and dismisses background work that has failed. This runs in the app's sandbox, as a
--- command (src/replicated/fsm/features/failures.c). guide/http.md describes the arguments
+-- command (src/replicated/fsm/features/failures.c). guide/endpoints.md describes the arguments
 -- and the results. ../node/failures.lua lists the work, and uses this file to find it.
 --
 -- A *kind* of work is "timer:" and the name of a command, "fill:" and TABLE.COLUMN, or the name of

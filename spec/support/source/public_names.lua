@@ -183,14 +183,10 @@ local function add_codes(add)
   end
 end
 
--- spec/system/tools/cli/guide_spec.lua compares these tables of the guide with the server's.
 local function add_routes(add)
-  for _, page in ipairs { "http", "unstable-routes" } do
-    local text = shell.read("src/guide/" .. page .. ".md") .. "\n## "
-    for methods, path in text:match "\n## Routes\n(.-)\n## ":gmatch "\n| `([%u, ]+) (/%S*)`" do
-      for method in methods:gmatch "%u+" do
-        add("route", page:find "unstable", path .. " " .. method)
-      end
+  for _, route in ipairs(require "support.source.c_docs".routes()) do
+    for method in route.methods:gmatch "%u+" do
+      add("route", route.is_unstable, route.path .. " " .. method)
     end
   end
 end

@@ -32,7 +32,6 @@ describe("clients in other languages #extra", function()
     function()
       local readers = { function() follow("clients", folder) end }
       for _, topic in ipairs {
-        "messagepack-rpc",
         "use-a-client",
         "watch-changes",
         "elect-a-leader",

@@ -73,21 +73,12 @@ describe("the table of errors", function()
     }, replaced)
   end)
 
-  it("matches the guide's list of codes, and the Lua client knows no others", function()
-    local function read(path)
-      local file <close> = assert(io.open(path))
-      return file:read "a"
-    end
-    local guide, client =
-      read "src/guide/http.md", read "lua/moonclave/client/errors.lua"
-    local listed, public = {}, {}
-    for status, code in guide:gmatch "\n| (%d%d%d) | `([%l_]+)` |" do
-      listed[code] = tonumber(status)
-    end
+  it("has every code that the Lua client knows", function()
+    local file <close> = assert(io.open "lua/moonclave/client/errors.lua")
+    local client, public = file:read "a", {}
     for _, row in ipairs(rows) do
       if row.code == row.for_client and row.code ~= "ok" then public[row.code] = row.http end
     end
-    assert.same(public, listed)
     for code in client:gmatch "([%l_]+) = true" do
       assert.truthy(public[code], code)
     end

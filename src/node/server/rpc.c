@@ -1,38 +1,56 @@
 /*
- * msgpack-RPC clients. Requests are pipelined, and answered in any order: the message id tells
- * which one.
+ * msgpack-RPC, the unstable protocol of Moonclave's own tools. Requests are pipelined, and answered
+ * in any order: the message id tells which one. Stock libraries can call a node too, as in
+ * examples/clients, but must add failover and retries (guide/http.md).
  *
  * The methods are the rows of operations.c, and NAME: the app's command of that name, or else its
- * query. options.h describes their params. These methods have special params or responses:
+ * query. options.h describes their params. A method does the same as the HTTP route of its row, but
+ * a retry must encode its arguments as the same bytes, with map keys in the same order, or it gets
+ * idempotency_conflict. Keys are strings or integers (host/requests/collisions.c). These methods
+ * have no route, or special params or responses:
  *
  *   session/renew    params [{"session": n}], which may also have "acknowledged": n
  *   session/close    params [{"session": n}]
- *   live/NAME        a live query (replicated/request/request.h); its options also have "after": a
- *                    tag, and "wait": seconds
+ *   live/NAME        long-polls one query (replicated/request/request.h); its options also have
+ *                    "after": a tag, and "wait": seconds
  *   backup/open      opens a backup of this node's state, one per connection: {"bytes", "checksum",
  *                    "index"}. The argument {"tables": false} leaves out the rows of SQL tables.
  *                    "level_max" is the highest level that the client can read
  *   backup/history   opens the node's history instead: {"chain", "index", "last", "meta", "size",
  *                    "state_hash"}
  *   backup/read      the next bytes of either; the empty string at the end. The argument
- *                    {"bytes": n} asks for a larger piece, which the node may not grant
+ *                    {"bytes": n} asks for up to 2 MiB, which the node may not grant
  *   backup/log       params [{"from": index}]: a string of committed entries (raft/types/entry.h);
  *                    it may be empty
  *   backup/archived  params [a report of an archiver (server.h)]; {"committed": index, "leads"}.
  *                    With {"hash_index": n}, also the "state_hash" at a "hash_index" of at most n
  *   state/import     a command whose arguments are those of replicated/fsm/features/import.c
- *   app/http         params [the bytes of an HTTP request]: the bytes of its response
- *   auth             params [token]: for clients without TLS, where the node has a secret
- *   cluster/expect   params [cluster id]: later requests are rejected unless this node belongs to
- *                    that cluster
+ *   app/http         params [the bytes of an HTTP request]: the bytes of its response. The request
+ *                    has only the rights that its own headers prove
+ *   app/bundles      the packed files of the running and the previous app, the index and time of
+ *                    the last deploy, and the record that `moonclave deploy` has stored
+ *   app/samples      this node's sample of recent queries, for the dry run of a deploy
+ *   log/commands     the most recent commands, for the same purpose
+ *   policy/view      the leader's view for the membership policy, for the same purpose
+ *   cluster/log      the recent log lines of all members, for `moonclave log`
+ *   auth             params [token]: for clients without TLS, where the node has a secret. The
+ *                    token can be read on the network
+ *   cluster/expect   params [cluster id]: later requests get id_mismatch, with the node's own
+ *                    "cluster", unless it belongs to that cluster. Send it first, because an
+ *                    address from `members` may lead to another cluster on the client's network
  *   secret/NAME      true if this node has that one of api.secrets, or else false. No client gets a
  *                    value
  *   console/eval     a stale query that runs Lua, over the node's unix socket only. Its argument is
  *                    the request of lua/moonclave/node/console.lua
  *
  * An error is the same map as in every protocol: {"code", "message", ...}. The app's own rejections
- * also have "rejected": true, because their codes may have the names of ours. (HTTP has its status
- * for that.)
+ * also have "rejected": true unless the app sets that field, because their codes may have the names
+ * of ours. (HTTP has its status for that.)
+ *
+ * A token mct1.ROLE.NAME.EXPIRY.KEY that was made from the node's first secret can also encrypt the
+ * connection, as a pre-shared key of TLS:
+ *
+ *   openssl s_client -connect HOST:PORT -tls1_3 -psk KEY -psk_identity ROLE.NAME.EXPIRY
  *
  * A client is not read while IN_FLIGHT_MAX of its requests wait, or while its requests or responses
  * exceed the limit of a connection (client_memory.h). Nor is it read while its next request needs

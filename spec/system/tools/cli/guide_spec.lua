@@ -1,11 +1,9 @@
--- The guide in a terminal, in the REPL, as manual pages and at /docs. The specs also check that its
--- pages about the protocols are complete.
+-- The guide in a terminal, in the REPL, as manual pages and at /docs.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local reader = require "support.clients.reader"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
-local uv = require "luv"
 
 local GUIDE = "src/guide/"
 
@@ -58,9 +56,9 @@ describe("moonclave help", function()
 
   it("finds the section for a word, and names sections that it can show #extra", function()
     local text = help "503"
-    assert.matches("^## Errors\n.*\n503 +`unavailable` +no +There is no leader", text)
+    assert.matches("^## Errors by HTTP status\n.*\n503 +`unavailable` +no +There is no leader", text)
     assert.is_nil(text:find "too_large")
-    assert.matches("^## Errors\n.*too_large", help(text:match " help (%S+)\n"))
+    assert.matches("^## Errors by HTTP status\n.*too_large", help(text:match " help (%S+)\n"))
     assert.matches("^# Back up a cluster\n", help "how do I back up")
     has(help "expire", "expire(table, key, time)")
     has(
@@ -208,90 +206,4 @@ describe("a node", function()
       end)
     end
   )
-end)
-
-describe("the guide to the protocols", function()
-  -- Returns the text under a heading in each of the given topics.
-  local function section(heading, ...)
-    local text = ""
-    for _, topic in ipairs { ... } do
-      text = text .. shell.read(reader.path(topic)):match("\n## " .. heading .. "\n.-\n## ")
-    end
-    return text
-  end
-
-  -- Asserts that a text has one match of `pattern` for each row of a table in C. `row` formats the
-  -- expected text of a row, or returns nil if the row does not belong there.
-  local function assert_lists(text, pattern, file, in_c, row)
-    local rows = {}
-    shell.read(file):gsub(in_c, function(...) rows[#rows + 1] = row(...) end)
-    assert.is_true(#rows > 10)
-    local written = text:gsub("/%u+`", "/`")
-    for _, one in ipairs(rows) do
-      assert(written:find("\n" .. one, 1, true), "the guide lacks " .. one)
-    end
-    assert.equal(#rows, #sorted(written, pattern))
-  end
-
-  -- `row` receives an operation's role, and its route and RPC method if it has them.
-  local function assert_lists_operations(text, row)
-    assert_lists(
-      text,
-      "\n| `[^|]*| %l+ |",
-      "src/node/server/operations.c",
-      "{ROLE_(%u+), (%S+), (.-),%s+%.",
-      function(role, rpc, http)
-        local verbs, path = http:gsub(", HEAD", ""):match '"(.-)", "(.-)"'
-        return row(role:lower(), path and ("`%s %s`"):format(verbs, path), rpc:match '"(.*)"')
-      end
-    )
-  end
-
-  it("lists each route, with its HTTP methods and role", function()
-    assert_lists_operations(
-      section("Routes", "http", "unstable-routes"),
-      function(role, route) return route and ("| %s | %s |"):format(route, role) end
-    )
-  end)
-
-  it("lists each RPC method, with its role and route", function()
-    assert_lists_operations(
-      section("Methods", "messagepack-rpc"),
-      function(role, route, method)
-        return method and ("| `%s` | %s | %s"):format(method, role, route or "")
-      end
-    )
-  end)
-
-  it("lists each error, with its status and outcome", function()
-    assert_lists(
-      section("Errors", "http"),
-      "\n| %d",
-      "src/base/error.h",
-      '"([%l_]+)", +([45]%d%d), (%u+)',
-      function(code, status, done)
-        return ("| %s | `%s` | %s |"):format(
-          status,
-          code,
-          done == "DEFINITE" and "no" or "maybe"
-        )
-      end
-    )
-  end)
-
-  it("lists each admin action", function()
-    local actions = sorted(shell.read "src/node/host/members/admin.c", '\n    {"(%l+)",')
-    assert.is_true(#actions > 10)
-    for _, name in ipairs(actions) do
-      assert.matches(
-        "\n|[^|]*`" .. name .. "`",
-        section("Admin actions", "http", "unstable-routes")
-      )
-    end
-  end)
-
-  cluster.it("shows the real output of its commands #extra", function()
-    local someone <close> = reader.new(uv.cwd())
-    assert.is_true(someone:follow(reader.path "http") >= 10)
-  end)
 end)

@@ -9,7 +9,8 @@
  * that the table has while it is filled.
  *
  * Only integers need this. Lua hashes strings with a random seed, and the decoder accepts no other
- * keys.
+ * keys. Ids, timestamps and multiples of 1000 or 1024 pass. Multiples of 1023 or 65535 may not, nor
+ * may tens of thousands of coordinates that are packed as `x << 32 | y`.
  */
 #include "node/host/requests/internal.h"
 

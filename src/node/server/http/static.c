@@ -12,6 +12,14 @@
  * No rate limit applies here, so a request must not do work for the bytes of a file that it does
  * not get. The app's files have an index, which keeps what is derived from their contents.
  */
+
+/**
+ * # Files for browsers
+ *
+ * Each node serves the [JavaScript client](clients.md) at `/v1/client.js`, the unstable dashboard
+ * at `/ui/`, and this guide at `/ui/docs/`. These files need no token. The dashboard and the guide
+ * are also available at `/` and `/docs/`, unless a route of the app matches those paths.
+ */
 #include "base/hash.h"
 #include "base/memory.h"
 #include "base/msgpack/mp.h"

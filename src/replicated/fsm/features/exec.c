@@ -11,6 +11,53 @@
  * The undo log of the state depends on how records are packed, which differs between nodes. So the
  * old values are saved here instead, before the first write to each key.
  */
+
+/**
+ * # One-off transactions
+ *
+ * `POST /v1/exec` runs Lua as one command, as [`moonclave exec`](data.md) does. It takes an
+ * idempotency key like any command. The request has these fields:
+ *
+ * - `code`: The Lua to run. Only this field is required.
+ * - `dry_run`: If true, the transaction is rolled back.
+ * - `differences`: How many differences a dry run lists for the state, and for each SQL table.
+ * - `max_rows`, `max_keys`: If `total_rows` or `total_keys` would be higher, the transaction is
+ *   rejected with `too_many_changes`.
+ * - `epoch`: If a restore or an import has changed `ctx.epoch` from this, it is rejected with
+ *   `data_replaced`.
+ * - `version`: From the response of a dry run. If a deploy or a rollback has changed the app's
+ *   `version` from this, it is rejected with `version_changed`.
+ * - `fingerprint`: From the response of a dry run. If the changes differ, it is rejected with
+ *   `data_changed`.
+ * - `each`, `batch_size`: The code runs for the next `batch_size` rows of this SQL table, or items
+ *   of this map, such as `state.users`. Anything else is rejected with `cannot_walk`, and a write
+ *   to another row or item of it with `stray_write`.
+ * - `run`, `batch`: With `each`, the id of the run, which batch 1 may omit, and the batch's number.
+ *   Any but the next is rejected with `wrong_batch`, and a new run with `unfinished_run` while
+ *   another is unfinished.
+ * - `replaces`: The id of the latest run, which this transaction ends if it is unfinished. A first
+ *   batch that has a `run` must name it, or is rejected.
+ * - `reason`: A text for the `exec` event.
+ *
+ * The response has these fields:
+ *
+ * - `applied`, `index`, `epoch`: Whether the changes were made, the index of the log entry, and
+ *   `ctx.epoch`.
+ * - `result`, `output`: The value that the code returned, and the first 16 KiB that it printed.
+ * - `run`, `position`: The id of the batch's run, and the path of its last row or item, unless the
+ *   run has finished. An error in the code has the path of its row or item as `stopped_at`.
+ * - `progress`: In a dry run, the latest run: its id as `run`, its `each`, the number of `batches`,
+ *   the `time`, `epoch` and `version` of the last one, whether that had the `same_code`, whether
+ *   the run has `finished`, and otherwise its `position`.
+ * - `keys`, `timers`, `expiries`: How many were `added`, `removed` and `changed`. A table in the
+ *   state counts with all its values.
+ * - `rows`: The same numbers for each SQL table.
+ * - `total_rows`, `total_keys`: The sum for `rows`, and the sum for the other three.
+ *
+ * In a dry run with `differences`, `keys` and each table also have the `first` differences, and
+ * `more` if there are others. A difference has its `change`, its `path`, and the values `before`
+ * and `after`.
+ */
 #include "replicated/fsm/features/tools.h"
 
 #include "base/hash.h"

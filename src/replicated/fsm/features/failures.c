@@ -9,6 +9,22 @@
  * msgpack array [count, time, code, message, timer], where `timer` has the bytes that the queue
  * had.
  */
+
+/**
+ * # Failed work
+ *
+ * `GET /v1/failures` returns the `kinds` of failed background work that `moonclave failures` lists,
+ * each with its `kind`, its `count` and the first `error`. With `?kind=KIND`, it returns the kind's
+ * `count` and a page of its `items`. Each has an `id`, `arguments`, an `error`, the `count` of its
+ * failures, and perhaps the times at which it was `due` and has `failed`.
+ *
+ * To retry or dismiss work, send its `kind`, and either an `id` or `"all": true`. The response has
+ * the `count` of the items that were changed, and lists those that their module has `rejected`. To
+ * see the response of a dismissal without dismissing anything, add `"dry_run": true`.
+ *
+ * Each request handles up to `limit` items, 50 by default and at most 500, and a list has fewer if
+ * they are large. If more remain, repeat the request with the `after` of the response.
+ */
 #include "replicated/fsm/features/failures.h"
 
 #include "base/msgpack/mp.h"

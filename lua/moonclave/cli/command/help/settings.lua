@@ -17,6 +17,8 @@ is created, and after that `moonclave config set` changes it.
 
 The settings in the last section are experimental: any release may change or remove them, so they
 need the flag --experimental. The others are stable, as `moonclave help stability` explains.
+
+The guide has more: `moonclave help capacity`.
 ]]
 
 local function one_of(names)
@@ -27,10 +29,11 @@ local is_common = one_of [[election_timeout_ms heartbeat_ms request_timeout_ms l
   snapshot_log_bytes clients_max client_memory_max api_workers command_steps_max query_memory_max
   state_bytes_max]]
 
--- Describes a setting in the form of a flag (flags.lua).
+-- Describes a setting in the form of a flag (flags.lua). The guide's page uses its `setting`.
 local function as_flag(row)
   local scope = row.scope == "cluster" and "; cluster" or ""
-  return { row.name, ("%s (%s; %s%s)"):format(row.help, row.text, row.unit, scope), value = "N" }
+  local text = ("%s (%s; %s%s)"):format(row.help, row.text, row.unit, scope)
+  return { row.name, text, value = "N", setting = row }
 end
 
 -- Returns the sections in the order of the help. Each is a list of flags with a `heading`.

@@ -24,12 +24,13 @@ M.EXIT_CODES = {
   { 74, "a file could not be read or written, or the disk failed" },
 }
 
--- Returns the topics of the guide as `help` takes them. A topic that is named like a command has
--- the prefix "guide/".
+-- Returns the topics of the guide as `help` takes them. A topic that is named like a command, or
+-- like `help settings`, has the prefix "guide/".
 function M.topic_names()
   local names = {}
   for i, topic in ipairs(guide.topics()) do
-    names[i] = (commands.load(topic.name) and "guide/" or "") .. topic.name
+    local is_taken = commands.load(topic.name) or topic.name == "settings"
+    names[i] = (is_taken and "guide/" or "") .. topic.name
   end
   return names
 end
