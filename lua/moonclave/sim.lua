@@ -26,7 +26,8 @@ end
 
 local M = {}
 
----The functions `sha256`, `hmac` and `hex` of moonclave.crypto, with which a test signs a request.
+---The functions `sha256`, `hmac` and `hex` of `moonclave.crypto`, which itself is available only
+---in `api.lua`. A test uses them to sign a request.
 M.crypto = require "moonclave.kit.sim.crypto"
 
 ---Unstable. The options of `sim.run`.
@@ -41,16 +42,15 @@ M.crypto = require "moonclave.kit.sim.crypto"
 ---@field replay? string      what to leave out of the run, as printed after a failure
 ---@field trace? boolean|string true: result.trace has a line for each event; a path: write the
 ---  lines to that file; a path that ends in .html: write an HTML view of the run
----  (moonclave.kit.sim.page)
----@field record? boolean     store the run in result.record, for moonclave.kit.sim.page
+---@field record? boolean     store the run in result.record, from which the HTML view is made
 ---@field record_rows? integer  how many of the last events to keep in the record (200,000)
 
 ---Unstable. The result of `sim.run`.
 ---@class moonclave.sim.result
 ---@field ok boolean
 ---@field cut boolean         ended by options.steps
----@field violation? { invariant: string, detail: string, time_us: integer, step: integer,
----  index: integer? }  `index` is that of the command on which nodes disagree
+---@field violation? { invariant: string, detail: string, time_us: integer, step: integer, index: integer? }
+---  `index` is that of the command on which nodes disagree
 ---@field seed integer
 ---@field nodes integer
 ---@field steps integer       raft_step calls
@@ -61,7 +61,7 @@ M.crypto = require "moonclave.kit.sim.crypto"
 ---@field trace_hash string   a hash of all events
 ---@field state_hash string   a hash of the final state, the same on all nodes
 ---@field coverage table<string, integer> which situations occurred, and how often
----@field record? string      JSON: lua/moonclave/kit/sim/record.lua
+---@field record? string      the run as JSON, if options.record is true
 
 ---JSON's null in arguments, results and states.
 M.null = core.null
@@ -112,30 +112,34 @@ function M.report(result)
     )
 end
 
--- Starts a cluster that the caller drives step by step. See lua/moonclave/kit/sim/cluster.lua.
+---Starts a simulated cluster, in which faults occur only when the test asks for them, and waits
+---for a leader. Raises an error if the app does not load.
 ---@param options moonclave.sim.cluster_options
 ---@return moonclave.sim.cluster
 function M.cluster(options) return require("moonclave.kit.sim.cluster").new(options) end
 
+---The options of `sim.check`, most of which work like the flags of `moonclave sim`.
 ---@class moonclave.sim.check_options
----@field seeds? integer  number of seeds; default 20
----@field first? integer  the first seed; default 1
----@field nodes? integer
----@field faults? string  "crash,partition", "-pause": see the flag of `moonclave sim`
----@field config? table   the app's config, which fsm.init and api.start get
+---@field seeds? integer The number of seeds. The default is 20.
+---@field first? integer The first seed. The default is 1.
+---@field nodes? integer The number of nodes. By default, each run chooses 3 or 5.
+---@field faults? string Only these faults, as in "crash,partition", or all but one, as in "-pause".
+---@field config? table The app's config, which is passed to `fsm.init` and `api.start`.
 ---@field deploy? string Unstable. The folder or file of the app's next version, which each seed
----  deploys
----@field jobs? integer   number of processes; default: one for each core
----@field shrink_seconds? number Unstable. How long to shrink a failure; default 10; 0 disables
----  shrinking
+---  deploys.
+---@field jobs? integer The number of processes. The default is one for each core.
+---@field shrink_seconds? number Unstable. How long to shrink a failure. The default is 10, and 0
+---  disables shrinking.
 
--- Runs seeds of an app in child processes. Shrinks the first failure, and raises its report.
+---Runs the simulator from a test, once for each seed, in child processes. If a run finds a bug, it
+---shrinks that run, and raises its report as an error.
 ---@param app string
 ---@param options? moonclave.sim.check_options
 ---@return { seeds: integer, steps: integer, requests: integer, virtual_us: integer }
 function M.check(app, options) return require("moonclave.kit.sim.check").run(app, options or {}) end
 
----Unstable. Registers assert.linearizable(history [, model]) with luassert.
+---Unstable. Registers `assert.linearizable` with luassert. Only a test that runs outside of busted
+---has to call this.
 function M.busted() require("moonclave.kit.sim.assertions").register(require "luassert") end
 
 if package.loaded.luassert then M.busted() end

@@ -147,6 +147,8 @@ local function add_chapter(out, head, entries)
   end
 end
 
+M.add_chapter = add_chapter -- scripts/docs/pages/test-kit.lua uses it too
+
 -- Returns the text of the page. `folder` is lua/moonclave.
 function M.page(folder)
   local out = { HEAD }

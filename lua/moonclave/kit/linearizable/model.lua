@@ -26,7 +26,7 @@ local M = {}
 ---
 ---A request that got no response is marked `unknown`, and has no result to check. The model's
 ---`step` function should then return true and the state after the operation, or false if it could
----not have taken effect.
+---not have taken effect. If the app would have rejected it, return true and the unchanged state.
 ---@class moonclave.model
 ---@field init? fun(): any Returns the initial state of the model, as plain data. By default, the
 ---  state is nil.

@@ -5,9 +5,11 @@
 
 An app's `sim.lua` tells [the simulator](testing.md) which requests to send, and how to check the
 results. Its functions receive a generator named `random`, which you can call like `math.random`,
-and which has the methods that are listed below.
+and which has the methods that are listed below. To keep runs repeatable, take random values only
+from `random` or from `math.random`, which follows the seed, and do not depend on the order of
+`pairs`, which differs between processes. For JSON's null, use `require("moonclave.sim").null`.
 
-In busted tests, `require "moonclave.sim"` loads the [test kit](testing.md), which also adds
+In busted tests, `require "moonclave.sim"` loads the [test kit](test-kit.md), which also adds
 `assert.linearizable`.
 ]]
 

@@ -32,11 +32,13 @@ local GLOBALS = setmetatable({}, {
 ---@field queries? table<string, fun(random: moonclave.sim.random): any> The queries that simulated
 ---  clients send, each with a function that generates its arguments.
 ---@field user? fun(random: moonclave.sim.random, request: table): table? Returns the `ctx.user`
----  for a request, or nil for no user. By default, the simulator generates users for the requests
----  that have no caller.
+---  for a request, or nil for no user. It runs after `caller`, whose result is `request.caller`. By
+---  default, the simulator generates users for the requests that have no caller.
 ---@field caller? fun(random: moonclave.sim.random, request: table): moonclave.caller? Returns the
----  [`ctx.caller` for a request](testing.md#callers-and-users), or nil for the default. The request
----  has the fields `client`, `kind`, `name` and `arguments`.
+---  `ctx.caller` for a request, to simulate several services. With nil, the request comes from its
+---  user, or else from `{ role = "write", name = "test" }`. The request has the fields `kind`,
+---  `name`, `arguments` and `client`, which is the number of the simulated client, from 1. Requests
+---  are not checked against the access rules, so choose only callers that your rules allow.
 ---@field weights? table<string, number> The relative frequency of each command and query, by name.
 ---  The default is 1.
 ---@field answered? fun(operation: moonclave.model.operation) Receives each completed request, so
@@ -52,7 +54,10 @@ local GLOBALS = setmetatable({}, {
 ---@field membership? moonclave.sim.scenario_membership How to test the membership policy.
 
 ---The `membership` table of `sim.lua`, which describes how to
----[test the membership policy](testing.md#membership-policies). All fields are optional.
+---[test the membership policy](testing.md#test-a-membership-policy). All fields are optional.
+---
+---The run that tests the policy has no clients, so members hardly ever lag and their `load` is 0.
+---No operator changes labels. Use the [test kit](test-kit.md#members) for those cases.
 ---@class moonclave.sim.scenario_membership
 ---@field labels? table<string, string>[] The labels of the first nodes, one table for each node. By
 ---  default, the nodes are in the zones `a`, `b` and `c` in turn.
@@ -60,10 +65,11 @@ local GLOBALS = setmetatable({}, {
 ---  node. By default, a new node gets the labels of one of the first nodes.
 ---@field invariants? table<string, fun(view: moonclave.policy.view): boolean, string?> Conditions
 ---  that the members must satisfy a minute after an event, and days later, by name. Each function
----  returns true, or false and a reason.
+---  returns true, or false and a reason. Some nodes may be down, pinned or drained then, so ask
+---  only for what the members allow.
 ---@field policy? "default"|"statefulset" The value of the nodes' flag `--policy`.
----@field settings? table<string, integer> Values for the policy's settings, such as
----  `policy_dead_ms`.
+---@field settings? table<string, integer> Values for the policy's settings, as in the
+---  [options of `sim.cluster`](test-kit.md#moonclavesimcluster_options).
 
 ---The `settings` table of `sim.lua`.
 ---@class moonclave.sim.scenario_settings

@@ -28,32 +28,52 @@ local QUIET_US = 500000 -- a cluster without a new entry for this long may be id
 local JOIN_US = 60 * 1000000 -- how long `join` waits for the cluster's decision
 local PATIENCE_US = 600 * 1000000 -- a longer wait, in virtual time, counts as a hang
 
+---A simulated cluster. Declare its variable with `<close>`, so that it ends with the test.
+---
+---It differs from a real cluster in these ways:
+---
+---- The app cannot load `luv`. With `api = false`, you can still test the state machine of an app
+---  that needs it.
+---- `api.authenticate` runs for every request, whereas a real node caches the result.
+---- A stream that a handler writes stays open after a deploy.
 ---@class moonclave.sim.cluster
 local cluster = {}
 cluster.__index = cluster
 
+---The options of `sim.cluster`.
 ---@class moonclave.sim.cluster_options
----@field app string        a folder or file
----@field config? table    the app's config, which fsm.init and api.start get
----@field nodes? integer    1 to 7, named n1, n2 ...; default 3
----@field labels? table<string, string>[]  the labels of each first node; also sets `nodes`
----@field policy? "default"|"statefulset"  as for `moonclave start`; pods are named pod-0, pod-1 ...
----@field settings? table<string, integer>  settings of the policy, such as policy_dead_ms
----@field seed? integer     default 1
----@field start? string     the date and time at which the nodes start: "2031-01-31T09:00:00Z"
----@field disk? "model"|"sqlite" Unstable. Only for Moonclave's own specs
----@field model? moonclave.model  default: the one of the app's sim.lua
----@field settle? boolean   false: do not wait for a leader
----@field http? fun(call: moonclave.sim.call): moonclave.sim.answer? answers the app's calls of
----   moonclave.http
----@field secret? boolean true: the cluster has a secret, so requests need tokens, as in production
----@field secrets? table<string, string>  the values of api.secrets; default: a stand-in for each
----@field api? boolean      false: api.lua is not loaded, so no task runs, and `request` raises
+---@field app string The app's folder or file, relative to the directory in which the test runs.
+---@field config? table The app's config, which is passed to `fsm.init` and `api.start`.
+---@field nodes? integer The number of nodes, from 1 to 7. The default is 3. They are named `n1`,
+---  `n2` and so on.
+---@field labels? table<string, string>[] The labels of the first nodes, as in
+---  `{ { zone = "a" }, { zone = "b" } }`. This also sets their number.
+---@field policy? "default"|"statefulset" The nodes' flag `--policy`. With "statefulset", they are
+---  named `pod-0`, `pod-1` and so on. The leader runs this policy, or the app's `policy.lua`.
+---@field settings? table<string, integer> Any of `policy_stable_ms`, `policy_dead_ms` and
+---  `policy_voters_min`.
+---@field seed? integer Determines the random numbers, the latencies and the election timeout. The
+---  default is 1.
+---@field start? string The time at which the nodes start, in a year from 1971 to 2099. The default
+---  is "2023-11-14T22:13:20Z".
+---@field disk? "model"|"sqlite" Unstable. Only for Moonclave's own specs.
+---@field model? moonclave.model Replaces the model of `sim.lua` for `assert.linearizable`.
+---@field settle? boolean If false, `sim.cluster` returns without waiting for a leader.
+---@field http? fun(call: moonclave.sim.call): moonclave.sim.answer? Responds to the requests that
+---  the app sends with `moonclave.http`.
+---@field secret? boolean If true, the cluster has a secret, so HTTP requests need credentials as in
+---  production.
+---@field secrets? table<string, string> The values for the names in `api.secrets`. A secret that
+---  you omit gets a placeholder.
+---@field api? boolean If false, the nodes do not load `api.lua`, and serve no HTTP.
 
----A request and its outcome.
+---A request that was sent with `start_command` or `start_query`. It also has the fields of
+---[`moonclave.model.operation`](#moonclavemodeloperation). When it finishes, it gets an `outcome`,
+---which is "ok" if the app has responded, "failed" if the request was certainly not executed, and
+---"unknown" otherwise.
 ---@class moonclave.sim.operation: moonclave.model.operation
----@field number integer
----@field node string
+---@field number integer The request's position among those that the test has sent.
+---@field node string The node to which it was sent.
 ---@field done boolean Unstable. True once the outcome is known.
 
 local OPTIONS = {
@@ -288,8 +308,17 @@ local function is_any_node_up(self)
   return false
 end
 
----Lets virtual seconds pass. Timers run and keys expire meanwhile. Periods in which a healthy
----cluster has nothing to do take almost no real time.
+---Advances the virtual clock, and runs everything that becomes due. Periods in which the cluster
+---has nothing to do are skipped, so the cost depends on how often the app wakes up. Timers,
+---schedules, expiries, leases and sleeps still end at the right time, and the skipped time does not
+---count as downtime.
+---
+---In these situations, no time is skipped, and a virtual day takes about twenty real seconds:
+---
+---- The cluster has no leader, or a fault is in effect, including a clock that has jumped. A
+---  minority of the nodes may be down, however.
+---- An HTTP request or a stream is open, or an action is running.
+---- A live query depends on `ctx.time`, or `api.lua` follows a live query with a `timeout_ms`.
 ---@param seconds number
 function cluster:run(seconds)
   local box = open_box(self)
@@ -310,8 +339,7 @@ end
 
 ---Waits until there is a leader with the app, all running members have applied everything, no
 ---command or query is pending, no index is being built or validated, and no column is being filled.
----Raises if that takes longer than `max` virtual seconds (60).
----@param max? number
+---@param max? number After this many virtual seconds, it raises an error. The default is 60.
 function cluster:settle(max)
   local function settled()
     if not self.box:settled() then return false end
@@ -325,7 +353,17 @@ function cluster:settle(max)
   until_true(self, settled, "the cluster did not settle", math.floor((max or 60) * 1e6))
 end
 
--- ---- requests ----
+-- ---- commands and queries ----
+
+---The options of a command or a query.
+---
+---- `node` receives the request. The default is the leader, or any running node if there is none.
+---- `timeout` is the limit in virtual seconds. The default is 5.
+---- `user` and `caller` become `ctx.user` and `ctx.caller`. Without either, the caller is
+---  `{ role = "write", name = "test" }`. Only HTTP requests are checked against the access rules.
+---- `client` identifies the sender in the history.
+---- `consistency` applies only to queries.
+---@alias moonclave.sim.send_options { node?: string, timeout?: number, user?: table, caller?: table, client?: any, consistency?: string }
 
 local function node_number(self, name)
   open_box(self)
@@ -404,7 +442,7 @@ end
 ---Sends a command without waiting. Pass the returned operation to `wait`.
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table }
+---@param options? moonclave.sim.send_options
 ---@return moonclave.sim.operation
 function cluster:start_command(name, arguments, options)
   return start(self, "command", name, arguments, options)
@@ -413,15 +451,14 @@ end
 ---Unstable. Sends a query without waiting.
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table,
----  consistency?: string }
+---@param options? moonclave.sim.send_options
 ---@return moonclave.sim.operation
 function cluster:start_query(name, arguments, options)
   return start(self, "query", name, arguments, options)
 end
 
 ---Waits until the operation has finished. Like the real client, returns the result, or nil and an
----error. For the result of start_request, returns the same values as `request`.
+---error. For the result of `start_request`, returns the same values as `request`.
 ---@param op moonclave.sim.operation|moonclave.sim.exchange
 ---@return any result
 ---@return moonclave.error? err
@@ -441,22 +478,21 @@ function cluster:wait(op)
   return nil, new_error(fields, op.outcome == "unknown")
 end
 
----Sends a command and waits for its result. Without options.node the leader is asked, or any
----running node. options.user becomes ctx.user, as if api.authenticate had returned it.
----options.caller becomes ctx.caller; without either, that is { role = "write", name = "test" }.
+---Sends a command, and waits for its result.
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table }
----@return any result
----@return moonclave.error? err
+---@param options? moonclave.sim.send_options
+---@return any result The result, or `sim.null` if the command returns nothing. It is nil after an
+---  error.
+---@return moonclave.error? err It has `outcome_unknown` if the command may have been applied.
 function cluster:command(name, arguments, options)
   return self:wait(start(self, "command", name, arguments, options))
 end
 
+---Sends a query, and returns its result, or nil and an error.
 ---@param name string
 ---@param arguments? any
----@param options? { node?: string, timeout?: number, client?: any, user?: table, caller?: table,
----  consistency?: string }
+---@param options? moonclave.sim.send_options
 ---@return any result
 ---@return moonclave.error? err
 function cluster:query(name, arguments, options)
@@ -475,7 +511,7 @@ function cluster:sql(statement, arguments, options)
   )
 end
 
----Runs Lua as a [one-off transaction](http.md#one-off-transactions), and returns its report. The
+---Runs Lua as a [one-off transaction](old:http.md#one-off-transactions), and returns its report. The
 ---options are the other fields of that request, such as `dry_run`.
 ---@param code string
 ---@param options? table
@@ -545,8 +581,8 @@ function cluster:preview_dismissal(kind, id)
 end
 
 ---Iterates over a live query, as the client's `live` does. Each call of the iterator advances time
----until the result changes. The iterator returns nil after options.timeout virtual seconds (default
----5) without a change.
+---until the result changes. The iterator returns nil after `options.timeout` virtual seconds
+---without a change. The default is 5.
 ---@param name string
 ---@param arguments? any
 ---@param options? { node?: string, timeout?: number, user?: table, caller?: table }
@@ -579,48 +615,56 @@ end
 
 -- ---- HTTP ----
 
+---An HTTP request to the simulated cluster.
 ---@class moonclave.sim.request
----@field method? string    default: POST if there is a body, otherwise GET
----@field path string       as in a URL, so it may have a query string
----@field query? table<string, string|number|boolean>  is encoded, and added to the path
----@field headers? table<string, string|number>  for example ["idempotency-key"] or cookie
----@field body? string
----@field json? any         the body, as a value
----@field token? string     is sent as `Authorization: Bearer TOKEN`
----@field node? string      default: the leader, or any running node
+---@field method? string The default is POST if there is a body, and GET otherwise.
+---@field path string The path, which may have a query string.
+---@field query? table<string, string|number|boolean> Parameters to encode and add to the path.
+---@field headers? table<string, string|number> The test kit does not store cookies, so send them
+---  back yourself, as in `{ cookie = "session=" .. response.cookies.session }`.
+---@field body? string The body, as text.
+---@field json? any The body, as a value.
+---@field token? string A token to send as `Authorization: Bearer TOKEN`.
+---@field node? string The default is the leader, or any running node.
 ---@field interrupt_after? integer Unstable. Ends the handler when this many of its commands have
----  been applied, as a crash would; the response then has the status 504
+---  been applied, as a crash would. The response then has the status 504.
 
+---The response of `cluster:request`.
 ---@class moonclave.sim.response
 ---@field status integer
----@field headers table<string, string> names are in lower case; repeated headers are joined by ", "
----@field cookies table<string, string>  the names and values that Set-Cookie sets
----@field body string       for a stream, the data received so far
----@field json fun(self: moonclave.sim.response): any  the body as a value; raises if it is not JSON
+---@field headers table<string, string> Names are in lower case. Repeated headers are joined by ", ".
+---@field cookies table<string, string> The names and values that `Set-Cookie` sets.
+---@field body string For a stream, this is the data that was received so far.
+---@field json fun(self: moonclave.sim.response): any Returns the body as a value, and raises an
+---  error if it is not JSON.
 ---@field next_event fun(self: moonclave.sim.response, seconds?: number): moonclave.sim.event?
----  Unstable. Waits for the next event of a stream, by default for 5 virtual seconds; if there
----  is none, returns nil and "timeout" or "ended"
+---  Unstable. Waits for the next event of a stream, by default for 5 virtual seconds. If there is
+---  none, returns nil and "timeout" or "ended".
 ---@field read_all fun(self: moonclave.sim.response, seconds?: number): string?
 ---  Unstable. Waits for the end of a stream that a handler writes, by default for 5 virtual
----  seconds, and returns the whole body; or nil and "timeout" or "truncated"
+---  seconds. Returns the whole body, or nil and "timeout" or "truncated".
 
----@alias moonclave.sim.event { event: string?, id: string?, data: string, json: fun(self: table):
----  any }
+---An event of a stream.
+---@alias moonclave.sim.event { event: string?, id: string?, data: string, json: fun(self: table): any }
+
+---A request that was sent with `start_request`.
 ---@alias moonclave.sim.exchange { done: boolean, response: moonclave.sim.response? }
 
----The request that api.lua has passed to http.request. Header names are in lower case. `json`
----reads plain JSON, as another service would.
+---An outgoing request of the app, which the function `http` of `sim.cluster` receives. Header names
+---are in lower case. `json` reads plain JSON, as another service would.
 ---@alias moonclave.sim.call { method: string, url: string, headers: table, body: string, json: fun(self: table): any }
 
+---The response that the function `http` of `sim.cluster` returns.
 ---@class moonclave.sim.answer
----@field status? integer   default 200
+---@field status? integer The default is 200.
 ---@field headers? table<string, string>
----@field body? string
----@field json? any         the body, as a value
----@field seconds? number the delay of the response in virtual time, which may make the call time
----  out
----@field error? string     the call fails with http_failed and this message
----@field is_private? boolean the host has no public address, so a call with public_only fails
+---@field body? string The body, as text.
+---@field json? any The body, as a value.
+---@field seconds? number Delays the response in virtual time, for example to cause a timeout.
+---@field error? string Simulates a network failure, such as "connection refused". The request fails
+---  with `http_failed` and this message.
+---@field is_private? boolean If true, the host has a private address, so a request with
+---  `public_only` fails. Otherwise even `localhost` counts as public.
 
 local function front_of(self)
   open_box(self)
@@ -628,7 +672,8 @@ local function front_of(self)
     or error("this cluster runs no api.lua and serves no HTTP: leave out `api = false`", 3)
 end
 
----Unstable. Sends an HTTP request without waiting. Pass the result to `wait`.
+---Unstable. Sends an HTTP request without waiting, so that you can crash a node while the
+---handler runs. Pass the result to `wait`.
 ---@param request moonclave.sim.request
 ---@return moonclave.sim.exchange
 function cluster:start_request(request)
@@ -641,11 +686,11 @@ function cluster:start_request(request)
   )
 end
 
----Sends an HTTP request to a node, and waits for the response. The node serves api.lua's routes,
----the app's files, and the routes under /v1/ for commands, queries and sessions. A route for
----operators raises an error.
+---Sends an HTTP request to a node, and waits for the response. The node serves the routes of
+---`api.lua`, the files in `public/`, and the routes under `/v1/` for commands, queries and
+---sessions. A route for operators raises an error.
 ---@param request moonclave.sim.request
----@return moonclave.sim.response? response  nil: the node is down, or went down before it answered
+---@return moonclave.sim.response? response Nil if the node is down, or went down meanwhile.
 ---@return moonclave.error? err
 function cluster:request(request)
   local front = front_of(self)
@@ -667,7 +712,8 @@ end
 ---Tests that a route is safe to retry. Sends the request with an idempotency key, interrupts its
 ---handler after the first command, and retries a second later on the next node. Each attempt gets
 ---one command further, until the handler finishes. Returns the same values as `request` for that
----attempt. Raises an error if an attempt meets an idempotency conflict.
+---attempt. Raises an error if an attempt meets an idempotency conflict, for example because of a
+---forgotten `may_differ`.
 ---@param request moonclave.sim.request
 ---@return moonclave.sim.response? response
 ---@return moonclave.error? err
@@ -703,25 +749,25 @@ end
 
 ---Makes a token, as `moonclave token` does. The cluster needs the option `secret = true`.
 ---@param role "read"|"write"|"operate"|"admin"
----@param name? string  default: the role
+---@param name? string The default is the role.
 ---@return string
 function cluster:token(role, name) return front_of(self):token(role, name or role) end
 
----Returns the lines that api.lua and policy.lua have logged, including the output of `print` and
----the errors of handlers and tasks. For example: "n1 error: GET /a failed: api.lua:3: ...".
+---Returns the lines that `api.lua` and `policy.lua` have logged, including the output of `print`
+---and the tracebacks of handlers and tasks, as in "n1 error: GET /a failed: api.lua:3: ...".
 ---@return string[]
 function cluster:log() return collections.append({}, front_of(self).lines) end
 
----Returns all requests and the model, for assert.linearizable. Commands that came over HTTP or from
----api.lua are listed last, each with the time at which it was applied. Queries from those sources
----are omitted.
+---Returns all requests and the model, for `assert.linearizable`. Commands that came over HTTP or
+---from `api.lua` are listed last, each with the time at which it was applied. Queries from those
+---sources are omitted.
 ---@return moonclave.model.operation[]
 function cluster:history()
   local history = collections.append({ model = self.model }, self.operations)
   return collections.append(history, self.served)
 end
 
--- ---- faults ----
+-- ---- faults and deploys ----
 
 local function length_us(seconds, what, default)
   seconds = seconds or default
@@ -860,8 +906,9 @@ function cluster:snapshot(node)
   return nil, new_error { code = code, message = node .. " took no snapshot" }
 end
 
----Deploys another version of the app, and waits until it runs.
----@param app string|table<string, string>  a folder or file, or { ["fsm.lua"] = text }
+---Deploys another version of the app, and waits until it runs. It skips the checks that
+---`moonclave deploy --force` overrides, such as that of a module's `kind`.
+---@param app string|table<string, string>  a folder or file, or `{ ["fsm.lua"] = text }`
 ---@param options? { shorten_retention?: boolean, keep_data?: boolean }  like the flags of `moonclave deploy`
 ---@return { index: integer, hash: string, from: integer?, to: integer? }? deployed
 ---  `from` and `to` are the old and new versions; they are absent if this version already ran
@@ -895,6 +942,7 @@ function cluster:deploy(app, options)
   return nil, new_error(fields, fields.code == "timeout")
 end
 
+---Fills the node's disk for some virtual seconds.
 ---@param node string
 ---@param seconds? number  default 1
 function cluster:disk_full(node, seconds)
@@ -953,10 +1001,11 @@ local ADMIN_ACTIONS = {
   "unpin",
 }
 
----Unstable. Changes the members as an operator does with POST /v1/admin/ACTION, and waits for the
----response.
----@param action string  such as "promote", "drain" or "transfer"
----@param arguments? table  for example { id = "n2", labels = { zone = "a" } }
+---Unstable. Changes the members as an operator does with `POST /v1/admin/ACTION`, and waits for
+---the response.
+---@param action string  `labels`, `promote`, `demote`, `unpin`, `remove`, `set`, `drain`,
+---  `drained`, `undrain`, `pause`, `resume` or `transfer`
+---@param arguments? table  for example `{ id = "n2", labels = { zone = "a" } }`
 ---@return table? result
 ---@return moonclave.error? err
 function cluster:admin(action, arguments)
@@ -1026,17 +1075,19 @@ end
 
 -- ---- the cluster's state ----
 
+---Returns the name of the leader, or nil if there is none.
 ---@return string? node  the leader of the highest term among the running nodes
 function cluster:leader()
   local number = open_box(self):leader()
   return number and self.names[number + 1]
 end
 
+---Returns whether the node is running.
 ---@param node string
 ---@return boolean
 function cluster:up(node) return self.box:up(node_number(self, node)) end
 
----Unstable. Returns the node's status, as GET /v1/status does, or nil if the node is down.
+---Unstable. Returns the node's status, as `GET /v1/status` does, or nil if the node is down.
 ---@param node string
 ---@return table<string, any>?
 function cluster:status(node)
