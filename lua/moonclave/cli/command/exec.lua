@@ -23,7 +23,9 @@ fails, nothing changes. The FILE `-` is the standard input.
   moonclave exec repair.lua --reason "ticket 4711"
 
 The command first shows what the code would change, and asks for confirmation. If the real run would
-change other rows, keys or values, it is rejected. The command needs the role `admin`.
+change other rows, keys or values, it is rejected. The command needs the role `admin`. The preview
+also shows what the code returns and prints. Of many changes, it shows the first ten, and the last
+five unless there are over 20,000. The real run is applied once, even if the leader fails.
 
 With --each, the code runs once for each `row` of an SQL table, or for each `item_key` and `item`
 of a map in the state, in key order. In that table it may change or delete only what it was given.
@@ -35,7 +37,12 @@ of a map in the state, in key order. In that table it may change or delete only 
 Each batch is a transaction of its own, and only the first is previewed. The cluster stores the
 position. After an interruption or an error, no other run can start until you choose --resume,
 --restart or --abandon. If a deploy, a rollback or a restore has come since the run began, --resume
-names it and changes nothing, until you add --accept-deploy with its index.
+names it and changes nothing, until you add --accept-deploy with its index. Repeating the code of
+the latest run needs --restart too.
+
+A backup has the position together with the rows. `moonclave import` is rejected until the run has
+ended, but a transaction without --each always works, for example to correct the row at which the
+run stopped.
 ]],
   topic = "repair-data",
   connects = true,

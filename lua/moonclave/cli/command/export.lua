@@ -142,7 +142,7 @@ Writes the state and the SQL tables as of one log index as JSON lines, one for e
 and row. Without FILE, or with `-`, it writes to stdout. The node keeps serving. `moonclave import`
 reads the lines back exactly. Timers, the app and the settings are only in a backup.
 `moonclave help backup/the-export-format` describes the lines. An existing FILE is replaced only if
-it is an export, or empty.
+it is an export, or empty. Only its owner can read the file, even if you redirect the output.
 
   moonclave export state.jsonl
   moonclave export --table items | jq -c 'select(.value.revision > 100)'
@@ -150,7 +150,8 @@ it is an export, or empty.
 A FILE that ends in .csv or .tsv gets the one SQL table that --table names, with a header. A text
 that a spreadsheet would run as a formula, such as =1+1, gets an apostrophe before it. --verbatim
 writes exact values, which `moonclave import --verbatim` reads back. An existing FILE is replaced
-only if it has the same header, and never by an empty table.
+only if it has the same header, and never by an empty table. The key's columns come first, and the
+others follow by name. A table that an unfinished import has locked is rejected.
 
   moonclave export people.csv --table people
   moonclave export --format csv --table people --verbatim | gzip > people.csv.gz

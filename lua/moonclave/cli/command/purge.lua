@@ -99,7 +99,11 @@ return {
 Data that a command has deleted stays in the nodes' data folders for some time: in the log, in older
 snapshots, in stored replies, and in unused parts of files. This command removes all of that from
 every member, while the cluster keeps serving. Delete the data with your app's commands first. It
-needs the role `operate`.
+needs the role `operate` and a leader.
+
+Commands are delayed briefly while a node rewrites its log. Each node also builds its search indexes
+again, which SELECTs of new rows wait for, and reads the tables whose key is a single integer once,
+in the background.
 
 It waits for the nodes, and prints a line for each. The exit code is 1 unless all have finished. A
 node that is down or slow finishes by itself later; run the command again to confirm that.
@@ -108,8 +112,10 @@ A purge also erases the stored replies of all sessions and idempotency keys. A r
 command is then rejected with sequence_too_old, and is never executed twice. `inspect replay` cannot
 go back before a purge.
 
-Beside a node's folder DATA, a purge empties DATA.removed, and fails if DATA.before-recovery exists.
-Backups and archives that were made earlier are not changed. See `moonclave help guide/erasure`.
+A purge clears the samples of recent queries, and deletes the files that a node has kept for
+diagnosis: tables.damaged, tables.salvaged* and divergence-*. Beside a node's folder DATA, a purge
+empties DATA.removed, and fails if DATA.before-recovery exists. Backups and archives that were made
+earlier are not changed. See `moonclave help guide/erasure`.
 
   moonclave purge --addr 127.0.0.1:5001 --timeout 600
 ]],

@@ -17,7 +17,13 @@ To run a script, give its file with -f, or send it to standard input. A script i
 expression shows its value, and may also have any other input of the REPL. With -e, each argument is
 one input. The REPL then stops at the first error, and operations that need confirmation fail unless
 you add -y. The exit code is 0 for success, 1 if an input failed or no node responds, and 2 for an
-invalid command line.
+invalid command line. A file with a syntax error does not run at all. From a pipe, each statement
+runs when it has arrived, but everything from the first `local` on waits for the end of the input.
+
+An input that begins with SELECT, WITH or EXPLAIN is SQL, and ends with a semicolon or, at a
+terminal, an empty line. `require` searches the folder of the app that `moonclave dev` runs, or else
+the current folder. Tab completes names, help topics, files and settings. pcall does not catch
+Ctrl-C, and if that key has no effect, Ctrl-\ ends the program.
 
   moonclave repl
   moonclave repl -e 'put{ key = "a", value = "1" }' -e 'get{ key = "a" }'

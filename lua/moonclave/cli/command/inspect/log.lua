@@ -193,6 +193,7 @@ Prints the log of a stopped node. Each line has an entry's index, term, time (UT
 clock), type and content. DATA is the node's data folder, which is not changed. Entries that are
 older than the node's snapshot may have been deleted, and the newest entries may not be committed.
 DATA can also be an archive of `moonclave backup --follow`, which has only committed entries.
+Damaged entries are reported, and the others are printed.
 
 After a command, `as` shows the user who sent it, and `by` shows the role and name of the token. An
 unnamed administrator, such as any client of a cluster without a secret, appears only with --json.
