@@ -87,7 +87,7 @@ enter_on["start-a-cluster"] = function(terminal, command, shown, block)
   run(terminal, command, shown, block)
 end
 
--- The pages on backups say how to run their commands on a machine of the production cluster.
+-- The page on backups says how to run its commands on a machine of the production cluster.
 local function enter_in_production(terminal, command, shown, block)
   if command:find "^sudo .*n1$" then
     return enter_on_each_machine(terminal, command, shown, block)
@@ -110,17 +110,14 @@ local function enter_in_production(terminal, command, shown, block)
   end
 end
 
-enter_on["back-up"] = enter_in_production
-
--- The numbered steps restore from the archive, and the loss of all data from `shop.backup`.
-local time_before_mistake, extracted
-enter_on["restore-a-backup"] = function(terminal, command, shown, block)
-  time_before_mistake = time_before_mistake or shell.must "date -u +%FT%T.%3NZ":match "%S+"
-  command = command:gsub("%-%-to %d%S+Z", "--to " .. time_before_mistake)
-  if extracted and block.section:find "^%d" then
-    command = command:gsub("shop%.backup", extracted)
+-- The archive is restored to the time before the page's mistake.
+local time_before_mistake
+function enter_on.backups(terminal, command, shown, block)
+  if command:find "%-%-via" then return end
+  if block.section == "Restore a backup" then
+    time_before_mistake = time_before_mistake or shell.must "date -u +%FT%T.%3NZ":match "%S+"
+    command = command:gsub("%-%-to %d%S+Z", "--to " .. time_before_mistake)
   end
-  extracted = command:match "%-%-output (%S+)" or extracted
   enter_in_production(terminal, command, shown, block)
 end
 
@@ -188,8 +185,8 @@ cluster.run(function()
   local list = shell.read("/guide/README.md"):match "\n## Start here\n(.-)\n## "
   for path, topic in list:gmatch "%]%((%l+/([%l-]+)%.md)%)" do
     follow(path, topic)
-    if topic == "restore-a-backup" then return end
+    if topic == "backups" then return end
   end
-  error '"Start here" does not lead to restore-a-backup.md'
+  error '"Start here" does not lead to backups.md'
 end)
 print(count .. " commands did what the pages show")

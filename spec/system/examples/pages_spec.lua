@@ -30,13 +30,6 @@ describe("the commands of", function()
     end
   )
 
-  cluster.it("the guide on importing a database move rows in from SQLite #extra", function()
-    cluster.in_folder(function(folder)
-      local someone <close> = reader.new(folder)
-      assert.equal(6, someone:follow "src/guide/import-a-database.md")
-    end)
-  end)
-
   for _, name in ipairs {
     "locks",
     "bank",

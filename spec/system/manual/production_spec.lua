@@ -78,7 +78,7 @@ describe("the guide's production cluster", function()
       someone:save(("Save this as `n%d.lua`:"):format(i), own)
     end
     start_nodes(someone)
-    type_from(someone, "restore-a-backup", "health")
+    type_from(someone, "backups", "health")
     type_from(someone, "start-a-cluster", "deploy")
     type_from(someone, "start-a-cluster", "health")
   end
@@ -138,14 +138,14 @@ for n in itertools.count():
         end
         shell.must("cd '%s' && rm -r data n?.log", folder)
         start_nodes(someone)
-        type_from(someone, "restore-a-backup", "health")
+        type_from(someone, "backups", "health")
         local before = #tokens()
         cluster.eventually("the client retries", function()
           local logs = read "n1.log" .. read "n2.log" .. read "n3.log"
           return select(2, logs:gsub("/v1/command/[^\n]*:503", "")) >= 4, logs .. read "errors"
         end)
         assert.equal(before, #tokens())
-        type_from(someone, "restore-a-backup", "restore")
+        type_from(someone, "backups", "restore")
         await_tokens(3)
         local all = tokens()
         for i = 2, #all do

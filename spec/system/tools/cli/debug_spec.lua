@@ -387,15 +387,9 @@ local function debugging_reader(folder)
   return someone
 end
 
-for topic, commands in pairs { debugging = 5, profiling = 8 } do
-  cluster.it(
-    ("the commands of the %s guide print the output that it shows #extra"):format(topic),
-    function()
-      cluster.in_folder(function(folder)
-        shell.must("mkdir %s/examples && cp -r examples/bank %s/examples", folder, folder)
-        local someone <close> = debugging_reader(folder)
-        assert.equal(commands, someone:follow(reader.path(topic)))
-      end)
-    end
-  )
-end
+cluster.it("the commands of the page on debugging print the output that it shows #extra", function()
+  cluster.in_folder(function(folder)
+    local someone <close> = debugging_reader(folder)
+    assert.equal(7, someone:follow(reader.path "debugging"))
+  end)
+end)

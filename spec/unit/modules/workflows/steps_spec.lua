@@ -64,13 +64,13 @@ describe("a workflow", function()
   end)
 
   it("is not left behind by the guide's command that erases a person", function()
-    local guide <close> = assert(io.open "src/guide/erasure.md")
+    local guide <close> = assert(io.open "src/guide/data.md")
     local app = apps.new([[
       function flows.define.main(flow) flow:call "x" end
       local orders = { columns = { person = "string", number = "integer" }, key = { "person", "number" } }
       fsm.sql = { tables = { orders = orders } }
       function fsm.commands.join(state) state.people = { ann = { signup = "w" } } end
-    ]] .. guide:read "a":match "```lua\n(.-)```")
+    ]] .. guide:read "a":match "```lua fragment\n(.-)```")
     app:must("join", {})
     app:start "w"
     local call = app:take "x"[1]
