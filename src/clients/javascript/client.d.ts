@@ -33,7 +33,11 @@ export interface Options {
   onStatus?: (connected: boolean, error?: Error) => void;
   /** Receives the problems that the client handles by itself. The default is console.error. */
   log?: (message: string) => void;
-  /** Sends all requests, for example through a proxy. By default Node.js uses node:http, and others the global fetch. */
+  /**
+   * Sends all requests, for example through a proxy, and each address then counts as one node. It must obey `signal`,
+   * and must not retry, or an applied command could be reported as "unavailable". By default Node.js uses node:http,
+   * and others the global fetch.
+   */
   fetch?: (url: string, options: RequestInit) => Promise<Response>;
 }
 
@@ -137,9 +141,9 @@ export interface Worker {
 }
 
 /**
- * Arguments and results are JSON. An integer that a Number cannot hold is a BigInt. A Uint8Array or an ArrayBuffer is
- * sent as a string of its bytes, and a string that is not UTF-8 is received as `{ $bytes: BASE64 }`. Only such an
- * object from a result is sent back as bytes. Any other object arrives as it is.
+ * Arguments and results are JSON. An integer that a Number cannot hold is a BigInt. A Uint8Array, Buffer, DataView
+ * or ArrayBuffer is sent as a string of its bytes, and a string that is not UTF-8 is received as `{ $bytes: BASE64 }`.
+ * Only such an object from a result is sent back as bytes. Any other object arrives as it is.
  */
 export interface Client {
   /** Applies a command once, also through retries and failovers. Without a key, a random one is used. */

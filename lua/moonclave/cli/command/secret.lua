@@ -15,5 +15,6 @@ To change the secret of a running cluster, add the new one as the last line of e
 When all nodes have it, move it to the first line on each machine. Then remove the old line. Nodes
 notice each change within seconds.
 ]],
+  topic = "security",
   run = function() return nil, require "moonclave.secret".make() end,
 }

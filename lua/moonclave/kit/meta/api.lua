@@ -18,42 +18,67 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---@field routes? table<string, moonclave.handler|moonclave.route> The handler or the declaration of
 ---  each route, by the route's method and path.
 ---@field route_middleware? (fun(request: moonclave.request, next: moonclave.handler): ...)[]
----  Functions that [run around each route's handler](routes.md#route-middleware). They do not run
----  for `/v1/command`, `/v1/query` or static files.
+---  Functions that [run around each route's handler](routes.md#route-middleware), in order. Each
+---  responds by itself, or calls `next`, which checks the route's declared types, and returns the
+---  handler's response or raises its error. A stream runs after they have returned. They do not run
+---  for `/v1/command`, `/v1/query`, static files, or requests that an access rule or a limit
+---  rejects. Changing `request.user` does not change `ctx.user`, and an error after `next` does not
+---  undo the handler's commands.
 ---@field start? fun(config: table) Runs in each worker process after `api.lua` has loaded, before
 ---  the first request. It also runs in the [trial](deploys.md#the-trial-on-the-nodes) of a deploy,
 ---  where `stop` follows at once.
 ---@field tasks? table<string, fun(task: moonclave.task)> Long-running
----  [background functions](routes.md#tasks) that run only on the leader, by name.
+---  [background functions](#moonclavetask) that run only on the leader, by name.
 ---@field stop? fun() Runs when a newer version of the app takes over, and when the node shuts down.
 ---@field on_event? fun(event: moonclave.event) Unstable. Receives each event that occurs on this
 ---  node after `api.lua` has loaded. It must not call functions that wait.
 ---@field globals? string[] The names of the global variables that handlers and tasks may assign.
 ---  Assigning any other global raises an error.
 ---@field authenticate? fun(request: moonclave.request): moonclave.user?, moonclave.error?
----  Identifies the [user](users.md) behind an HTTP request that has no cluster token. It returns
----  the user, returns nil for an anonymous request, or rejects the request with
----  `error { code = "unauthorized" }`. It can wait for queries and HTTP requests.
----@field authenticate_cache_ms? integer How long a node [reuses](users.md#caching-and-signing-out)
----  a result of `authenticate`, from 0 to 5000. The default is 0 for a run that has used
----  `moonclave.cluster`, and 5000 for any other.
+---  Identifies the [user](users.md) before each HTTP request for a command, query or route, unless
+---  the request has a cluster token. It can wait for queries and HTTP requests. It returns the
+---  user, or nil for an anonymous request. `error { code = "unauthorized" }` rejects the request
+---  with status 401 and the error's message, even on a public route. Return nil for an expired
+---  cookie, or the visitor could never sign in again. The code "unavailable", a temporary error of
+---  the cluster or of `moonclave.http`, and a run longer than `api_stall_ms` result in 503.
+---  Anything else is logged, and results in 500.
+---@field authenticate_cache_ms? integer How long a node
+---  [reuses](users.md#when-a-revocation-takes-effect) a result of `authenticate`, from 0 to 5000,
+---  but never after the sign-in expires. The default is 0 for a run that has used
+---  `moonclave.cluster`, and 5000 for any other. A result is reused for requests that agree in all
+---  the headers that the function read. If it reads anything other than headers and cookies, such
+---  as the path or the address, it runs for every request.
 ---@field format_error? fun(err: table): integer, any, table? Returns the status, body and headers
----  for [an error on the app's routes](routes.md#the-form-of-errors). It must not wait.
+---  for each error that a route raises. `err` has `status`, `code`, `message` and any other raised
+---  fields. The function must not wait. It does not see returned responses, errors in streams, or
+---  built-in paths such as `/v1/command`. Keep 500 and 504 distinct from rejections, because such a
+---  request may have taken effect, as its message says unless the handler has only read. The node's
+---  own errors, such as 401, 404, 413, 429 and 503, are formatted once when `api.lua` loads, so
+---  they have fixed codes and messages, which also replace those from `authenticate`.
 ---@field access? table<string, moonclave.role|"public"|"user"|"internal"|{ callers: string[] }> The
 ---  [access rules](security.md#access-rules), which apply where no access is declared. Each key is
 ---  "GET /prefix/*", "MODULE.*", a command, query or route of a module, or "*" for all of the app's
 ---  own commands and queries. A key that matches nothing is an error.
 ---  The rules do not apply to the app's own handlers, tasks and timers.
----@field token_header? string The name of [another header](security.md#tokens) in which clients may
----  send a cluster token, such as "x-token".
+---@field token_header? string The name of another header in which clients may send a
+---  [cluster token](security.md#tokens) without `Bearer`, such as "x-token". A cluster token in
+---  `Authorization` takes precedence. Proxies do not know that the header is secret, so keep it out
+---  of their logs. The response gets `Cache-Control: private`, unless the handler specifies
+---  `public` or `s-maxage`.
 ---@field cors? { origins: string[], credentials?: boolean, headers?: string[], expose?: string[] }
----  Allows web pages from [other origins](routes.md#cross-origin-requests-cors) to use the app.
+---  Allows web pages from [other origins](routes.md#cross-origin-requests-cors-and-csrf) to use the
+---  app's routes, commands, queries and static files, and `/healthz` and `/readyz`. Even on a node
+---  without a secret, they are anonymous unless a user signs in. `origins` are spelled exactly as
+---  in the `Origin` header, and "*" allows all. `credentials` allows cookies, and cannot be
+---  combined with "*". For another site, the cookie also needs `same_site = "None"`. `headers`
+---  lists the request headers that pages may send besides `Authorization`, `Content-Type`,
+---  `token_header` and Moonclave's own. `expose` lists the response headers that they may read.
 ---@field require_key? true|string[] The commands and routes for which HTTP clients must send an
 ---  `Idempotency-Key`, as in `{ "pay", "POST /orders" }`. The value true selects all commands, and
 ---  all routes except GET, HEAD and OPTIONS. Commands that are sent in a session or by the app's
 ---  own handlers are exempt.
----@field secrets? string[] The names of the [secrets](routes.md#secrets) that the app reads with
----  `moonclave.secret`. Every node must have all of them.
+---@field secrets? string[] The names of the [secrets](routes.md#app-secrets) that the app reads
+---  with `moonclave.secret`. Every node must have all of them.
 
 ---The [role](security.md#roles) of a token. Each role includes the permissions of the roles before
 ---it.
@@ -65,37 +90,69 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---still treated as such.
 ---@class moonclave.caller
 ---@field role moonclave.role|"user"|"anonymous"|"internal" The role of the caller's token, or the
----  kind of caller. The role "internal" means the app itself, as in a timer or task.
+---  kind of caller. The role "internal" means the app itself: a timer, a workflow's step, an
+---  action, a task or `api.authenticate`.
 ---@field name string The name of the caller's token, the id of the user, or "operator" for a client
 ---  that has the cluster's secret. For other callers, it is empty.
 
 ---A signed-in user, as returned by `api.authenticate`. You can add fields of your own, up to a
----total of 4 KiB of plain data. Keep the table small, because it is written to disk with each of
----the user's commands.
+---total of 4 KiB of plain data. Keep the table small and free of secrets, because it is written to
+---the log, and so to its backups, with each of the user's commands. Responses to users have the
+---header `Cache-Control: private, no-cache`, unless the handler sets that header itself.
 ---@class moonclave.user
 ---@field id string The unique id of the user, from 1 to 255 bytes long.
 ---@field expires? integer The time at which the sign-in expires, in milliseconds since 1970. From
 ---  then on, the user's requests and streams are rejected.
 ---@field rate_per_node? integer How many requests per second the user may send to each node,
----  [instead of `user_rate_max`](security.md#limits-of-a-route-or-a-user).
+---  [instead of `user_rate_max`](security.md#limits-of-a-route-or-a-user). A route's own rate
+---  applies as well.
 
 ---A route that declares more than its handler. An unknown field is an error when the app loads.
+---
+---A request that does not match the declared types gets status 400. The error's `fields` list up to
+---20 wrong fields of the path, the query string and the body, in that order, such as
+---`{ "path": "percent", "rule": "max", "limit": 100 }`.
+---
+---In an HTML form or a query string, a ticked checkbox (`on`) is true. Browsers send nothing for an
+---unticked one, so declare it as `{ type = "boolean", default = false }`. A blank field counts as
+---omitted, unless its type accepts empty text. In a [patch](old:apps.md#patches), a blank field
+---that cannot be empty text is rejected.
+---
+---A null in a declared body counts as an omitted field. To let a client clear a field, declare the
+---body and the command's `arguments` with the same `types.patch`. A deploy stops if a `PATCH` route
+---has optional fields and lacks either.
+---
+---A 2xx status other than `status`, or a result that does not match `result`, is logged and counted
+---as an error, and a GET fails with 500. Other methods keep their status and get the header
+---`Moonclave-Warning`, because their commands have been applied. A wrong result is then replaced by
+---null.
 ---@class moonclave.route
 ---@field handler moonclave.handler
 ---@field access? string|{ callers: string[] } [Who may call](security.md#access-rules) the route.
----@field limits? { body_bytes?: integer, rate_per_node?: number, stream_ms?: integer } The
----  [limits](security.md#limits-of-a-route-or-a-user) on the size of a body, on each caller's
----  requests per second on each node, and on the duration of a streamed response.
+---@field limits? { body_bytes?: integer, rate_per_node?: number, stream_ms?: integer } The route's
+---  own [limits](security.md#limits-of-a-route-or-a-user), which the node applies before the
+---  handler runs. `body_bytes` replaces `user_body_bytes_max`, but `http_body_bytes_max` and the
+---  limits on memory still apply, as does `entry_bytes_max` to a command. `rate_per_node` replaces
+---  `user_rate_max` for those who may call the route: each may send this many requests per second
+---  to each node, in bursts of ten times as many. `stream_ms` replaces `user_stream_ms`, and can be
+---  up to a day.
 ---@field operations? string[] Unstable. Up to 256 names for `request:set_operation`.
 ---@field params? table The [types](routes.md#declared-routes) of the parameters in the path.
 ---@field query? table The names and types of the parameters in the query string.
----@field body? string|table The type of the body, for `request.data`. It is usually a record.
----@field multipart? table The names and types of the fields of an [upload](routes.md#uploads), for
----  `request.data`.
+---@field body? string|table The type of the JSON body, for `request.data`. A record may also be
+---  sent as a URL-encoded form, and a whole body of "bytes" or "string" is not parsed. A declared
+---  body decodes `{"$bytes": BASE64}`, and never holds NaN. A `number` is always finite, but an
+---  `any` can be an infinity, as can an undeclared argument of a command.
+---@field multipart? table The names and types of the fields of an [upload](routes.md#file-uploads),
+---  for `request.data`. A file has the type "bytes", and several files of one name are a list.
 ---@field unknown? "ignore"|"reject" Whether names that `query`, `body` or `multipart` lack are
----  removed or rejected. The default is "ignore" for GET and HEAD, and "reject" otherwise.
----@field status? integer The [status of a success](routes.md#status-and-result), from 200 to 299.
----@field result? table The type of a successful response, which is a record, a list or a map.
+---  removed or rejected. The default is "ignore" for GET and HEAD, and "reject" otherwise, so that
+---  a misspelled filter cannot delete everything. If a route rejects them and declares only `query`
+---  or only a body, the other must be empty. Otherwise, a part that is not declared is not checked.
+---@field status? integer The one 2xx status with which the route succeeds. The handler still
+---  returns it, and can also return a redirect or an error.
+---@field result? table The type of a 2xx response other than a stream, which is a record, a list or
+---  a map. Fields that it lacks are removed at any depth.
 
 ---A function that handles the HTTP requests for a [route](routes.md). It returns the status, the
 ---body, and optionally a table of headers, whose values are strings, numbers or lists of strings.
@@ -114,12 +171,12 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---In `api.lua`, each HTTP request runs in its own coroutine. Other handlers can run while it waits
 ---in a function such as `cluster.command` or `sleep`, or in `coroutine.yield()` for a luv callback.
 ---If a handler computes or blocks for `api_stall_ms` (5 seconds by default), its
----[worker process is replaced](routes.md#when-a-worker-crashes-or-hangs).
+---[worker process is replaced](routes.md#worker-processes).
 ---@alias moonclave.handler fun(request: moonclave.request): integer, any, table?
 
----The argument of a function in `api.tasks`. A [task](routes.md#tasks) is a background function
----that runs on the leader. It starts once its node has become the leader and is ready, in one of
----the processes that run `api.lua`.
+---The argument of a function in `api.tasks`. A task is a background function that runs on the
+---leader. It starts once its node has become the leader and is ready, in one of the processes that
+---run `api.lua`.
 ---
 ---A background task is cancelled when its node loses leadership or stops, when you deploy, and when
 ---the process that runs `api.lua` is replaced. The task stops at a point where it is waiting, for
@@ -130,6 +187,9 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---30 seconds. If it returns normally, it does not run again until all tasks are restarted, for
 ---example by a deploy.
 ---
+---Tasks also start again after a restore, and after an import that makes ids jump. A task can
+---therefore repeat work that it had finished but not yet recorded.
+---
 ---After a change of leader, a background task may briefly run on both the old and the new leader.
 ---The old task's commands are safe: each is applied before any command of the new leader, or not at
 ---all. Its HTTP requests have no such protection, so include `task.term`, which increases with each
@@ -139,7 +199,7 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---@class moonclave.task
 ---@field name string The name of the task in `api.tasks`.
 ---@field term integer The election term in which this node is the leader. It is comparable with
----  `ctx.term`.
+---  `ctx.term`. It jumps ahead after a restore.
 
 ---Unstable. Something that has happened on this node, such as an election, as passed to
 ---`api.on_event`. [The monitoring reference](monitoring.md#events) lists all types of events.
@@ -171,7 +231,8 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---@field query_string string The query string exactly as the client sent it, without the "?". It is
 ---  empty if the URL has none.
 ---@field headers table<string, string> The request headers, by lowercase name. The values of a
----  repeated header are joined into one string.
+---  repeated header are joined into one string. Inside `api.authenticate`, this table tracks which
+---  headers you read, so copy it with `pairs` before you pass it to a query or encode it.
 ---@field cookies table<string, string> The percent-decoded cookies, by name. If a name is repeated,
 ---  the first value is used.
 ---@field body string The request body. A body that was sent with gzip has already been
@@ -191,6 +252,8 @@ local request = {}
 ---[`null`](apps.md#null), which conditions treat as true. To get bytes and nil instead,
 ---[declare the body](routes.md#declared-routes). In a route that declares its body, this method
 ---also decodes bytes.
+---
+---Integers beyond 64 bits are rejected. To keep a body exactly as it came, store `request.body`.
 ---@param default? any The value to return for an empty body, as in `request:json({})`.
 ---@return any value The decoded body, or nil if there is an error.
 ---@return moonclave.error? err An error if the body is invalid, is null, or is empty and there is
@@ -229,10 +292,18 @@ moonclave.null = nil
 ---@return integer
 function moonclave.time_ms() end
 
----Returns the value of a [secret](routes.md#secrets), such as the key for a payment provider. The
----value comes from the node's environment variable of that name, or otherwise from a file in the
----`--app-secrets` directory. You can call this function while `api.lua` loads. In `moonclave check`
----and the test that precedes a deploy, it returns a placeholder.
+---Returns the value of a [secret](routes.md#app-secrets), such as the key for a payment provider.
+---The value comes from the node's environment variable of that name, or otherwise from a file in
+---the `--app-secrets` directory. You can call this function while `api.lua` loads. In
+---`moonclave check` and the test that precedes a deploy, it returns a placeholder.
+---
+---A text file loses its final newline, a byte order mark and the CR of a Windows line end, whereas
+---a binary file is passed on whole. A cluster below [level 7](upgrades.md) removes only a final
+---newline, from any file.
+---
+---A node reads the secrets whenever it starts a process for `api.lua`. You can therefore add a file
+---without a restart, but a changed value takes effect only at the next deploy or restart. Under the
+---supplied systemd unit, any change to the files needs a restart.
 ---@param name string A name that is listed in `api.secrets`, in uppercase letters, digits and
 ---  underscores.
 ---@return string
@@ -251,7 +322,8 @@ function moonclave.secret(name) end
 ---@field http_only? boolean Set this to false to let JavaScript read the cookie.
 
 ---Builds the value of a `Set-Cookie` header. It raises an error for a cookie that browsers would
----ignore.
+---ignore. By default, the cookie is hidden from JavaScript and is sent only over HTTPS, although
+---Chrome and Firefox also accept it from `localhost`.
 ---
 ---    return 204, nil, { ["set-cookie"] = moonclave.cookie("theme", "dark") }
 ---@param name string The name of the cookie.
@@ -261,7 +333,7 @@ function moonclave.secret(name) end
 ---@return string
 function moonclave.cookie(name, value, options) end
 
----Makes a response body that is [written in pieces](routes.md#raw-bytes).
+---Makes a response body that is [written in pieces](routes.md#streaming-responses).
 ---@param produce fun(write: fun(bytes: string)) Runs after the status and headers have been sent.
 ---  `write` waits while the client is slow. If `produce` raises an error, the response is
 ---  truncated.

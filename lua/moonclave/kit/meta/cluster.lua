@@ -25,13 +25,15 @@ Functions that wait for the cluster cannot be called while `api.lua` is loading.
 ---  from the setting `request_timeout_ms`.
 ---@field term? integer If set, the command is rejected with "not_leader" unless this node is the
 ---  leader in the given election term. A task uses `task.term` automatically.
----@field key? string|false An
----  [idempotency key](routes.md#choosing-the-idempotency-key-of-a-command) that is shared by all
----  clients, or false for no key. By default, the command uses the request's `Idempotency-Key`,
----  which is private to its client.
----@field may_differ? string[] The arguments that
+---@field key? string|false By default, the command uses the request's `Idempotency-Key`, which is
+---  private to its client. With false, it is applied on every attempt, for example to count against
+---  a rate limit, and may have been applied even if the client gets 429, 503 or 507. A string is a
+---  key that all code in `api.lua` shares, whoever the client is, and must always come with the
+---  same arguments, apart from `may_differ`. A key is only guaranteed to be remembered for five
+---  minutes, so record in the state what must never happen twice.
+---@field may_differ? string[] Up to 16 arguments that
 ---  [may differ in a retry](routes.md#retried-handlers), such as a salted hash or a time. Each is a
----  name, or a dotted path like "user.token".
+---  name, or a dotted path like "user.token". A path through a list applies to all its items.
 
 ---The options of `cluster.query` and `cluster.sql`.
 ---@class moonclave.query_options
@@ -47,6 +49,13 @@ local cluster = {}
 ---client [retries its request](routes.md#retried-handlers) with the same `Idempotency-Key`, this
 ---function returns the result of the first attempt. If the arguments differ, the error is
 ---"idempotency_conflict".
+---
+---After a [restore](backups.md#handlers-during-a-restore), code that began to run before it gets
+---the error "timeout" for every command, even with `key = false` or if it had only read so far.
+---`moonclave.try` does not catch that error, and after `pcall` the next command fails too. The
+---client's 504 is not stored under its idempotency key: in a retry, the commands that the backup
+---holds return their stored results, and the others are applied. A deploy, a rollback or an import
+---rejects no commands in this way.
 ---@async
 ---@param command string The name of the command.
 ---@param arguments? any The command's arguments, as plain data. The default is an empty table.
@@ -64,6 +73,7 @@ function cluster.query(query, arguments, options) end
 
 ---Runs a SELECT statement on the app's [SQL tables](sql.md), and waits for the rows. To prevent SQL
 ---injection, pass values from clients in `arguments`, and never build the statement from them.
+---Convert numbers from a URL with `tonumber` first.
 ---@async
 ---@param statement string The SELECT statement to run.
 ---@param arguments? table The values of the statement's parameters: a table by name for `:name`, or
@@ -81,12 +91,14 @@ function cluster.sql(statement, arguments, options) end
 ---@field leader_timeout_ms? number Raises `unavailable` or `timeout` if no leader confirms the
 ---  result within this many milliseconds. The node asks at least that often, so the loop fails at
 ---  most twice this time after a partition begins, whatever the node's settings are. Allow enough
----  time for an election, and for the query to run.
+---  time for an election, and for the query to run. Set it if the client of a long poll takes
+---  silence to mean that it still holds a lock.
 ---@field consistency? "linearizable"|"stale" With "stale", the loop follows this node's data even
 ---  if it is behind, and continues without a leader.
 ---@field interruptible? boolean Ends the loop of a [long poll](routes.md#long-polling) when the
 ---  client closes its side of the connection, at a deploy, and at a shutdown. It is meant for
----  handlers.
+---  handlers. Without it, a waiting handler outlives its client, and keeps the old code running
+---  after a deploy.
 ---@field immediate? boolean Unstable. Lets a fast query run again without a delay.
 
 ---Follows a [live query](apps.md#live-queries). The iterator returns the current result first, and

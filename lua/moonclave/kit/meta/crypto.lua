@@ -73,7 +73,8 @@ function crypto.equal(a, b) end
 function crypto.hash_password(password) end
 
 ---Returns true if a password matches a hash from `crypto.hash_password`. It takes as long as
----hashing, and has the same limits.
+---hashing, and has the same limits. If a protocol sends credentials with every request, as HTTP
+---Basic does, give its clients [random keys](users.md#issue-api-keys) instead of passwords.
 ---@param password string The password that the user has entered.
 ---@param hash string? The stored hash, or nil if the user does not exist. With nil, the function
 ---  takes just as long to return false, so the response time does not reveal who has an account.

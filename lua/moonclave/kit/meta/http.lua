@@ -24,13 +24,17 @@ local http = {}
 ---  10,000.
 ---@field bytes_max? integer The maximum size of the response body, in bytes. The default is 8 MiB.
 ---@field ca_file? string The path of a file with the certificates to trust, instead of the system's
----  certificates.
+---  file. An authority that is only in the system's folder is rejected, so add yours with
+---  `update-ca-certificates`. One that you remove from either file can stay trusted for ten
+---  minutes, or longer on an HTTP/2 connection that is never idle, unless you restart the node.
 ---@field http2? boolean Unstable. If true, a request to an `https://` URL uses HTTP/2 if the server
 ---  offers it. The default is HTTP/1.1. HTTP/2 needs fewer connections for bursts of requests, but
 ---  a POST can fail whenever the server retires a connection, as nginx does after 1,000 requests.
 ---  Nodes of release 1.1.0 reject this option.
 ---@field public_only? boolean If true, the request connects only to an address of the public
----  internet, and never through a proxy.
+---  internet, and never through a proxy. It fails with "http_not_public" if the host leads to a
+---  loopback, private, link-local or other special address. Your own machines remain reachable at
+---  their public addresses. Set it again for each redirect that you follow.
 
 ---The response that `http.request` returns.
 ---@class moonclave.http.response
@@ -44,14 +48,14 @@ local http = {}
 ---  It returns nil and an error if the body is invalid.
 
 ---Sends an HTTP request, and waits for the response while other handlers keep running. The request
----is aborted if its caller is cancelled.
+---is aborted if its caller is cancelled. It verifies certificates, and does not follow redirects.
 ---
 ---If a connection that an earlier request has left open closes without a response, a GET, HEAD or
 ---OPTIONS is sent again. Any other request fails with "http_failed", even if it has an idempotency
 ---key, because the other service may have executed it. To make this rare, such a request never
 ---uses a connection that has been idle for two seconds. An action should raise the error, and is
----then retried. For a handler, see
----[Failed requests to other services](routes.md#failed-requests-to-other-services).
+---then retried. A handler that raises "http_failed" or "http_timeout" responds with 502 or 504,
+---and leaves the retry to its client.
 ---
 ---If a server reports success and stops reading a large body, its response is returned at the
 ---latest when `timeout_ms` has passed, provided that it states its length.

@@ -33,7 +33,8 @@ def connect(
     The default token is the variable MOONCLAVE_TOKEN. If `token` is a function, it is called with
     False before the first request, and with True after a node has rejected its last result.
     `timeout` covers a request with all its retries. `ca_file` replaces the certificates that the
-    system trusts. `log` receives the problems that the client handles by itself.
+    system trusts. `log` receives the problems that the client handles by itself, which otherwise
+    go to the logger "moonclave". Proxy variables such as http_proxy are ignored.
     """
     check_callback("log", log)
     urls = [addresses] if isinstance(addresses, str) else addresses
@@ -47,7 +48,10 @@ def connect(
 
 
 class Client:
-    """A client, which any number of threads can share. Its methods raise MoonclaveError."""
+    """A client, which any number of threads can share. Its methods raise MoonclaveError.
+
+    Arguments are JSON values, and may also contain bytes, bytearray, memoryview and math.inf.
+    """
 
     def __init__(self, transport: Transport):
         self._transport = transport
@@ -116,6 +120,7 @@ class Client:
         """Creates a worker that runs actions[name](input, call). A queue's action is named "job".
 
         `lease` replaces the actions' lease_ms. After stop(), actions have `grace` to finish.
+        Each call of an action runs on its own thread.
         """
         return Worker(self._transport, actions, module, concurrency, lease, grace)
 
