@@ -22,7 +22,7 @@ describe("clients in other languages #extra", function()
 
   local function follow(topic, place)
     local someone <close> = reader.new(place)
-    local page = reader.path(topic)
+    local page = topic:find "%.md$" and topic or reader.path(topic)
     local _, commands = cluster.read_file(page):gsub("```text\n.-```", ""):gsub("\n%$ ", "")
     assert.equal(commands, someone:follow(page))
   end
@@ -30,10 +30,9 @@ describe("clients in other languages #extra", function()
   cluster.it(
     "print the output shown in the guide, including a client generated from OpenAPI",
     function()
-      local readers = { function() follow("clients", folder) end }
+      local readers = { function() follow("examples/clients/README.md", folder) end }
       for _, topic in ipairs {
-        "use-a-client",
-        "watch-changes",
+        "clients",
         "elect-a-leader",
         "run-workers",
         "service-discovery",

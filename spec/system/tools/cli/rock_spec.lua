@@ -282,7 +282,7 @@ describe("a user without root who follows the README and the guide #deep #plain"
     someone:run [[cd server && luarocks make --lua-version 5.4 --local --pack-binary-rock &&
       rm *.rockspec && luarocks-admin make-manifest .]]
 
-    local page = "src/guide/use-a-client.md"
+    local page = "src/guide/clients.md"
     someone:run(shell.read(page):match "\n(%(cd ~/moonclave%S* && luarocks [^\n]*)")
     local set_paths = shown(page, 'eval "$(luarocks path --lua-version 5.4)"')
     someone:run(set_paths .. " && lua5.4 -l moonclave_client -e ''")
