@@ -14,7 +14,7 @@ testbed.__index = testbed
 
 -- Returns the first block of code in a language from the how-to guide.
 function testbed.from_guide(language)
-  return (shell.read "src/guide/patroni.md":match("```" .. language .. "\n(.-)```"))
+  return (shell.read "examples/consul/patroni.md":match("```" .. language .. "\n(.-)```"))
 end
 
 -- ---- programs ----

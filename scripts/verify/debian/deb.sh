@@ -1,5 +1,5 @@
 # With the argument `install`, installs the .deb, and a unit that runs this script again after the boot.
-# That second run starts three nodes with a secret and HTTPS, as the guide's "Start a production cluster" does.
+# That second run starts three nodes with a secret and HTTPS, as the guide's "Run a production cluster" does.
 set -eu
 
 if [ "${1-}" = install ]; then

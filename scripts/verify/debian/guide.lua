@@ -61,16 +61,12 @@ end
 -- Each function takes the place of `enter` for one page.
 local enter_on = {}
 
-function enter_on.install(terminal, command, shown, block)
-  local is_other_method = block.section == "Install from source"
-    or block.section == "Install a package"
-  -- luarocks.sh has run the first block. The binary rock is an alternative to that block.
-  if is_other_method or block.text:find "luarocks install [^\n]*moonclave" then return end
-
-  if command:find "^eval " then
-    command = ("echo %s >>~/.profile"):format(shell.quote(command))
+function enter_on.install(terminal, command, _, block)
+  -- luarocks.sh has installed the rock, so only its `eval` command and the check remain.
+  if block.section == "Install with LuaRocks" and command:find "^eval " then
+    enter(terminal, ("echo %s >>~/.profile"):format(shell.quote(command)), "", block)
+    terminal:type("moonclave --version", "moonclave ...")
   end
-  enter(terminal, command, shown, block)
 end
 
 local function enter_on_each_machine(terminal, command, shown, block)
@@ -79,11 +75,9 @@ local function enter_on_each_machine(terminal, command, shown, block)
   end
 end
 
-enter_on["start-a-cluster"] = function(terminal, command, shown, block)
-  if shown:find "leader n1" then
-    assert(succeeds(terminal, "sudo moonclave member transfer n1" .. CONFIG))
-  end
-  local run = command:find "systemctl enable" and enter_on_each_machine or enter
+-- A command that ends with a node's id, such as those for systemd, is meant for each machine.
+function enter_on.cluster(terminal, command, shown, block)
+  local run = command:find "^sudo .*n1$" and enter_on_each_machine or enter
   run(terminal, command, shown, block)
 end
 
@@ -121,7 +115,7 @@ function enter_on.backups(terminal, command, shown, block)
   enter_in_production(terminal, command, shown, block)
 end
 
--- Installs the config file of start-a-cluster.md for each node. The nodes share one machine, so
+-- Installs the config file of cluster.md for each node. The nodes share one machine, so
 -- each also gets its own address for the public port.
 local function configure(terminal, path, text)
   for n = 1, 3 do
@@ -150,7 +144,9 @@ end
 
 local function follow_block(terminal, topic, block)
   local before = block.before:gsub("\n", " ")
-  local dev = before:match "Run `(moonclave dev [^`]*)` in a second terminal"
+  local folder = before:match "Create the folder `(.-)`"
+  if folder then enter(terminal, "mkdir " .. folder, "", block) end
+  local dev = before:match "[Rr]un `(moonclave dev [^`]*)`"
   if dev then enter(terminal, dev, "", block) end
 
   if terminal:save(before, block.text) then return end
@@ -163,7 +159,8 @@ local function follow_block(terminal, topic, block)
   assert(is_shell, "this block is not saved:\n" .. block.text)
   local text = block.text:gsub("\\\n", "")
   if block.kind == "sh" then text = text:gsub("[^\n]+", "$ %0") end
-  for command, shown in reader.commands("\n" .. text) do
+  text = ("\n" .. text):gsub(reader.PROMPT .. "([^\n]*)", "\n$ moonclave repl -e '%1'")
+  for command, shown in reader.commands(text) do
     (enter_on[topic] or enter)(terminal, command, shown, block)
   end
 end
@@ -172,7 +169,8 @@ local function follow(path, topic)
   print("== " .. path)
   local terminal <close> = open_terminal()
   local section
-  for before, kind, note, text in shell.read("/guide/" .. path):gmatch(reader.BLOCK) do
+  local required = shell.read("/guide/" .. path):gsub("\n## Next steps\n.*", "")
+  for before, kind, note, text in required:gmatch(reader.BLOCK) do
     section = before:match ".*\n## ([^\n]*)" or section
     local block = { section = section, before = before, kind = kind, note = note, text = text }
     follow_block(terminal, topic, block)
@@ -183,7 +181,7 @@ io.stdout:setvbuf "line"
 cluster.program = "moonclave"
 cluster.run(function()
   local list = shell.read("/guide/README.md"):match "\n## Start here\n(.-)\n## "
-  for path, topic in list:gmatch "%]%((%l+/([%l-]+)%.md)%)" do
+  for path, topic in list:gmatch "%]%((([%l-]+)%.md)%)" do
     follow(path, topic)
     if topic == "backups" then return end
   end

@@ -5,7 +5,7 @@ local shell = require "support.shell"
 local uv = require "luv"
 
 describe("the guide's production cluster", function()
-  local page = cluster.read_file(reader.path "start-a-cluster"):gsub("/etc/moonclave/", "")
+  local page = cluster.read_file(reader.path "cluster"):gsub("/etc/moonclave/", "")
 
   local function install_certificate(folder)
     local group = page:match("\nSupplementaryGroups=(%S+)"):gsub("%p", "%%%0")
@@ -25,10 +25,47 @@ describe("the guide's production cluster", function()
     end
   end
 
-  -- Types the `sudo moonclave` command of that name on a page, and checks what it prints.
-  local function type_from(someone, topic, name)
-    local text = cluster.read_file(reader.path(topic)):gsub("/etc/moonclave/", "")
-    someone:type(text:match("\n%$ sudo (moonclave " .. name .. " [^\n]*)\n(.-)\n[$`]"))
+  -- Returns the commands under a heading as { line, shown }, for the first node and without sudo.
+  local function commands_under(heading)
+    local text = page
+      :match("\n## " .. heading .. "\n(.-)\n## ")
+      :gsub("\\\n", "")
+      :gsub("%$ sudo ", "$ ")
+      :gsub("10%.0%.0%.1", "127.0.0.1")
+      :gsub("8081", "9094")
+    local commands = {}
+    for block in text:gmatch "```text(\n.-)```" do
+      for line, shown in reader.commands(block) do
+        table.insert(commands, { line = line, shown = shown })
+      end
+    end
+    assert(commands[1], heading)
+    return commands
+  end
+
+  local function follow_section(someone, heading)
+    for _, command in ipairs(commands_under(heading)) do
+      someone:type(command.line, command.shown)
+    end
+  end
+
+  -- Types the first `moonclave` command of that name in the section on restoring.
+  local function type_from_restore(someone, name)
+    for _, command in ipairs(commands_under "Restore after losing all disks") do
+      if command.line:find("^moonclave " .. name) then
+        return someone:type(command.line, command.shown)
+      end
+    end
+    error("the page lacks the command " .. name)
+  end
+
+  -- Takes the place of the page's commands for systemd.
+  local function lose_all_disks(someone, folder)
+    for i = 1, 3 do
+      someone:type("kill -9 $n" .. i)
+    end
+    shell.must("cd '%s' && rm -r data n?.log", folder)
+    start_nodes(someone)
   end
 
   -- Saves the files of a text's examples, and runs none of its commands.
@@ -38,30 +75,12 @@ describe("the guide's production cluster", function()
     end
   end
 
-  -- Follows one numbered step of the page on the first node.
-  local function follow_step(someone, number)
-    local text = page
-      :match("\n## " .. number .. "%. (.-)\n## ")
-      :gsub("\\\n", "")
-      :gsub("%$ sudo ", "$ ")
-      :gsub("10%.0%.0%.1", "127.0.0.1")
-      :gsub("8081", "9094")
-    save_files(someone, text)
-    for block in text:gmatch "```text(\n.-)```" do
-      for command, shown in reader.commands(block) do
-        someone:type(command, shown)
-      end
-    end
-  end
-
   -- Follows the page up to its first deploy, and takes the place of systemd: it copies the files
-  -- that LoadCredential= names. The app is the shop with locks.
+  -- that LoadCredential= names. The app is the tutorial's shop.
   local function install(someone, folder)
     local function run(line) shell.must("cd '%s' && %s", folder, line) end
-    run "mkdir secrets copies shop && echo key >secrets/PAY_KEY"
-    save_files(someone, cluster.read_file(reader.path "deploy-a-change"))
-    run [[sed -i '$i fsm.use("locks", require "moonclave.locks")' shop/fsm.lua]]
-    run [[echo 'return { access = { ["locks.acquire"] = "write" } }' >shop/api.lua]]
+    run "mkdir secrets copies shop && echo key >copies/PAY_KEY"
+    save_files(someone, cluster.read_file(reader.path "tutorial"))
     install_certificate(folder)
     someone:type("moonclave secret >secrets/cluster.secret", "")
     for name, path in page:gmatch "\nLoadCredential=(.-):(%S+)" do
@@ -78,9 +97,15 @@ describe("the guide's production cluster", function()
       someone:save(("Save this as `n%d.lua`:"):format(i), own)
     end
     start_nodes(someone)
-    type_from(someone, "backups", "health")
-    type_from(someone, "start-a-cluster", "deploy")
-    type_from(someone, "start-a-cluster", "health")
+    type_from_restore(someone, "health")
+    follow_section(someone, "Deploy the app")
+  end
+
+  -- Adds code to the end of the shop's two files, and deploys them.
+  local function deploy_with(someone, fsm_code, api_code)
+    someone:save("Add this to `shop/fsm.lua`, before its last line:", fsm_code .. "\n")
+    someone:save("Add this to `shop/api.lua`, before its last line:", api_code .. "\n")
+    someone:type("moonclave deploy shop --yes --config n1.lua", "...deployed at index ...")
   end
 
   cluster.it("serves HTTPS, also after a renewal", function()
@@ -94,12 +119,38 @@ describe("the guide's production cluster", function()
     end)
   end)
 
-  cluster.it("accepts a token, and a deploy of a route that reads a secret #extra", function()
+  cluster.it("serves the tutorial's shop, and restores it after losing all disks #extra", function()
     cluster.in_folder(function(folder)
       local someone <close> = reader.new(folder)
       install(someone, folder)
-      follow_step(someone, 6)
-      follow_step(someone, 8)
+      follow_section(someone, "Create a token")
+      for _, command in ipairs(commands_under "Restore after losing all disks") do
+        if command.line:find "^moonclave " then
+          someone:type(command.line, command.shown)
+        elseif command.line:find "^rm " then
+          lose_all_disks(someone, folder)
+        end
+      end
+    end)
+  end)
+
+  local SIGNING_ROUTE = [[
+local crypto = require "moonclave.crypto"
+api.secrets = { "PAY_KEY" }
+local pay_key = moonclave.secret "PAY_KEY"
+api.routes["GET /signature"] = {
+  access = "public",
+  handler = function()
+    return 200, { crypto.hmac(pay_key, "offer") == crypto.hmac("key", "offer") }
+  end,
+}]]
+
+  cluster.it("accepts a deploy of a route that reads one of systemd's secrets #extra", function()
+    cluster.in_folder(function(folder)
+      local someone <close> = reader.new(folder)
+      install(someone, folder)
+      deploy_with(someone, "", SIGNING_ROUTE)
+      someone:type("curl --cacert tls.crt https://localhost:9094/signature", "[true]")
     end)
   end)
 
@@ -120,6 +171,11 @@ for n in itertools.count():
       cluster.in_folder(function(folder)
         local someone <close> = reader.new(folder)
         install(someone, folder)
+        deploy_with(
+          someone,
+          'fsm.use("locks", require "moonclave.locks")',
+          'api.access = { ["locks.acquire"] = "write" }'
+        )
         someone:type("moonclave token --name app --role write --config n1.lua >token", "")
         someone:save("Save this as `client.py`:", CLIENT)
         local python = "env PYTHONPATH='%s/src/clients/python' python3 -B client.py"
@@ -131,21 +187,17 @@ for n in itertools.count():
           cluster.eventually("locks", function() return #tokens() >= wanted, read "errors" end)
         end
         await_tokens(2)
-        someone:type("moonclave backup shop.backup --config n1.lua", "shop.backup: index ...")
+        type_from_restore(someone, "backup")
         await_tokens(10)
-        for i = 1, 3 do
-          someone:type("kill -9 $n" .. i)
-        end
-        shell.must("cd '%s' && rm -r data n?.log", folder)
-        start_nodes(someone)
-        type_from(someone, "backups", "health")
+        lose_all_disks(someone, folder)
+        type_from_restore(someone, "health")
         local before = #tokens()
         cluster.eventually("the client retries", function()
           local logs = read "n1.log" .. read "n2.log" .. read "n3.log"
           return select(2, logs:gsub("/v1/command/[^\n]*:503", "")) >= 4, logs .. read "errors"
         end)
         assert.equal(before, #tokens())
-        type_from(someone, "backups", "restore")
+        type_from_restore(someone, "restore")
         await_tokens(3)
         local all = tokens()
         for i = 2, #all do

@@ -3,3 +3,5 @@ local follows = require "support.clients.follows"
 
 follows { "README.md", quick = true }
 follows { "tutorial", quick = true }
+follows { "quick" }
+follows { "deploys", quick = true }

@@ -191,8 +191,9 @@ REPL you can call the app, read `state`, start again with reset, and cause failu
 pause "n2" or partition "n2". To make partitions possible, RPC traffic passes through a relay
 process, so use --no-repl when you measure speed.
 
-The data is removed at the end, unless you give --data. If the app's files have changed since that
-data was last used, they are deployed as soon as the cluster is ready, except with --no-reload.
+The data is removed at the end, unless --data names a folder outside the app. If the app's files
+have changed since that data was last used, they are deployed as soon as the cluster is ready,
+except with --no-reload.
 
   moonclave dev shop
   moonclave dev counter.lua --nodes 5 --data data

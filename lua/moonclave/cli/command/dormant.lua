@@ -8,7 +8,21 @@ return {
   usage = "[--drop [NAME...] [--dry-run] [-y]] [flags]",
   help = [[
 Lists the tables, columns and modules that are dormant, because a deploy or a rollback has removed
-them from the app. They return with a version that declares them.
+them from the app. They return with a version that declares them. `moonclave sql` can read a
+dormant table under its name, and a dormant column as _dormant_NAME.
+
+  - A table keeps its rows until they reach its keep_ms. It must return with the same key.
+  - A column keeps its value through a `put` or an `update`, and has none in new rows. Its indexes
+    are dropped, and built again when it returns. It must return with the same type, and be optional
+    or have a default both before and then. Only rows without a value get the new default.
+  - A module's data leaves the state, its timers wait, and nothing in it expires. The outcomes of
+    its running actions are lost, as in a crash. The time until it returns counts as its downtime.
+  - A reference rejects no write, and `moonclave health` reports rows without a parent when it
+    returns. Its `cascade` or `set_null` still acts, so that a new row does not inherit the children
+    of a deleted one, except during an import or if the parent table has been given keep_ms. If only
+    the referring column is dormant, `cascade` sets it to NULL instead of deleting the row. A
+    default replaces those NULLs when the column returns, and a `fill` waits in `moonclave failures`
+    until you retry it.
 
 Once you know that you will not need the data, delete it with --drop. Each NAME is a table,
 TABLE.COLUMN or a module. The tables of a module have names of their own. Without a name, --drop
@@ -18,7 +32,7 @@ It warns you if a rollback to the previous app would need the data.
   moonclave dormant
   moonclave dormant --drop coupons orders.coupon
 ]],
-  topic = "roll-back",
+  topic = "deploys",
   connects = true,
   arguments = { "NAME..." },
   flags = {

@@ -23,7 +23,7 @@ safely repeat the command after a timeout.
   moonclave rollback --dry-run --diff
   moonclave rollback --addr 127.0.0.1:5002 -y
 ]],
-  topic = "roll-back",
+  topic = "deploys",
   connects = true,
   flags = {
     { "diff", "also print the lines that would change", unstable = true },

@@ -50,7 +50,7 @@ and for a deploy below compatibility level 7 (see `moonclave help upgrade finali
 
 You need the role `operate`.
 ]],
-  topic = "roll-back",
+  topic = "deploys",
   unstable = true,
   connects = true,
   run = function(_, cluster)

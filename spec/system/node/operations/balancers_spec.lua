@@ -1,12 +1,13 @@
 -- Debian's HAProxy and nginx in front of three nodes, with the configurations of
--- guide/balancers.md. Only the addresses are replaced. The nodes have no secret, so their
+-- examples/deploy. Only the addresses are replaced. The nodes have no secret, so their
 -- HTTP port stands in for the public port.
 local cluster = require "support.cluster"
 local depth = require "support.depth"
 local shell = require "support.shell"
 
 local UNPACKED = shell.here .. "/build/unpacked"
-local PAGE = shell.read "src/guide/balancers.md"
+local PAGE = shell.read "src/guide/cluster.md"
+local FILES = { haproxy = "examples/deploy/haproxy.cfg", nginx = "examples/deploy/nginx.conf" }
 
 local FSM = [[
 local fsm = { commands = {}, queries = {} }
@@ -46,9 +47,9 @@ local function held(request)
   return 200, { count }
 end
 api.routes["PUT /held/:id"], api.routes["POST /held/:id"] = held, held
-]] .. PAGE:match "```lua\n(.-)```" .. "return api"
+]] .. PAGE:match "```lua fragment\n(.-)```" .. "return api"
 
--- Misconfigured servers, on other ports, that send the wrong Host headers which the guide
+-- Misconfigured servers, on other ports, that send the wrong Host headers which nginx.conf
 -- describes.
 local MISTAKES = [[
 server { listen 127.0.0.1:%d; location / { proxy_pass http://moonclave; } }
@@ -58,18 +59,19 @@ describe("#extra with a load balancer in front of three nodes,", function()
   local c, folder
   local fronts = {}
 
-  -- Returns the guide's code block in `language`, with the addresses of the nodes and of this load
+  -- Returns the configuration for `program`, with the addresses of the nodes and of this load
   -- balancer filled in.
-  local function block(language, front)
+  local function block(program, front)
     return (
-      PAGE:match("```" .. language .. "\n(.-)```")
+      shell
+        .read(FILES[program])
         :gsub("10%.0%.0%.(%d):8081", "127.0.0.%1:" .. c.http_port)
         :gsub("port 8081", "port " .. c.http_port)
         :gsub("( :?)8080%f[%D]", " 127.0.0.1:" .. front.http)
     )
   end
 
-  -- Returns the guide's section for HAProxy without the directives that make HAProxy retry.
+  -- Returns the section for HAProxy without the directives that make HAProxy retry.
   local function section_without_retries()
     return (
       block("haproxy", fronts.no_retries)
@@ -438,7 +440,7 @@ describe("#extra with a load balancer in front of three nodes,", function()
   end
 
   cluster.it(
-    "haproxy repeats a POST without a key only if it has the guide's directives",
+    "haproxy repeats a POST without a key only if it has the example's directives",
     function()
       assert.same({ 502, "1" }, post_through_kill(fronts.no_retries, "not-repeated", ""))
       local body = ("x"):rep(14000)

@@ -1,5 +1,5 @@
 -- Debian's Caddy in front of the public ports of three nodes, with the configuration of
--- guide/balancers.md. Only the addresses are replaced, and Caddy's own certificate authority
+-- examples/deploy. Only the addresses are replaced, and Caddy's own certificate authority
 -- stands in for ACME.
 local cluster = require "support.cluster"
 local secret = require "moonclave.secret"
@@ -96,10 +96,9 @@ describe("#extra with Caddy in front of three nodes,", function()
 
   local function launch_caddy(public_port)
     local in_guide =
-      shell.read("src/guide/start-a-cluster.md"):match 'public_http = ".-:(%d+)"'
+      shell.read("src/guide/cluster.md"):match 'public_http = ".-:(%d+)"'
     local text = shell
-      .read("src/guide/balancers.md")
-      :match("```caddyfile\n(.-)```")
+      .read("examples/deploy/Caddyfile")
       :gsub("10(%.0%.0%.%d:)" .. in_guide, "127%1" .. public_port)
     cluster.write_file(c.folder .. "/Caddyfile", GLOBAL_OPTIONS:format(port) .. text)
     caddy = cluster.process("env", {

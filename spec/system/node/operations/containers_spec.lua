@@ -83,6 +83,7 @@ local function survives(nodes, make_secret, typed)
         "127%.0%.0%.1:909(%d)",
         function(i) return nodes[tonumber(i)].ip .. ":" .. http_port end
       )
+      :gsub("/data/shop", "examples/kv")
       :gsub("^docker compose exec n1 ", "kubectl exec moonclave-0 -- ")
       :gsub("^kubectl exec moonclave%-0 %-%- (.*)", "%1 --addr " .. nodes[1].ip .. ":" .. port)
     if line:find "curl" then return script(line) end
@@ -95,7 +96,7 @@ local function survives(nodes, make_secret, typed)
   end
   local function type_command(start)
     cluster.eventually(start, function()
-      local code, text = reader.command("containers", start, here)
+      local code, text = reader.command("cluster", start, here)
       return code == 0, text
     end)
   end

@@ -94,7 +94,7 @@ describe("moonclave dev", function()
     end)
   end)
 
-  cluster.it("keeps the state, migrates it and starts afresh, as the guide shows", function()
+  cluster.it("keeps the state, migrates it and starts afresh", function()
     session(function(author)
       author.start()
       author.sees(author.url .. "/ui/")
@@ -116,15 +116,16 @@ describe("moonclave dev", function()
       author.edit("fsm.lua", "s.fig * 2", "s.items.fig * 2")
       author.sees "1 changed"
       assert.matches('"count":8', author.asks "/items/fig")
-      for line in
-        shell.read "src/guide/develop.md":match "```text\n(.-)```":gmatch "[^\n]+"
-      do
-        assert.matches(
-          line:sub(10):gsub("http.*9091", author.url),
-          author.screen:text(),
-          1,
-          true
-        )
+      for _, line in ipairs {
+        "starting  shop on 3 nodes",
+        "ready     The dashboard is at " .. author.url .. "/ui/",
+        "error     unexpected symbol near '='",
+        "          shop/fsm.lua:33: state.items[args.name] = = count",
+        "waiting   the old version keeps running",
+        "reloaded  fsm.lua; state kept",
+        "reloaded  fsm.lua; version 1 -> 2, state migrated: 0 added, 0 removed, 1 changed",
+      } do
+        assert.matches(line, author.screen:text(), 1, true)
       end
       author.types "reset"
       author.sees(author.url)

@@ -428,7 +428,7 @@ _moonclave
     assert.same({}, offered("sim", "one.lua", ""))
     assert.same({ "get", "list", "set" }, offered("config", ""))
     assert.same({ "an app", "data" }, offered("repair", "doctor", "--json", ""))
-    assert.same({ "stability", "start", "start-a-cluster", "status" }, offered("help", "sta"))
+    assert.same({ "stability", "start", "state", "status" }, offered("help", "sta"))
     assert.same({ "add", "address" }, offered("help", "member", "ad"))
     assert.same({ "one.lua" }, offered("sim", "--", "on"))
   end)

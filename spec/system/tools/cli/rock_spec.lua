@@ -300,17 +300,17 @@ describe("a user without root who follows the README and the guide #deep #plain"
     someone:run "rm -r ~/moonclave/*"
     someone:keep(guide 'eval "$(~/.luarocks/bin/moonclave env)"')
 
-    someone:run(guide "mkdir ~/hello && cd ~/hello")
+    someone:run "mkdir ~/hello && cd ~/hello"
     someone:keep "cd ~/hello"
-    someone:run(guide "luarocks init --lua-version 5.4")
-    someone:run(guide "moonclave new .")
-    someone:run(guide "luarocks install dkjson")
-    assert.matches("[1-9]%d* successes / 0 failures / 0 errors", someone:run(guide "busted"))
+    someone:run "luarocks init --lua-version 5.4"
+    someone:run "moonclave new ."
+    someone:run "luarocks install dkjson"
+    assert.matches("[1-9]%d* successes / 0 failures / 0 errors", someone:run "busted")
 
     -- Without --no-reload, saving the file below would leave nothing to deploy.
     local port = cluster.free_port(someone.claims, 6)
     local flags = (" --no-reload --port %d --http-port %d"):format(port, port + 3)
-    local log = someone:start(guide "moonclave dev ." .. flags)
+    local log = someone:start("moonclave dev ." .. flags)
     cluster.eventually("the cluster is ready", function()
       local output = shell.read(log)
       return output:find "Ctrl%-C to stop", output

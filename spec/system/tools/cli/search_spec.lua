@@ -45,7 +45,7 @@ local WANTED = {
   ["guide/recover-data"] = { "accidentally deleted data" },
   ["guide/upgrade"] = { "rolling upgrade" },
   ["upgrade/go-back-to-the-old-release"] = { "downgrade" },
-  ["guide/roll-back"] = { "undo a bad deploy" },
+  ["deploys/roll-back"] = { "undo a bad deploy" },
   ["security/change-or-rotate-the-secret"] = { "rotate the secret" },
   ["timers/when-a-timer-fails"] = { "timer failed" },
   ["workflows/suspended-workflows"] = { "stuck workflow" },
@@ -53,7 +53,7 @@ local WANTED = {
   ["import-a-database/from-postgres"] = { "migrate from postgresql" },
   ["zones/replicas-and-a-tiebreaker"] = { "read replica" },
   ["guide/locks"] = { "distributed lock" },
-  ["containers/kubernetes"] = { "k8s", "kubern" },
+  ["cluster/kubernetes"] = { "k8s", "kubern" },
   ["http/errors"] = { "503", "too many connections" },
 }
 local ODD =
