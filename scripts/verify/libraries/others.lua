@@ -1,5 +1,5 @@
 -- Jobs for the libraries that Debian lacks, in the form that compare.lua describes. The tested
--- versions are in src/guide/use-libraries.md.
+-- versions are in README.md.
 return {
   {
     module = "bint",

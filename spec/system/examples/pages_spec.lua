@@ -20,16 +20,6 @@ describe("the commands of", function()
     assert.equal(6, someone:follow "examples/chat/README.md")
   end)
 
-  cluster.it(
-    "the page on SQL tables write rows, and read them as a query, ad hoc and as a feed",
-    function()
-      cluster.in_folder(function(folder)
-        local someone <close> = reader.new(folder)
-        assert.equal(8, someone:follow "src/guide/sql.md")
-      end)
-    end
-  )
-
   for _, name in ipairs {
     "locks",
     "bank",

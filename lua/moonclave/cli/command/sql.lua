@@ -82,9 +82,16 @@ before a negative number.
   moonclave sql "SELECT * FROM entries WHERE account = ? ORDER BY n" ann --json
   moonclave sql --csv < report.sql > report.csv
 
---csv writes any number of rows. A text that a spreadsheet would run as a formula, such as =1+1,
-gets an apostrophe before it, unless you add --verbatim. If the result is too large for one reply,
-the statement runs on a copy of all tables, which needs enough free space in TMPDIR.
+--csv writes any number of rows, all from one moment, in UTF-8 with a header. NULL is an empty cell,
+and empty text is "". Bytes are written as in \x00ff, documents as JSON, and numbers with all their
+digits. To print a time in UTC, select datetime(at / 1000, 'unixepoch'). If the result is too large
+for one reply, the statement runs on a copy of all tables, which needs enough free space in TMPDIR.
+
+A text that a spreadsheet would run as a formula, such as =1+1 or +49 30 1234, gets an apostrophe
+before it, and stderr says how many cells did. This also applies after a semicolon, a tab or a line
+break within a text, but not to a plain negative number. --verbatim writes exact values instead. A
+spreadsheet drops the leading zero of 01067 unless you open that column as text, in Excel with
+"Data, From Text/CSV" and UTF-8.
 
 Querying a cluster needs the role `operate`. With --backup, the command reads a backup or an archive
 instead. It then needs no running node, but enough free space in TMPDIR for a copy of the tables.

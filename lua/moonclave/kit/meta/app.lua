@@ -28,6 +28,11 @@ function fsm.use(name, module, options) end
 ---Declares a feed: a query that returns the rows of an SQL table in the order in which they were
 ---written, for the `feed` method of the [client libraries](clients.md#feeds). Call it at the top
 ---level of `fsm.lua`.
+---
+---A feed without `where` reads only the rows that it returns. With `where`, SQLite examines all
+---rows after the reader's position, or all that match an index, and does so again after writes. If
+---the table is large and busy, write the events of interest to a separate table with `keep_ms`, and
+---follow that instead.
 ---@param name string The name of the query.
 ---@param options { table: string, columns?: string, where?: string, check?: function }
 ---  `table` names the SQL table. `check` [decides who may read](sql.md#checking-the-caller).

@@ -18,6 +18,10 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 - os: `date time`
 - debug: `getinfo traceback`
 - package: `config`
+
+Every module that the app names in a `require`, even within a function that is never called, is
+loaded as soon as `fsm.lua` has returned. `require` returns the module without its path,
+`debug.getinfo(level)` returns only `short_src` and `currentline`, and `coroutine` is empty.
 ]]
 
 ---The definition of an app's [state machine](apps.md), which `fsm.lua` returns.
@@ -47,11 +51,15 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---@field sql? moonclave.sql The app's [SQL tables](sql.md), and the SELECT statements that read
 ---  them.
 ---@field expected_errors? string[] The rejections, such as "paid" or a module's "locks.held", that
----  end background work without
----  [a failure](background-work.md#when-background-work-fails).
+---  end background work without [a failure](background-work.md#when-background-work-fails). A
+---  module's rejection is named by the name in `fsm.use`, a dot and the code.
 ---@field reset_after_each_call? string[] The libraries that may
 ---  [write to their own variables](libraries.md#libraries-that-keep-a-cache). Their changes are
----  undone when each call ends.
+---  undone when each call ends. Write each name as in `require`. It includes submodules such as
+---  `pl.pretty`, but not the library's dependencies. Only the code of these modules may write, and
+---  only to tables and variables that were created while they loaded. So an object that you create
+---  at the top of `fsm.lua` stays read-only. If it only caches, as a compiled grammar does, create
+---  it in a module of its own, and name that module too.
 ---@field on_deploy? fun(state: table, ctx: moonclave.context): any Runs after `init` and during
 ---  every deploy. It can reject the deploy with `error { code = "...", message = "..." }`.
 ---@field health? fun(state: table, ctx: moonclave.context): (moonclave.problem|{timezones: string[]})[]?
@@ -86,25 +94,47 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---@class moonclave.sql_query
 ---@field sql string The SELECT statement.
 ---@field check fun(state: table, arguments: table, ctx: moonclave.context): boolean? Runs before
----  the statement, like a Lua query. The call is rejected unless it returns true.
+---  the statement, like a Lua query. The call is rejected unless it returns true. The query must
+---  declare its arguments, which the check cannot change. It runs after the access rule, can read
+---  the state and rows, and may raise an error of its own. For a live query, it also runs whenever
+---  data that it has read changes. Reading `ctx.time` makes the statement run several times a
+---  second, so prefer `expire` for a permission that ends.
 
 ---The declaration of one table in `fsm.sql.tables`.
+---
+---In SQLite, `integer` and `boolean` columns are INTEGER, `number` is REAL, `bytes` is BLOB, and
+---`string` and documents are TEXT.
+---
+---The items of a document are `string`, `integer`, `number`, `boolean` or `any`, or lists and maps
+---of these, up to 100 levels deep. Within `any`, a new empty table is a list unless you make it
+---with `moonclave.object {}`. For an optional document, nil is NULL, which differs from `{}`.
+---Documents need compatibility level 6, and their defaults need level 7.
 ---@class moonclave.sql_table
----@field columns table<string, string|moonclave.sql_column|moonclave.type_options> The type of each column: "boolean",
----  "bytes", "integer", "number" or "string". A question mark, as in "string?", makes the column
----  optional. A list or a map holds a [document](sql.md#documents), which is unstable.
+---@field columns table<string, string|moonclave.sql_column|moonclave.type_options> The type of each
+---  column: "boolean", "bytes", "integer", "number" or "string". A question mark, as in "string?",
+---  makes the column optional. A list or a map holds a [document](sql.md#documents).
 ---@field renamed_from? string|string[] The former name of the table, or a list of them. A deploy
----  [renames the table](sql.md#renaming-a-column-or-a-table) and keeps its rows.
+---  [renames the table](sql.md#renaming-a-column-or-a-table) and keeps its rows. They keep their
+---  age and their place in a feed. The option has no effect in a new cluster or once the rename is
+---  done, and deploying the previous version renames the table back.
 ---@field key string[] The columns of the primary key, which must be integers or strings.
 ---@field indexes? table<string|integer, moonclave.sql_index> The [secondary indexes](indexes.md).
 ---  All of them speed up SELECT statements, and commands can read those with a name.
 ---  `{ "_index", "_number" }` indexes the [order of the writes](sql.md#following-a-table).
 ---@field search? { [integer]: string, ignore_accents?: boolean } The columns in which SELECTs can
----  [search text](indexes.md#text-search). With `ignore_accents = true`, `Sao` finds `São`.
+---  [search text](indexes.md#text-search). With `ignore_accents = true`, `Sao` finds `São`. The
+---  columns must be strings. A text without words finds nothing, and zero-width joiners separate
+---  words. Changing this field, or renaming the table, its key or a searched column, builds the
+---  index again, which takes seconds for a million short rows. In a module, a SELECT writes
+---  `{TABLE}_search`. Deleted words are not found, but stay in a node's file until
+---  `moonclave purge`.
 ---@field keep_ms? integer If set, each row is deleted this many milliseconds after it was last
 ---  written.
----@field large_rows? boolean Chooses the [layout](sql.md#large-rows) that suits rows of
----  more than 1 kB. Changing it rewrites the table.
+---@field large_rows? boolean Chooses the [layout](sql.md#large-rows) that suits rows of more than
+---  1 kB. Changing it rewrites the table. That needs disk space for twice its old and its new size.
+---  An existing table keeps its layout, also in a rollback, until the option chooses the other.
+---  With this layout, a SELECT without `ORDER BY` no longer tends to return rows in key order. It
+---  needs compatibility level 6.
 
 ---The declaration of a column that has more than a type.
 ---@class moonclave.sql_column
@@ -112,32 +142,72 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---@field default? any The value for a row that omits the column, and for existing rows when a
 ---  deploy adds the column.
 ---@field fill? fun(row: table): any Unstable. Gives each row its
----  [first value](sql.md#filling-a-column).
+---  [first value](sql.md#filling-a-column). The function returns the value or nil, and can read the
+---  ordinary columns. If it fails for a new row, the write fails. An import that omits the column
+---  keeps its value. The pass also runs when a dormant column returns. Once every row has a value,
+---  the column can become required. During the first pass, the column's indexes are not ready for a
+---  `range`, a `get` that finds nothing, a write of a new unique value, or the deletion of a
+---  parent.
 ---@field fill_from? string[] Unstable. The columns that `fill` reads. The default is all of them.
+---  The key can always be read.
 ---@field computed? fun(row: table): any Unstable. The column
----  [follows this function](sql.md#computed-columns).
+---  [follows this function](sql.md#computed-columns). The function is like a `fill`, but cannot use
+---  `math.random`. After each deploy, a pass corrects the rows that differ, and the column can
+---  become ordinary when all are current. A row for which the function fails keeps its value, and
+---  dismissing it does not make it current. A deploy or rollback that removes the column discards
+---  it, which rewrites the table.
 ---@field references? string The table whose key the column holds. The row with that key must exist.
+---  If the column has no suitable index, one named `_COLUMN` is added. In a module, name another
+---  table of that module, without the prefix.
 ---@field on_delete? "reject"|"cascade"|"set_null" Whether deleting the referenced row is rejected,
 ---  which is the default, or also deletes this row, or sets this column to NULL.
----@field renamed_from? string|string[] The former name of the column, or a list of them.
+---@field renamed_from? string|string[] The former name of the column, or a list of them. It works
+---  like that of a table.
 
 ---The [declaration of an index](indexes.md#declaring-indexes), which is a list of columns. Only an
 ---index with a name can have options.
+---
+---A new index enters each stage at the same log position on all nodes, and skips the validation
+---unless it is unique. Until it is built, SELECTs read the table without it, background work,
+---imports and live queries wait for it, and reading it in `migrate` rejects the deploy. Deleting a
+---parent reads the index of the referring column. A client can repeat a request that got
+---`index_not_ready` with the same idempotency key. A rollback builds a dropped index again.
+---
+---While a changed unique index is built, `get` searches the retired one if the columns are the
+---same, or were only added or removed at the end. It returns a row if it finds exactly one, and nil
+---if it finds none and the new index cannot match more. Otherwise the index is not ready. An index
+---is not retired if the deploy removes one of its columns, or if the table has 32 named indexes.
 ---@class moonclave.sql_index
 ---@field unique? boolean Rejects a row that has the same values in these columns as another row.
----@field ignore_case? boolean Compares strings without regard to case.
+---  While existing rows conflict, a `put` that leaves one of them in conflict is rejected.
+---@field ignore_case? boolean Compares strings without regard to case. It applies to the indexed
+---  columns of the type `string`, and not to `where`.
 ---@field where? table<string, any> Limits the index to the rows in which each of the given columns
 ---  has the given value, or one of a list of values. `null` selects the rows in which it is NULL.
----  `{ except = VALUES }` selects the rows in which it is neither NULL nor one of those values.
+---  `{ except = VALUES }` selects the rows in which it is neither NULL nor one of those values. A
+---  SELECT can use the index if it compares the column with one of the values, or lists all of them
+---  after `IN`. It must write numbers without a decimal point, `IS NULL` for `null`, and `!=`,
+---  `NOT IN` or `IS NOT NULL` for `except`.
 
 ---The entry of a command, query, SELECT or feed in `fsm.declare`.
 ---@class moonclave.declaration
 ---@field access? string|{ callers: string[] } [Who may call](security.md#access-rules) the
 ---  function, such as "public" or "internal".
 ---@field arguments? table The record of its arguments. A request that does not match is rejected
----  with `bad_request`. Without this field, the function accepts any arguments.
+---  with `bad_request`. Without this field, the function accepts any arguments. The error's
+---  `fields` lists up to 20 mistakes, sorted by their `path`, such as `lines[2].count`. The `rule`
+---  is `required`, `unknown`, `type`, `one_of`, `min` or `max`. The last two come with the `limit`,
+---  and with the `size` of a string, list or map. The error contains no values, but a path includes
+---  the keys of a map. An invalid request normally does not reach the log, so its idempotency key
+---  can be used again. It is logged first if it has at most 1 KiB and a token, or arrives while a
+---  deploy or a change of leader is being completed.
 ---@field result? moonclave.type The type of its [result](apps.md#results). Clients get only the
----  declared fields.
+---  declared fields. A missing field gets its default, and the type decides whether an empty table
+---  is `[]` or `{}`. Nested calls and the commands and queries of workflows get the whole result,
+---  but `flow:select` does not. Only the shape is checked, so that stored data stays readable when
+---  you tighten a rule: `min`, `max` and `one_of` do not apply, and `string` accepts any Lua
+---  string. For a SELECT or a feed, the type is `types.list(ROW)`, in which 0 and 1 count as
+---  booleans.
 
 ---The `ctx` parameter of commands and queries, which describes the current request. In a command,
 ---its values are the same on every node.
@@ -155,6 +225,17 @@ and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
 ---They never decrease, so you can use them as revision numbers and fencing tokens. When you restore
 ---a backup or recover the cluster, both jump far ahead of the log's own numbers, so always store
 ---them as 64-bit integers.
+---
+---`ctx.downtime` is updated before the first command or timer runs after an outage. Besides
+---failovers, it includes pauses of the leader's process, periods in which the leader's disk is full
+---or it has halted before an entry that crashes it, and jumps of the cluster's time. If all nodes
+---restart, the outage is measured from the last log entry, so it includes any idle time before the
+---restart. Restoring a backup sets it back.
+---
+---It omits outages of less than half a second, the time that a client needs to find the new leader,
+---and most of the time for which the leader holds commands back for slow nodes. It also omits the
+---one or two election timeouts that pass before a leader notices that it is disconnected, or a node
+---that its disk has stalled.
 ---@class moonclave.context
 ---@field index integer The position of the current log entry. Several timers and a command can
 ---  share an entry, so use `ctx.new_id` for unique ids.
@@ -177,6 +258,10 @@ local ctx = {}
 ---timer can run late. If the command fails or is rejected, the timer is kept as a failure.
 ---Timers can be set in commands, `init` and `migrate`. It is an error if the command does not
 ---exist, or if its declaration rejects the arguments.
+---
+---Timers run in the order of their times, and then of their ids. Each run is a separate
+---transaction, with its own limit on work and its own random numbers, but timers that run together
+---see the same `ctx.time` and `ctx.index`.
 ---@param time integer The time at which to run the command, in milliseconds since 1970. A time
 ---  before 1973 is an error, because it is probably a duration or in seconds.
 ---@param command string The name of the command to run.
@@ -195,6 +280,10 @@ function ctx.after(ms, command, argument) end
 ---Sets a [timer](timers.md#timers) that runs a command at a fixed interval until it is cancelled.
 ---If the timer misses several intervals, for example during an outage, it runs only once to catch
 ---up.
+---
+---It then continues on its original schedule. It can also miss runs after a restore, or because its
+---previous run was slow or met a temporary error. The command can compute the number of missed runs
+---as `(ctx.time - ctx.due) // ms`.
 ---@param ms integer The interval in milliseconds. The first run is one interval from now.
 ---@param command string The name of the command to run.
 ---@param argument? any The arguments for the command. The timer stores a copy.
@@ -237,6 +326,10 @@ function ctx.sql.get(table, key) end
 function ctx.sql.update(table, key, values) end
 
 ---The options of `ctx.sql.range`.
+---
+---If the prefix has all columns of an index, the bounds apply to the primary key, which must then
+---be a single column. In an index, false comes before true, and `ignore_case` orders strings after
+---case folding.
 ---@class moonclave.sql_range
 ---@field from? string|number|boolean The inclusive lower bound for the key column after the prefix.
 ---  On an optional column, `to` needs it, and `null` includes the rows without a value.
@@ -279,6 +372,8 @@ function ctx.sql.put(table, row) end
 ---Deleting a row that does not exist has no effect. It raises an error if a key column or a bound
 ---is missing. If other rows refer to a deleted row, the delete cascades to them, sets their column
 ---to NULL, or is rejected with the code `has_children`, as that column declares.
+---
+---To remove millions of rows from a busy table, delete them in several commands.
 ---@param table string The name of a table in `fsm.sql.tables`.
 ---@param key table<string, string|integer>|"all" A value for each column of the primary key, or a
 ---  prefix as for `ctx.sql.range`: values for its leading columns, or "all" for all rows.
@@ -292,6 +387,9 @@ function ctx.sql.delete(table, key, range) end
 ---all earlier ids of the cluster, even after a restore, so it can also serve as a fencing token. If
 ---a command's changes are rolled back, the ids generated with them are handed out again. Queries
 ---cannot call this function.
+---
+---The ids start at 1, and are exact in JavaScript. They are easy to guess, so never use one as a
+---secret. Do not include a new id in an error either, because it will be handed out again.
 ---@return integer id A positive integer below 2^53. The sequence of ids has gaps.
 function ctx.new_id() end
 
@@ -305,11 +403,12 @@ function ctx.new_id() end
 ---@field limit? integer The maximum number of keys to include.
 ---@field reverse? boolean If true, keys are visited in descending order.
 ---@field fields? (string|integer)[] Up to 15 field names. `range` then returns these fields of each
----  record instead of the record, which is faster. A missing field is nil, and a value that is not
----  a table raises an error.
+---  record instead of the record, which is about three times as fast. A missing field is nil, and a
+---  value that is not a table raises an error.
 
 ---The value that represents JSON's null. Unlike nil, it can be stored in tables and lists.
----Conditions treat it as true, so test for it with `value == null`.
+---Conditions treat it as true, so test for it with `value == null`. It has the same name in
+---`api.lua`. The Lua clients export it as `moonclave.null`, and the test kit as `sim.null`.
 ---@type userdata
 null = nil
 
@@ -327,6 +426,11 @@ function moonclave.object(table) end
 ---Marks a table as a [JSON array](apps.md#objects-and-arrays). Use it when you store a list that
 ---might be empty, because the state treats an unmarked empty table as an object. It raises an error
 ---if the table is already in the state.
+---
+---Two kinds of write change the JSON type of a stored table. A plain `{}` becomes an array if you
+---add its first element with `table.insert(t, x)` or `t[#t + 1] = x`. Assigning `t[1]` leaves it an
+---object, so that a map of ids keeps its type, unless the command has just read `#t`. An array
+---permanently becomes an object if its keys are not 1 to n at the end of a command.
 ---@generic T: table
 ---@param table? T The table to mark. The default is a new, empty table.
 ---@return T table The marked table.
@@ -398,6 +502,10 @@ function rank(table, k) end
 ---To loop over all compound keys whose first part is `a`, pass `prefix = key(a)` to `range`. This
 ---works because `key(a, b)` is equal to `key(a) .. key(b)`. As an upper bound that includes them,
 ---pass `to = key(a) .. "\255"`.
+---
+---`key(a, b)` sorts after `key(a)`, so `to = key(ctx.time + 1)` finds the keys `key(time, id)` that
+---are due. The REPL and previews print a compound key as `key(-7, "ann")`, while JSON has the
+---string itself.
 ---@param ... number|string The parts of the key, with the most significant part first.
 ---@return string key The compound key. It is valid UTF-8 if all of its parts are.
 function key(...) end
@@ -412,6 +520,13 @@ function unkey(text) end
 ---already come, the key is removed immediately. Assigning a new value to the key
 ---[clears the expiry](timers.md#how-writes-affect-an-expiry), but changing a field inside the value
 ---does not.
+---
+---Assigning the table that the key already holds keeps the expiry too. If you assign a table to
+---another place in the state, the expiries within it move along, at any depth and also in
+---`migrate`. Do not expire an element of a list, because it would leave a hole.
+---
+---Keys always expire on time, so commands wait when many keys expire at once, for about one second
+---per million keys. Spread out the expiry times to avoid this.
 ---@param table table The table of the state that contains the key.
 ---@param key string|integer The key that should expire.
 ---@param time integer|nil The expiry time in milliseconds since 1970, such as `ctx.time + 2000`, or

@@ -6,7 +6,7 @@
 The functions for JSON, base64, SHA-256 and dates are available in both `fsm.lua` and `api.lua`. In
 the state machine, they return the same result on every node, and count towards a command's
 instruction limit in proportion to the size of their input. Tests, `sim.lua` and the REPL can also
-require the three modules.
+require the three modules, but their `os.date` and `os.time` use the local time zone.
 
     local base64 = require "moonclave.base64"
     local json = require "moonclave.json"

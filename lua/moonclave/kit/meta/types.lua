@@ -11,6 +11,8 @@ functions return plain tables, and leave their arguments unchanged.
 
 ---A type is a name such as "string" or "integer?", a table of fields and their types, or a table
 ---with options.
+---
+---The `columns` of an SQL table are a valid record, but a column has no `min`, `max` or `one_of`.
 ---@alias moonclave.type string|moonclave.type_options|table<string, any>
 
 ---A type with options, for example `{ type = "integer", default = 10, min = 1, max = 100 }`.
@@ -55,6 +57,10 @@ function types.optional(type) end
 
 ---Returns the type of a [patch](apps.md#patches): a record in which every field may be omitted,
 ---and in which null clears an optional field.
+---
+---A patch has the form that `ctx.sql.update` takes. No defaults are added. For a field with `?`,
+---null reaches your function as `null`, and for other fields it is an error. A record within a
+---patch is not a patch itself, so it must be complete.
 ---@param record table A record, such as the `columns` of an SQL table.
 ---@return moonclave.type_options
 function types.patch(record) end

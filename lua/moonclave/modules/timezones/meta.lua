@@ -5,7 +5,8 @@
 
 The module `moonclave.timezones` converts between times and local dates in `fsm.lua` and `api.lua`.
 Its rules are [deployed with the app](timezones.md). All functions except `check` raise an
-error if the zone is unknown.
+error if the zone is unknown. The rules add about 270 KB to an app that requires the module. They
+are read from `/usr/share/zoneinfo`, or from the folder in the environment variable `TZDIR`.
 
     local timezones = require "moonclave.timezones"
 ]]

@@ -538,10 +538,20 @@ describe("the real library #extra", function()
     )
   end)
 
-  it("Penlight's objects are stored and rebuilt by the example of the guide", function()
+  it("Penlight's objects are stored and rebuilt from their copied fields", function()
     local files = rock("pl.utils", "pl/")
-    files["fsm.lua"] =
-      shell.read "src/guide/use-libraries.md":match "## Store an object.-```lua\n(.-)```"
+    files["fsm.lua"] = [[
+      local Account = require "pl.class" ()
+      function Account:_init(fields) self.balance = fields.balance or 0 end
+      function Account:deposit(amount) self.balance = self.balance + amount end
+
+      local function deposit(state, args)
+        local account = Account(state[args.name] or {})
+        account:deposit(args.amount)
+        state[args.name] = copy(account)
+        return account.balance
+      end
+      return { commands = { deposit = deposit } }]]
     local machine = support.machine(files)
     for i = 1, 2 do
       local code, reply = machine:apply(
@@ -559,7 +569,7 @@ describe("the real library #extra", function()
       ["tsconfig.json"] = '{ "compilerOptions": { "target": "esnext", "lib": '
         .. '["esnext"], "types": [], '
         .. '"skipLibCheck": true }, "tstl": { "luaTarget": "5.4", "noImplicitSelf": true } }',
-      ["fsm.ts"] = shell.read "src/guide/use-libraries.md":match "```ts\n(.-)```"
+      ["fsm.ts"] = shell.read "src/guide/state.md":match "```ts\n(.-)```"
         .. [[
         class Sized extends Error { get size() { return 1; } }
         class Small extends Sized {}
