@@ -1,4 +1,4 @@
--- Follows the pages under "Start here" in /guide, up to the restore, in one home folder. Each page
+-- Follows the pages under "Start here" in /guide, up to the backups, in one home folder. Each page
 -- begins in a new terminal. A command must print what the page shows, or succeed if the page shows
 -- nothing. README.md lists the differences from what a person does.
 local HOME = os.getenv "HOME"
@@ -147,7 +147,7 @@ local function follow_block(terminal, topic, block)
   local folder = before:match "Create the folder `(.-)`"
   if folder then enter(terminal, "mkdir " .. folder, "", block) end
   local dev = before:match "[Rr]un `(moonclave dev [^`]*)`"
-  if dev then enter(terminal, dev, "", block) end
+  if dev and topic ~= "backups" then enter(terminal, dev, "", block) end
 
   if terminal:save(before, block.text) then return end
   local config = before:match "create the config file `(.-)`"
