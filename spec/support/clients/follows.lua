@@ -1,4 +1,5 @@
 -- Defines a spec that follows pages in an empty folder, as reader.lua describes.
+local assert = require "luassert"
 local cluster = require "support.cluster"
 local reader = require "support.clients.reader"
 local uv = require "luv"
