@@ -205,7 +205,7 @@ describe("the list of public names", function()
     for _, one in ipairs(list) do
       local name = one.name:match "^%l+%.work (.*)"
       if name then
-        assert.is_not_nil(arguments[name], "the guide lacks " .. one.name)
+        assert.is_not_nil(arguments[name], "no annotation describes " .. one.name)
         assert.equal(sent[name] and "stable" or "unstable", one.stability, one.name)
       end
     end

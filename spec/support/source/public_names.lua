@@ -113,15 +113,19 @@ for _, functions in ipairs { module.commands, module.queries } do
 end
 return names]]
 
----Returns the guide's arguments of a worker's command `work`, each with true if it is unstable.
-function M.work_arguments()
-  local arguments = {}
-  local text = shell.read "src/guide/actions.md":match "\n### Taking calls\n(.-)\n#"
-  for name, description in text:gmatch "\n| `([%w_]+)` |([^\n]*)" do
-    arguments[name] = description:find "^ Unstable%." ~= nil
+-- Returns the fields of an annotated class in a file of the modules, each with true if it is
+-- unstable.
+local function fields_of(file, class)
+  local fields = {}
+  for _, one in ipairs(M.annotated("lua/moonclave/modules/" .. file)) do
+    local owner, field = one.name:match "^(.*)%.(.*)$"
+    if owner == class then fields[field] = one.is_unstable end
   end
-  return arguments
+  return fields
 end
+
+---Returns the annotated arguments of a worker's command `work`, each with true if it is unstable.
+function M.work_arguments() return fields_of("runner/init.lua", "runner.work") end
 
 local function add_shipped(add)
   local is_unstable = M.work_arguments()
@@ -138,12 +142,11 @@ local function add_shipped(add)
   end
 end
 
--- The guide's tables describe what a module can define, and the fields that its ctx adds.
+-- Adds what a module can define, and the fields that its ctx adds.
 local function add_module_interface(add)
-  local text = shell.read "src/guide/modules.md":match "\n## The module interface\n.*"
-  for names, description in text:gmatch "\n| (`[^|]*`) |([^\n]*)" do
-    for name in names:gsub(" in .*", ""):gmatch "`([%w_.]+)" do
-      add("module-interface", description:find "^ Unstable%.", name)
+  for _, class in ipairs { "", ".declaration", ".context", ".api" } do
+    for name, is_unstable in pairs(fields_of("meta.lua", "moonclave.module" .. class)) do
+      add("module-interface", is_unstable, class == ".context" and "ctx." .. name or name)
     end
   end
 end

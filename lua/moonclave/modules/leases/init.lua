@@ -151,7 +151,9 @@ local function attach(state, lease, name, value, ctx)
   state.values[name], lease.names[name] = { lease = lease.id, text = text }, true
 end
 
--- Creates a lease for the caller, with optional `values` by name.
+-- Creates a lease for the caller, with optional `values` by name, which are checked as in `put`.
+-- Returns its `id`, its `ttl_ms`, and the time at which it `ends`. Rejects with `exhausted` if the
+-- caller has too many leases.
 function commands.grant(state, command, ctx)
   local new = leasing.new(
     { ttl_ms = command.ttl_ms, caller = leasing.caller(ctx), names = {}, bytes = 0 },
@@ -183,8 +185,11 @@ local function renew_all(state, ids, ctx)
   return { lost = lost }
 end
 
--- Makes the caller's lease `id`, or each of the leases `ids`, last for its `ttl_ms` from now. Both
--- forms are one command, so that one access rule covers them.
+-- Makes the caller's lease `id` last for its `ttl_ms` from now, and returns the same fields as
+-- `grant`, or rejects with `not_held`. With `ids`, renews each of those leases, and returns the
+-- list `lost`, with an `id` and a `message` for each that is not held. Both forms are one command,
+-- so that one access rule covers them. Renewals work when the state is full, and do not wake live
+-- queries of `get` and `list`.
 function commands.renew(state, command, ctx)
   if (command.id == nil) == (command.ids == nil) then
     reject("bad_request", "a renewal needs either `id` or `ids`")
@@ -195,7 +200,7 @@ function commands.renew(state, command, ctx)
   return show(lease, ctx)
 end
 
--- Ends the caller's lease.
+-- Ends the caller's lease. Rejects with `not_held` if it has ended or belongs to another caller.
 function commands.release(state, command, ctx)
   local lease = leasing.held(state.leases[command.id], ctx)
   ctx.exceed_limit(leasing.EXCESS_PERCENT.client)
@@ -211,13 +216,17 @@ function commands.revoke(state, command, ctx)
   return true
 end
 
--- Attaches a named value to the caller's lease, or replaces it.
+-- Attaches a named value to the caller's lease, or replaces it. A caller's newer lease takes a name
+-- over from its older one, so a program that restarts need not wait. Rejects with `held` if the
+-- name belongs to another caller or a newer lease, with `not_held` like `release`, and with
+-- `exhausted` beyond 64 KiB for the lease or the caller's own limit.
 function commands.put(state, command, ctx)
   attach(state, usable(state, command.lease, ctx), command.name, command.value, ctx)
   return true
 end
 
--- Deletes a value of the caller. Returns false if the name has no value.
+-- Deletes a value of the caller, and returns whether it existed. Rejects with `held` if it belongs
+-- to another caller, or to a lease other than the optional `lease`.
 function commands.delete(state, command, ctx)
   local entry = state.values[command.name]
   local lease = entry and leasing.alive(state.leases[entry.lease], ctx)
@@ -239,13 +248,15 @@ function commands.end_lease(state, id, ctx)
   leasing.extend(lease, id, ctx.time + lease.ttl_ms, ctx)
 end
 
--- Returns the `name`, the `value` and the id of its `lease`, or nothing.
+-- Returns the `name`, the `value` and the id of its `lease`, or nothing. While timers are late,
+-- this query and `list` still show the values of expired leases.
 function queries.get(state, query)
   local entry = state.values[query.name]
   return entry and show_value(query.name, entry)
 end
 
--- Returns a page of `values`, sorted by name. The answer's `after` leads to the next page.
+-- Returns a page of `values`, sorted by name, of at most 512 KiB. To get the next page, pass the
+-- response's `after`.
 function queries.list(state, query)
   local page, bytes = moonclave.array {}, 0
   for name, entry in range(state.values, { prefix = query.prefix, after = query.after }) do
@@ -270,7 +281,7 @@ function queries.lease(state, query, ctx)
   return shown
 end
 
--- Returns the lease if the caller holds it, and rejects otherwise.
+-- Returns the lease if the caller holds it, or rejects with `not_held`.
 function queries.check(state, query, ctx) return show(usable(state, query.id, ctx), ctx) end
 
 return function(name, options)

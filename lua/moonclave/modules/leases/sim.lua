@@ -1,6 +1,11 @@
 -- Leases in the simulator: no value outlives its lease, and the totals of each caller are right.
 local check_fields = require "moonclave.base.names".check
 
+---Put this setting into `sim.lua`, as in `modules = { leases = { names = { "agents/a" } } }`.
+---@class leases.sim
+---@field names? string[] The names that simulated clients put. Set it if your `may_put` rejects the
+---  default names, such as `sim/a`.
+
 local DEFAULT_NAMES = { "sim/a", "sim/b", "sim/c" }
 
 local function attached(state)

@@ -4,6 +4,16 @@
 local DAY_MS = 24 * 60 * 60 * 1000
 local NAME = { type = "bytes", max = 1024 } -- It may be the result of key().
 
+---The options of the limiter, for `fsm.use`.
+---@class limiter.options
+---@field limit? integer The number of requests in each window, for all names. It replaces the
+---  argument of `take`.
+---@field window_ms? integer The length of a window, for all names. It replaces the argument of
+---  `take`.
+---@field refund? boolean If true, a request counts only if the calling command succeeds. By
+---  default, it also counts if that command is rejected, fails or exceeds a limit. The unstable
+---  `moonclave.on_rollback` does the same for a counter of your own.
+
 local commands, queries = {}, {}
 
 local function init() return { windows = {} } end
@@ -13,8 +23,13 @@ local function store(state, name, used, ends)
   expire(state.windows, name, ends)
 end
 
--- Counts one request, or rejects it if the name has reached the limit. A window begins with its
--- first request. Without the option `refund`, it counts even if the calling command is rejected.
+-- Counts one request, and returns the number that is `left` and the time at which the window
+-- `ends`. A window begins with its first request. At the limit, rejects with `exhausted` and
+-- `retry_after_ms`, which HTTP clients receive with the status 429 and the header Retry-After.
+--
+-- A name has only one window, so give each rule its own prefix, such as "minute:" and "hour:". A
+-- deploy stops if the app uses one name with two windows, but cannot see the names that clients
+-- pass.
 function commands.take(state, command, ctx)
   local limit, window_ms =
     ctx.options.limit or command.limit, ctx.options.window_ms or command.window_ms
@@ -35,7 +50,7 @@ function commands.take(state, command, ctx)
   return { left = limit - used, ends = ends }
 end
 
--- The number of requests in the name's current window.
+-- Returns the number of requests in the name's current window.
 function queries.used(state, query)
   local window = state.windows[query.name]
   return window and window.used or 0

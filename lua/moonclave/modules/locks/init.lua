@@ -60,9 +60,14 @@ local function remove(state, name, ctx)
   state.leases[name] = nil
 end
 
--- Takes a free lock, or renews the owner's lease. Each new lease has a higher token than all before
--- it. With a `token`, only that lease is renewed, so a late renewal never takes the lock again.
--- A renewal without `ttl_ms` uses the last one that was given for this lease.
+-- Takes a free lock for `ttl_ms`, 10,000 by default, or renews the owner's lease. Returns the
+-- lease, with its `owner`, its fencing `token`, and the times `since` and `ends`. Each new lease
+-- has a higher token than all before it. Rejects with `held` if the lock has another owner or
+-- caller.
+--
+-- To renew, pass the `token`, with which `owner` is optional. A late renewal then never takes the
+-- lock again, but rejects with `not_held`. A renewal without `ttl_ms` uses the last one that was
+-- given for this lease.
 function M.commands.acquire(state, command, ctx)
   check_claim(command)
   local name = command.name
@@ -90,8 +95,8 @@ function M.commands.acquire(state, command, ctx)
   return show(state.leases[name], ctx)
 end
 
--- Frees the caller's lock before its lease ends. If both `owner` and `token` are given, both must
--- match.
+-- Frees the caller's lock before its lease ends. It needs `owner`, `token` or both, and rejects
+-- with `not_held` unless the caller holds the lock with them.
 function M.commands.release(state, command, ctx)
   check_claim(command)
   local lease = command.token and held_with_token(state, command, ctx)
@@ -103,7 +108,8 @@ function M.commands.release(state, command, ctx)
   return true
 end
 
--- Frees a lock, whoever holds it.
+-- Frees a lock, whoever holds it. `check` rejects the old token at once, but the holder finds out
+-- only at its next renewal, and may work until then.
 function M.commands.revoke(state, command, ctx)
   if not find(state, command.name, ctx) then
     error { code = "not_held", message = "nobody holds this lock" }
@@ -117,13 +123,13 @@ function M.commands.end_lease(state, name, ctx)
   if leasing.on_timer(state.leases, name, ctx) then remove(state, name, ctx) end
 end
 
--- The current lease, or nothing if the lock is free.
+-- Returns the current lease, or nothing if the lock is free.
 function M.queries.holder(state, query, ctx)
   local lease = find(state, query.name, ctx)
   return lease and show(lease, ctx)
 end
 
--- Returns the lease if the caller holds the lock with this token, and rejects otherwise.
+-- Returns the lease if the caller holds the lock with this token, or rejects with `not_held`.
 function M.queries.check(state, query, ctx) return show(held_with_token(state, query, ctx), ctx) end
 
 return M

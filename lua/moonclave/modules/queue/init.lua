@@ -35,6 +35,13 @@ end
 local function optional(min, max) return { type = "integer?", min = min, max = max } end
 local ATTEMPT = { arguments = { id = "integer", token = "integer" } }
 
+---The arguments of `push`.
+---@class queue.push
+---@field body? any The input of the job, at most 256 KiB of JSON.
+---@field delay_ms? integer The time until the job is ready. By default, it is ready at once.
+---@field attempts? integer Overrides the queue's option, as do `retry_ms` and `timeout_ms`.
+---@field group? string The queue's `concurrency` and `rate` apply to each group separately.
+
 local DECLARE = {
   push = {
     arguments = {
@@ -169,7 +176,9 @@ return function(name, given)
 
   function M.on_deploy(state, ctx) calls.apply_limits(world(state, ctx)) end
 
-  -- Adds a job, and returns its id. No other job gets that id, even after a restore.
+  -- Adds a job, and returns its id. No other job gets that id, even after a restore. A full state
+  -- rejects this command, but workers may exceed the limit by 10%, so they can still empty the
+  -- queue.
   function M.commands.push(state, command, ctx)
     -- A body that `work` cannot return would block all jobs behind it.
     local text, wrong, code = values.encode(command.body, true)
@@ -184,8 +193,10 @@ return function(name, given)
     return id
   end
 
-  -- Takes the job that has been ready for longest, if there is one. No other worker gets it until
-  -- its lease ends.
+  -- Takes the job that has been ready for longest. Returns its `id`, `body` and idempotency `key`,
+  -- and the number of this `attempt` and its `token`, or nothing if no job is ready. No other
+  -- worker gets the job until its lease ends, by default after 30 seconds. Reports of other callers
+  -- on this attempt are rejected with `not_taken`.
   function M.commands.take(state, command, ctx)
     local call = calls.take_one(worker_world(state, ctx), ACTION, command)
     return call
@@ -198,7 +209,8 @@ return function(name, given)
       }
   end
 
-  -- Starts the lease of an attempt again. If this is rejected, the worker should stop the job.
+  -- Starts the lease of an attempt again. If this is rejected with `not_taken` or `timed_out`, the
+  -- worker should stop the job and release it.
   function M.commands.renew(state, command, ctx)
     return report(world(state, ctx), command, { renew = true })
   end
@@ -208,13 +220,15 @@ return function(name, given)
     return report(world(state, ctx), command, { release = true })
   end
 
-  -- The job is done. This also counts after the lease has ended.
+  -- Removes a job that is done, even if its lease has ended or it has become a dead letter. Rejects
+  -- with `not_taken` if the job no longer exists, or the caller did not take this attempt.
   function M.commands.ack(state, command, ctx)
     if not state.dead[command.id] then check_open(state, command.id) end
     return report(world(state, ctx), command, {})
   end
 
-  -- The attempt has failed. Returns the job's new status: "delayed", "ready" or "dead".
+  -- Reports a failed attempt, which has the same effect as an expired lease. Returns the job's new
+  -- status: "delayed", "ready" or "dead".
   function M.commands.fail(state, command, ctx)
     check_open(state, command.id)
     local answer = { failure = command.failure, retry_after_ms = command.retry_after_ms }
@@ -236,7 +250,8 @@ return function(name, given)
     return true
   end
 
-  -- Deletes a job, whatever its status. It then counts as done.
+  -- Deletes a job, whatever its status. It then counts as done. A function of `api.actions` that
+  -- runs the job is stopped, and an external worker gets `not_taken` when it reports.
   function M.commands.delete(state, command, ctx)
     local id = command.id
     if not state.dead[id] and not open_job(state, id) then
@@ -258,7 +273,7 @@ return function(name, given)
     return { arguments = job.input, error = job.failure, count = job.attempt }
   end
 
-  -- Counts the jobs that were pushed, and those that are ready, dead and done.
+  -- Counts the jobs that were `pushed`, and those that are `ready`, `dead` and `done`.
   function M.queries.counts(state)
     return {
       pushed = state.pushed,
@@ -268,7 +283,8 @@ return function(name, given)
     }
   end
 
-  -- Returns a page of dead letters as `jobs`. The answer's `after` leads to the next page.
+  -- Returns a page of dead letters as `jobs`, each with its `id`, `body` and last `failure`. To get
+  -- the next page, pass the response's `after`.
   function M.queries.dead(state, query, ctx)
     local jobs = moonclave.array {}
     for id, job in range(state.dead, { after = query.after }) do

@@ -10,6 +10,53 @@ local M = {}
 ---workflow cannot be freed until they have run.
 M.EXCESS_PERCENT = { outcomes = 20, renewals = 100, ending = 100 }
 
+---Each item of `answers` repeats the `key` and `token` of a call, and adds one of `result`,
+---`error`, `failure`, `renew` and `release`. Report an outcome even if the lease has expired. A
+---late `result` is accepted as long as the call is unfinished, and a late `error` until the next
+---attempt starts. Other late reports are rejected with `lease_ended`.
+---@class runner.answer
+---@field key string The call's idempotency key.
+---@field token integer Identifies one attempt, and is never used again, even after a restore. Only
+---  the caller that took the attempt can report on it, so use the same user, or an access token
+---  with the same name.
+---@field result? any The action has succeeded with this result.
+---@field error? table The action has raised this object with a `code`, which ends the call if it is
+---  a rejection. If a command or query has raised it, add `from_cluster: true` to the object.
+---@field request? string The name of the command or query that has raised an `error` with
+---  `from_cluster`.
+---@field failure? string The attempt has failed for this reason, and should be retried.
+---@field retry_after_ms? integer The minimum delay after a `failure`.
+---@field final? boolean The `failure` is a bug that must not be retried.
+---@field status? integer A `failure` counts as temporary, unless it has a status that does not mean
+---  "try again", such as 500.
+---@field waits? boolean Unstable. The `failure` does not use up an attempt.
+---@field renew? boolean The attempt is still running, and its lease should start again. This is
+---  rejected if the call was cancelled, has timed out, or belongs to another worker.
+---@field waiting_for? string With `renew`, `"space"` says that the outcome cannot be stored yet.
+---  The unstable `"process"` says that the attempt cannot start.
+---@field release? boolean The worker returns the call unfinished, for example because it is
+---  shutting down.
+
+---The arguments of `work`.
+---@class runner.work
+---@field answers? runner.answer[] Reports about earlier calls. They are processed first, so the
+---  response can have the next calls of the same workflows.
+---@field actions? string[] The actions that this worker can run. The only action of a queue is
+---  `job`.
+---@field take? integer The maximum number of calls to take.
+---@field capacity? table<string, integer> Unstable. Limits the calls to take for single actions, as
+---  in `{"charge": 3}`.
+---@field reserve? integer Unstable. Keeps this much of each action's `capacity` for groups that
+---  have no call running, whose calls are marked with `first`.
+---@field lease_ms? integer Overrides the length of the leases. With shorter leases, the calls of a
+---  dead worker are retried sooner.
+---@field supervised? boolean Unstable. The worker promises to enforce `timeout_ms` itself, and to
+---  report crashed attempts as failures. An expired lease then never counts as a failure.
+---@field careful? boolean Wakes each workflow in a separate transaction, so that a faulty one
+---  cannot affect the others. If `work` fails with `command_failed`, send it again with this
+---  option. After `state_full`, `disk_full` or `index_not_ready`, send each answer alone, with this
+---  option and a `take` of 0.
+
 -- A failure may quote any bytes, and must not get a whole batch of answers rejected.
 local ANSWER = {
   key = { type = "string", min = 1, max = 255 },
@@ -94,7 +141,13 @@ function M.mount(module, world_of, on_end)
   add_timers(module, world_of, on_end)
   module.declare.work = { arguments = WORK }
 
-  -- For workers: accepts `answers`, and then takes up to `take` calls of `actions`.
+  -- For workers: accepts `answers`, and then takes up to `take` calls of `actions`. Returns the
+  -- `calls`, each with its `action`, `input`, `key`, `token`, `id`, `attempt`, `failures`,
+  -- `lease_ms` and `timeout_ms`, and says whether `more` may be ready. The list `rejected` has a
+  -- `key`, `token`, `code` and `message` for each answer that was not accepted.
+  --
+  -- Workflows and queues both have `work` and `ready`, but `work` is internal in a queue that has
+  -- the option `action`.
   function module.commands.work(state, command, ctx)
     local world = world_of(state, ctx)
     local endings, rejected = calls.answer_all(world, command.answers or {}, command.lease_ms)

@@ -5,7 +5,9 @@
 
 To use [workflows](workflows.md), add their module to the app, and define each workflow as a
 function `flows.define.NAME(flow, input)`. The inputs and results of a workflow's steps are stored
-as JSON, and are limited to 256 KiB each.
+as JSON, like its own input, result, error and signals. Each is limited to 256 KiB and 124 levels of
+nesting (20 at compatibility level 5). The keys of a map can be text or integers, and keep their
+type.
 
     local flows = fsm.use("flows", require "moonclave.workflows", options)
 ]]
@@ -15,18 +17,22 @@ as JSON, and are limited to 256 KiB each.
 ---@field actions? table<string, moonclave.workflows.action_options> The retry options and limits of
 ---  each action, by the action's name.
 ---@field keep_ms? integer How long the id and result of a workflow are kept after it ends, in
----  milliseconds. The default is one day.
+---  milliseconds. The default is one day. A failed or cancelled workflow also keeps its steps.
 ---@field remembered_max? integer The number of ended workflows of each name that get
 ---  [new idempotency keys](actions.md#keys-when-a-workflow-runs-again) if they are started again
 ---  with the same id and input, 10,000 by default.
 ---@field on_end? string The name of a command to run whenever a workflow ends. It receives the
----  workflow, and runs in the same transaction.
+---  workflow, and runs in the same transaction. The workflow has its `steps`, so the command can
+---  store a permanent record. A finished child that is compensated later ends a second time, as
+---  `cancelled`. The command is `"internal"` unless it declares its access.
 ---@field selects? string[] The names of the SELECTs that workflows may run with `flow:select`.
 ---@field steps_max? integer The maximum number of steps in one workflow, 1,000 by default. A
 ---  workflow that exceeds it is suspended.
 ---@field instructions_max? integer The maximum number of Lua instructions that a workflow and its
 ---  commands may take each time it resumes, 8,000,000 by default. A workflow that exceeds it is
----  suspended. For each step of its history, 100 of them are reserved for a cancel.
+---  suspended. For each step of its history, 100 of them are reserved for a cancel. Each replay
+---  decodes all recorded results, and the default is enough for about 1.5 MB of text, or 600 KB of
+---  small records.
 ---@field deploy_check_max? integer The number of steps that a deploy replays to check running
 ---  workflows against the new code, 100,000 by default. Beyond that, it checks only a sample.
 
@@ -43,16 +49,20 @@ as JSON, and are limited to 256 KiB each.
 ---  By default, a call is retried indefinitely. An attempt that a deploy or a crash of its node
 ---  interrupts has not failed, so an action can run twice even with `attempts = 1`.
 ---@field timeout_ms? integer The time after which an attempt is stopped and counts as failed, in
----  milliseconds. The default is 600,000.
+---  milliseconds. The default is 600,000. Its lease can then no longer be renewed. `http.request`
+---  has a separate `timeout_ms`.
 ---@field lease_ms? integer The time within which an external worker must report a result or renew
----  its lease, in milliseconds. The default is 30,000.
+---  its lease, in milliseconds. The default is 30,000. Functions in `api.actions` always have
+---  leases of 10 seconds.
 ---@field retry_ms? integer The delay before the first retry, in milliseconds, 500 by default. The
 ---  delay doubles after each failure, up to one minute or 120 times this value, whichever is
 ---  longer.
 
----The options of a [queue](queue.md), which also takes the options of an action.
+---The options of a [queue](actions.md), which also takes the options of an action. In a queue,
+---`attempts` is 3 by default, and `retry_ms` is 1,000.
 ---@class moonclave.queue.options: moonclave.workflows.action_options
----@field action? string The name of the function in `api.actions` that runs the jobs.
+---@field action? string The name of the function in `api.actions` that runs the jobs. A job whose
+---  function succeeds counts as done, even if the queue had given up waiting for it.
 
 ---The retry options of a single call, which override the options of its action.
 ---@class moonclave.workflows.retry_options
@@ -67,25 +77,29 @@ as JSON, and are limited to 256 KiB each.
 ---@field retry_ms? integer The delay before the first retry, in milliseconds.
 
 ---A compensation with its own retry options, for the option `compensation` of a step. Only an
----action can have such options.
+---action can have such options, and it inherits none from the step.
 ---@class moonclave.workflows.compensation: moonclave.workflows.retry_options
 ---@field name string The name of the action.
 
 ---The options of `flow:command`, which `flow:call`, `flow:child` and `flow:map` accept too.
 ---@class moonclave.workflows.step_options
----@field compensation? string|moonclave.workflows.compensation The command or action that
----  [reverses the step](workflows.md#errors-and-compensations) if the workflow fails or is
----  cancelled. It receives a `moonclave.workflows.compensated_step`.
+---@field compensation? string|moonclave.workflows.compensation The command or action that [reverses
+---  the step](workflows.md#errors-and-compensations) if the workflow fails or is cancelled. It
+---  receives a `moonclave.workflows.compensated_step`. The name means an action only if the app has
+---  no such command.
 
 ---The options of `flow:call`, which also include the retry options of a single call.
 ---@class moonclave.workflows.call_options: moonclave.workflows.retry_options
 ---@field compensation? string|moonclave.workflows.compensation|false The command or action that
----  reverses the call. It also runs if the call is [abandoned](workflows.md#abandoned-steps).
+---  reverses the call. It also runs if the call is [abandoned](workflows.md#abandoned-calls).
 ---  `false` declares that the call is [harmless](workflows.md#calls-without-a-compensation).
 
 ---The options of `flow:child`. A `compensation` runs before those of the child's own steps.
 ---@class moonclave.workflows.child_options: moonclave.workflows.step_options
----@field id? string The id of the child, which by default is derived from the parent's id.
+---@field id? string The id of the child, which by default is derived from the parent's id. Choose
+---  it if clients must signal the child. If another workflow has the id, the step raises
+---  `already_started`, and a parent that does not catch this is compensated and listed in
+---  `moonclave failures`.
 
 ---The options of `flow:map`. A `compensation` runs once for each item that has succeeded.
 ---@class moonclave.workflows.map_options: moonclave.workflows.step_options
@@ -95,7 +109,8 @@ as JSON, and are limited to 256 KiB each.
 ---@class moonclave.workflows.compensated_step
 ---@field input any The input of the step, or one item of a `flow:map`.
 ---@field result any The result for that input, if there is one.
----@field key? string The idempotency key of the step, if it is a `flow:call`.
+---@field key? string The idempotency key of the step, if it is a `flow:call`. It differs from the
+---  compensation's own `call.key`.
 ---@field outcome_unknown? boolean True if the call may or may not have had its effect, because it
 ---  was abandoned without an answer, or was rejected after the action may have done its work.
 
@@ -135,8 +150,13 @@ function flow:command(name, arguments, options) end
 ---@return any
 function flow:query(name, arguments) end
 
----Runs a [SELECT of the app](workflows.md#running-a-select), waits for it, and returns its rows.
+---Runs a [SELECT of the app](workflows.md#run-a-select), waits for it, and returns its rows.
 ---The rows are recorded, so they stay the same when the workflow resumes.
+---
+---The step is a call of the built-in action `select:NAME`, which needs no `api.lua`, and runs
+---without a user. It has that name in the history, and in the module's option `actions`, which can
+---limit its `attempts` and `timeout_ms`. A SELECT that fails or times out is retried, and a `check`
+---that rejects raises its error.
 ---@param name string The name of the SELECT, which must be listed in the module's option `selects`.
 ---@param arguments? table The values of the SELECT's parameters.
 ---@return table[]
@@ -166,6 +186,10 @@ function flow:add_compensation(name, input, options) end
 function flow:sleep(ms) end
 
 ---Pauses the workflow until it receives a signal, which is a named message such as an approval.
+---
+---If a signal arrives after the last wait for it has timed out, its sender believes that it was in
+---time. `moonclave failures` therefore lists the ended workflow with the signal's name, until you
+---dismiss it. If a late signal is harmless, discard it with `flow:wait(name, 0)` as the last step.
 ---@param name string The name of the signal to wait for.
 ---@param timeout_ms? number The maximum time to wait, in milliseconds. By default, there is no
 ---  limit.
@@ -190,6 +214,9 @@ function flow:first(branches) end
 ---child fails, its error is raised with the child's id in the field `child`. Cancelling the parent
 ---also cancels the child. If the parent fails, the child's work is undone by the compensations that
 ---the child has registered.
+---
+---Children can be nested 1,000 levels deep. A parent that is retried or restarts creates new
+---children, whose actions get new idempotency keys.
 ---@param name string The name of the workflow to start.
 ---@param input? any The input for the child workflow.
 ---@param options? moonclave.workflows.child_options The id and the compensation of the child.
@@ -199,14 +226,19 @@ function flow:child(name, input, options) end
 ---Runs a child workflow for each item of a list, and waits for all of them. If a child fails, the
 ---others are cancelled or compensated, and this method raises the child's error.
 ---@param name string The name of the workflow to start for each item.
----@param items any[] The inputs for the child workflows, at most 20,000.
+---@param items any[] The inputs for the child workflows, at most 20,000 that total 1 MiB of JSON.
 ---@param options? moonclave.workflows.map_options The concurrency, and the compensation of an item.
----@return any[] results The results in the order of the items. A nil result becomes false.
+---@return any[] results The results in the order of the items. A nil result becomes false. If
+---  they total more than 1 MiB, the step raises `too_large`.
 function flow:map(name, items, options) end
 
 ---Starts the workflow over with the newest version of its code, and does not return. Use it to keep
 ---a long-running loop below `steps_max`, the limit on a workflow's recorded steps. The recorded
 ---steps are discarded, but the workflow keeps its id and any unread signals.
+---
+---A restart makes the successful calls of its round final, so that they are never
+---[listed](workflows.md#calls-without-a-compensation), unless it keeps the compensations. In a
+---child, it does so only with `compensations = "drop"`.
 ---@param input? any The input for the restarted workflow.
 ---@param options? { compensations: "keep"|"drop" } Required if compensations are registered. With
 ---  "keep", they still run if the restarted workflow fails or is cancelled, and they count towards

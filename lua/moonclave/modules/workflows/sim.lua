@@ -1,6 +1,5 @@
 -- Workflows in the simulator. The simulated clients start, signal and cancel workflows, and send
--- the requests of unreliable workers (../runner/sim). guide/testing.md describes the
--- settings.
+-- the requests of unreliable workers (../runner/sim).
 local collections = require "moonclave.base.collections"
 local crypto = require "moonclave.kit.sim.crypto"
 local fronts = require "moonclave.kit.sim.front"
@@ -13,6 +12,21 @@ local sha256 = require "moonclave.sha256"
 local tallies = require "moonclave.kit.sim.tally"
 local values = require "moonclave.runner.values"
 local workers = require "moonclave.modules.runner.sim"
+
+---Put these settings into `sim.lua` under your name for the module, as in
+---`modules = { flows = { ... } }`.
+---@class workflows.sim
+---@field http? function Responds to outgoing HTTP requests. If it is set, the app's real
+---  `api.actions` run, and some of their requests and responses are lost.
+---@field actions? table<string, fun(input: any, call: table): any> A substitute for each action
+---  that is written in another language, or that needs the cluster, `luv`, JWTs or password hashes.
+---@field start? table<string, fun(random: moonclave.sim.random): any> For the name of a workflow, a
+---  function that returns its input.
+---@field signals? table<string, fun(random: moonclave.sim.random): any> For the name of a signal, a
+---  function that returns its value.
+---@field ended? fun(workflow: table, state: table): boolean, string? Checks each workflow that has
+---  ended, and returns true, or false and an explanation. The workflow has `id`, `name`, `status`,
+---  `result` and `error`.
 
 local SETTINGS = { "actions", "ended", "http", "signals", "start" }
 -- The probability that an HTTP request is lost, and separately that its response is lost.

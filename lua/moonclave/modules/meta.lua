@@ -1,0 +1,116 @@
+---@meta
+-- The interface that a module of one's own can define, which fsm.lua checks and calls. This file is
+-- not deployed. The guide's page module-commands and the list of public names are made from it.
+
+---A module is a table with the following fields, or a `function(name, options)` that returns such a
+---table. Its functions receive only its own part of the state.
+---@class moonclave.module
+---@field commands? table<string, function> The module's commands, as in an app, and without a
+---  prefix.
+---@field queries? table<string, function> Its queries. A command and a query cannot have the same
+---  name.
+---@field declare? table<string, moonclave.module.declaration> Their declarations.
+---@field init? fun(options: table, ctx: moonclave.module.context): table Returns the module's
+---  initial state.
+---@field version? integer The version of the structure of the module's state.
+---@field migrate? function Converts the state to a higher version, [as in an app](deploys.md).
+---@field rollback? table<integer, function> The functions that undo migrations, as in an app.
+---@field on_deploy? fun(state: table, ctx: moonclave.module.context) Runs after `init` and during
+---  every deploy, which it can reject with `error { code = ..., message = ... }`.
+---@field health? fun(state: table, ctx: moonclave.module.context): moonclave.problem[]? Returns
+---  [problems](lua-api.md#moonclaveproblem) for `moonclave health`, the dashboard and alerts.
+---@field options? string[] The names of the options that the module accepts. `fsm.use` raises an
+---  error for any other option.
+---@field sql? moonclave.sql Declares [SQL tables](sql.md), like `fsm.sql`. A table named `log` is
+---  created as `NAME_log`, and the module's SELECTs refer to it as `{log}`.
+---@field failures? moonclave.module.failures Unstable. Lists the module's [failed
+---  work](module-commands.md#failed-work-of-a-module).
+---@field review? fun(state: table, occasion: moonclave.module.occasion, ctx: table): table?
+---  Unstable. Returns problems, as `health` does, that tell the operator what
+---  [a deploy or a restore means](module-commands.md#reviews-of-a-module) for the module's work.
+---@field kind? string Unstable. Names the form of the module's data, such as `"queue"`. `moonclave
+---  deploy` needs `--force` to add, change or remove the kind under a name, also while the data is
+---  dormant.
+---@field level? integer Unstable. The lowest compatibility level that the module needs. A cluster
+---  at a lower level rejects the deploy.
+---@field callbacks? string[] Unstable. The app's commands to which the module reports events, as in
+---  `{ options.on_end }`. They are `"internal"`, unless `api.access` has a rule with their full
+---  name.
+---@field checks? table<string, fun(arguments: any): string?> Unstable. Validation functions for
+---  `fsm.check`, by the name of a command. Each returns a message if the command would reject the
+---  arguments regardless of the state.
+---@field exports? table Unstable. Additional fields for the table that `fsm.use` returns.
+---@field api? string Unstable. Names the Lua module that has the module's [routes and
+---  tasks](module-commands.md#routes-and-tasks-of-a-module).
+---@field sim? string Unstable. Names the Lua module that has the module's [simulator
+---  tests](module-commands.md#simulator-tests-of-a-module).
+
+---A module's declarations are like those of an app, except for one field.
+---@class moonclave.module.declaration: moonclave.declaration
+---@field access? "operate"|"admin"|"internal" Restricts a command or query. Make the commands of
+---  timers internal. An app can override the rule by its full name, but not with `NAME.*`.
+
+---A module's `ctx` has these additional fields. When the module sets a timer or uses `ctx.sql`, its
+---name is added as a prefix automatically.
+---@class moonclave.module.context: moonclave.context
+---@field name string The name that the app has passed to `fsm.use`.
+---@field options table The options that the app has passed to `fsm.use`.
+---@field command fun(name: string, arguments: any): any Calls the app or another module by a full
+---  name, like `fsm.command`.
+---@field query fun(name: string, arguments: any): any Works like `fsm.query`.
+---@field has function Unstable. Works like `fsm.has`.
+---@field check function Unstable. Works like `fsm.check`.
+---@field is_expected fun(err: table): boolean Unstable. Returns whether `fsm.expected_errors` has
+---  an error.
+---@field error_kind fun(err: any): "temporary"|"rejection"|"bug" Unstable. Returns [the
+---  kind](old:background-work.md#the-three-kinds-of-error) of an error that nothing handles.
+
+---Unstable. The functions through which `moonclave failures` lists and handles a module's failed
+---work.
+---@class moonclave.module.failures
+---@field items fun(state: table): table Returns the table of the state whose keys are the ids of
+---  the failed items, all integers or all strings.
+---@field describe fun(state: table, id: any, ctx: moonclave.module.context): table Returns an
+---  item's `arguments` and the text of its `error`, and optionally a `warning` about a retry.
+---@field retry fun(state: table, id: any, ctx: moonclave.module.context) Should set a timer that
+---  does the work.
+---@field dismiss fun(state: table, id: any, ctx: moonclave.module.context): table? Removes the
+---  item, and may return `{ warning = TEXT }`.
+
+---Unstable. Before `moonclave deploy` or `moonclave restore` changes anything, it calls each
+---module's `review` like a query, on a copy of the state. A `critical` problem, or an error in the
+---function, stops a deploy unless it has `--force` or is a rollback. Other problems, and all those
+---of a restore, are only shown. Return nothing for an occasion that you do not know, because later
+---releases may add to these:
+---
+---- `"deploy"`: the new app's function receives the state after `migrate` and `on_deploy`, also in
+---  a rollback and with `restore --app`.
+---- `"remove"`: the running app's function receives the current state, if the new app lacks the
+---  module.
+---- `"restore"`: the function of the backup's app receives the backup's state. It cannot read SQL
+---  rows.
+---@class moonclave.module.occasion: string
+
+---Unstable. The file that `api` names is the module's *worker half*, which is deployed with the app
+---and loaded alongside its `api.lua`. It returns a `function(name, options, api)`, which receives
+---the options without their functions, and the table of the app's `api.lua`. That function returns
+---a table with these fields:
+---@class moonclave.module.api
+---@field routes? table Unstable. [HTTP routes](routes.md), as in `api.lua`. They must use the full
+---  names of commands.
+---@field tasks? table Unstable. Background tasks, as in `api.lua`. A task named `work` appears in
+---  the status as `NAME.work`.
+---@field reads? string[] Unstable. The fields of the app's `api.lua` that the module uses.
+
+---Unstable. The file that `sim` names returns a `function(name, options, settings, files, config)`,
+---where `files` maps the paths of the app's files to their contents, and `config` is the app's
+---config. [The simulator](testing.md) sends the module's requests if the app's `sim.lua` has none
+---of its own, or lists the module, as in `modules = { tickets = true }`. A table in place of `true`
+---becomes `settings`. The function returns a table with these fields:
+---@class moonclave.module.sim
+---@field invariants? table Checks that run in every app with the module. Each receives the module's
+---  state and the whole state of the app.
+---@field commands? table As in `sim.lua`.
+---@field queries? table As in `sim.lua`.
+---@field weights? table As in `sim.lua`.
+---@field answered? function As in `sim.lua`.
