@@ -31,12 +31,7 @@ describe("clients in other languages #extra", function()
     "print the output shown in the guide, including a client generated from OpenAPI",
     function()
       local readers = { function() follow("examples/clients/README.md", folder) end }
-      for _, topic in ipairs {
-        "clients",
-        "elect-a-leader",
-        "run-workers",
-        "service-discovery",
-      } do
+      for _, topic in ipairs { "actions", "clients", "locks" } do
         local place = folder .. "/" .. topic
         shell.must("mkdir '%s' && ln -s ../examples '%s'", place, place)
         clients.link(place)
