@@ -151,7 +151,9 @@ A FILE that ends in .csv or .tsv gets the one SQL table that --table names, with
 that a spreadsheet would run as a formula, such as =1+1, gets an apostrophe before it. --verbatim
 writes exact values, which `moonclave import --verbatim` reads back. An existing FILE is replaced
 only if it has the same header, and never by an empty table. The key's columns come first, and the
-others follow by name. A table that an unfinished import has locked is rejected.
+others follow by name. A table that an unfinished import has locked is rejected. A table that is too
+large for one reply needs enough free space beside FILE for a copy of all tables.
+`moonclave help sql` describes the cells.
 
   moonclave export people.csv --table people
   moonclave export --format csv --table people --verbatim | gzip > people.csv.gz

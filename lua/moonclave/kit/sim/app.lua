@@ -56,6 +56,12 @@ local GLOBALS = setmetatable({}, {
 ---The `membership` table of `sim.lua`, which describes how to
 ---[test the membership policy](testing.md#test-a-membership-policy). All fields are optional.
 ---
+---In each of up to ten random events, a node joins, dies, stops, is cut off, loses its data or
+---returns, a zone fails, or an operator pins, drains, releases or removes members. No event takes
+---away the majority. With `--deploy NEXT`, the next version's policy takes over at some point.
+---After some events, and at the end, the invariants are checked after a quiet minute, and again
+---when `policy_dead_ms`, `policy_stable_ms` and one more day have passed.
+---
 ---The run that tests the policy has no clients, so members hardly ever lag and their `load` is 0.
 ---No operator changes labels. Use the [test kit](test-kit.md#members) for those cases.
 ---@class moonclave.sim.scenario_membership
