@@ -387,9 +387,12 @@ local function debugging_reader(folder)
   return someone
 end
 
-cluster.it("the commands of the page on debugging print the output that it shows #extra", function()
-  cluster.in_folder(function(folder)
-    local someone <close> = debugging_reader(folder)
-    assert.equal(7, someone:follow(reader.path "debugging"))
-  end)
-end)
+cluster.it(
+  "the commands of the page on debugging print the output that it shows #extra",
+  function()
+    cluster.in_folder(function(folder)
+      local someone <close> = debugging_reader(folder)
+      assert.equal(7, someone:follow(reader.path "debugging"))
+    end)
+  end
+)
