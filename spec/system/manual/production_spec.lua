@@ -119,20 +119,23 @@ describe("the guide's production cluster", function()
     end)
   end)
 
-  cluster.it("serves the tutorial's shop, and restores it after losing all disks #extra", function()
-    cluster.in_folder(function(folder)
-      local someone <close> = reader.new(folder)
-      install(someone, folder)
-      follow_section(someone, "Create a token")
-      for _, command in ipairs(commands_under "Restore after losing all disks") do
-        if command.line:find "^moonclave " then
-          someone:type(command.line, command.shown)
-        elseif command.line:find "^rm " then
-          lose_all_disks(someone, folder)
+  cluster.it(
+    "serves the tutorial's shop, and restores it after losing all disks #extra",
+    function()
+      cluster.in_folder(function(folder)
+        local someone <close> = reader.new(folder)
+        install(someone, folder)
+        follow_section(someone, "Create a token")
+        for _, command in ipairs(commands_under "Restore after losing all disks") do
+          if command.line:find "^moonclave " then
+            someone:type(command.line, command.shown)
+          elseif command.line:find "^rm " then
+            lose_all_disks(someone, folder)
+          end
         end
-      end
-    end)
-  end)
+      end)
+    end
+  )
 
   local SIGNING_ROUTE = [[
 local crypto = require "moonclave.crypto"
@@ -145,14 +148,17 @@ api.routes["GET /signature"] = {
   end,
 }]]
 
-  cluster.it("accepts a deploy of a route that reads one of systemd's secrets #extra", function()
-    cluster.in_folder(function(folder)
-      local someone <close> = reader.new(folder)
-      install(someone, folder)
-      deploy_with(someone, "", SIGNING_ROUTE)
-      someone:type("curl --cacert tls.crt https://localhost:9094/signature", "[true]")
-    end)
-  end)
+  cluster.it(
+    "accepts a deploy of a route that reads one of systemd's secrets #extra",
+    function()
+      cluster.in_folder(function(folder)
+        local someone <close> = reader.new(folder)
+        install(someone, folder)
+        deploy_with(someone, "", SIGNING_ROUTE)
+        someone:type("curl --cacert tls.crt https://localhost:9094/signature", "[true]")
+      end)
+    end
+  )
 
   -- Prints the fencing token of one new lock after another. Any error ends the program.
   local CLIENT = [[

@@ -95,8 +95,7 @@ describe("#extra with Caddy in front of three nodes,", function()
   end
 
   local function launch_caddy(public_port)
-    local in_guide =
-      shell.read("src/guide/cluster.md"):match 'public_http = ".-:(%d+)"'
+    local in_guide = shell.read("src/guide/cluster.md"):match 'public_http = ".-:(%d+)"'
     local text = shell
       .read("examples/deploy/Caddyfile")
       :gsub("10(%.0%.0%.%d:)" .. in_guide, "127%1" .. public_port)
