@@ -165,7 +165,9 @@ Only the leader exports the metrics that begin with `peer_`. It is the node on w
     { "snapshot_rejections_total", "node_counters.snapshot_rejections",
       "snapshot jobs rejected by a full disk" },
   },
-  { title = "Archive",
+  { title = "Archive", note = [[
+The age shows how many seconds of writes you could lose if you had to restore from the archive now.
+The alert `ArchiveOld` covers every cluster that has had an archive in the past week.]],
     { "archive_index", "archive.index",
       "the last entry that `backup --follow` has archived; 0: none is known" },
     { "archive_age_seconds", "archive.age_ms",
