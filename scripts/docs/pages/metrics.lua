@@ -14,6 +14,7 @@ return function()
   for _, group in ipairs(groups) do
     local rows = {}
     for i, metric in ipairs(group) do
+      ---@cast metric table
       local labels = metric.labels and "{" .. metric.labels .. "}" or ""
       rows[i] = { ("`%s%s`"):format(metric[1], labels), metric[3] }
     end

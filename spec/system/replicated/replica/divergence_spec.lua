@@ -286,10 +286,18 @@ describe("a node that computes a different result", function()
         "no such voter"
       )
       local function here(line) return line .. " --addr " .. c:address "n1" end
-      cluster.eventually(
-        "a choice",
-        function() return reader.command("failures", "moonclave repair choose", here) == 0 end
-      )
+      cluster.eventually("a choice", function()
+        local code, printed = reader.command("failures", "moonclave repair choose", here)
+        if code ~= 0 then return false, printed end
+        reader.contains(
+          printed,
+          [[
+          If you keep an archive, later moments may not be restorable until its next snapshot.
+          To take one, restart `moonclave backup --follow` with `--snapshot-every 1s` until it
+          reports one.]]
+        )
+        return true
+      end)
       for _, name in ipairs(c.names) do
         answers(c, name, "cost", "8.5")
       end
