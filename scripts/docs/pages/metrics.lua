@@ -1,4 +1,5 @@
 -- The page on metrics, from the table that a node serves them from.
+---@type table[]
 local groups = require "moonclave.node.monitor.metrics"
 local markdown = require "scripts.docs.markdown"
 
@@ -14,7 +15,6 @@ return function()
   for _, group in ipairs(groups) do
     local rows = {}
     for i, metric in ipairs(group) do
-      ---@cast metric table
       local labels = metric.labels and "{" .. metric.labels .. "}" or ""
       rows[i] = { ("`%s%s`"):format(metric[1], labels), metric[3] }
     end
