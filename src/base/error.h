@@ -17,33 +17,75 @@
 
 /* clang-format off */
 /* The errors that clients see: name, number, code, HTTP status, outcome, and the default
- * message. */
+ * message. The comments become guide/errors.md. */
 #define ERROR_TABLE(X) \
     X(OK,                    0, "ok",                   200, DEFINITE, "done") \
+    /** The app rejected the request. Most apps send a code of their own instead. */ \
     X(REJECTED,              1, "rejected",             409, DEFINITE, "the state machine rejected the command") \
+    /** Only the leader can handle this request, and this node is not the leader. Retry the
+     * request. */ \
     X(NOT_LEADER,            2, "not_leader",           503, DEFINITE, "this node does not lead and knows no leader") \
+    /** The request did not complete in time, or a [restore](backups.md) has interrupted its
+     * handler. Retry a command with the same `Idempotency-Key`. */ \
     X(TIMEOUT,               3, "timeout",              504, UNKNOWN,  "no outcome in time: it may or may not have been applied") \
+    /** There is no leader, or the node is not ready or not a member. Retry the request. */ \
     X(UNAVAILABLE,           4, "unavailable",          503, DEFINITE, "the cluster cannot serve this now: try again") \
+    /** There are too many requests, sessions or idempotency keys, or the node has too little memory
+     * for a large request or result. Retry after a delay. With status 503, this code means that the
+     * node has reached `clients_max` connections, or the client [its
+     * share](capacity.md#how-clients-share-a-cluster) of them. */ \
     X(OVERLOADED,            5, "overloaded",           429, DEFINITE, "too much is waiting: try again later") \
+    /** The request, or a query's result, exceeds a [size limit](limits.md). */ \
     X(TOO_LARGE,             6, "too_large",            413, DEFINITE, "larger than the limit") \
+    /** The JSON, an argument or a URL parameter is invalid. This code is also used with status 405
+     * for a wrong method, and 415 for an unknown encoding. */ \
     X(BAD_REQUEST,           7, "bad_request",          400, DEFINITE, "the request is malformed") \
+    /** The app's code raised an unexpected error or exceeded its step limit. The state is
+     * unchanged. */ \
     X(COMMAND_FAILED,        8, "command_failed",       500, DEFINITE, "the script raised an error; nothing was changed") \
+    /** The app has no command or query with this name. */ \
     X(NO_SUCH_COMMAND,       9, "no_such_command",      404, DEFINITE, "the app has no command or query of that name") \
+    /** The session is not open, or belongs to a token with a different name. Open a new session. An
+     * earlier attempt may have been applied. */ \
     X(SESSION_EXPIRED,      10, "session_expired",      409, DEFINITE, "the session has expired") \
+    /** The token is missing, invalid, expired or revoked. */ \
     X(UNAUTHORIZED,         11, "unauthorized",         401, DEFINITE, "not allowed") \
+    /** The node is stopping. Use another node. */ \
     X(SHUTTING_DOWN,        12, "shutting_down",        503, DEFINITE, "this node is stopping: use another") \
+    /** The path, or the node that the request names, does not exist. */ \
     X(NOT_FOUND,            13, "not_found",            404, DEFINITE, "there is no such thing") \
+    /** The node's disk is full. The node resumes by itself when you free some space. */ \
     X(DISK_FULL,            14, "disk_full",            507, DEFINITE, "the disk is full: free some space, and the node resumes by itself") \
+    /** The node does not belong to the cluster that an RPC client named in `cluster/expect`. */ \
     X(ID_MISMATCH,          17, "id_mismatch",          409, DEFINITE, "this belongs to another node or cluster") \
+    /** The app could not be loaded, or its migration failed. */ \
     X(SCRIPT,               20, "script_error",         500, DEFINITE, "the app's script is not valid") \
+    /** A handler in `api.lua`, the node or its disk has failed. Use another node, and look for the
+     * cause in this node's log output. */ \
     X(INTERNAL,             22, "internal",             500, UNKNOWN,  "an internal error") \
+    /** The request conflicts with another change that was made first. Read the current state before
+     * you retry. */ \
     X(CONFLICT,             23, "conflict",             409, DEFINITE, "it changed in the meantime: check again before retrying") \
+    /** The stored response to this command is gone, because the session has discarded it or a
+     * [purge](data.md) has erased it. An earlier attempt may have been applied. */ \
     X(SEQUENCE_TOO_OLD,     24, "sequence_too_old",     409, DEFINITE, "the session keeps no reply to a sequence that old: it was not applied now") \
+    /** The idempotency key or session sequence number was already used for a different request,
+     * whose outcome is unchanged. If you meant to retry that request, check its effect before you
+     * use a new key. */ \
     X(IDEMPOTENCY_CONFLICT, 25, "idempotency_conflict", 409, DEFINITE, "this key or sequence was used for another request: that one stands, and this one was not applied") \
+    /** This node's disk is full, but other nodes may have stored the command. Retry it with the
+     * same `Idempotency-Key`. */ \
     X(COMMIT_UNKNOWN,       27, "commit_unknown",       507, UNKNOWN,  "the disk is full, but other nodes may have stored the command: it may or may not have been applied") \
+    /** The membership policy forbids this change, or the change would leave the cluster without a
+     * working majority. */ \
     X(MEMBERSHIP_DENIED,    30, "membership_denied",    403, DEFINITE, "the membership policy does not allow it, or no majority would be left") \
+    /** The state has reached `state_bytes_max`, or the leader is [low on disk
+     * space](failures.md). */ \
     X(STATE_FULL,           31, "state_full",           507, DEFINITE, "the state has reached state_bytes_max, or the size that the disks allow: nothing was changed") \
+    /** The token's role is too low, or the request came from a web page whose origin is not allowed
+     * by `api.cors` or `--http-origins`. */ \
     X(FORBIDDEN,            32, "forbidden",            403, DEFINITE, "this needs another role") \
+    /** `keep_ms` has deleted rows after the cursor of a [feed](clients.md). */ \
     X(CURSOR_EXPIRED,       33, "cursor_expired",       409, DEFINITE, "keep_ms has deleted rows after this cursor: read the feed from its start to get the remaining rows")
 
 /* The errors within a node, between nodes, and of the command line: name, number, code, the error

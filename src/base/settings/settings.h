@@ -68,8 +68,8 @@
     X(user_streams_max,        500, 1, 1000000, "streams", NODE, true, STABLE, "maximum number of live queries and streams that one user or anonymous address has on this node") \
     X(peer_queue_bytes_max,    67108864, 65536, 1073741824, "bytes", NODE, true, EXPERIMENTAL, "maximum size of the unsent messages to one node; further messages are dropped, and Raft sends them again") \
     X(frame_bytes_max,         16777216, 65536, 1073741824, "bytes", NODE, false, EXPERIMENTAL, "maximum size of one message between nodes, and of one msgpack-RPC message") \
-    X(http_header_bytes_max,   65536, 1024, 1048576, "bytes", NODE, true, STABLE, "maximum size of the request line and headers of an HTTP request") \
-    X(http_body_bytes_max,     8388608, 1024, 1073741824, "bytes", NODE, true, STABLE, "maximum size of the body of an HTTP request") \
+    X(http_header_bytes_max,   65536, 1024, 1048576, "bytes", NODE, true, STABLE, "maximum size of the request line and headers of an HTTP request. A change applies to new connections") \
+    X(http_body_bytes_max,     8388608, 1024, 1073741824, "bytes", NODE, true, STABLE, "maximum size of the body of an HTTP request. A change applies to new connections") \
     X(http_idle_ms,            60000, 100, 3600000, "ms", NODE, true, EXPERIMENTAL, "an HTTP connection that sends no request for this long is closed") \
     X(api_workers,             1, 0, 32, "processes", NODE, false, STABLE, "number of processes that run api.lua; 0: its routes are not served") \
     X(api_stall_ms,            5000, 100, 600000, "ms", NODE, true, STABLE, "a worker that does not respond for this long is restarted") \

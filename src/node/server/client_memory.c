@@ -8,6 +8,8 @@
 #define STALL_MS    1000 /* a client that makes no progress for this long has stalled */
 #define REMEMBER_MS 1000 /* for how long a large body is remembered */
 /* The limit on values in a JSON body is entry_bytes_max divided by this. */
+/** The bytes of `entry_bytes_max` that each key or value in the JSON body of a command or query
+ * needs. By default, that allows 262,144 keys and values. */
 #define BYTES_PER_JSON_VALUE 8
 
 /* ---- what is used ---- */

@@ -18,7 +18,8 @@
 #include <assert.h>
 #include <inttypes.h>
 
-#define SUBSCRIBERS_MAX 1024  /* beyond this, only operators can subscribe */
+/** The subscribers to a node's events. Each client has a share, and operators are exempt. */
+#define SUBSCRIBERS_MAX 1024
 #define HEARTBEAT_MS    15000 /* between comments on a stream without events */
 #define WAIT_MS_MAX     60000
 #define POLL_EVENTS_MAX 256 /* in one response */

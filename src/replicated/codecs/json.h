@@ -15,8 +15,8 @@
 #include "base/buffer.h"
 #include "base/error.h"
 
-/* The limit on arrays and objects in one text, because a byte of text can cost a hundred bytes of
- * memory. */
+/** The arrays and objects in one JSON text, including the body of a route. A byte of text can cost
+ * a hundred bytes of memory, so split a larger request, or use MessagePack. */
 #define JSON_CONTAINERS_MAX 262144
 
 #define JSON_BYTES_KEY "$bytes:" /* precedes the base64 of a key that is not UTF-8 */

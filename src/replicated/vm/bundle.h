@@ -12,6 +12,8 @@
 #include "base/buffer.h"
 #include "base/error.h"
 
+/** The bytes of an app's files, which must also fit into `entry_bytes_max`. Keep large data in the
+ * state instead. */
 #define BUNDLE_BYTES_MAX (4 * 1024 * 1024)
 #define BUNDLE_PUBLIC    "public/" /* The folder of the static files. */
 /* LuaRocks installs an app's libraries here. */
