@@ -46,7 +46,10 @@ local function fractions()
     local range = ("%s to %s"):format(program.format(name, min), setting.text)
     table.insert(rows, { "`" .. name .. "`", setting.scope, part, range })
   end
-  return markdown.table({ "Setting", "Scope", "Part of the memory", "Range of the default" }, rows)
+  return markdown.table(
+    { "Setting", "Scope", "Part of the memory", "Range of the default" },
+    rows
+  )
 end
 
 ---@return string

@@ -75,7 +75,9 @@ function M.routes()
     else
       described(route, (assert(row.text, route.path .. " has no comment")))
     end
-    if route.path:find "/$" then route.path = route.path .. (PLACEHOLDERS[route.path] or "NAME") end
+    if route.path:find "/$" then
+      route.path = route.path .. (PLACEHOLDERS[route.path] or "NAME")
+    end
     table.insert(routes, route)
   end
   return routes

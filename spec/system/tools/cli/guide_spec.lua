@@ -56,7 +56,10 @@ describe("moonclave help", function()
 
   it("finds the section for a word, and names sections that it can show #extra", function()
     local text = help "503"
-    assert.matches("^## Errors by HTTP status\n.*\n503 +`unavailable` +no +There is no leader", text)
+    assert.matches(
+      "^## Errors by HTTP status\n.*\n503 +`unavailable` +no +There is no leader",
+      text
+    )
     assert.is_nil(text:find "too_large")
     assert.matches("^## Errors by HTTP status\n.*too_large", help(text:match " help (%S+)\n"))
     assert.matches("^# Back up a cluster\n", help "how do I back up")
