@@ -34,7 +34,8 @@ local function from_guide(words)
     words,
     width,
     colours,
-    function(name) return arg[0] .. " help " .. name end
+    function(name) return arg[0] .. " help " .. name end,
+    help.setting(words) ~= nil
   )
 end
 

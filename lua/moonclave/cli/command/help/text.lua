@@ -52,9 +52,11 @@ end
 
 -- Searches the guide and the help of the commands. Returns the best section followed by a list of
 -- all matches, or nil. how(name) returns the text that a user types to see a section or a command.
-function M.search(words, width, colours, how)
+-- With `has_setting`, the caller shows the setting of that name, so its row is not repeated.
+function M.search(words, width, colours, how, has_setting)
   local search = require "moonclave.cli.docs.search"
   local found, lines, names = search.find(words), {}, {}
+  if has_setting and found[1] and found[1]:find "^settings/" then table.remove(found, 1) end
   if found[1] then
     lines = {
       text.render(search.blocks(found[1], words), width, colours),
