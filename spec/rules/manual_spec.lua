@@ -2,6 +2,20 @@
 local generated = require "scripts.docs.generated"
 local shell = require "support.shell"
 
+local WORDS_MAX, PAGES_MAX = 55000, 32
+
+it("the guide has at most 55,000 written words on 32 pages", function()
+  local words, pages, is_generated = 0, 0, generated.pages()
+  for _, path in ipairs(shell.lines(shell.must "ls src/guide/*.md")) do
+    if not is_generated[path] then
+      words, pages = words + select(2, shell.read(path):gsub("%S+", "")), pages + 1
+    end
+  end
+  assert.is_true(pages > 1)
+  assert(words <= WORDS_MAX, words .. " words: see CONTRIBUTING.md, Changing the guide")
+  assert(pages <= PAGES_MAX, pages .. " pages: add the subject to the page of its topic")
+end)
+
 describe("a generated page of the guide", function()
   for path, text in pairs(generated.pages()) do
     it(path .. " is up to date, and says that it is generated", function()
