@@ -6,39 +6,44 @@ local shell = require "support.shell"
 
 local needs = shell.read "scripts/needs"
 
--- Returns "openssl/" for "openssl/ssl.h", because such headers belong to one library.
-local function library_of(header) return header:match "^[^/]+/" or header end
-
--- Returns the set of the libraries' headers that src includes, except for those of Lua. The tables
--- in spec/rules/layers_spec.lua tell them from the system's headers.
-local function libraries_included()
+-- Returns the set of Debian's packages with the libraries' headers that src includes. The tables in
+-- spec/rules/layers_spec.lua tell those from the system's headers.
+local function packages_included()
   local tables = shell
     .read("spec/rules/layers_spec.lua")
     :match "local LIBRARIES = (%b{}.-local LIBRARY_FOLDERS = %b{})"
-  local known, included = {}, {}
-  for header in tables:gmatch '%["([^"]+)"%] = {' do
-    known[library_of(header)] = not header:match "^lua" and not header:match "^lauxlib" or nil
+  local packages = {}
+  for header in shell.must("grep -rhE '^ *# *include *<' src | sort -u"):gmatch "<([^>]+)>" do
+    local name = header:match "^[^/]+/" or header
+    local is_known = tables:find('["' .. header .. '"]', 1, true)
+      or tables:find('["' .. name .. '"]', 1, true)
+    if is_known and header ~= "llhttp.h" then -- Debian 12 has only the other parser.
+      local path = shell.must(
+        "echo '#include <%s>' | cc $(scripts/needs --cflags) -x c++ -M - | grep -o '[^ ]*/%s'",
+        header,
+        header
+      )
+      packages[shell.must("dpkg -S %s", path:match "%S+"):match "^[^:]+"] = true
+    end
   end
-  for header in shell.must("grep -rhE '^ *# *include *<' src"):gmatch "<([^>]+)>" do
-    included[library_of(header)] = known[library_of(header)]
-  end
-  return included
+  return packages
 end
 
 describe("the list in scripts/needs", function()
-  it("has the headers of exactly the libraries that the source includes", function()
+  it("has the packages of exactly the libraries that the source includes", function()
+    if not shell.has "dpkg" then return pending "this system has no dpkg" end
     local listed = {}
-    for test, header in needs:gmatch " (%l+) ([%w_/]+%.h)%s" do
-      if test == "library" or test == "header" then listed[library_of(header)] = true end
+    for package in shell.must("scripts/needs --debian"):gmatch "%S+%-dev" do
+      listed[package] = package ~= "libc6-dev" or nil
     end
-    assert.same(libraries_included(), listed)
+    assert.same(packages_included(), listed)
   end)
 
   it("has every library that the program is linked with", function()
     local options = "-lc -lm -ldl -lpthread -lrt -lgcc_s -lstdc++ -lasan -lubsan "
       .. "-lllhttp -lhttp_parser -lcsv " -- the list checks only the headers of these
       .. shell.must "scripts/needs --lua-libs"
-    for module in needs:gmatch "| library %S+ (%S+)" do
+    for module in needs:gmatch "| module ([%w-]+)" do
       options = options .. shell.must("pkg-config --libs %s", module)
     end
     local text, count = shell.must("readelf -d '%s'", shell.program), 0
@@ -99,8 +104,8 @@ describe("the check of the dependencies", function()
     it("stops make before it compiles for a system that is not " .. property, function()
       local command = "make -s CC=cc MOONCLAVE_COVERAGE= CFLAGS=-D%s BUILD=%s %s/main.o"
       local text = expect.exit(2, shell.run(command, macro, folder, folder))
-      local reason = "a 64-bit little-endian system, but the target of cc is not %s."
-      assert.same({ reason:format(property) }, problems(text))
+      local reason = "a 64-bit little-endian system, but cc builds for another."
+      assert.same({ reason }, problems(text))
       assert.equal("", shell.must("find %s -name '*.o'", folder))
     end)
   end
@@ -147,7 +152,7 @@ describe("the check of the dependencies", function()
   it("rejects a C++ library that cannot convert floats", function()
     shell.write(folder .. "/charconv", "")
     local text = expect.exit(1, shell.run("CFLAGS=-I%s scripts/needs", folder))
-    assert.matches("needs a C++ compiler, but its library lacks std::to_chars", text, 1, true)
+    assert.matches("needs a C%+%+ compiler, but .* or std::to_chars for floats", text)
   end)
 
   it("rejects a Lua of another version", function()
@@ -160,7 +165,7 @@ describe("the check of the dependencies", function()
     local text =
       expect.exit(1, shell.run("%s LUA_INCDIR=%s scripts/needs", hiding "lua*.pc", folder))
     assert.same(
-      { "Lua 5.4, but the compiler finds the lua.h of another version." },
+      { "Lua 5.4, but the compiler finds no lua.h of release 5.4.4 or a later 5.4." },
       problems(text)
     )
   end)
@@ -172,7 +177,7 @@ describe("the check of the dependencies", function()
       return shell.run("%s LUA_INCDIR=%s scripts/needs", hiding "lua*.pc", folder)
     end
     assert.same(
-      { "Lua 5.4, but the compiler finds the lua.h of a release before 5.4.4." },
+      { "Lua 5.4, but the compiler finds no lua.h of release 5.4.4 or a later 5.4." },
       problems(expect.exit(1, check(50400))) -- Lua 5.4.3 has this number too.
     )
     expect.exit(0, check(50404))
