@@ -1,8 +1,5 @@
 -- make site: writes the guide as static web pages, with the renderer that a node uses for /docs.
---   lua5.4 scripts/docs/site.lua FOLDER
 -- All links are relative, so the pages work from a disk and under any address.
-package.path = "lua/?.lua;" .. package.path
-
 local folder = assert(arg[1], "usage: lua5.4 scripts/docs/site.lua FOLDER")
 
 local function read(path)

@@ -13,17 +13,17 @@ end
 
 local listed
 
--- Returns { name, title, path, part, group } for each topic. `part` and `group` are the headings
--- above it in the table of contents. The list also has each topic under its name.
+-- Returns { name, title, part } for each topic. `part` is the heading above it in the table of
+-- contents. The list also has each topic under its name.
 function M.topics()
   if listed then return listed end
   listed = {}
-  local part, group
+  local part
   for line in (read_file "README.md" or ""):gmatch "[^\n]+" do
-    part, group = line:match "^## (.*)" or part, line:match "^###? (.*)" or group
-    local title, path, name = line:match "^%- %[(.*)%]%((([%l-]+)%.md)%)"
-    if title and read_file(path) then
-      listed[name] = { name = name, title = title, path = path, part = part, group = group }
+    part = line:match "^## (.*)" or part
+    local title, name = line:match "^[-%d.]+ %[(.*)%]%(([%l-]+)%.md%)"
+    if title then
+      listed[name] = { name = name, title = title, part = part }
       listed[#listed + 1] = listed[name]
     end
   end
@@ -32,8 +32,8 @@ end
 
 function M.has_topic(name) return M.topics()[name] ~= nil end
 
--- Returns the blocks of the table of contents.
-function M.contents() return markdown.parse(read_file "README.md") end
+-- Returns the Markdown of a topic, or that of the table of contents if there is no such topic.
+function M.source(name) return read_file(M.has_topic(name) and name .. ".md" or "README.md") end
 
 -- Returns the heading at `from`, and the blocks up to the next heading of at most `level`.
 local function section(blocks, from, level)
@@ -48,9 +48,8 @@ end
 -- or section.
 function M.blocks(path)
   local name, anchor = path:gsub("^guide/", ""):match "^([^/#]*).?(.*)$"
-  local topic = M.topics()[name]
-  if not topic then return nil end
-  local blocks = markdown.parse(read_file(topic.path))
+  if not M.has_topic(name) then return nil end
+  local blocks = markdown.parse(M.source(name))
   if anchor == "" then return blocks end
   for i, block in ipairs(blocks) do
     if block.anchor == anchor then return section(blocks, i, block.level) end
@@ -62,7 +61,8 @@ end
 function M.entries(name)
   local blocks, found = M.blocks "lua-api" or {}, {}
   for i, block in ipairs(blocks) do
-    if block.level == 3 and (block.text == name or block.text:match "[%w_]+$" == name) then
+    local title = block.level == 3 and markdown.plain(block)
+    if title and (title == name or title:match "[%w_]+$" == name) then
       collections.append(found, section(blocks, i, 3))
     end
   end

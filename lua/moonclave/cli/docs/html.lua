@@ -1,5 +1,6 @@
 -- The guide as web pages, for src/node/server/http/static.c and `make site`. All their links are
 -- relative, so they work under any path. src/guide/browser.js adds the search.
+local cmark = require "moonclave.cmark"
 local escape = require "moonclave.base.format".html
 local guide = require "moonclave.cli.docs.guide"
 local markdown = require "moonclave.cli.docs.markdown"
@@ -48,67 +49,49 @@ local function each(list, make)
   return table.concat(parts)
 end
 
-local style = { text = escape }
-function style.code(text) return tag("code", escape(text)) end
-function style.strong(inner) return tag("strong", inner) end
-function style.emphasis(inner) return tag("em", inner) end
-
 -- The node does not have the source tree, so a link into it only names the file.
-function style.link(inner, link)
-  local kind, target = guide.target(link)
-  if kind ~= "source" then return anchor(inner, target) end
-  return inner
-    .. (
-      inner:find(target, 1, true) and ""
-      or tag("small", " (" .. escape(target) .. " in the source)")
-    )
-end
-
-function style.image(inner, link)
-  return link:find "/" and style.link(inner, link)
-    or ('<img src="%s" alt="%s" />'):format(escape(link), inner)
-end
-
-local show = {}
-
-local function render(blocks)
-  return each(blocks, function(block) return show[block.kind](block) .. "\n" end)
-end
-
-function show.paragraph(block) return tag("p", markdown.inline(block.text, style)) end
-function show.quote(block) return tag("blockquote", render(block.blocks)) end
-
-function show.heading(block)
-  local inner = anchor(markdown.inline(block.text, style), "#" .. block.anchor)
-  return tag("h" .. block.level, inner, ' id="' .. block.anchor .. '"')
-end
-
-function show.code(block)
-  local lines = each(
-    block.lines,
-    function(line) return (line:find "^%$ " and tag("b", escape(line)) or escape(line)) .. "\n" end
-  )
-  return tag("pre", tag("code", lines), ' tabindex="0"')
-end
-
-function show.list(block)
-  local items = each(block.items, function(item) return tag("li", render(item)) end)
-  return block.start and tag("ol", items, ' start="' .. block.start .. '"') or tag("ul", items)
+local function link(href, inner)
+  local kind, target = guide.target(href)
+  if kind ~= "source" then return ('<a href="%s">%s</a>'):format(target, inner) end
+  if inner:find(target, 1, true) then return inner end
+  return inner .. tag("small", " (" .. target .. " in the source)")
 end
 
 -- On a phone a row becomes a list, in which each cell shows the name of its column.
-function show.table(block)
-  return tag(
-    "table",
-    each(block.rows, function(row, n)
-      return tag(
-        "tr",
-        each(block.rows[1], function(head, i)
-          local label = ' data-name="' .. escape(markdown.plain(head)) .. '"'
-          return tag(n == 1 and "th" or "td", markdown.inline(row[i] or "", style), label)
-        end)
-      )
+local function label_cells(html)
+  local names, count = {}, 0
+  for name in html:gmatch "<th>(.-)</th>" do
+    names[#names + 1] = name:gsub("%b<>", "")
+  end
+  return (
+    html:gsub("<td>", function()
+      count = count + 1
+      return ('<td data-name="%s">'):format(names[(count - 1) % #names + 1])
     end)
+  )
+end
+
+-- Returns cmark's HTML with the guide's links and anchors. Every `<` in it begins a tag.
+local function render(source, blocks)
+  local at = 0
+  local function heading(level, inner)
+    repeat
+      at = at + 1
+    until blocks[at].level
+    local id = blocks[at].anchor
+    return tag("h" .. level, anchor(inner, "#" .. id), ' id="' .. id .. '"')
+  end
+  local function code(text)
+    local lines = ("\n" .. text):gsub("\n(%$ [^\n]*)", "\n<b>%1</b>")
+    return tag("pre", tag("code", lines:sub(2)), ' tabindex="0"')
+  end
+  return (
+    cmark
+      .html(source)
+      :gsub('<a href="(.-)">(.-)</a>', link)
+      :gsub("<h(%d)>(.-)</h%d>", heading)
+      :gsub("<pre><code.->(.-)</code></pre>", code)
+      :gsub("<table>.-</table>", label_cells)
   )
 end
 
@@ -117,23 +100,18 @@ local function menu(topics, name, blocks)
     blocks,
     function(block)
       return block.level == 2
-        and tag("li", anchor(escape(markdown.plain(block.text)), "#" .. block.anchor))
+        and tag("li", anchor(escape(markdown.plain(block)), "#" .. block.anchor))
     end
   )
 
   return tag(
     "ul",
     each(topics, function(topic, i)
-      local previous, labels = topics[i - 1] or {}, ""
-      if topic.part ~= previous.part then labels = tag("li", tag("strong", topic.part)) end
-      if topic.group ~= previous.group and topic.group ~= topic.part then
-        labels = labels .. tag("li", tag("small", escape(topic.group)))
-      end
-
+      local is_first = topic.part ~= (topics[i - 1] or {}).part
       local entry = topic.name == name
           and anchor(escape(topic.title), name, ' aria-current="page"') .. tag("ul", sections)
         or anchor(escape(topic.title), topic.name)
-      return labels .. tag("li", entry)
+      return (is_first and tag("li", tag("strong", topic.part)) or "") .. tag("li", entry)
     end)
   )
 end
@@ -145,15 +123,16 @@ function M.main(options)
   local up, name = options.name:match "^([./]*)(.*)"
   if name == "search-index.js" then return 0, require "moonclave.cli.docs.search".script() end
 
-  local blocks = guide.blocks(name)
+  local source = guide.source(name)
+  local blocks, is_topic = markdown.parse(source), guide.has_topic(name)
   local page = PAGE:gsub("%$(%l+)", {
-    title = blocks and escape(markdown.plain(blocks[1].text))
+    title = is_topic and escape(markdown.plain(blocks[1]))
       or name == "" and "The guide"
       or "Page not found",
-    menu = menu(guide.topics(), name, blocks or {}),
-    body = name == "404" and NOT_FOUND or render(blocks or guide.contents()),
+    menu = menu(guide.topics(), name, blocks),
+    body = name == "404" and NOT_FOUND or render(source, blocks),
     footer = "In a terminal: "
-      .. style.code("moonclave help guide" .. (blocks and "/" .. name or "")),
+      .. tag("code", "moonclave help guide" .. (is_topic and "/" .. name or "")),
   })
   return 0,
     (page:gsub(' href="%f[^#"]([^":]*")', ' href="' .. up .. "%1"):gsub(' src="', "%0" .. up))

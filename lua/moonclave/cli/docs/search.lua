@@ -61,18 +61,6 @@ local function stems_of(text)
   return list
 end
 
--- Returns the text of a block, or of a list of blocks or cells, without the targets of links.
----@param value string|table
----@return string
-local function text_of(value)
-  if type(value) == "string" then return (value:gsub("%]%b()", "")) end
-  local parts = { value.text and text_of(value.text) }
-  for _, part in ipairs(value.lines or value.rows or value.items or value.blocks or value) do
-    parts[#parts + 1] = text_of(part)
-  end
-  return table.concat(parts, " ")
-end
-
 -- ---- the weights ----
 
 local sections = {} ---@type search.section[]
@@ -103,7 +91,7 @@ end
 ---@param section search.section
 local function add_section(section)
   sections[#sections + 1] = section
-  local text = text_of(section.blocks)
+  local text = markdown.plain(section.blocks)
   local words = words_of(text)
   section.length = #words
   for _, word in ipairs(words) do
@@ -124,7 +112,7 @@ local function add_section(section)
     end
   end
 
-  local heading = section.blocks[1].text:gsub("^%d+%. ", "")
+  local heading = markdown.plain(section.blocks[1]):gsub("^%d+%. ", "")
   local whole = stems_of(heading)
   stress(heading, HEADING + SHARED / #whole)
   add(bonuses, "=" .. table.concat(whole, " "), WHOLE_HEADING)
@@ -132,8 +120,8 @@ local function add_section(section)
 
   local defined = {}
   for _, block in ipairs(section.blocks) do
-    for i = 2, #(block.rows or {}) do
-      local list = stems_of(text_of(block.rows[i][1]))
+    for i = 2, block.kind == "table" and #block or 0 do
+      local list = stems_of(markdown.plain(block[i][1]))
       if #list == 1 then defined[list[1]] = true end
     end
   end
@@ -254,12 +242,12 @@ function M.find(query)
   return names
 end
 
--- Returns true if a text or a row of a table has all words of the query.
----@param value string|string[]
+-- Returns true if a text has all words of the query.
+---@param text string
 ---@param query string
 ---@return boolean
-function M.has_words(value, query)
-  local text, wanted = text_of(value), stems_of(query)
+function M.has_words(text, query)
+  local wanted = stems_of(query)
   local has = collections.set(stems_of(text .. " " .. text:gsub("_", " ")))
   for _, stem in ipairs(wanted) do
     if not has[stem] then return false end
@@ -274,16 +262,15 @@ end
 ---@return table[]
 function M.blocks(name, query)
   local blocks = assert(guide.blocks(name))
-  if M.has_words(blocks[1].text, query) then return blocks end
+  if M.has_words(markdown.plain(blocks[1]), query) then return blocks end
   local shown = {}
   for i, block in ipairs(blocks) do
     if i > 1 and block.level and blocks[1].level > 1 then break end
-    local rows = {}
-    for n, row in ipairs(block.rows or {}) do
-      if n == 1 or M.has_words(row, query) then rows[#rows + 1] = row end
+    local rows = { kind = "table" }
+    for n, row in ipairs(block.kind == "table" and block or {}) do
+      if n == 1 or M.has_words(markdown.plain(row), query) then rows[#rows + 1] = row end
     end
-    if rows[2] then block.rows = rows end
-    shown[i] = block
+    shown[i] = rows[2] and rows or block
   end
   return shown
 end
@@ -312,11 +299,11 @@ end
 ---@return string
 local function section_json(section)
   local heading, first = table.unpack(section.blocks)
-  local text = markdown.plain(first and first.text or "")
+  local text = first and first.kind == "paragraph" and markdown.plain(first) or ""
   return array({
     section.topic.name,
     section.is_first and "" or heading.anchor,
-    markdown.plain(heading.text),
+    markdown.plain(heading),
     section.is_first and "" or section.topic.title,
     #text > EXCERPT_BYTES and (text:sub(1, EXCERPT_BYTES):match "^.* " or "") .. "…" or text,
   }, quoted)

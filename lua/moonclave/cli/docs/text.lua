@@ -31,8 +31,8 @@ function M.link(text, link)
     or ("%s (%s)"):format(text, target)
 end
 
-local function inline(source, colours)
-  return markdown.inline(source, {
+local function inline(node, colours)
+  return markdown.inline(node, {
     code = function(text) return colours and paint(colours, 36, text) or "`" .. text .. "`" end,
     strong = function(text) return paint(colours, 1, text) end,
     link = M.link,
@@ -93,10 +93,10 @@ local show = {}
 
 function show.table(block, width, colours)
   local rows, lines, rule = {}, {}, {}
-  for n, row in ipairs(block.rows) do
+  for n, row in ipairs(block) do
     rows[n] = {}
-    for i in ipairs(block.rows[1]) do
-      rows[n][i] = inline(row[i] or "", colours)
+    for i, cell in ipairs(row) do
+      rows[n][i] = inline(cell, colours)
     end
   end
 
@@ -121,21 +121,21 @@ function show.heading(block, width, colours)
   return paint(
     colours,
     1,
-    M.entry(("#"):rep(block.level) .. " ", markdown.plain(block.text), width)
+    M.entry(("#"):rep(block.level) .. " ", markdown.plain(block), width)
   )
 end
 
 function show.paragraph(block, width, colours)
-  return M.entry("", inline(block.text, colours), width)
+  return M.entry("", inline(block, colours), width)
 end
-function show.code(block) return hang("    ", table.concat(block.lines, "\n")) end
-function show.quote(block, width, colours)
-  return hang("  ", M.render(block.blocks, width - 2, colours))
+function show.code_block(block) return hang("    ", block.text:sub(1, -2)) end
+function show.block_quote(block, width, colours)
+  return hang("  ", M.render(block, width - 2, colours))
 end
 
 function show.list(block, width, colours)
   local items = {}
-  for i, item in ipairs(block.items) do
+  for i, item in ipairs(block) do
     local head = block.start and block.start + i - 1 .. ". " or "- "
     items[i] = hang(head, M.render(item, width - #head, colours))
   end

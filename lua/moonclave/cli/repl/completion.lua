@@ -29,7 +29,7 @@ local function topics_of(app, prefix)
   local names, page = { "repl" }, prefix:match "^(.*)/"
   for _, block in ipairs(guide.blocks(page or "lua-api") or {}) do
     if page and block.anchor then names[#names + 1] = page .. "/" .. block.anchor end
-    if not page and block.level == 3 then names[#names + 1] = block.text end
+    if not page and block.level == 3 then names[#names + 1] = block[1].text end
   end
 
   collections.append(names, collections.pluck(help.functions, 1))

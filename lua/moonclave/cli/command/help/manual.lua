@@ -205,28 +205,29 @@ local function add_row(lines, row, names)
   lines[#lines + 1] = ".TP\n\\&" .. markdown.inline(row[1], STYLE)
   local cells = {}
   for i = 2, #row do
-    local label = #row > 2 and names[i] ~= "" and names[i] .. ": " or ""
-    if row[i] ~= "" then cells[#cells + 1] = markdown.inline(label .. row[i], STYLE) end
+    local label = #row > 2 and names[i][1] and markdown.inline(names[i], STYLE) .. ": " or ""
+    if row[i][1] then cells[#cells + 1] = label .. markdown.inline(row[i], STYLE) end
   end
   lines[#lines + 1] = table.concat(cells, "\n.br\n")
 end
 
 local function add_blocks(lines, blocks)
   for i, block in ipairs(blocks) do
+    local kind = block.kind
     local follows = i > 1 and not blocks[i - 1].level
-    if follows and (block.kind == "paragraph" or block.lines) then lines[#lines + 1] = ".PP" end
+    if follows and (kind == "paragraph" or block.text) then lines[#lines + 1] = ".PP" end
     if block.level then lines[#lines + 1] = block.level == 2 and ".SH" or ".SS" end
-    if block.text then lines[#lines + 1] = markdown.inline(block.text, STYLE) end
-
-    if block.lines then
-      add_help(lines, (table.concat(block.lines, "\n"):gsub("[^\n]+", "  %0")) .. "\n")
+    if block.level or kind == "paragraph" then
+      lines[#lines + 1] = markdown.inline(block, STYLE)
     end
-    if block.blocks then add_blocks(lines, block.blocks) end
 
-    for n = 2, #(block.rows or {}) do
-      add_row(lines, block.rows[n], block.rows[1])
+    if block.text then add_help(lines, (block.text:gsub("[^\n]+", "  %0"))) end
+    if kind == "block_quote" then add_blocks(lines, block) end
+
+    for n = 2, kind == "table" and #block or 0 do
+      add_row(lines, block[n], block[1])
     end
-    for n, item in ipairs(block.items or {}) do
+    for n, item in ipairs(kind == "list" and block or {}) do
       lines[#lines + 1] = (".IP %s 3"):format(
         block.start and block.start + n - 1 .. "." or "\\(bu"
       )
@@ -242,7 +243,7 @@ function M.topic(name)
   local lines = {
     head(
       "moonclave-" .. name:gsub("^guide/", ""),
-      markdown.plain(table.remove(blocks, 1).text),
+      markdown.plain(table.remove(blocks, 1)),
       7
     ),
   }

@@ -39,11 +39,11 @@ end
 function M.topics(width)
   local lines =
     { ("The guide: `%s help TOPIC` shows a topic, and other words search it."):format(arg[0]) }
-  local names, group = M.topic_names(), nil
+  local names, part = M.topic_names(), nil
   for i, topic in ipairs(guide.topics()) do
-    if topic.group ~= group then
-      group = topic.group
-      lines[#lines + 1] = "\n" .. (group == topic.part and "" or topic.part .. ": ") .. group
+    if topic.part ~= part then
+      part = topic.part
+      lines[#lines + 1] = "\n" .. part
     end
     lines[#lines + 1] = text.entry(("  %-19s"):format(names[i]), topic.title, width)
   end
