@@ -20,7 +20,7 @@
     "objects in the command, or in a module that you name there too"
 #define BATCHES_ADVICE \
     "Make a large change in batches, with `moonclave exec --each`, or lower its --batch-size. " \
-    "`moonclave help repair-data` has an example"
+    "`moonclave help data/repair-data-by-hand` has an example"
 
 /* The errors whose advice is the remedy of a limit. */
 static const struct limit_row {

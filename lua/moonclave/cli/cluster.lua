@@ -163,7 +163,7 @@ function cluster.check_release(status)
   fail(
     "version",
     "nothing was sent: the cluster runs %s, which is too old for this program, %s: use the "
-      .. "release that the nodes run, and see `moonclave help guide/upgrade`",
+      .. "release that the nodes run, and see `moonclave help upgrades`",
     status.version,
     channel.version
   )

@@ -1,4 +1,4 @@
--- The errors of background work: their three kinds (guide/background-work.md), and texts
+-- The errors of background work: their three kinds (guide/timers.md), and texts
 -- that are the same on every node. Both halves of a module ask M.kind_of, so this file requires
 -- nothing. The program has the same rules in ../sandbox/error_kinds.lua.
 -- luacheck: read globals moonclave

@@ -63,7 +63,7 @@
 ---@field is_expected fun(err: table): boolean Unstable. Returns whether `fsm.expected_errors` has
 ---  an error.
 ---@field error_kind fun(err: any): "temporary"|"rejection"|"bug" Unstable. Returns [the
----  kind](old:background-work.md#the-three-kinds-of-error) of an error that nothing handles.
+---  kind](timers.md#the-three-kinds-of-error) of an error that nothing handles.
 
 ---Unstable. The functions through which `moonclave failures` lists and handles a module's failed
 ---work.

@@ -1,4 +1,4 @@
--- Sorts the errors of background work into their three kinds (guide/background-work.md).
+-- Sorts the errors of background work into their three kinds (guide/timers.md).
 -- The host asks what to do with a timer that has failed (src/replicated/fsm/calls/call.c), and a
 -- worker asks whether to repeat a request. The shipped modules follow the same rules with their own
 -- code (../modules/failures.lua), because they are deployed with the app.

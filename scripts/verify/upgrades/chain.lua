@@ -1,5 +1,5 @@
 -- Takes three nodes through the newest release of each earlier level since 1.0.0, then to this
--- program, and finally to a build with one further level. It proceeds as src/guide/upgrade.md
+-- program, and finally to a build with one further level. It proceeds as src/guide/upgrades.md
 -- describes, and goes back once before the last finalize. Clients work throughout, and nodes are
 -- killed in each stage. Workflows, timers and a backfill of the first program stay open until the
 -- end. No work may be lost or done twice, and the nodes must agree.

@@ -147,7 +147,7 @@ static enum error_code check_magic(struct store *store, struct error *error)
                          "%s: an earlier release wrote this (format version %" PRId64
                          "), and moonclave %s cannot run it. Nothing was changed: take a backup "
                          "with that release, and restore it into empty data folders, as "
-                         "`moonclave help guide/upgrade` describes. If no earlier release has used "
+                         "`moonclave help upgrades` describes. If no earlier release has used "
                          "this folder, the file's header is corrupt",
                          store->names.database, format, MOONCLAVE_VERSION);
     }

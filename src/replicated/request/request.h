@@ -15,7 +15,7 @@
 /* Frozen numbers: they are sent on the wire. SESSION opens, renews or closes a session;
  * session_body_write writes its body. KEYED is a command whose (session, sequence) is the digest of
  * an idempotency key (request_key). ADMIN is about the cluster itself, [action, arguments]:
- * guide/http.md and guide/unstable-routes.md list the actions. */
+ * guide/http.md and guide/endpoints.md list the actions. */
 enum request_kind {
     REQUEST_COMMAND = 0,
     REQUEST_QUERY = 1,

@@ -252,7 +252,7 @@ function M.lines(preview)
     note "warning:  the leader has not reported the backup's access rules and tasks"
   end
   if is_overdue or has_warnings then
-    note "note:     to recover only some records instead, see `moonclave help recover-data`"
+    note "note:     to recover only some records, see `moonclave help backups/recover-deleted-data`"
   end
   return lines
 end

@@ -187,6 +187,7 @@ local function set(options, cluster)
 end
 
 return {
+  topic = "capacity",
   summary = "show and change the settings of a running cluster",
   usage = "[list | get NAME ... | set NAME=VALUE ...] [flags]",
   help = [[

@@ -44,7 +44,7 @@ A backup has the position together with the rows. `moonclave import` is rejected
 ended, but a transaction without --each always works, for example to correct the row at which the
 run stopped.
 ]],
-  topic = "repair-data",
+  topic = "data",
   connects = true,
   arguments = { "FILE" },
   flags = {

@@ -135,13 +135,14 @@ local function check_format(options, path)
 end
 
 return {
+  topic = "data",
   summary = "write the state as JSON lines, or an SQL table as CSV",
   usage = "[FILE] [--table PATH] [--addr HOST:PORT] [flags]",
   help = [[
 Writes the state and the SQL tables as of one log index as JSON lines, one for each record, expiry
 and row. Without FILE, or with `-`, it writes to stdout. The node keeps serving. `moonclave import`
 reads the lines back exactly. Timers, the app and the settings are only in a backup.
-`moonclave help backup/the-export-format` describes the lines. An existing FILE is replaced only if
+`moonclave help data/the-export-format` describes the lines. An existing FILE is replaced only if
 it is an export, or empty. Only its owner can read the file, even if you redirect the output.
 
   moonclave export state.jsonl
@@ -160,8 +161,8 @@ large for one reply needs enough free space beside FILE for a copy of all tables
 
 Exporting from a cluster needs the role `operate`. With --backup, the command reads a backup or an
 archive instead, and needs no running node. No time passes in a backup, so the export includes data
-that timers, expiries or keep_ms have removed since. `moonclave help recover-data` shows how to put
-such data back.
+that timers, expiries or keep_ms have removed since. `moonclave help backups/recover-deleted-data`
+shows how to put such data back.
 
   moonclave export lost.jsonl --backup /mnt/archive/kv --to 81233 --table items
 ]],

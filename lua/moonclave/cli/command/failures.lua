@@ -257,7 +257,7 @@ A retry runs the work again in the background, with the app's current code. Dism
 work up for good, and ends a repeating timer if the app no longer has its command. You need the role
 `operate`.
 ]],
-  topic = "background-work",
+  topic = "timers",
   connects = true,
   arguments = { "KIND", "ID..." },
   flags = {

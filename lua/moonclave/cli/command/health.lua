@@ -236,6 +236,7 @@ return {
   -- The REPL's health() uses these two functions.
   examine = examine,
   problem_lines = problem_lines,
+  topic = "monitoring",
   summary = "check whether the cluster would survive losing a node",
   usage = "[--addr HOST:PORT,HOST:PORT] [--json]",
   help = [[

@@ -13,7 +13,7 @@ local DORMANT_NOTE = "Dormant data remains, and the app cannot delete it: %s. "
   .. "Run `moonclave dormant --drop`, and purge again."
 local NOT_REACHED = [[
 Older backups, archives and exports, the nodes' log output, and the folders of former members may
-still have the deleted data. See `moonclave help guide/erasure`.]]
+still have the deleted data. See `moonclave help data/erase-personal-data-gdpr`.]]
 
 -- A node that lacks rows applies nothing. The entry would stay in its log, and would delete the
 -- files that `repair salvage` has kept as soon as the node starts again.
@@ -115,7 +115,7 @@ go back before a purge.
 A purge clears the samples of recent queries, and deletes the files that a node has kept for
 diagnosis: tables.damaged, tables.salvaged* and divergence-*. Beside a node's folder DATA, a purge
 empties DATA.removed, and fails if DATA.before-recovery exists. Backups and archives that were made
-earlier are not changed. See `moonclave help guide/erasure`.
+earlier are not changed. See `moonclave help data/erase-personal-data-gdpr`.
 
   moonclave purge --addr 127.0.0.1:5001 --timeout 600
 ]],

@@ -1,6 +1,7 @@
 local flags = require "moonclave.cli.shell.flags"
 
 return {
+  topic = "debugging",
   summary = "call the app and manage the cluster in a Lua REPL",
   usage = "[ADDR | DATA_FOLDER] [-e EXPR ... | -f FILE] [-y] [flags]",
   help = [[

@@ -3,6 +3,7 @@ local outputs = require "moonclave.base.outputs"
 local start = require "moonclave.cli.command.start"
 
 return {
+  topic = "testing",
   summary = "test an app in simulated clusters with faults",
   usage = "APP [flags]",
   help = [[
@@ -14,7 +15,7 @@ and that the cluster recovers once the faults end.
 
 If the app has a policy.lua, each seed also runs that policy while nodes join, die and return. The
 seed fails if the policy raises an error, wants to remove a live member, never stops changing the
-members, or breaks an invariant of sim.lua. See `moonclave help test-a-policy`.
+members, or breaks an invariant of sim.lua. See `moonclave help members/write-and-test-a-policy`.
 
 APP/sim.lua defines the clients' requests, a model that checks the responses, and invariants of the
 state. `moonclave new` writes an example. Without that file, every command and query is called with

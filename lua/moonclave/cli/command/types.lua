@@ -20,7 +20,7 @@ folder, replacing the earlier ones. They describe Moonclave's functions, and the
 SQL rows. It also creates .luarc.json, unless that exists.
 ]],
   unstable = true,
-  topic = "use-a-client",
+  topic = "clients",
   arguments = { "APP" },
   needs = 1,
   flags = {

@@ -75,7 +75,7 @@ local function check_members(report, leader, health)
       add(report.not_covered, "member", "%s, whose release is not known", member.id)
     elseif channel.is_too_old(member.version) then
       local text = "%s runs %s, which is too old to share a cluster with this program: "
-        .. "`moonclave help guide/upgrade` names the release to install first"
+        .. "`moonclave help upgrades` names the release to install first"
       add(report.problems, "release", text, member.id, member.version)
     end
   end

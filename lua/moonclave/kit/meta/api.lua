@@ -115,7 +115,7 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---
 ---In an HTML form or a query string, a ticked checkbox (`on`) is true. Browsers send nothing for an
 ---unticked one, so declare it as `{ type = "boolean", default = false }`. A blank field counts as
----omitted, unless its type accepts empty text. In a [patch](old:apps.md#patches), a blank field
+---omitted, unless its type accepts empty text. In a [patch](state.md#types), a blank field
 ---that cannot be empty text is rejected.
 ---
 ---A null in a declared body counts as an omitted field. To let a client clear a field, declare the
@@ -249,9 +249,9 @@ local request = {}
 
 ---Parses the request body as [plain JSON](routes.md#json-from-outside), in which
 ---`{"$bytes": BASE64}` is an ordinary table. At every depth, JSON's null becomes
----[`null`](apps.md#null), which conditions treat as true. To get bytes and nil instead,
----[declare the body](routes.md#declared-routes). In a route that declares its body, this method
----also decodes bytes.
+---[`null`](state.md#json-objects-arrays-and-null), which conditions treat as true. To get bytes and
+---nil instead, [declare the body](routes.md#declared-routes). In a route that declares its body,
+---this method also decodes bytes.
 ---
 ---Integers beyond 64 bits are rejected. To keep a body exactly as it came, store `request.body`.
 ---@param default? any The value to return for an empty body, as in `request:json({})`.

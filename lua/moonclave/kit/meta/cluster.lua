@@ -101,7 +101,7 @@ function cluster.sql(statement, arguments, options) end
 ---  after a deploy.
 ---@field immediate? boolean Unstable. Lets a fast query run again without a delay.
 
----Follows a [live query](apps.md#live-queries). The iterator returns the current result first, and
+---Follows a [live query](state.md#live-queries). The iterator returns the current result first, and
 ---then waits for each change. A handler can also return the iterator to
 ---[stream the results](routes.md#streaming-responses) to its client.
 ---

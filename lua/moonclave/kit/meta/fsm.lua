@@ -3,9 +3,9 @@
 --[[
 ## In fsm.lua
 
-The [state machine](apps.md) runs in a sandbox, so that every node computes the same result. It has
+The [state machine](state.md) runs in a sandbox, so that every node computes the same result. It has
 no access to files, the network, the system clock or coroutines. `require` loads the app's own files
-and [its libraries](libraries.md). The following parts of Lua 5.4 are available:
+and [its libraries](state.md#libraries). The following parts of Lua 5.4 are available:
 
 - globals: `_G _VERSION assert error getmetatable ipairs load next pairs pcall print rawequal rawget
   rawlen rawset require select setmetatable tonumber tostring type xpcall`
@@ -24,12 +24,12 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 `debug.getinfo(level)` returns only `short_src` and `currentline`, and `coroutine` is empty.
 ]]
 
----The definition of an app's [state machine](apps.md), which `fsm.lua` returns.
+---The definition of an app's [state machine](state.md), which `fsm.lua` returns.
 ---
 ---A command or query rejects a request by calling `error { code = "...", message = "..." }`. The
 ---client receives this table with all of its fields, and an optional `status` between 400 and 599
 ---sets the HTTP status. Any other Lua error reaches the client as `command_failed`. In both cases,
----the command's changes are rolled back. See [Errors](apps.md#errors).
+---the command's changes are rolled back. See [Errors](state.md#errors).
 ---@class moonclave.state_machine
 ---@field version? integer The version of the structure of the app's data. Increase it when a deploy
 ---  has to [migrate the state](deploys.md#versions-and-migrations). The default is 0.
@@ -37,7 +37,7 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---  the state when a higher version is deployed, and returns the state or a table to replace it. If
 ---  it raises an error, the deploy is rejected and nothing changes.
 ---@field rollback? table<integer, fun(state: table, ctx: moonclave.context): table> The functions
----  that [undo migrations](deploys.md#rollbacks) when a lower version is deployed. For example,
+---  that [undo migrations](deploys.md#roll-back) when a lower version is deployed. For example,
 ---  `rollback[3]` converts the state from version 3 to version 2, and returns it.
 ---@field init? fun(config: table, ctx: moonclave.context): table Returns the initial state. It is
 ---  called when the cluster is created, but not in a deploy.
@@ -46,15 +46,15 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---  transaction.
 ---@field queries? table<string, fun(state: table, arguments: any, ctx: moonclave.context): any> The
 ---  functions that read the state without changing it, by name.
----@field declare? table<string, moonclave.declaration> The [declarations](apps.md#declarations) of
+---@field declare? table<string, moonclave.declaration> The [declarations](state.md#declarations) of
 ---  the commands and queries, by name, as in `{ buy = { arguments = { name = "string" } } }`.
 ---@field sql? moonclave.sql The app's [SQL tables](sql.md), and the SELECT statements that read
 ---  them.
 ---@field expected_errors? string[] The rejections, such as "paid" or a module's "locks.held", that
----  end background work without [a failure](background-work.md#when-background-work-fails). A
+---  end background work without [a failure](timers.md#when-background-work-fails). A
 ---  module's rejection is named by the name in `fsm.use`, a dot and the code.
 ---@field reset_after_each_call? string[] The libraries that may
----  [write to their own variables](libraries.md#libraries-that-keep-a-cache). Their changes are
+---  [write to their own variables](state.md#libraries-that-keep-a-cache). Their changes are
 ---  undone when each call ends. Write each name as in `require`. It includes submodules such as
 ---  `pl.pretty`, but not the library's dependencies. Only the code of these modules may write, and
 ---  only to tables and variables that were created while they loaded. So an object that you create
@@ -64,8 +64,8 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---  every deploy. It can reject the deploy with `error { code = "...", message = "..." }`.
 ---@field health? fun(state: table, ctx: moonclave.context): (moonclave.problem|{timezones: string[]})[]?
 ---  Returns the problems that the app wants to show in
----  [`moonclave health`](monitoring.md#the-apps-own-problems). It cannot change the state, and is
----  limited to 100,000 steps.
+---  [`moonclave health`](monitoring.md#report-the-apps-own-problems). It cannot change the state,
+---  and is limited to 100,000 steps.
 
 ---A problem that the `health` function of an app or module reports to operators.
 ---@class moonclave.problem
@@ -112,17 +112,17 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---@class moonclave.sql_table
 ---@field columns table<string, string|moonclave.sql_column|moonclave.type_options> The type of each
 ---  column: "boolean", "bytes", "integer", "number" or "string". A question mark, as in "string?",
----  makes the column optional. A list or a map holds a [document](sql.md#documents).
+---  makes the column optional. A list or a map holds a [document](sql.md#documents-and-large-rows).
 ---@field renamed_from? string|string[] The former name of the table, or a list of them. A deploy
----  [renames the table](sql.md#renaming-a-column-or-a-table) and keeps its rows. They keep their
+---  [renames the table](sql.md#changing-the-tables) and keeps its rows. They keep their
 ---  age and their place in a feed. The option has no effect in a new cluster or once the rename is
 ---  done, and deploying the previous version renames the table back.
 ---@field key string[] The columns of the primary key, which must be integers or strings.
----@field indexes? table<string|integer, moonclave.sql_index> The [secondary indexes](indexes.md).
----  All of them speed up SELECT statements, and commands can read those with a name.
----  `{ "_index", "_number" }` indexes the [order of the writes](sql.md#following-a-table).
+---@field indexes? table<string|integer, moonclave.sql_index> The [secondary
+---  indexes](sql.md#indexes). All of them speed up SELECT statements, and commands can read those
+---  with a name. `{ "_index", "_number" }` indexes the [order of the writes](sql.md#feeds).
 ---@field search? { [integer]: string, ignore_accents?: boolean } The columns in which SELECTs can
----  [search text](indexes.md#text-search). With `ignore_accents = true`, `Sao` finds `São`. The
+---  [search text](sql.md#text-search). With `ignore_accents = true`, `Sao` finds `São`. The
 ---  columns must be strings. A text without words finds nothing, and zero-width joiners separate
 ---  words. Changing this field, or renaming the table, its key or a searched column, builds the
 ---  index again, which takes seconds for a million short rows. In a module, a SELECT writes
@@ -130,11 +130,11 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---  `moonclave purge`.
 ---@field keep_ms? integer If set, each row is deleted this many milliseconds after it was last
 ---  written.
----@field large_rows? boolean Chooses the [layout](sql.md#large-rows) that suits rows of more than
----  1 kB. Changing it rewrites the table. That needs disk space for twice its old and its new size.
----  An existing table keeps its layout, also in a rollback, until the option chooses the other.
----  With this layout, a SELECT without `ORDER BY` no longer tends to return rows in key order. It
----  needs compatibility level 6.
+---@field large_rows? boolean Chooses the [layout](sql.md#documents-and-large-rows) that suits rows
+---  of more than 1 kB. Changing it rewrites the table. That needs disk space for twice its old and
+---  its new size. An existing table keeps its layout, also in a rollback, until the option chooses
+---  the other. With this layout, a SELECT without `ORDER BY` no longer tends to return rows in key
+---  order. It needs compatibility level 6.
 
 ---The declaration of a column that has more than a type.
 ---@class moonclave.sql_column
@@ -142,20 +142,20 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---@field default? any The value for a row that omits the column, and for existing rows when a
 ---  deploy adds the column.
 ---@field fill? fun(row: table): any Unstable. Gives each row its
----  [first value](sql.md#filling-a-column). The function returns the value or nil, and can read the
----  ordinary columns. If it fails for a new row, the write fails. An import that omits the column
----  keeps its value. The pass also runs when a dormant column returns. Once every row has a value,
----  the column can become required. During the first pass, the column's indexes are not ready for a
----  `range`, a `get` that finds nothing, a write of a new unique value, or the deletion of a
----  parent.
+---  [first value](sql.md#backfill-or-compute-a-column). The function returns the value or nil, and
+---  can read the ordinary columns. If it fails for a new row, the write fails. An import that omits
+---  the column keeps its value. The pass also runs when a dormant column returns. Once every row
+---  has a value, the column can become required. During the first pass, the column's indexes are
+---  not ready for a `range`, a `get` that finds nothing, a write of a new unique value, or the
+---  deletion of a parent.
 ---@field fill_from? string[] Unstable. The columns that `fill` reads. The default is all of them.
 ---  The key can always be read.
 ---@field computed? fun(row: table): any Unstable. The column
----  [follows this function](sql.md#computed-columns). The function is like a `fill`, but cannot use
----  `math.random`. After each deploy, a pass corrects the rows that differ, and the column can
----  become ordinary when all are current. A row for which the function fails keeps its value, and
----  dismissing it does not make it current. A deploy or rollback that removes the column discards
----  it, which rewrites the table.
+---  [follows this function](sql.md#backfill-or-compute-a-column). The function is like a `fill`,
+---  but cannot use `math.random`. After each deploy, a pass corrects the rows that differ, and the
+---  column can become ordinary when all are current. A row for which the function fails keeps its
+---  value, and dismissing it does not make it current. A deploy or rollback that removes the column
+---  discards it, which rewrites the table.
 ---@field references? string The table whose key the column holds. The row with that key must exist.
 ---  If the column has no suitable index, one named `_COLUMN` is added. In a module, name another
 ---  table of that module, without the prefix.
@@ -164,7 +164,7 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---@field renamed_from? string|string[] The former name of the column, or a list of them. It works
 ---  like that of a table.
 
----The [declaration of an index](indexes.md#declaring-indexes), which is a list of columns. Only an
+---The [declaration of an index](sql.md#indexes), which is a list of columns. Only an
 ---index with a name can have options.
 ---
 ---A new index enters each stage at the same log position on all nodes, and skips the validation
@@ -201,7 +201,7 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---  the keys of a map. An invalid request normally does not reach the log, so its idempotency key
 ---  can be used again. It is logged first if it has at most 1 KiB and a token, or arrives while a
 ---  deploy or a change of leader is being completed.
----@field result? moonclave.type The type of its [result](apps.md#results). Clients get only the
+---@field result? moonclave.type The type of its [result](state.md#results). Clients get only the
 ---  declared fields. A missing field gets its default, and the type decides whether an empty table
 ---  is `[]` or `{}`. Nested calls and the commands and queries of workflows get the whole result,
 ---  but `flow:select` does not. Only the shape is checked, so that stored data stays readable when
@@ -254,10 +254,10 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---@field is_rollback boolean True during `moonclave rollback`.
 local ctx = {}
 
----Sets a [timer](timers.md#timers) that runs a command once at the given time. Under load, the
----timer can run late. If the command fails or is rejected, the timer is kept as a failure.
----Timers can be set in commands, `init` and `migrate`. It is an error if the command does not
----exist, or if its declaration rejects the arguments.
+---Sets a [timer](timers.md#run-a-command-later) that runs a command once at the given time. Under
+---load, the timer can run late. If the command fails or is rejected, the timer is kept as a
+---failure. Timers can be set in commands, `init` and `migrate`. It is an error if the command does
+---not exist, or if its declaration rejects the arguments.
 ---
 ---Timers run in the order of their times, and then of their ids. Each run is a separate
 ---transaction, with its own limit on work and its own random numbers, but timers that run together
@@ -269,17 +269,17 @@ local ctx = {}
 ---@return integer id The id of the timer, for use with `ctx.cancel`.
 function ctx.at(time, command, argument) end
 
----Sets a [timer](timers.md#timers) that runs a command once after a delay. This is equivalent to
----`ctx.at(ctx.time + ms, command, argument)`.
+---Sets a [timer](timers.md#run-a-command-later) that runs a command once after a delay. This is
+---equivalent to `ctx.at(ctx.time + ms, command, argument)`.
 ---@param ms integer The delay in milliseconds, which is at most 40 years.
 ---@param command string The name of the command to run.
 ---@param argument? any The arguments for the command. The timer stores a copy.
 ---@return integer id The id of the timer, for use with `ctx.cancel`.
 function ctx.after(ms, command, argument) end
 
----Sets a [timer](timers.md#timers) that runs a command at a fixed interval until it is cancelled.
----If the timer misses several intervals, for example during an outage, it runs only once to catch
----up.
+---Sets a [timer](timers.md#run-a-command-later) that runs a command at a fixed interval until it is
+---cancelled. If the timer misses several intervals, for example during an outage, it runs only once
+---to catch up.
 ---
 ---It then continues on its original schedule. It can also miss runs after a restore, or because its
 ---previous run was slow or met a temporary error. The command can compute the number of missed runs
@@ -383,10 +383,10 @@ function ctx.sql.put(table, row) end
 ---  the prefix is "all".
 function ctx.sql.delete(table, key, range) end
 
----Generates a [unique id](apps.md#unique-ids) for a record, a row or a job. Each id is higher than
----all earlier ids of the cluster, even after a restore, so it can also serve as a fencing token. If
----a command's changes are rolled back, the ids generated with them are handed out again. Queries
----cannot call this function.
+---Generates a [unique id](design.md#unique-ids-and-other-numbers) for a record, a row or a job.
+---Each id is higher than all earlier ids of the cluster, even after a restore, so it can also serve
+---as a fencing token. If a command's changes are rolled back, the ids generated with them are
+---handed out again. Queries cannot call this function.
 ---
 ---The ids start at 1, and are exact in JavaScript. They are easy to guess, so never use one as a
 ---secret. Do not include a new id in an error either, because it will be handed out again.
@@ -416,16 +416,16 @@ null = nil
 ---@type userdata
 moonclave.null = nil
 
----Marks a table as a [JSON object](apps.md#objects-and-arrays), even if it is empty or its keys are
----1 to n. It raises an error if the table is already in the state.
+---Marks a table as a [JSON object](state.md#json-objects-arrays-and-null), even if it is empty or
+---its keys are 1 to n. It raises an error if the table is already in the state.
 ---@generic T: table
 ---@param table? T The table to mark. The default is a new, empty table.
 ---@return T table The marked table.
 function moonclave.object(table) end
 
----Marks a table as a [JSON array](apps.md#objects-and-arrays). Use it when you store a list that
----might be empty, because the state treats an unmarked empty table as an object. It raises an error
----if the table is already in the state.
+---Marks a table as a [JSON array](state.md#json-objects-arrays-and-null). Use it when you store a
+---list that might be empty, because the state treats an unmarked empty table as an object. It
+---raises an error if the table is already in the state.
 ---
 ---Two kinds of write change the JSON type of a stored table. A plain `{}` becomes an array if you
 ---add its first element with `table.insert(t, x)` or `t[#t + 1] = x`. Assigning `t[1]` leaves it an
@@ -436,9 +436,10 @@ function moonclave.object(table) end
 ---@return T table The marked table.
 function moonclave.array(table) end
 
----Calls a function as `pcall` does, but catches only [rejections](modules.md#catching-a-rejection).
----Bugs, and arguments that do not match their declaration, are raised again. A rejected command is
----rolled back, but other changes that `f` has made are kept.
+---Calls a function as `pcall` does, but catches only
+---[rejections](modules.md#call-a-module-and-catch-its-rejection). Bugs, and arguments that do not
+---match their declaration, are raised again. A rejected command is rolled back, but other changes
+---that `f` has made are kept.
 ---@param f function The function to call, such as `tickets.push` or `fsm.command`.
 ---@param ... any The arguments to pass to `f`.
 ---@return boolean ok True if `f` returned, and false if it raised a rejection.
@@ -463,7 +464,7 @@ function moonclave.on_rollback(f) end
 ---@return T
 function copy(value) end
 
----Iterates over a table in the [order of its keys](apps.md#indexes), with integers before strings.
+---Iterates over a table in the [order of its keys](state.md#indexes), with integers before strings.
 ---In a table of the state, it finds the first key in O(log n) time. An ordinary Lua table has to be
 ---sorted on every call.
 ---@param table table The table to iterate over.
@@ -495,7 +496,7 @@ function at(table, n) end
 ---@return integer? position The position, starting at 1, or nil if the table does not have the key.
 function rank(table, k) end
 
----Combines several values into a compound key for an [index](apps.md#indexes). Keys sort by their
+---Combines several values into a compound key for an [index](state.md#indexes). Keys sort by their
 ---first part, then by their second, and so on. Numbers sort by value and come before strings, which
 ---sort by their bytes.
 ---
@@ -518,7 +519,7 @@ function unkey(text) end
 
 ---Sets the time at which a key is removed from the state, like a TTL in Redis. If that time has
 ---already come, the key is removed immediately. Assigning a new value to the key
----[clears the expiry](timers.md#how-writes-affect-an-expiry), but changing a field inside the value
+---[clears the expiry](timers.md#expiring-keys), but changing a field inside the value
 ---does not.
 ---
 ---Assigning the table that the key already holds keeps the expiry too. If you assign a table to

@@ -44,8 +44,9 @@ local http = {}
 ---  repeated header are joined into one string.
 ---@field body string The response body.
 ---@field json fun(self): any, moonclave.error? Parses the response body as
----  [plain JSON](routes.md#json-from-outside), in which null becomes [`null`](apps.md#null).
----  It returns nil and an error if the body is invalid.
+---  [plain JSON](routes.md#json-from-outside), in which null becomes
+---  [`null`](state.md#json-objects-arrays-and-null). It returns nil and an error if the body is
+---  invalid.
 
 ---Sends an HTTP request, and waits for the response while other handlers keep running. The request
 ---is aborted if its caller is cancelled. It verifies certificates, and does not follow redirects.

@@ -100,7 +100,7 @@ when a node is removed. Apps without this file use the default policy.
 ---@field leader boolean True if the node is the current leader.
 ---@field healthy boolean True if the node responds, and keeps up with the leader.
 ---@field fitness string "fit", or the reason why the node is
----  [not fit to lead](old:operating.md#which-node-leads), such as "halted". The leader does not
+---  [not fit to lead](capacity.md#which-node-leads), such as "halted". The leader does not
 ---  hand over to a node that is less fit than itself.
 ---@field stable_ms integer The number of milliseconds for which the node has been continuously
 ---  healthy, or 0 if it is unhealthy. The count continues when the leader changes, except for the

@@ -3,7 +3,7 @@
 --[[
 ## Types
 
-The module `moonclave.types` builds [types](apps.md#types) in `fsm.lua`, `api.lua` and tests. Its
+The module `moonclave.types` builds [types](state.md#types) in `fsm.lua`, `api.lua` and tests. Its
 functions return plain tables, and leave their arguments unchanged.
 
     local types = require "moonclave.types"
@@ -25,7 +25,7 @@ functions return plain tables, and leave their arguments unchanged.
 ---@field one_of? (string|integer)[] The allowed values of a string or an integer.
 ---@field items? moonclave.type The type of the items of a list or a map. The default is "any".
 ---@field fields? table<string, moonclave.type> The fields of a record.
----@field patch? boolean If true, the record is a [patch](apps.md#patches).
+---@field patch? boolean If true, the record is a [patch](state.md#types).
 
 ---@class moonclave.types
 local types = {}
@@ -33,14 +33,14 @@ local types = {}
 ---Returns the type of a list, as in `types.list("string", { max = 50 })`.
 ---@param items moonclave.type The type of each item.
 ---@param options? { min?: integer, max?: integer, default?: table, renamed_from?: string|string[] }
----  The bounds count the items. `renamed_from` is for [columns](sql.md#documents).
+---  The bounds count the items. `renamed_from` is for [columns](sql.md#documents-and-large-rows).
 ---@return moonclave.type_options
 function types.list(items, options) end
 
 ---Returns the type of a table whose keys are any strings, and whose values have one type.
 ---@param items moonclave.type The type of each value.
 ---@param options? { min?: integer, max?: integer, default?: table, renamed_from?: string|string[] }
----  The bounds count the keys. `renamed_from` is for [columns](sql.md#documents).
+---  The bounds count the keys. `renamed_from` is for [columns](sql.md#documents-and-large-rows).
 ---@return moonclave.type_options
 function types.map(items, options) end
 
@@ -55,7 +55,7 @@ function types.record(fields, options) end
 ---@return moonclave.type_options
 function types.optional(type) end
 
----Returns the type of a [patch](apps.md#patches): a record in which every field may be omitted,
+---Returns the type of a [patch](state.md#types): a record in which every field may be omitted,
 ---and in which null clears an optional field.
 ---
 ---A patch has the form that `ctx.sql.update` takes. No defaults are added. For a field with `?`,

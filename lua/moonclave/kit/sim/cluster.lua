@@ -511,8 +511,8 @@ function cluster:sql(statement, arguments, options)
   )
 end
 
----Runs Lua as a [one-off transaction](old:http.md#one-off-transactions), and returns its report. The
----options are the other fields of that request, such as `dry_run`.
+---Runs Lua as a [one-off transaction](endpoints.md#one-off-transactions), and returns its report.
+---The options are the other fields of that request, such as `dry_run`.
 ---@param code string
 ---@param options? table
 ---@return table? report

@@ -4,9 +4,10 @@
 ## Time zones
 
 The module `moonclave.timezones` converts between times and local dates in `fsm.lua` and `api.lua`.
-Its rules are [deployed with the app](timezones.md). All functions except `check` raise an
-error if the zone is unknown. The rules add about 270 KB to an app that requires the module. They
-are read from `/usr/share/zoneinfo`, or from the folder in the environment variable `TZDIR`.
+Its rules are [deployed with the app](timers.md#dates-and-time-zones). All functions except `check`
+raise an error if the zone is unknown. The rules add about 270 KB to an app that requires the
+module. They are read from `/usr/share/zoneinfo`, or from the folder in the environment variable
+`TZDIR`.
 
     local timezones = require "moonclave.timezones"
 ]]

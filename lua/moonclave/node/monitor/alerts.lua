@@ -251,6 +251,6 @@ return {
     condition = 'max by (job, remedy) (moonclave_problems{severity!="note",remedy!="wait"}) > '
       .. "0",
     summary = "A problem has needed the remedy `{{ $labels.remedy }}` for 15 minutes. Run "
-      .. "`moonclave health`, and see that remedy in `moonclave help troubleshoot`.",
+      .. "`moonclave health`, and see that remedy in `moonclave help problems`.",
   },
 }

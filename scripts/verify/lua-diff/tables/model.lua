@@ -1,4 +1,4 @@
--- The rows of "Differences from standard Lua" (src/guide/apps.md), modelled in plain Lua.
+-- The rows of "Differences from standard Lua" (src/guide/state.md), modelled in plain Lua.
 -- Each row replaces some globals of a program, and leaves all other work to Lua's own functions.
 local model = {}
 

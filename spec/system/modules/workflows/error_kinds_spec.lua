@@ -1,5 +1,5 @@
 -- Crosses the sources of errors with the kinds of background work, on a real node. The expected
--- outcomes are those of guide/background-work.md. A full state and an index that is not
+-- outcomes are those of guide/timers.md. A full state and an index that is not
 -- ready stop all work at once, so unit/modules/workflows/full_spec.lua and postponed_spec.lua
 -- have those.
 local clients = require "support.clients.packages"

@@ -1,4 +1,4 @@
--- A greedy token or user leaves a part of each resource to the others (guide/sharing.md).
+-- A greedy token or user leaves a part of each resource to the others (guide/capacity.md).
 local cluster = require "support.cluster"
 local pack = require("native.base").pack
 local secret = require "moonclave.secret"

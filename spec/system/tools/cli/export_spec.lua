@@ -634,7 +634,7 @@ describe("a cluster's state", function()
     for word, wanted in pairs {
       restore = "usage: moonclave restore",
       ["flow:command"] = "flow:command(name, arguments",
-      undecided = 'help "backup/the-export-format"',
+      undecided = 'help "data/the-export-format"',
       ["dry-run"] = 'help "deploy"',
     } do
       assert.matches(wanted, eval(("help %q"):format(word)), 1, true)

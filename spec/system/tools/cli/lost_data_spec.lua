@@ -1,5 +1,5 @@
 -- A bug in an app deletes data through an expiry, a timer and keep_ms, and the operator gets it
--- back (guide/recover-data.md). The tests of each group share one real node, and depend on
+-- back (guide/backups.md). The tests of each group share one real node, and depend on
 -- their order.
 local backups = require "moonclave.cli.backups"
 local cluster = require "support.cluster"

@@ -1,4 +1,4 @@
--- The language of types, wherever it is used (guide/apps.md).
+-- The language of types, wherever it is used (guide/state.md).
 local json = require "moonclave.json"
 local shell = require "support.shell"
 local sim = require "moonclave.sim"

@@ -1,4 +1,5 @@
 return {
+  topic = "members",
   summary = "list, add, remove and change the members of the cluster",
   help = [[
 A member is a voter or a learner. Both get the log and answer requests, but only voters elect the

@@ -1,4 +1,5 @@
 return {
+  topic = "failures",
   summary = "diagnose damaged data, and get a stuck cluster running again",
   unstable = true,
   help = [[

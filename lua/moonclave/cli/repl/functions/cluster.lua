@@ -297,7 +297,7 @@ return {
     "admin",
     'admin("ACTION", { ... })',
     "send any administrative request",
-    details = 'help "http/admin-actions" lists them.',
+    details = 'help "endpoints/admin-actions" lists them.',
     examples = { 'admin("address", { id = "n2", address = "127.0.0.1:6002" })' },
     arguments_max = 2,
     run = function(session, action, arguments) return session:admin(action, arguments) end,

@@ -187,7 +187,7 @@ return {
     "change data with Lua that runs as one command, after confirmation",
     details = "The block runs on the cluster, with state, ctx, command and query, and without the "
       .. "REPL's variables. Its effect is shown first. This "
-      .. 'needs the role `admin`. See help "repair-data".',
+      .. 'needs the role `admin`. See help "data/repair-data-by-hand".',
   },
   {
     "exec",
