@@ -9,35 +9,52 @@ local linearizable = require "moonclave.kit.linearizable"
 local uv = require "luv"
 
 local KEYS = { "a", "b", "c" }
+local WEIGHTS = { read = 4, write = 3, append = 3 }
+
 local M = {}
 local Load = {}
 Load.__index = Load
 
 -- Returns the outcome of an operation, given its HTTP response or the reason why there is none:
 -- "ok", "failed" or "unknown".
-function M.outcome_of(answer, why)
+local function outcome_of(answer, why)
   if not answer then return why == "refused" and "failed" or "unknown" end
   if answer.status == 503 or answer.status == 429 then return "failed" end
   if answer.status == 504 or answer.status == 500 then return "unknown" end
   return "ok"
 end
 
-local function one(load, random, name, count)
-  local key, draw = KEYS[random(#KEYS)], random(10)
-  local node = load.c.names[random(#load.c.names)]
-  local op = { client = name, key = key, invoked = uv.hrtime() }
-  local answer, why
-  if draw <= 4 then
-    op.kind = "read"
-    answer, why = load.c:http(node, "GET", "/kv/" .. key, nil, { limit_ms = 3000 })
-    if answer and answer.status == 200 then op.result = answer.body end
-  else
-    op.kind, op.value = draw <= 7 and "write" or "append", name .. "-" .. count .. ";"
-    local method, path =
-      draw <= 7 and "PUT" or "POST", "/kv/" .. key .. (draw <= 7 and "" or "/append")
-    answer, why = load.c:http(node, method, path, op.value, { limit_ms = 3000 })
+-- Returns the nodes that get requests.
+local function members(load)
+  local names = {}
+  for _, name in ipairs(load.c.names) do
+    local has_left = load.options.members_change and load.c.nodes[name].process.exited
+    if not has_left then table.insert(names, name) end
   end
-  op.outcome = M.outcome_of(answer, why)
+  return names
+end
+
+-- Returns the method, the path and the body of an operation's request.
+local function request_of(op)
+  local path = "/kv/" .. op.key
+  if op.kind == "read" then return "GET", path end
+  if op.kind == "write" then return "PUT", path, op.value end
+  if op.kind == "append" then return "POST", path .. "/append", op.value end
+  return "POST", path .. "/cas", ('{"expected":null,"value":"%s"}'):format(op.value)
+end
+
+local function one(load, random, name, count)
+  local function pick(list) return list[random(#list)] end
+  local op = { client = name, key = pick(KEYS), kind = pick(load.kinds), invoked = uv.hrtime() }
+  if op.kind ~= "read" then op.value = name .. "-" .. count .. ";" end
+  local method, path, body = request_of(op)
+  local limit = { limit_ms = load.options.limit_ms or 3000 }
+  local answer, why = load.c:http(pick(members(load)), method, path, body, limit)
+
+  local succeeded = answer and answer.status == 200
+  if op.kind == "read" and succeeded then op.result = answer.body end
+  if op.kind == "cas" then op.result = succeeded end
+  op.outcome = outcome_of(answer, why)
   if op.outcome == "ok" then
     op.returned = uv.hrtime()
     load.acknowledged = load.acknowledged + 1
@@ -46,11 +63,18 @@ local function one(load, random, name, count)
   if op.outcome ~= "ok" then cluster.sleep(20) end
 end
 
+-- Starts the clients. `options` has `clients` and `seed`, and optionally `limit_ms` for a request,
+-- and `weights` for the kinds read, write, append and cas. With `members_change`, a node that has
+-- ended is no longer asked.
 function M.start(c, options)
-  local load = setmetatable(
-    { c = c, history = {}, acknowledged = 0, over = false, running = options.clients },
-    Load
-  )
+  local load = setmetatable({ c = c, options = options, history = {}, kinds = {} }, Load)
+  load.acknowledged, load.running = 0, options.clients
+  for _, kind in ipairs { "read", "write", "append", "cas" } do
+    for _ = 1, (options.weights or WEIGHTS)[kind] or 0 do
+      table.insert(load.kinds, kind)
+    end
+  end
+
   for i = 1, options.clients do
     cluster.spawn(function()
       local random, count = generator(options.seed * 1000 + i), 0
@@ -88,7 +112,7 @@ function Load:finish()
   -- In the end all nodes have the same state.
   for _, key in ipairs(KEYS) do
     local first
-    for _, name in ipairs(self.c.names) do
+    for _, name in ipairs(members(self)) do
       local seen = cluster.eventually("an answer from " .. name, function()
         local answer = self.c:http(name, "GET", "/kv/" .. key)
         return answer

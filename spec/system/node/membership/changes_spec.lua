@@ -1,7 +1,7 @@
 -- Real processes join and leave a cluster under load. The client history must be linearizable, and
 -- no write may be lost.
 local cluster = require "support.cluster"
-local linearizable = require "moonclave.kit.linearizable"
+local history = require "support.workloads.history"
 local uv = require "luv"
 
 local FLAGS = {
@@ -32,55 +32,19 @@ local function stopped_by_itself(c, name)
   assert.is_truthy(c:log(name):find("was removed from the cluster", 1, true), c:log(name))
 end
 
--- A client that appends to and reads shared keys on any running node, and records each operation in
--- `history`.
-local function client(c, number, history, going)
-  local count = 0
-  while going() do
-    local live = {}
-    for _, name in ipairs(c.names) do
-      local node = c.nodes[name]
-      if node.process and not node.process.exited then live[#live + 1] = name end
-    end
-    local node = live[(count + number) % #live + 1]
-    count = count + 1
-    local key = "k" .. (count * 7 + number) % 4
-    local op = { client = number, key = key, invoked = uv.hrtime() }
-    local answer, why
-    if count % 2 == 0 then
-      op.kind = "read"
-      answer, why = c:http(node, "GET", "/kv/" .. key, nil, { limit_ms = 4000 })
-      if answer and answer.status == 200 then op.result = answer.body end
-    else
-      op.kind, op.value = "append", number .. "-" .. count .. ";"
-      answer, why =
-        c:http(node, "POST", "/kv/" .. key .. "/append", op.value, { limit_ms = 4000 })
-    end
-    local ok = answer and (answer.status == 200 or (op.kind == "read" and answer.status == 404))
-    if ok then
-      op.outcome, op.returned = "ok", uv.hrtime()
-    elseif why == "refused" or (answer and (answer.status == 503 or answer.status == 429)) then
-      op.outcome = "failed"
-      cluster.sleep(20)
-    else
-      op.outcome = "unknown"
-    end
-    if op.kind ~= "read" or op.outcome == "ok" then history[#history + 1] = op end
-  end
-end
-
 -- Runs `change` while four clients send requests, and then checks that their history is
--- linearizable.
+-- linearizable. They overwrite no value, so that a lost append stays visible.
 local function under_load(c, change)
-  local history = {}
-  cluster.with_clients(4, function(i, going) client(c, i, history, going) end, change)
-  local done = 0
-  for _, op in ipairs(history) do
-    if op.outcome == "ok" then done = done + 1 end
-  end
-  assert.is_true(done > 100, "only " .. done .. " operations succeeded")
-  local result, explanation = linearizable.check(history)
-  assert.is_true(result, tostring(explanation))
+  local load <close> = history.start(c, {
+    clients = 4,
+    seed = 1,
+    limit_ms = 4000,
+    weights = { read = 1, append = 1 },
+    members_change = true,
+  })
+  change()
+  load:finish()
+  assert(load.acknowledged > 100, "only " .. load.acknowledged .. " operations succeeded")
 end
 
 describe("a cluster of real processes", function()
@@ -105,7 +69,7 @@ describe("a cluster of real processes", function()
         c:wait_for_members("n5", "n5 voter")
       end)
       local answer = cluster.eventually("the last one answers", function()
-        local a = c:http("n5", "GET", "/kv/k0")
+        local a = c:http("n5", "GET", "/kv/a")
         return a and a.status == 200 and a
       end)
       assert.is_true(#answer.body > 0)
