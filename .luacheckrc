@@ -35,7 +35,7 @@ files["lua/moonclave/modules/runner/worker.lua"] = { std = "lua54", read_globals
 files["lua/moonclave/modules/runner/sim"] = { std = "lua54" }
 files["lua/moonclave/modules/*/sim.lua"] = { std = "lua54" }
 files["lua/moonclave/modules/*/meta.lua"] = { std = "lua54" }
-files["scripts/verify/endurance/app/fsm.lua"] = { std = "fsm" }
+files["scripts/verify/cluster/endurance/app/fsm.lua"] = { std = "fsm" }
 files["scripts/verify/leases/public/api.lua"] = { read_globals = { "sleep" } }
 files["examples/orders/payouts.lua"] = { std = "fsm" }
 files["examples/orders/sim.lua"] = { read_globals = { "count" } }
@@ -47,7 +47,7 @@ files["scripts/verify/sqlite"] = { std = "+busted" }
 files["spec/search/modules/workflows/mixed"] = { std = "fsm" }
 files["spec/system/clients/fsm.lua"] = { std = "fsm" }
 files["spec/support/compatibility/kept/scenario/app/fsm.lua"] = { std = "fsm" }
-files["spec/support/apps/ledger"] = { std = "fsm" }
+files["scripts/verify/cluster/soak/fsm.lua"] = { std = "fsm" }
 files["spec/support/compatibility/upgrades/app/fsm.lua"] = { std = "fsm" }
 files["spec/support/compatibility/upgrades/handlers/api.lua"] = { read_globals = { "moonclave" } }
 files["spec/unit/tools/kit/idle/fsm.lua"] = { std = "fsm" }

@@ -31,15 +31,15 @@ jobs:
           - name: seeds
             command: make seeds MINUTES=60
           - name: endurance
-            command: scripts/verify/endurance/run 120
+            command: scripts/verify/cluster/run endurance minutes=120
           - name: archive
-            command: scripts/verify/archive 60
+            command: scripts/verify/cluster/run archive minutes=60
           - name: degraded
             command: scripts/verify/degraded/run all
           - name: leases
             command: scripts/verify/leases/run
           - name: routine
-            command: scripts/verify/routine/run
+            command: scripts/verify/cluster/run routine
           - name: salvage
             command: scripts/verify/salvage 200
           - name: btrfs

@@ -11,7 +11,7 @@
 --   - After flows.delete, the state has none of the workflow's data. One that is listed for a
 --     rejected call must be dismissed first.
 --
--- Usage: scripts/verify/workflows/run search [NAME=VALUE ...], with the names in `options`.
+-- Usage: scripts/verify/workflows/run [NAME=VALUE ...], with the names in `options`.
 --
 -- With `seed=17`, it prints the story of that one seed.
 local machines = require "native.machine"

@@ -1,5 +1,5 @@
--- How the endurance test (scripts/verify/endurance) judges the disk space in an hour of samples.
-local resources = require "scripts.verify.endurance.resources"
+-- How the endurance test (scripts/verify/cluster) judges the disk space in an hour of samples.
+local resources = require "scripts.verify.cluster.endurance.resources"
 
 local function node(group, disk, data)
   return { group = group, memory = 30, worker = 15, files = 40, disk = disk, data = data }

@@ -1,9 +1,9 @@
--- Short runs of `scripts/verify/workflows/run search`, which describes the checks.
+-- Short runs of `scripts/verify/workflows/run`, which describes the checks.
 local depth = require "support.depth"
 local releases = require "support.compatibility.releases"
 local shell = require "support.shell"
 
-local SEARCH = "scripts/verify/workflows/run search "
+local SEARCH = "scripts/verify/workflows/run "
 
 local folder <close> = shell.folder()
 local it_with_1_1 = releases.pin_modules("1.1.0", folder.path) and it or pending

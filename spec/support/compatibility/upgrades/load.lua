@@ -6,6 +6,7 @@ local linearizable = require "moonclave.kit.linearizable"
 local uv = require "luv"
 
 local CLIENTS, PAUSE_MS = 4, 10
+local LONG_READ_ODDS = 10
 local KINDS = { "read", "write", "append" }
 
 local M = {}
@@ -16,7 +17,9 @@ local function use_register(load, client)
   local op = { client = client, kind = KINDS[math.random(#KINDS)], key = "k" .. math.random(3) }
   op.invoked = uv.hrtime()
   if op.kind == "read" then
-    op.result = load.service:call("query/read", { key = op.key }).value
+    local steps = math.random(LONG_READ_ODDS) == 1 and load.options.long_read_steps or 0
+    local path = steps > 0 and "query/read?timeout=10" or "query/read"
+    op.result = load.service:call(path, { key = op.key, steps = steps }).value
   else
     load.changes = load.changes + 1
     op.value = load.changes .. ";"
@@ -60,18 +63,18 @@ local function audit(load)
 end
 
 -- Calls body(load) while the clients run. Then raises an error unless the history is linearizable,
--- and each change, timer and workflow has taken effect once on every node. `pause_ms` optionally
--- sets the time between the requests of a client.
-function M.during(service, body, pause_ms)
+-- and each change, timer and workflow has taken effect once on every node. `options` may have
+-- `pause_ms` between the requests of a client, and `long_read_steps`, which some reads then take.
+function M.during(service, body, options)
   local load =
     setmetatable({ service = service, history = {}, waiting = {}, rounds = {} }, Load)
-  load.changes, load.workflows = 0, 0
+  load.changes, load.workflows, load.options = 0, 0, options or {}
   cluster.with_clients(CLIENTS, function(client, going)
     while going() do
       use_register(load, client)
       if math.random(10) == 1 then start_workflow(load, false) end
       load.rounds[client] = (load.rounds[client] or 0) + 1
-      cluster.sleep(pause_ms or PAUSE_MS)
+      cluster.sleep(load.options.pause_ms or PAUSE_MS)
     end
   end, function() body(load) end)
   audit(load)

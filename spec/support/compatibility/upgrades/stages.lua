@@ -6,7 +6,7 @@ local M = {}
 
 -- Kills all nodes at once, and starts them again.
 function M.crash_all(service, load)
-  service.cluster:kill("n1", "n2", "n3")
+  service.cluster:kill(table.unpack(service.members))
   service.cluster:start()
   load:progress()
 end

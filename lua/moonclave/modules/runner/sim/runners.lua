@@ -4,7 +4,7 @@
 --
 -- A runner lives for a few leases. Then it is killed, or it drains as it does after a deploy or
 -- SIGTERM, and a new one starts. Some runners drain without a connection, as a leader does that was
--- cut off. An action that blocks its process is not simulated: scripts/verify/workflows runs such
+-- cut off. An action that blocks its process is not simulated: scripts/verify/cluster runs such
 -- actions on real nodes.
 local classify_error = require "moonclave.worker.classify_error"
 local json = require "moonclave.json"

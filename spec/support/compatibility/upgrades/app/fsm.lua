@@ -33,7 +33,11 @@ end
 
 local function read(ctx, name) return (ctx.sql.get("registers", { name = name }) or {}).value end
 
-function fsm.queries.read(_, op, ctx) return { value = read(ctx, op.key) } end
+function fsm.queries.read(_, op, ctx)
+  for _ = 1, op.steps or 0 do -- This makes it a long query.
+  end
+  return { value = read(ctx, op.key) }
+end
 
 -- Writes or appends to a register. The state also gets a text that the patch next_level changes.
 function fsm.commands.change(state, op, ctx)
