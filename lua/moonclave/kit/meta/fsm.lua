@@ -125,7 +125,8 @@ loaded as soon as `fsm.lua` has returned. `require` returns the module without i
 ---  [search text](sql.md#text-search). With `ignore_accents = true`, `Sao` finds `São`. The
 ---  columns must be strings. A text without words finds nothing, and zero-width joiners separate
 ---  words. Changing this field, or renaming the table, its key or a searched column, builds the
----  index again, which takes seconds for a million short rows. In a module, a SELECT writes
+---  index again, which takes seconds for a million short rows. Commands continue meanwhile, but
+---  searches and SELECTs of newly written rows wait. In a module, a SELECT writes
 ---  `{TABLE}_search`. Deleted words are not found, but stay in a node's file until
 ---  `moonclave purge`.
 ---@field keep_ms? integer If set, each row is deleted this many milliseconds after it was last
