@@ -12,7 +12,7 @@ local PAUSE_MS = 3000 -- between two faults
 local testbed = {}
 testbed.__index = testbed
 
--- Returns the first block of code in a language from the how-to guide.
+-- Returns the first block of code in a language from patroni.md.
 function testbed.from_guide(language)
   return (shell.read "examples/consul/patroni.md":match("```" .. language .. "\n(.-)```"))
 end

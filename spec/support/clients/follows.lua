@@ -17,15 +17,18 @@ end
 -- Without `pages.quick`, the spec runs only with `--all`.
 return function(pages)
   local title = "the commands of %s print the output that is shown%s"
-  cluster.it(title:format(table.concat(pages, ", "), pages.quick and "" or " #extra"), function()
-    cluster.in_folder(function(folder)
-      assert(uv.fs_symlink(uv.cwd() .. "/examples", folder .. "/examples"))
-      local someone <close> = reader.new(folder)
-      for _, name in ipairs(pages) do
-        local page = name:find "%.md$" and name or reader.path(name)
-        assert.is_true(count_commands(page) > 0)
-        assert.equal(count_commands(page), someone:follow(page))
-      end
-    end)
-  end)
+  cluster.it(
+    title:format(table.concat(pages, ", "), pages.quick and "" or " #extra"),
+    function()
+      cluster.in_folder(function(folder)
+        assert(uv.fs_symlink(uv.cwd() .. "/examples", folder .. "/examples"))
+        local someone <close> = reader.new(folder)
+        for _, name in ipairs(pages) do
+          local page = name:find "%.md$" and name or reader.path(name)
+          assert.is_true(count_commands(page) > 0)
+          assert.equal(count_commands(page), someone:follow(page))
+        end
+      end)
+    end
+  )
 end

@@ -59,7 +59,8 @@ end
 -- Returns the reference's entries for a name, such as "expire", "ctx.after" or just "after"; or nil
 -- if there is none.
 function M.entries(name)
-  local blocks, found = collections.append(M.blocks "lua-api" or {}, M.blocks "test-kit" or {}), {}
+  local blocks, found =
+    collections.append(M.blocks "lua-api" or {}, M.blocks "test-kit" or {}), {}
   for i, block in ipairs(blocks) do
     local title = block.level == 3 and markdown.plain(block)
     if title and (title == name or title:match "[%w_]+$" == name) then

@@ -118,16 +118,10 @@ function show.table(block, width, colours)
 end
 
 function show.heading(block, width, colours)
-  return paint(
-    colours,
-    1,
-    M.entry(("#"):rep(block.level) .. " ", markdown.plain(block), width)
-  )
+  return paint(colours, 1, M.entry(("#"):rep(block.level) .. " ", markdown.plain(block), width))
 end
 
-function show.paragraph(block, width, colours)
-  return M.entry("", inline(block, colours), width)
-end
+function show.paragraph(block, width, colours) return M.entry("", inline(block, colours), width) end
 function show.code_block(block) return hang("    ", block.text:sub(1, -2)) end
 function show.block_quote(block, width, colours)
   return hang("  ", M.render(block, width - 2, colours))

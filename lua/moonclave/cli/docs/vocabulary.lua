@@ -53,13 +53,13 @@ M.SYNONYMS = [[
   switchover step-down move-leader transfer-leader transfer-leadership: choose-leader
   boot: start
   reboot: restart maintenance
-  bootstrap initdb: start-production
+  bootstrap initdb: production-cluster
   hang hung stuck frozen: hang stuck suspended
   infinite-loop endless-loop: not-end
   oom ram out-memory: memory
   enospc disk-full out-disk out-space space-left: too-small
   nospace space-exceeded: state-full
-  defrag defragment vacuum shrink: compaction
+  defrag defragment vacuum shrink compaction: plan-disk
   dump pg_dump pg_basebackup: backup export
   snapshot-save: make-backup
   pg_restore snapshot-restore: restore-backup
@@ -85,6 +85,7 @@ M.SYNONYMS = [[
   postgresql: postgres
   gui ui: dashboard
   mutex: lock
+  distributed-lock: lock-lease
   subscribe notify: watch
   config configuration: setting
 ]]

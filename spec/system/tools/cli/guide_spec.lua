@@ -22,7 +22,7 @@ local function sorted(text, pattern)
   return list
 end
 
-local TOPICS = sorted(shell.must("ls %s*/", GUIDE), "([%l-]+)%.md")
+local TOPICS = sorted(shell.must("ls %s[a-z]*.md", GUIDE), "([%l-]+)%.md")
 
 describe("moonclave help", function()
   it(
@@ -50,7 +50,7 @@ describe("moonclave help", function()
   it(
     "prefers a command to a topic of the same name, and refers to the topic",
     function()
-      assert.matches("^usage: moonclave backup.*moonclave help guide/backup", help "backup")
+      assert.matches("^usage: moonclave backup.*moonclave help guide/backups", help "backup")
     end
   )
 
@@ -62,7 +62,7 @@ describe("moonclave help", function()
     )
     assert.is_nil(text:find "too_large")
     assert.matches("^## Errors by HTTP status\n.*too_large", help(text:match " help (%S+)\n"))
-    assert.matches("^# Back up a cluster\n", help "how do I back up")
+    assert.matches("^# Back up and restore\n", help "how do I back up")
     has(help "expire", "expire(table, key, time)")
     has(
       expect.exit(2, shell.run("'%s' help tutorail", shell.program)),
@@ -76,8 +76,8 @@ describe("moonclave help", function()
     end
   end)
 
-  it("shows a how-to guide whose title has the word with all rows of its tables", function()
-    local whole = expect.exit(0, shell.moonclave { "help", "guide/upgrade" })
+  it("shows a page whose title has the word with all rows of its tables", function()
+    local whole = expect.exit(0, shell.moonclave { "help", "guide/upgrades" })
     local found = expect.exit(0, shell.moonclave { "help", "upgrading" })
     assert.equal(whole, found:sub(1, #whole))
   end)
@@ -156,7 +156,7 @@ describe("a node", function()
         )
       end
     end
-    assert.matches("<strong>The modules</strong>.-<small>Locks</small>", pages.http)
+    assert.matches("<strong>Use the modules</strong>.-Locks, leases", pages.http)
     assert.equal(pages.http, pages["/ui/docs/http"])
     assert.equal("docs/", c:http("n1", "GET", "/docs").headers.location)
     for _, path in ipairs {

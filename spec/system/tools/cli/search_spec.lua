@@ -9,15 +9,15 @@ local uv = require "luv"
 
 -- The section that must come first, and what readers type to find it.
 local WANTED = {
-  ["change-members/replace-a-node"] = {
+  ["members/replace-a-node"] = {
     "replace a dead node",
     "how to replace a failed server",
   },
-  ["change-members/add-a-node"] = { "add a server" },
-  ["change-members/remove-a-node"] = { "remove peer", "force-leave", "decommission a node" },
-  ["change-members/stop-a-node-for-maintenance"] = { "reboot a node" },
-  ["change-members/change-a-nodes-address"] = { "change ip address" },
-  ["guide/lost-majority"] = {
+  ["members/add-a-node"] = { "add a server" },
+  ["members/remove-a-node"] = { "remove peer", "force-leave", "decommission a node" },
+  ["members/stop-a-node-for-maintenance"] = { "reboot a node" },
+  ["members/change-a-nodes-address"] = { "change ip address" },
+  ["failures/recover-after-losing-a-majority"] = {
     "force new cluster",
     "force-new-cluster",
     "peers.json",
@@ -25,36 +25,41 @@ local WANTED = {
     "quorum loss",
     "disaster recovery",
   },
-  ["guide/troubleshoot"] = { "cluster is down" },
-  ["troubleshoot/check_machine"] = { "node crashed", "a server is down" },
-  ["troubleshoot/4-examine-a-node-that-does-not-start"] = { "node won't start" },
+  ["guide/failures"] = { "cluster is down" },
+  ["problems/check_machine"] = { "node crashed", "a server is down" },
+  ["failures/a-node-does-not-start"] = { "node won't start" },
   ["failures/no-leader-after-a-power-loss"] = { "no leader" },
   ["failures/the-disk-is-too-small"] = { "disk full", "no space left on device" },
   ["failures/the-state-is-full"] = { "database space exceeded", "NOSPACE" },
   ["failures/a-clock-is-wrong"] = { "clock skew" },
   ["failures/a-command-does-not-end"] = { "infinite loop" },
-  ["operating/memory"] = { "out of memory" },
-  ["operating/choose-the-leader"] = { "transfer leadership", "move-leader", "switchover" },
-  ["operating/snapshots-and-log-compaction"] = { "defrag", "vacuum" },
+  ["capacity/plan-memory"] = { "out of memory" },
+  ["members/choose-the-leader-or-pin-a-role"] = {
+    "transfer leadership",
+    "move-leader",
+    "switchover",
+  },
+  ["capacity/plan-disk-space"] = { "defrag", "vacuum" },
   ["design/how-many-nodes-you-need"] = { "split brain" },
-  ["guide/back-up"] = { "how do I back up" },
-  ["back-up/make-a-backup"] = { "snapshot save" },
-  ["backup/backups"] = { "pg_dump" },
-  ["guide/restore-a-backup"] = { "snapshot restore", "restore from backup" },
-  ["restore-a-backup/2-choose-a-point-in-time"] = { "point-in-time recovery", "PITR" },
-  ["guide/recover-data"] = { "accidentally deleted data" },
-  ["guide/upgrade"] = { "rolling upgrade" },
-  ["upgrade/go-back-to-the-old-release"] = { "downgrade" },
-  ["deploys/roll-back"] = { "undo a bad deploy" },
+  ["guide/backups"] = { "how do I back up" },
+  ["backups/make-a-backup"] = { "snapshot save", "pg_dump" },
+  ["backups/restore-a-backup"] = { "snapshot restore", "restore from backup" },
+  ["backups/restore-a-point-in-time"] = { "point-in-time recovery", "PITR" },
+  ["backups/recover-deleted-data"] = { "accidentally deleted data" },
+  ["guide/upgrades"] = { "rolling upgrade" },
+  ["upgrades/go-back-to-the-old-release"] = { "downgrade" },
+  ["deploys/roll-back"] = { "undo a bad deploy", "roll-back" }, -- as a frozen error names it,
   ["security/change-or-rotate-the-secret"] = { "rotate the secret" },
   ["timers/retry-or-dismiss-failed-timers-and-jobs"] = { "timer failed" },
   ["workflows/suspended-workflows"] = { "stuck workflow" },
+  ["workflows/change-a-workflow"] = { "change-a-workflow" }, -- as deployed modules name it
   ["sql/changing-the-tables"] = { "ALTER TABLE" },
-  ["import-a-database/from-postgres"] = { "migrate from postgresql" },
-  ["zones/replicas-and-a-tiebreaker"] = { "read replica" },
+  ["data/from-sqlite-or-postgres"] = { "migrate from postgresql" },
+  ["members/replicas-and-a-tiebreaker"] = { "read replica" },
   ["guide/locks"] = { "distributed lock" },
   ["cluster/kubernetes"] = { "k8s", "kubern" },
-  ["http/errors"] = { "503", "too many connections" },
+  ["errors/errors-by-http-status"] = { "503" },
+  ["problems/change_setting"] = { "too many connections" },
 }
 local ODD =
   { "xyzzy", "the", "%[(", "constructor", "__proto__", "é ü", "a.b-c_d", "=", "node node" }
@@ -88,7 +93,7 @@ describe("the search in the guide", function()
   it("is what `moonclave help` shows", function()
     local function help(words) return expect.exit(0, shell.moonclave { "help", words }) end
     assert.matches("^## Replace a node\n", help "replace a dead node")
-    assert.matches("^# Recover after losing a majority\n", help "force new cluster")
+    assert.matches("^## Recover after losing a majority\n", help "force new cluster")
   end)
 end)
 

@@ -241,11 +241,7 @@ function M.topic(name)
   local blocks = guide.blocks(name)
   if not blocks then return nil end
   local lines = {
-    head(
-      "moonclave-" .. name:gsub("^guide/", ""),
-      markdown.plain(table.remove(blocks, 1)),
-      7
-    ),
+    head("moonclave-" .. name:gsub("^guide/", ""), markdown.plain(table.remove(blocks, 1)), 7),
   }
   add_blocks(lines, blocks)
   lines[#lines + 1] = ".SH SEE ALSO\n.BR moonclave (1)"
