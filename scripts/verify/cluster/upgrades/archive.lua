@@ -15,8 +15,9 @@ local function run(release, ...)
   return expect.exit(0, cluster.execute(release.program, { ... }))
 end
 
+-- The output also has a warning if an import was unfinished at that moment.
 local function verify(release, path)
-  return json.decode(run(release, "restore", "--verify", path, "--json"))
+  return json.decode(run(release, "restore", "--verify", path, "--json"):match "{.*}")
 end
 
 local function export(release, backup)
