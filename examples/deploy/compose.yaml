@@ -1,5 +1,5 @@
 # Three nodes on one machine: docker compose -f examples/deploy/compose.yaml up -d
-# They wait for their first app: `moonclave help cluster/docker-compose` has the commands.
+# They wait for their first app: `moonclave help containers/docker-compose` has the commands.
 name: moonclave
 
 x-node: &node

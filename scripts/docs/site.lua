@@ -1,6 +1,6 @@
 -- make site: writes the guide as static web pages, with the renderer that a node uses for /docs.
 -- All links are relative, so the pages work from a disk and under any address.
-local folder = assert(arg[1], "usage: lua5.4 scripts/docs/site.lua FOLDER")
+local folder = assert(arg[1], "usage: make site")
 
 local function read(path)
   local file <close> = assert(io.open(path))

@@ -98,6 +98,7 @@ local LIBRARIES = {
   ["simdjson.h"] = { "replicated/codecs/json_tokens.cpp" },
   ["mpfr.h"] = { "replicated/vm/sandbox/numbers.c" },
   ["cmark-gfm-core-extensions.h"] = { "tools/bindings/cmark.c" },
+  ["cmark-gfm.h"] = { "tools/bindings/cmark.c" },
   ["csv.h"] = { "tools/bindings/cells/csv.c" },
   ["curl/curl.h"] = { "node/worker/http_client.c" },
   ["zlib.h"] = { "node/protocol/http/parser.c" },

@@ -25,6 +25,19 @@ describe("a generated page of the guide", function()
   end
 end)
 
+it("no page of the guide loses text as HTML, or in a cell too many", function()
+  for _, page in ipairs(shell.lines(shell.must "ls src/guide/*.md")) do
+    local text = shell.read(page) .. "\n"
+    assert(not require("moonclave.cmark").html(text):find "raw HTML omitted", page)
+    for rows in text:gsub("```.-```", ""):gsub("\\|", ""):gmatch "\n\n(|.-|)\n\n" do
+      local bars = rows:match("[^\n]*"):gsub("[^|]", "")
+      for row in rows:gmatch "[^\n]+" do
+        assert.equal(bars, (row:gsub("[^|]", "")), page .. ": " .. row)
+      end
+    end
+  end
+end)
+
 it("the Lua fragments in the guide compile", function()
   local count = 0
   for _, page in ipairs(shell.lines(shell.must "ls src/guide/*.md")) do

@@ -56,11 +56,11 @@ local function constants()
   for _, path in ipairs(CONSTANTS) do
     for _, row in ipairs(c_docs.rows(path, "#define [%u_]+ +([^\n]+)")) do
       if row.text then
-        table.insert(rows, { tostring(load("return " .. row[1])()), row.text })
+        table.insert(rows, { row.text, tostring(load("return " .. row[1])()) })
       end
     end
   end
-  return markdown.table({ "Value", "Description" }, rows)
+  return markdown.table({ "Applies to", "Limit" }, rows)
 end
 
 ---@return string

@@ -1,6 +1,6 @@
--- Follows the pages under "Start here" in /guide, up to the backups, in one home folder. Each page
--- begins in a new terminal. A command must print what the page shows, or succeed if the page shows
--- nothing. README.md lists the differences from what a person does.
+-- Follows the pages under "Start here" in /guide, and then backups.md, in one home folder. Each
+-- page begins in a new terminal. A command must print what the page shows, or succeed if the page
+-- shows nothing. README.md lists the differences from what a person does.
 local HOME = os.getenv "HOME"
 package.path = ("/spec/?.lua;~/?.lua;~/?/init.lua;"):gsub(
   "~",
@@ -183,8 +183,7 @@ cluster.run(function()
   local list = shell.read("/guide/README.md"):match "\n## Start here\n(.-)\n## "
   for path, topic in list:gmatch "%]%((([%l-]+)%.md)%)" do
     follow(path, topic)
-    if topic == "backups" then return end
   end
-  error '"Start here" does not lead to backups.md'
+  follow("backups.md", "backups")
 end)
 print(count .. " commands did what the pages show")

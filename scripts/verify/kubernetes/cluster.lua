@@ -165,7 +165,7 @@ end
 
 -- ---- beginning and end ----
 
--- Follows cluster.md, in a new namespace that enforces the strictest security level for pods.
+-- Follows containers.md, in a new namespace that enforces the strictest security level for pods.
 function M.install(namespace)
   local self = setmetatable({ namespace = namespace }, M)
   self:kubectl("create namespace %s", namespace)

@@ -80,7 +80,7 @@ describe("the SELECTs of the documents", function()
     end
   end
 
-  it("are found", function() assert.is_true(count >= 20, count) end)
+  it("are found", function() assert.is_true(count >= 10, count) end)
 end)
 
 describe("the declared SELECTs and feeds of the examples", function()

@@ -10,6 +10,7 @@
 
 #include <assert.h>
 #include <cmark-gfm-core-extensions.h>
+#include <cmark-gfm.h>
 #include <stdlib.h>
 
 /* A node makes pages on several threads, and registering is not thread-safe. */

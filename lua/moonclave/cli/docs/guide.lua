@@ -56,6 +56,15 @@ function M.blocks(path)
   end
 end
 
+-- Returns the names of the sections of a topic, as "TOPIC/ANCHOR".
+function M.sections(name)
+  local names = {}
+  for _, block in ipairs(M.blocks(name) or {}) do
+    if (block.level or 1) > 1 then names[#names + 1] = name .. "/" .. block.anchor end
+  end
+  return names
+end
+
 -- Returns the reference's entries for a name, such as "expire", "ctx.after" or just "after"; or nil
 -- if there is none.
 function M.entries(name)

@@ -36,7 +36,6 @@ local function inline(node, colours)
     code = function(text) return colours and paint(colours, 36, text) or "`" .. text .. "`" end,
     strong = function(text) return paint(colours, 1, text) end,
     link = M.link,
-    image = M.link,
   })
 end
 

@@ -27,9 +27,9 @@ local function arguments() return require "moonclave.cli.repl.arguments" end
 local function topics_of(app, prefix)
   local guide = require "moonclave.cli.docs.guide"
   local names, page = { "repl" }, prefix:match "^(.*)/"
-  for _, block in ipairs(guide.blocks(page or "lua-api") or {}) do
-    if page and block.anchor then names[#names + 1] = page .. "/" .. block.anchor end
-    if not page and block.level == 3 then names[#names + 1] = block[1].text end
+  if page then collections.append(names, guide.sections(page)) end
+  for _, block in ipairs(not page and guide.blocks "lua-api" or {}) do
+    if block.level == 3 then names[#names + 1] = block[1].text end
   end
 
   collections.append(names, collections.pluck(help.functions, 1))

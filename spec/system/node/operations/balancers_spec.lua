@@ -6,7 +6,7 @@ local depth = require "support.depth"
 local shell = require "support.shell"
 
 local UNPACKED = shell.here .. "/build/unpacked"
-local PAGE = shell.read "src/guide/cluster.md"
+local PAGE = shell.read "src/guide/containers.md"
 local FILES = { haproxy = "examples/deploy/haproxy.cfg", nginx = "examples/deploy/nginx.conf" }
 
 local FSM = [[

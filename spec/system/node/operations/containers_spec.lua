@@ -96,7 +96,7 @@ local function survives(nodes, make_secret, typed)
   end
   local function type_command(start)
     cluster.eventually(start, function()
-      local code, text = reader.command("cluster", start, here)
+      local code, text = reader.command("containers", start, here)
       return code == 0, text
     end)
   end

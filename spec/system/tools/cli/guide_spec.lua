@@ -68,6 +68,7 @@ describe("moonclave help", function()
       expect.exit(2, shell.run("'%s' help tutorail", shell.program)),
       "did you mean tutorial?"
     )
+    has(expect.exit(2, shell.run("'%s' help http/nothing", shell.program)), "http/errors, ")
     for _, words in ipairs { "'%[('", "http/nothing", "guide/../README", "''", "--man 503" } do
       has(
         expect.exit(2, shell.run("'%s' help %s", shell.program, words)),
@@ -92,7 +93,7 @@ describe("moonclave help", function()
       ["crypto.sha1"] = "crypto.sha1(text)",
       verifier = "jwt.verifier(options)",
       ["no-open"] = "help dev\n",
-      kill = "Kill a node",
+      kill = "and kill a node",
     } do
       has(help(words), wanted)
     end
@@ -115,7 +116,6 @@ describe("a node", function()
     return (
       html
         :gsub("<small>.-</small>", "")
-        :gsub('<img [^>]*alt="(.-)" />', "%1")
         :gsub("(<%w+) [^>]*", "%1")
         :gsub("</?[abp]>", "")
         :gsub("</?t[hb]%l+>", "")
@@ -147,7 +147,7 @@ describe("a node", function()
     end
     for _, name in ipairs { "", table.unpack(TOPICS) } do
       for page, id in
-        pages[name]:gsub('<img src="', ' href="'):gmatch ' href="([^":#]*)#?([^":]*)"'
+        pages[name]:gmatch ' href="([^":#]*)#?([^":]*)"'
       do
         local target = pages[page == "" and name or page]
         assert(

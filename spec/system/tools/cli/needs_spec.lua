@@ -191,6 +191,15 @@ describe("the check of the dependencies", function()
     assert.matches(" -llua ", options, 1, true)
   end)
 
+  it("passes over a library of another Lua, and adds no folder of the system", function()
+    shell.must("cd %s && echo 'int x;' >x.c && cc -c x.c && ar rcs liblua.a x.o", folder)
+    local without = hiding "lua*.pc"
+    local options = shell.must("%s LUA_LIBDIR=%s scripts/needs --lua-libs", without, folder)
+    assert.not_matches(" -llua ", options, 1, true)
+    options = shell.must("%s LUA_LIBDIR=/usr/lib scripts/needs --ldflags", without)
+    assert.not_matches("-L/usr/lib ", options, 1, true)
+  end)
+
   it("accepts a Lua without a file for pkg-config, with which a program then links", function()
     local headers = shell.must("scripts/needs --cflags"):match "%-I(%S*lua%S*)"
       or "/usr/include"

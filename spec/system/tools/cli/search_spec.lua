@@ -57,7 +57,7 @@ local WANTED = {
   ["data/from-sqlite-or-postgres"] = { "migrate from postgresql" },
   ["members/replicas-and-a-tiebreaker"] = { "read replica" },
   ["guide/locks"] = { "distributed lock" },
-  ["cluster/kubernetes"] = { "k8s", "kubern" },
+  ["containers/kubernetes"] = { "k8s", "kubern" },
   ["errors/errors-by-http-status"] = { "503" },
   ["problems/change_setting"] = { "too many connections" },
 }
@@ -248,10 +248,10 @@ describe("the guide in Chromium #extra", function()
   end)
 
   cluster.it("searches the pages of `make site` without a server", function()
-    shell.must("env -u MAKEFLAGS make -s site BUILD=%s", shell.quote(c.folder))
+    shell.must("mkdir %s/site && lua5.4 scripts/docs/site.lua %s/site", c.folder, c.folder)
     open("file://" .. c.folder .. "/site/404.html")
     search_for "force new cluster"
     page:click "#_results a"
-    page:sees("h1", "^Recover after losing a majority$")
+    page:sees(":target", "^Recover after losing a majority$")
   end)
 end)

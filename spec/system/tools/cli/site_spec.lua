@@ -9,7 +9,9 @@ describe("make site", function()
   lazy_setup(function()
     build = cluster.folder()
     site = build .. "/site/"
-    shell.must("env -u MAKEFLAGS make -s site BUILD=%s", shell.quote(build))
+    local make = "env -u MAKEFLAGS make -s site BUILD=%s SITE=%s -o %s/lua/moonclave/cmark.so"
+    local built = shell.program:match "^(.*)/"
+    shell.must(make, built, shell.quote(site), built)
   end)
   lazy_teardown(function() shell.remove(build) end)
 

@@ -104,6 +104,8 @@ This command can also print manual pages and completion scripts, in case they ar
     local meant = nearest(words, commands.names())
       or nearest(words, { "settings", table.unpack(help.topic_names()) })
     local group = options[2] and (commands.load(options[1]) or {}).subcommands and options[1]
+    local page = guide.has_topic(words:match "^(.-)/") and words:match "^(.-)/"
+    if page then meant = "one of " .. table.concat(guide.sections(page), ", ") end
     -- Match only the second word, because the group's name would make all its commands look
     -- similar.
     if group then meant = commands.suggest(options[2], group) end
