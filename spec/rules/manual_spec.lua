@@ -1,5 +1,5 @@
 -- The guide stays short enough to read, and its generated pages agree with the program.
-local generated = require "scripts.docs.generated"
+local generated = require "scripts.docs.support.generated"
 local shell = require "support.shell"
 
 local WORDS_MAX, PAGES_MAX = 55000, 32

@@ -1,6 +1,6 @@
 -- The page on alerts, from the rules that `moonclave monitor alerts` prints.
 local alerts = require "moonclave.node.monitor.alerts"
-local markdown = require "scripts.docs.markdown"
+local markdown = require "scripts.docs.support.markdown"
 
 local INTRODUCTION = [[
 This page is generated from the rules that `moonclave monitor alerts` prints

@@ -1,6 +1,6 @@
 -- The page on the HTTP routes and admin actions, from the comments in the server's tables.
 local c_docs = require "support.source.c_docs"
-local markdown = require "scripts.docs.markdown"
+local markdown = require "scripts.docs.support.markdown"
 
 local INTRODUCTION = [[
 # HTTP endpoints

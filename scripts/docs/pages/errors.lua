@@ -1,6 +1,6 @@
 -- The page on the error codes, from ERROR_TABLE.
 local c_docs = require "support.source.c_docs"
-local markdown = require "scripts.docs.markdown"
+local markdown = require "scripts.docs.support.markdown"
 
 local INTRODUCTION = [[
 # Error codes

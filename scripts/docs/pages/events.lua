@@ -1,5 +1,5 @@
 -- The page on events, from the table in src/node/host/event.h.
-local markdown = require "scripts.docs.markdown"
+local markdown = require "scripts.docs.support.markdown"
 local shell = require "support.shell"
 
 local INTRODUCTION = [[

@@ -1,6 +1,6 @@
 -- The page on the limits, from LIMITS_TABLE and from constants that have a comment for the guide.
 local c_docs = require "support.source.c_docs"
-local markdown = require "scripts.docs.markdown"
+local markdown = require "scripts.docs.support.markdown"
 
 local INTRODUCTION = [[
 # Limits

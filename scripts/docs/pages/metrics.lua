@@ -1,7 +1,7 @@
 -- The page on metrics, from the table that a node serves them from.
 ---@type table[]
 local groups = require "moonclave.node.monitor.metrics"
-local markdown = require "scripts.docs.markdown"
+local markdown = require "scripts.docs.support.markdown"
 
 local INTRODUCTION = [[
 This page is generated from the metrics that each node serves at `GET /metrics`, in the text format

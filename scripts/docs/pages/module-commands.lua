@@ -3,7 +3,7 @@
 -- it, and the annotated class `MODULE.NAME`, if there is one, describes its arguments.
 local collections = require "moonclave.base.collections"
 local fsm = require "support.units.fsm"
-local markdown = require "scripts.docs.markdown"
+local markdown = require "scripts.docs.support.markdown"
 local reference = require "moonclave.cli.docs.reference"
 local shell = require "support.shell"
 

@@ -1,6 +1,6 @@
 -- The page on health problems, from the table of remedies.
 local collections = require "moonclave.base.collections"
-local markdown = require "scripts.docs.markdown"
+local markdown = require "scripts.docs.support.markdown"
 local remedies = require "moonclave.node.monitor.remedies"
 
 local INTRODUCTION = [[

@@ -1,6 +1,6 @@
 -- The page on the settings, with the sections and descriptions of `moonclave help settings`.
 local c_docs = require "support.source.c_docs"
-local markdown = require "scripts.docs.markdown"
+local markdown = require "scripts.docs.support.markdown"
 local program = require "moonclave.program"
 local settings = require "moonclave.cli.command.help.settings"
 

@@ -1,6 +1,6 @@
 -- The page on the test kit, from the annotations of `moonclave.sim` and its cluster.
 local collections = require "moonclave.base.collections"
-local markdown = require "scripts.docs.markdown"
+local markdown = require "scripts.docs.support.markdown"
 local reference = require "moonclave.cli.docs.reference"
 local shell = require "support.shell"
 

@@ -146,9 +146,7 @@ describe("a node", function()
       end
     end
     for _, name in ipairs { "", table.unpack(TOPICS) } do
-      for page, id in
-        pages[name]:gmatch ' href="([^":#]*)#?([^":]*)"'
-      do
+      for page, id in pages[name]:gmatch ' href="([^":#]*)#?([^":]*)"' do
         local target = pages[page == "" and name or page]
         assert(
           id == "" or target:find(' id="' .. id .. '"', 1, true),

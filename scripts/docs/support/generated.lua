@@ -1,5 +1,5 @@
--- The generated pages of the guide. The file pages/NAME.lua returns a function that makes the text
--- of src/guide/NAME.md from the program's own tables or annotations. `make reference` writes them.
+-- The generated pages of the guide. The file ../pages/NAME.lua returns a function that makes the
+-- text of src/guide/NAME.md from the program's tables or annotations. `make reference` writes them.
 local shell = require "support.shell"
 
 local M = {}
