@@ -37,8 +37,10 @@ end
 
 -- Returns the list of the guide's topics with their titles, at most `width` columns wide.
 function M.topics(width)
-  local lines =
-    { ("The guide: `%s help TOPIC` shows a topic, and other words search it."):format(arg[0]) }
+  local head = "The guide: `%s help TOPIC` shows a topic, TOPIC/SECTION a section, and other words "
+    .. "search it. The first four pages have all that you need for a service with SQL tables, "
+    .. "routes, a workflow and backups. The others are for looking things up."
+  local lines = { text.entry("", head:format(arg[0]), width) }
   local names, part = M.topic_names(), nil
   for i, topic in ipairs(guide.topics()) do
     if topic.part ~= part then
