@@ -13,6 +13,7 @@ finding with its file, its line and advice. These are the kinds of findings:
   not there     a global that does not exist, such as io in a state machine or json in api.lua
   global        an assignment to a global in the state machine, or in a handler or task of api.lua
   argument      an argument that a function such as ctx.sql.delete or http.request does not take
+  call          an `assert` or a second variable for the error of a function that raises its errors
   option        something that is ignored, such as `references` in the type of an argument
   unused        a declared argument that neither its SELECT nor the check of that query uses
   time          a time in microseconds for ctx.at or expire, which take milliseconds
