@@ -297,7 +297,7 @@ describe("scripts/deps", function()
     function()
       local folder = shell.folder()
       local stubs = folder.path
-      for _, tool in ipairs { "sh", "cat", "grep", "mktemp", "rm", "id", "dirname" } do
+      for tool in ("sh cat cut grep sed mktemp rm id dirname"):gmatch "%S+" do
         shell.must("ln -s \"$(command -v %s)\" '%s/%s'", tool, stubs, tool)
       end
       local function stub(name, text)

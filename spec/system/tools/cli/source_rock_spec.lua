@@ -1,4 +1,4 @@
--- The source files of a release lead LuaRocks to the source. scripts/package/release also builds it.
+-- The source files of a release lead LuaRocks to the source. The release script also builds it.
 local shell = require "support.shell"
 local uv = require "luv"
 

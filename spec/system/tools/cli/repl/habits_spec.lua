@@ -113,7 +113,7 @@ describe("the tools", function()
       tab("? boo", "? book")
       c:kill "n1"
       screen:expect "respond[s]?>$"
-      tab('help "tutori', 'help "tutorial')
+      tab('help "tutori', 'help "tutorial"')
       tab("\\help ctx.aft", "\\help ctx.after")
       tab("? http/json-e", "? http/json-encoding")
       tab('restore "my', 'restore "my backup"')
