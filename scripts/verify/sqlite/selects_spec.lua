@@ -68,7 +68,8 @@ end)
 
 describe("the SELECTs of the documents", function()
   local count = 0
-  for _, page in ipairs(shell.lines(shell.must "ls README.md src/guide/*.md examples/*/*.md")) do
+  local pages = "README.md src/guide/*.md examples/*/*.md scripts/verify/sqlite/selects.md"
+  for _, page in ipairs(shell.lines(shell.must("ls %s", pages))) do
     for _, statement in ipairs(statements_of(page)) do
       count = count + 1
       it(("run, in %s: %s"):format(page, (statement:gsub("%s+", " "))), function()
@@ -80,7 +81,7 @@ describe("the SELECTs of the documents", function()
     end
   end
 
-  it("are found", function() assert.is_true(count >= 10, count) end)
+  it("are found", function() assert.is_true(count >= 20, count) end)
 end)
 
 describe("the declared SELECTs and feeds of the examples", function()
