@@ -1,10 +1,11 @@
 -- `make bench`: what a request costs the leader and a follower, and what clients get, beside Redis,
--- Tarantool, etcd and Postgres. README.md describes the conditions.
+-- Tarantool, etcd, dqlite and Postgres. README.md describes the conditions.
 local accounts = require "scripts.bench.support.accounts"
 local callgrind = require "support.measure.callgrind"
 local cluster = require "support.cluster"
 local connect = require "scripts.bench.support.batches"
 local datasets = require "scripts.bench.support.datasets"
+local dqlite = require "scripts.bench.support.dqlite"
 local kit = require "scripts.bench.support.kit"
 local pgbench = require "scripts.bench.support.pgbench"
 local renewals = require "scripts.bench.support.renewals"
@@ -18,7 +19,7 @@ local options = kit.options {
   { "scale", 10, "the scale of the section pgbench" },
   { "branches", 100, "the scale of the section accounts" },
   { "rows", 500000, "the rows of the section import" },
-  { "without", "", "leave these out: redis,tarantool,etcd,postgres" },
+  { "without", "", "leave these out: redis,tarantool,etcd,dqlite,postgres" },
 }
 options.leader = true -- Redis, Tarantool and Postgres accept writes nowhere else
 
@@ -30,6 +31,7 @@ local TITLES = {
   redis = VALKEY and "Valkey" or "Redis",
   tarantool = "Tarantool",
   etcd = "etcd",
+  dqlite = "dqlite",
   postgres = "Postgres",
 }
 local absent, tables, measured = {}, {}, {}
@@ -230,9 +232,12 @@ end
 
 -- ---- what clients get ----
 
-local function new_rates(caption)
+local function new_rates(caption, clients)
   return new_table(
-    ("%s: %d clients at the leader, each with one request in flight."):format(caption, CLIENTS),
+    ("%s: %s with one request in flight."):format(
+      caption,
+      clients or CLIENTS .. " clients at the leader, each"
+    ),
     {
       "",
       "TLS",
@@ -304,6 +309,23 @@ local function rates()
       measured.plain_puts = written
     end
   end
+end
+
+-- dqlite's benchmark begins with new nodes, so Moonclave's rounds do too.
+local function one_writer()
+  local subjects, seconds = {}, math.ceil(5 * options.seconds)
+  for i, name in ipairs(present "moonclave,dqlite") do
+    subjects[i] = { name = name, title = TITLES[name] }
+  end
+  measured.one_writer = kit.alternate(subjects, function(subject)
+    if subject.name == "dqlite" then return dqlite.measure(256, seconds) end
+
+    local c <close> = new("moonclave", false)
+    c:start()
+    return kit.measure(c, { clients = 1, keys = 1000000, size = 256, seconds = seconds })
+  end)
+  local rows = new_rates("Puts of 256 bytes to random keys", "one client at the leader,")
+  add_rates(rows, false, subjects, measured.one_writer)
 end
 
 local function transactions()
@@ -478,8 +500,9 @@ local function versions()
     etcd = { "etcd" },
     postgres = { (pgbench.programs or "") .. "postgres" },
   }
-  for _, name in ipairs(present "redis,tarantool,etcd,postgres") do
-    local version = systems.version(table.unpack(programs[name]))
+  for _, name in ipairs(present "redis,tarantool,etcd,dqlite,postgres") do
+    local version = name == "dqlite" and dqlite.version()
+      or programs[name] and systems.version(table.unpack(programs[name]))
     if version then
       list[#list + 1] = TITLES[name] .. " " .. version
       titles[name] = list[#list]:gsub("%.%d+$", "")
@@ -493,6 +516,7 @@ kit.main({
   { "time", time },
   { "loops", loops },
   { "rates", rates },
+  { "writer", one_writer },
   { "pgbench", transactions },
   { "accounts", sql_transactions },
   { "import", import },

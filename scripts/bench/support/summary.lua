@@ -1,7 +1,7 @@
--- Prints a summary of the results of peers.lua. The project's README shows five of its rows.
+-- Prints a summary of the results of peers.lua. The project's README shows six of its rows.
 local kit = require "scripts.bench.support.kit"
 
-local PEERS = { "etcd", "tarantool", "script", "redis", "postgres" }
+local PEERS = { "etcd", "tarantool", "script", "redis", "dqlite", "postgres" }
 local WRITES = { script = " with an equivalent script", redis = " with `SET`" }
 
 -- Noise makes more than three significant digits meaningless.
@@ -34,6 +34,7 @@ return function(measured, titles, sizes)
   local local_reads = { redis = ", which asks no other node" }
   add("Writes of 256 bytes per second", measured.puts, "rate", "", WRITES)
   add("Writes per second, without TLS", measured.plain_puts, "rate", "", WRITES)
+  add("Writes per second of one client, without TLS", measured.one_writer, "rate", "", {})
   add("CPU time of the leader per write", measured.puts, "leader_us", " µs", WRITES)
   add("Linearizable reads per second", measured.gets, "rate", "", local_reads)
   add(pgbench:format(sizes.scale, "memory"), measured.pgbench, "rate", "", {})
