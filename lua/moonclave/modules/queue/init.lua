@@ -172,6 +172,7 @@ return function(name, given)
   local work = copy(M.declare.work.arguments)
   work.actions.items = { type = "string", one_of = { ACTION } }
   M.declare.work = { access = limits.action and "internal", arguments = work }
+  M.declare.take = { access = limits.action and "operate", arguments = DECLARE.take.arguments }
   M.declare.ready = { arguments = { actions = work.actions } }
 
   function M.on_deploy(state, ctx) calls.apply_limits(world(state, ctx)) end

@@ -147,7 +147,7 @@ function M.mount(module, world_of, on_end)
   -- `key`, `token`, `code` and `message` for each answer that was not accepted.
   --
   -- Workflows and queues both have `work` and `ready`, but `work` is internal in a queue that has
-  -- the option `action`.
+  -- the option `action`. The rule `"flows.*"` does not open `flows.work`.
   function module.commands.work(state, command, ctx)
     local world = world_of(state, ctx)
     local endings, rejected = calls.answer_all(world, command.answers or {}, command.lease_ms)

@@ -164,6 +164,39 @@ describe("the command that a module's on_end names", function()
   end
 end)
 
+describe("the rule for a whole module", function()
+  it("lets no client set a schedule, or do the work of an action", function()
+    local folder <close> = shell.folder()
+    shell.write_files(folder.path, {
+      ["fsm.lua"] = [[local fsm = require "moonclave.fsm" { version = 1 }
+        fsm.use("cron", require "moonclave.scheduler", { commands = { "flows.start" } })
+        fsm.use("flows", require "moonclave.workflows")
+        fsm.use("named", require "moonclave.workflows")
+        fsm.use("jobs", require "moonclave.queue")
+        fsm.use("mails", require "moonclave.queue", { action = "send" })
+        return fsm]],
+      ["api.lua"] = [[return { actions = { send = function() end }, access = {
+        ["cron.*"] = "write", ["flows.*"] = "write", ["named.work"] = "write",
+        ["jobs.*"] = "write", ["mails.*"] = "write" } }]],
+    })
+    local c <close> = sim.cluster { app = folder.path, nodes = 1, secret = true }
+    for name, is_closed in pairs {
+      ["cron.set"] = true,
+      ["flows.work"] = true,
+      ["mails.take"] = true,
+      ["flows.start"] = false,
+      ["named.work"] = false,
+      ["jobs.work"] = false,
+      ["jobs.take"] = false,
+    } do
+      for role, is_forbidden in pairs { write = is_closed, operate = false } do
+        local request = { path = "/v1/command/" .. name, json = {}, token = c:token(role) }
+        assert.equal(is_forbidden, c:request(request).status == 403, name)
+      end
+    end
+  end)
+end)
+
 describe("declared access", function()
   local folder
   before_each(function() folder = shell.folder() end)
