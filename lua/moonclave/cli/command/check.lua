@@ -43,6 +43,7 @@ finding with its file, its line and advice. These are the kinds of findings:
                 that always has the keys 1 to n
   undeclared    a command that is open to the public or to users, and declares no arguments
   access        a command that timers or workflows use, and that declares no access
+  alias         a second name for a restricted command or query that declares no access
   too large     an app that exceeds entry_bytes_max, which --config can set
   body          a route that allows a larger body than entry_bytes_max or http_body_bytes_max
   diverges      machines that disagree

@@ -1,6 +1,9 @@
 -- Access rules that name callers: their errors, how they combine and widen, and a cluster that
 -- enforces them. system/node/security/rules_spec.lua tries every caller on every entry point.
 local access = require "moonclave.worker.access"
+local aliases = require "moonclave.cli.check.aliases"
+local fsmcore = require "moonclave.fsmcore"
+local gate = require "moonclave.cli.check.gate"
 local shell = require "support.shell"
 local shown = require "moonclave.cli.check.access"
 local sim = require "moonclave.sim"
@@ -193,6 +196,44 @@ describe("the rule for a whole module", function()
         local request = { path = "/v1/command/" .. name, json = {}, token = c:token(role) }
         assert.equal(is_forbidden, c:request(request).status == 403, name)
       end
+    end
+  end)
+end)
+
+describe("a second name for a function", function()
+  local function objections(code)
+    local source = [[local fsm = require "moonclave.fsm" { version = 1 }
+      function fsm.commands.a() end
+      function fsm.queries.q() end
+      fsm.commands.b, fsm.queries.r = fsm.commands.a, fsm.queries.q
+      %s
+      return fsm]]
+    local bundle = fsmcore.bundle { ["fsm.lua"] = source:format(code) }
+    local app = gate.load { bundle = bundle }
+    local finding = aliases(app.files, app.machine:names())[1]
+    return finding and gate.stops(finding) and gate.text_of(finding) or ""
+  end
+
+  it("stops a deploy if only the first name is restricted", function()
+    for code, message in pairs {
+      ['fsm.declare.a = { access = "internal" }'] = "`b` is another name for `a`",
+      ['fsm.declare.a = { access = { callers = { "x" } } }'] = "fsm.lua:4: `b` is another name",
+      ['fsm.declare.a, fsm.declare.b = { access = "admin" }, {}'] = "`b` is another name",
+      ['fsm.declare.q = { access = "write" }'] = "`r` is another name for `q`",
+      ['fsm.use("m", require "moonclave.leases", { on_end = "a" })'] = "`b` is another name",
+    } do
+      assert.matches(message, objections(code))
+    end
+  end)
+
+  it("may have any declared access, and needs none beside an open name", function()
+    for _, code in ipairs {
+      "",
+      'fsm.declare.a = { access = "internal" } fsm.declare.b = fsm.declare.a',
+      'fsm.declare.a, fsm.declare.b = { access = "internal" }, { access = "write" }',
+      'fsm.declare.a, fsm.declare.q = { access = "write" }, { access = "public" }',
+    } do
+      assert.equal("", objections(code))
     end
   end)
 end)
