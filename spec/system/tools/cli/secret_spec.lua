@@ -44,6 +44,7 @@ describe("secrets on the command line", function()
       ["--name x"] = "--secret-file is missing",
       ["--name x --role root --secret-file cluster.secret"] = "must be read or write or operate or admin",
       ["--name a.b --secret-file cluster.secret"] = "a name is 1 to 64 letters, digits, - and _",
+      ["--name operator --secret-file cluster.secret"] = "choose another name",
       ["--name x --secret-file none"] = "cannot read the secret file none: "
         .. "No such file or directory",
     } do
