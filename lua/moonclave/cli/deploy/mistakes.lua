@@ -6,6 +6,7 @@ local doubled_timers = require "moonclave.cli.check.doubled_timers"
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
 local lost_expiries = require "moonclave.cli.deploy.lost_expiries"
+local names = require "moonclave.base.names"
 local new_fields = require "moonclave.cli.deploy.new_fields"
 local new_steps = require "moonclave.cli.deploy.new_steps"
 local source = require "moonclave.cli.check.source"
@@ -34,6 +35,26 @@ local function texts_of(findings)
   return texts, shared
 end
 
+-- Matches the SELECT of a feed (../../modules/fsm.lua), and captures the name of its table.
+local FEED_TABLE = 'FROM "([^"]+)" WHERE %(_index, _number%) > %(:index, :number%)'
+local FEED_MOVED = "the feed `%s` would read the table %s instead of %s, so its readers would skip "
+  .. "the rows that are older than their cursors: give the feed another name"
+
+-- A cursor does not record its table. A new or renamed table has no rows that it would skip.
+---@param deploy moonclave.cli.deploy.change
+---@return string[]
+local function moved_feeds(deploy)
+  local old, new, texts = deploy.old:sql() or {}, deploy.new:sql() or {}, {}
+  for _, name in ipairs(names.of(new.queries or {})) do
+    local from = ((old.queries or {})[name] or ""):match(FEED_TABLE)
+    local to = new.queries[name]:match(FEED_TABLE)
+    if from and to and from ~= to and old.tables[to] then
+      texts[#texts + 1] = FEED_MOVED:format(name, to, from)
+    end
+  end
+  return texts
+end
+
 ---Compares the migrations of two bundles, which needs no state.
 ---@param running string
 ---@param bundle string
@@ -55,7 +76,9 @@ function M.in_deploy(deploy)
   collections.append(findings, lost_expiries.find(deploy))
   -- Each such deploy adds a timer, so it does not help that the running version has done the same.
   collections.append(findings, doubled_timers.in_deploy(deploy))
-  return texts_of(findings)
+  local objections, warnings = texts_of(findings)
+  collections.append(deploy.is_rollback and warnings or objections, moved_feeds(deploy))
+  return objections, warnings
 end
 
 ---Examines the substitute of `restore --app`, which has been deployed over itself.

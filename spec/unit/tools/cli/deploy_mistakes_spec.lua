@@ -459,3 +459,22 @@ describe("a deploy that sets timers", function()
     2
   )
 end)
+
+describe("a deploy with a feed", function()
+  local function feed(name, source, more)
+    return ([[for _, name in ipairs { "a", "b", %s } do
+        fsm.sql.tables[name] = { columns = { id = "integer" }, key = { "id" } }
+      end
+      fsm.feed(%q, { table = %q })]]):format(more or "", name, source)
+  end
+
+  stops(
+    "a change to another table, whose older rows the readers would skip",
+    "the feed `news` would read the table b instead of a",
+    feed("news", "a"),
+    feed("news", "b")
+  )
+  accepts("the same table", feed("news", "a"), feed("news", "a"))
+  accepts("another table under another name", feed("news", "a"), feed("events", "b"))
+  accepts("a change to a new table", feed("news", "a"), feed("news", "c", '"c"'))
+end)
