@@ -969,6 +969,7 @@ return function(app)
     local function error_kind(err) return failures.kind_of(err, expected) end
     local function is_expected(err) return select(2, error_kind(err)) == true end
     local function owner_of(name) return host.owners[name] end
+    local function options_of(name) return mounts[name] and mounts[name].options end
 
     for _, mount in ipairs(mounts) do
       check_level(mount, level)
@@ -977,6 +978,7 @@ return function(app)
       mount.ctx = context_of(mount, calls, module_context(mount.name))
       mount.ctx.error_kind, mount.ctx.is_expected = error_kind, is_expected
       mount.ctx._attempt, mount.ctx._owner_of = attempt, owner_of
+      mount.ctx._options_of = options_of
       add_module(app, mount, assembly, host.owners)
       for own, check in pairs(mount.module.checks or {}) do
         host.checks[mount.name .. "." .. own] = check

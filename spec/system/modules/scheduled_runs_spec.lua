@@ -389,3 +389,29 @@ describe("a cron line of another scheduler", function()
     )
   end
 end)
+
+describe("a scheduled workflow whose module has a short keep_ms", function()
+  local BRIEF = [[
+    local brief = fsm.use("brief", require "moonclave.workflows", { keep_ms = 4000 })
+    fsm.use("cron2", require "moonclave.scheduler", { commands = { "brief.start" } })
+    function brief.define.late(flow, input)
+      flow:sleep(input.sleep_ms)
+      error { code = "declined" }
+    end]]
+
+  it("counts as a failed run, however long it has taken", function()
+    start(scheduled.bundle(nil, BRIEF))
+    for i = 1, 5 do
+      local arguments = { name = "late", input = { sleep_ms = 200000 + i * 4000 } }
+      app:must(
+        "cron2.set",
+        { name = "s" .. i, cron = "@hourly", command = "brief.start", arguments = arguments }
+      )
+    end
+    app:pass(HOUR)
+    for _ = 1, 300 do
+      app:pass(1000)
+    end
+    assert.equal(5, #app:query("$failures", { kind = "cron2" }).items)
+  end)
+end)

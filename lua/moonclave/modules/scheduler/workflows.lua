@@ -22,6 +22,15 @@ function M.module_of(command, ctx)
   return is_workflows and module or nil
 end
 
+---Returns the longest pause between two checks, during which a workflow cannot end and expire.
+---@param module string
+---@param ctx table
+---@return integer
+local function check_pause_max_ms(module, ctx)
+  local keep_ms = (ctx._options_of(module) or {}).keep_ms or math.maxinteger
+  return math.max(math.min(keep_ms // 2, CHECK_PAUSE_MAX_MS), PAUSE_MIN_MS)
+end
+
 local function is_map(value) return value == nil or type(value) == "table" and value[1] == nil end
 
 ---Returns why the arguments of a schedule cannot be completed for each run, or nil.
@@ -83,7 +92,7 @@ function M.check(run, ctx)
   local is_found, outcome = find_outcome(workflow, ctx)
   if not is_found then return nil end
   if not outcome then
-    ctx.after(pause_for(workflow, ctx, CHECK_PAUSE_MAX_MS), "check", run)
+    ctx.after(pause_for(workflow, ctx, check_pause_max_ms(workflow.module, ctx)), "check", run)
   elseif outcome.status == "failed" and not ctx.is_expected(outcome.error) then
     return ("the workflow %s has failed: %s"):format(workflow.id, outcome.error.code)
   elseif outcome.status == "cancelled" and not ctx.is_expected(outcome.error) then
