@@ -14,7 +14,7 @@ local FEED_BYTES = 32768 -- The rows of such a piece are one message to the pare
 ---@param sink ImportSink
 local function check_titles(header, new_reader, sink)
   for _, title in ipairs(header.doubtful_titles) do
-    if new_reader(title.line):feed(title.text) ~= "" then
+    if title.is_row or new_reader(title.line):feed(title.text) ~= "" then
       local why = "this looks like a row, but the header is in line %d: move it below the header, "
         .. "or remove it"
       sink.reject(title.line, why:format(header.line))

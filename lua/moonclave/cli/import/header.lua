@@ -16,8 +16,9 @@ local quote = require "moonclave.base.printer".quote
 ---@field count integer the number of those columns
 ---@field fields (string|false)[] as for moonclave.csvrows.reader
 ---@field absent string[] the columns that get no values from the file
----@field doubtful_titles { line: integer, text: string }[] the lines above it that may be rows,
----  each with the text from there up to the header
+---@field doubtful_titles { line: integer, text: string, is_row: boolean }[] the lines above it
+---  that may be rows, each with the text from there up to the header. With `is_row`, a line
+---  counts as a row even if its cells are invalid.
 
 local M = {}
 
@@ -204,15 +205,24 @@ function M.find(text, is_whole, declared, options, reject)
   local why = assign_fields(header, declared, options)
   if why then reject(header.line, why) end
 
-  -- A title has one cell. So has a row of one column, which would be right above the header.
+  -- A title fills one cell, or is narrower than the header. A row of one column would be right
+  -- above the header. A column of strings accepts any title, so its validity proves nothing.
+  local begins_with_string = false
+  for _, column in ipairs(declared.columns) do
+    if column.name == header.fields[1] then begins_with_string = column.type == "string" end
+  end
   header.doubtful_titles = {}
   for line = named and 2 or 1, header.line - 1 do
     local rest, filled = text:sub(starts[line], starts[header.line] - 1), 0
-    for _, cell in ipairs((csvrows.split(rest, 1, header.separator))) do
+    local cells = csvrows.split(rest, 1, header.separator)
+    for _, cell in ipairs(cells) do
       filled = filled + (trimmed(cell) ~= "" and 1 or 0)
     end
-    if filled >= 2 or header.count == 1 and line == header.line - 1 then
-      table.insert(header.doubtful_titles, { line = line, text = rest })
+    local is_filled = filled >= 2
+      or filled == 1 and header.count == 1 and line == header.line - 1
+    if is_filled or filled == 1 and not begins_with_string then
+      local is_row = is_filled and #cells >= #header.cells
+      table.insert(header.doubtful_titles, { line = line, text = rest, is_row = is_row })
     end
   end
   return header

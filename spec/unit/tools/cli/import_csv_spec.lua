@@ -402,6 +402,15 @@ describe("the rows of a CSV file", function()
     assert.equal(1, #read("sep=;\nword\nz\n", words))
   end)
 
+  it("are not skipped as titles if they are invalid, or have only a key", function()
+    assert_rejected("1: this looks like a row", "1x,Ann\nid,name\n2,Bo\n")
+    assert_rejected("2: this looks like a row", "Staff\n1,Lee, Ann\nid,name\n2,Bo\n")
+    assert_rejected("1: this looks like a row", "1x\nid\n2\n", { table = "kinds" })
+    assert_rejected("1: this looks like a row", "1,\nid,string\n2,b\n", { table = "kinds" })
+    assert.equal(1, #read "Source,Payroll\nStaff,,\n2026\nid,name,note\n2,Bo,\n")
+    assert.equal(1, #read("Words,\nword,text\na,b\n", { table = "words" }))
+  end)
+
   it("need a header that fits the table", function()
     for text, expected in pairs {
       [""] = "the file is empty",
