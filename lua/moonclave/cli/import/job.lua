@@ -339,34 +339,45 @@ local function send_all(job, plan)
   end
 end
 
--- With --from, an import may skip one rejected line on purpose. A larger gap would unlock tables
--- that lack data. The mode "missing" sends only some of the lines, so a gap means nothing there.
----@param job import.Job
+-- Checks that --from continues an unfinished import. It may skip one rejected line on purpose. The
+-- mode "missing" sends only some of the lines, so a gap means nothing there.
 ---@param plan table
----@return nil
-local function check_gap(job, plan)
-  if plan.from == 1 then return end
-  local line, has_locks, fingerprint = unfinished.stopped_at(job.earlier, job.record.name)
+---@param name string that of the import's record
+---@param records table[] of the cluster's unfinished imports
+---@return string? objection
+---@return string? warning
+local function check_gap(plan, name, records)
+  if plan.last_passed == 0 then return nil end
+  local line, has_locks, fingerprint = unfinished.stopped_at(records, name)
   if not line then
-    local text =
-      "warning: no import of this file is unfinished, and the %ss before %d are left out"
-    return job.cluster:print(text:format(plan.places.unit, plan.from))
+    local why = "no import of this file is unfinished under this name, so the cluster may lack the "
+      .. "%ss before %d: import the whole file. --mode missing adds only what the cluster lacks"
+    return why:format(plan.places.unit, plan.from)
   end
   if fingerprint ~= plan.places.fingerprint then
-    local why = "the file has other rows than when its import stopped, so --from might leave out "
+    return "the file has other rows than when its import stopped, so --from might leave out "
       .. "the wrong ones: use --mode missing instead, which adds the rows that the cluster lacks"
-    M.withdraw(job, "conflict", why)
   end
-  if line > plan.last_passed or plan.mode == "missing" and not has_locks then return end
+  if line > plan.last_passed or plan.mode == "missing" and not has_locks then return nil end
+
   local text = "--from leaves out %s, which the earlier import had not reached"
   text = text:format(plan.places:span(line, plan.last_passed))
-  if has_locks and line < plan.last_passed then
-    local advice = "%s: use --from %d, or first run `moonclave import --abandon`"
-    M.withdraw(job, "conflict", advice:format(text, line))
-  end
-  job.cluster:print(
-    ("warning: %s. To add them, import again with --from %d"):format(text, line)
-  )
+  if line <= plan.previous_passed then return ("%s: use --from %d"):format(text, line) end
+  return nil, ("warning: %s. To add them, import the file with --mode missing"):format(text)
+end
+
+-- Raises an error if --from would leave out data, before anything changes.
+---@param job import.Job
+---@param plan table
+---@param record table from unfinished.lua
+function M.check_from(job, plan, record)
+  if plan.last_passed == 0 then return end
+  -- Without `since`, this begins no import, and only lists the records.
+  local reply, err = submit(job, channel.pack { { fence = 0, last_id = 0 } })
+  if err then fail(err.code, "%s. Nothing was imported", err.message) end
+  local objection, warning = check_gap(plan, record.name, reply.unfinished or {})
+  if objection then fail("conflict", "%s. Nothing was imported", objection) end
+  if warning then job.cluster:print(warning) end
 end
 
 -- Begins the import (src/replicated/request/import.h), and returns the number above which ids
@@ -427,7 +438,8 @@ end
 -- continue if it stops earlier.
 ---@param job import.Job
 function M.complete(job)
-  check_gap(job, job.plan)
+  local objection = check_gap(job.plan, job.record.name, job.earlier) -- They may have changed.
+  if objection then M.withdraw(job, "conflict", objection) end
   send_all(job, job.plan)
   finish(job)
 end
