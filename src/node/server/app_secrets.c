@@ -60,28 +60,28 @@ static void append_clean(struct slice saved, bool is_file, struct buffer *out)
     }
 }
 
-/* Reports a secret whose value at level 7 would differ from the present one. */
-static void report_change(struct server *server, const char *name, struct slice saved)
+/* Returns the reason why level 7 and the earlier levels read a secret differently. */
+static const char *describe_change(struct slice saved)
 {
-    struct error *change = &server->auth.app_secret_change;
-    error_set(change, ERROR_CONFLICT, "the secret %s %s", name,
-              text_is_utf16(saved) ? "is saved as UTF-16, which level 7 rejects"
-              : is_text(saved)     ? "has a carriage return or a byte order mark, which the app "
-                                     "gets now and would not get at level 7"
-                                   : "is binary and ends in the byte 10, which the app does not "
-                                     "get now and would get at level 7");
-    log_write(LOG_LEVEL_WARN, "node", "%s", change->text);
+    if (text_is_utf16(saved)) return "is saved as UTF-16, which level 7 rejects";
+    return is_text(saved)
+               ? "has a carriage return or a byte order mark, which the app gets only below level 7"
+               : "is binary and ends in the byte 10, which the app gets only from level 7 on";
 }
 
 static enum app_secret_state interpret(struct server *server, const char *name, struct slice saved,
-                                       bool is_file, struct buffer *out)
+                                       bool is_file, struct buffer *out, const char **change)
 {
     const bool is_utf16 = text_is_utf16(saved);
+    const struct slice earlier = is_file ? without_newline(saved) : saved;
     append_clean(saved, is_file, out);
+    *change = is_utf16 || !slice_equal(earlier, buffer_slice(out)) ? describe_change(saved) : NULL;
     if (server->host != NULL && host_settings(server->host)->level < LEVEL_1_2) {
-        const struct slice earlier = is_file ? without_newline(saved) : saved;
-        if (is_utf16 || !slice_equal(earlier, buffer_slice(out)))
-            report_change(server, name, saved);
+        if (*change != NULL) {
+            struct error *reported = &server->auth.app_secret_change;
+            error_set(reported, ERROR_CONFLICT, "the secret %s %s", name, *change);
+            log_write(LOG_LEVEL_WARN, "node", "%s", reported->text);
+        }
         buffer_clear(out);
         buffer_append_slice(out, earlier);
     } else if (is_utf16) {
@@ -92,7 +92,8 @@ static enum app_secret_state interpret(struct server *server, const char *name, 
     return out->size > 0 ? APP_SECRET_FOUND : APP_SECRET_MISSING;
 }
 
-enum app_secret_state app_secret_read(struct server *server, struct slice name, struct buffer *out)
+enum app_secret_state app_secret_read(struct server *server, struct slice name, struct buffer *out,
+                                      const char **change)
 {
     char text[NAME_BYTES_MAX + 1];
     buffer_clear(out);
@@ -101,11 +102,11 @@ enum app_secret_state app_secret_read(struct server *server, struct slice name, 
     /* A variable that is blank does not hide the file. */
     const char *variable = getenv(text);
     enum app_secret_state state = APP_SECRET_MISSING;
-    if (variable != NULL) state = interpret(server, text, slice_text(variable), false, out);
+    if (variable != NULL) state = interpret(server, text, slice_text(variable), false, out, change);
 
     struct buffer file = {0};
     if (state == APP_SECRET_MISSING && read_file(server->options.app_secrets, text, &file))
-        state = interpret(server, text, buffer_slice(&file), true, out);
+        state = interpret(server, text, buffer_slice(&file), true, out, change);
     buffer_deinit(&file);
     return state;
 }

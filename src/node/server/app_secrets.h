@@ -5,7 +5,8 @@
  * binary file keeps its last byte. Earlier levels keep the reading of 1.1.0, because nodes that
  * differ in a signing key would reject each other's signatures during an upgrade, and an app may
  * have stored hashes that depend on it. The node's status names a secret for which the readings
- * differ, and `upgrade finalize` stops at it, so no value changes under a running app.
+ * differ, and `upgrade finalize` stops at it, so no value changes under a running app. A restore
+ * stops likewise before it takes an older backup to level 7.
  */
 #ifndef MOONCLAVE_NODE_SERVER_APP_SECRETS_H
 #define MOONCLAVE_NODE_SERVER_APP_SECRETS_H
@@ -20,7 +21,10 @@ enum app_secret_state {
     APP_SECRET_UTF16,
 };
 
-/* Replaces the contents of `out` with the secret. They are undefined unless it was found. */
-enum app_secret_state app_secret_read(struct server *server, struct slice name, struct buffer *out);
+/* Replaces the contents of `out` with the secret. Sets `*change` to a static text if
+ * level 7 and the earlier levels read it differently, or else to null. Both are undefined unless
+ * the secret was found. */
+enum app_secret_state app_secret_read(struct server *server, struct slice name, struct buffer *out,
+                                      const char **change);
 
 #endif

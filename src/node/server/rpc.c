@@ -267,12 +267,16 @@ static enum error_code report(struct rpc_client *client, uint64_t id,
                               const struct operation *operation, struct slice name)
 {
     struct buffer out = {0};
-    if (operation->does == OPERATION_SECRET)
-        mp_write_boolean(&out, app_secret_read(client->base.server, name,
-                                               &client->base.server->scratch) == APP_SECRET_FOUND);
+    struct server *server = client->base.server;
+    const char *change;
+    if (operation->does != OPERATION_SECRET)
+        operation_write_report(server, operation->report, client->base.principal.access.role, &out);
+    else if (app_secret_read(server, name, &server->scratch, &change) != APP_SECRET_FOUND)
+        mp_write_boolean(&out, false);
+    else if (change != NULL)
+        mp_write_text(&out, change);
     else
-        operation_write_report(client->base.server, operation->report,
-                               client->base.principal.access.role, &out);
+        mp_write_boolean(&out, true);
     return send_buffer(client, id, ERROR_OK, &out);
 }
 

@@ -20,7 +20,8 @@ local RULES_UNKNOWN = "the node does not know the running app's access rules, so
   .. "everything that the new version allows"
 
 -- Adds to report.problems each secret that a node lacks, because that node could not load api.lua.
-function M.check_secrets(report, cluster, secrets)
+-- If older data `enters_level_7`, also adds each secret that this level reads differently.
+function M.check_secrets(report, cluster, secrets, enters_level_7)
   if not secrets[1] then return end
 
   local members = cluster:members()
@@ -30,6 +31,10 @@ function M.check_secrets(report, cluster, secrets)
     for i, response in ipairs(cluster.client:ask_each(addresses, "secret/" .. name, RESPONSE_S)) do
       if not response.result then
         table.insert(response.err and silent or lacking, members[i].id)
+      elseif enters_level_7 and response.result ~= true then -- src/node/server/app_secrets.h
+        local text = "on %s the secret %s %s. Signatures and hashes in the backup may no longer "
+          .. "match: save the secret as you want the app to get it"
+        table.insert(report.problems, text:format(members[i].id, name, response.result))
       end
     end
 

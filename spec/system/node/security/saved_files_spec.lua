@@ -87,7 +87,16 @@ describe("an app's secrets", function()
       shell.write(c.app .. "/api.lua", (API:gsub(', "VARIABLE"', "")))
       code, text = cluster.moonclave("deploy", c.app, "--yes", "--addr", c:address "n1")
       assert.equal(0, code, text)
+      local backup, address = c.folder .. "/level6.backup", "--addr=" .. c:address "n1"
+      assert.equal(0, (cluster.moonclave("backup", backup, address)))
       assert.matches("is now at level", (select(2, finalize())))
+
+      -- A restore takes the backup's data to level 7 too.
+      assert.equal(0, (cluster.moonclave("restore", backup, address, "--dry-run")))
+      shell.write(c.folder .. "/secrets/CRLF", "abc\r\n")
+      code, text = cluster.moonclave("restore", backup, address, "--yes")
+      assert.equal(1, code, text)
+      assert.matches("on n1 the secret CRLF has a carriage return", text)
     end
   )
 end)
