@@ -8,6 +8,21 @@ local sha256 = require "moonclave.sha256"
 local values = require "moonclave.runner.values"
 
 local NOTHING_EXPECTED = {}
+-- The codes of outages. An action may have copied one from an error, or chosen it for a service
+-- that has not responded, so they do not prove that an attempt has had no effect.
+local OUTAGES = {
+  commit_unknown = true,
+  disk_full = true,
+  http_failed = true,
+  http_timeout = true,
+  http_too_large = true,
+  internal = true,
+  not_leader = true,
+  shutting_down = true,
+  state_full = true,
+  timeout = true,
+  unavailable = true,
+}
 
 local M = {
   next_ticket = runner.next_ticket,
@@ -130,7 +145,8 @@ end
 -- or query that the action has sent.
 local function rejection_of(call, text)
   local err = json.decode(text)
-  if is_select(call) or call.attempt == 1 and not err.from_cluster then return text end
+  local is_proof = call.attempt == 1 and not (err.from_cluster or OUTAGES[err.code])
+  if is_select(call) or is_proof then return text end
   err.outcome_unknown = true
   return json.encode(err)
 end

@@ -84,6 +84,59 @@ describe("an action with attempts = 1, whose node is killed,", function()
   end)
 end)
 
+describe("a call whose first attempt is rejected with the code of an outage", function()
+  local function rejected(code, options)
+    local source = [[
+      function fsm.commands.undo(state, step) state.notes[1] = tostring(step.outcome_unknown) end
+      function flows.define.main(flow) flow:call("charge", nil, %s) end]]
+    local app = workflows.new(source:format(options))
+    app:start "w"
+    app:answer(app:take "charge"[1], { error = { code = code } })
+    return app
+  end
+
+  for _, code in ipairs { "unavailable", "timeout", "commit_unknown", "http_timeout" } do
+    it("is compensated, or else prevents a retry: " .. code, function()
+      assert.equal("true", rejected(code, '{ compensation = "undo" }'):notes())
+      assert.equal("conflict", rejected(code, "{}"):rejection("flows.retry", { id = "w" }))
+    end)
+  end
+end)
+
+describe("a call whose compensation an operator skips", function()
+  for what, row in pairs {
+    ["has succeeded"] = { "pay(flow)", { result = true }, "has succeeded" },
+    ["has succeeded in a child"] = { 'flow:child "pay"', { result = true }, "has succeeded" },
+    ["has used up its attempts"] = { "pay(flow)", { failure = "lost" }, "outcome is unknown" },
+  } do
+    it(("is listed, and prevents a retry, if it %s"):format(what), function()
+      local source = [[
+        function fsm.commands.refuse() error { code = "no" } end
+        local function pay(flow)
+          flow:call("charge", nil, { attempts = 1, compensation = "refuse" })
+        end
+        flows.define.pay = pay
+        function flows.define.main(flow) moonclave.try(function() %s end) error { code = "x" } end]]
+      local app = workflows.new(source:format(row[1]))
+      app:start "w"
+      app:pass()
+      local call = app:take "charge"[1]
+      app:answer(call, row[2])
+      app:pass()
+      local id = app:query("flows.list", { status = "suspended" }).workflows[1].id
+      app:must("flows.retry", { id = id, skip = true })
+      app:pass()
+      app:pass(2 * 3600000)
+
+      local item = app:query("$failures", { kind = "flows" }).items[1]
+      assert.matches(("key %s%%).*%s.*refuse was skipped"):format(call.key, row[3]), item.error)
+      assert.equal("conflict", app:rejection("flows.retry", { id = "w" }))
+      app:must("$failures.dismiss", { kind = "flows", all = true })
+      assert.equal("running", app:must("flows.retry", { id = "w" }).status)
+    end)
+  end
+end)
+
 describe("a call whose second attempt is rejected", function()
   local SOURCE = [[
     fsm.expected_errors = { "declined" }

@@ -78,6 +78,10 @@ local LOSSES = {
   },
   { "a caught failure of its child", 'try("child", "failing")' },
   { "a timeout of its child", 'timed(function() flow:child "waiting" end)' },
+  {
+    "a timeout of its child, whose declared compensation therefore does not run",
+    'timed(function() flow:child("waiting", nil, { compensation = "undo" }) end)',
+  },
   { "a failure of its parent", 'flow:child "pay" fail()' },
   { "a failure of its grandparent", 'flow:child("parent", "pay") fail()' },
   { "a failure that compensates its child", 'flow:child "held" fail()' },
