@@ -330,7 +330,7 @@ end
 
 ---Creates a worker for the actions of workflows, or for the action "job" of a queue. An action
 ---returns its result, rejects with `error { code = ... }`, and fails with any other error. A slow
----action should ask `call:cancelled()` regularly, and raise an error if that is true.
+---action should ask `call:cancelled()` regularly. Once that is true, its outcome is ignored.
 ---@param actions table<string, fun(input: any, call: table): any>
 ---@param options? { module?: string, concurrency?: integer, lease?: number, grace?: number }
 ---  module: the name under which the app uses the module; by default "flows"

@@ -134,12 +134,15 @@ local function perform(self, attempt)
   local call = attempt.call
   if self.stopped or verdict_of(self, attempt) then return { release = true } end
 
+  local is_told = false
   function call.cancelled()
     if not self.has_threads then renew_if_due(self, attempt) end
-    return verdict_of(self, attempt) ~= nil
+    is_told = verdict_of(self, attempt) ~= nil
+    return is_told
   end
 
   local fine, result, err = try(self.actions[call.action], call.input, call)
+  if is_told then return attempt.verdict end -- The action may have stopped halfway.
   if not fine then
     result, err = nil, result or "nil was raised"
   end

@@ -1049,6 +1049,16 @@ describe("every client library #extra", function()
     end
   )
 
+  scenario("ignores the outcome of an action that has seen its cancellation", function(t)
+    local options = { attempts = 1, timeout_ms = 100 }
+    local returns = call(t, { wait = true, quit = "returns" }, options)
+    local rejects = call(t, { wait = true, quit = "rejects" }, options)
+    t.start("worker", t.name)
+    for _, id in ipairs { returns, rejects } do
+      assert.matches('"code":"call_failed"', json.encode(outcome(id)))
+    end
+  end)
+
   scenario("runs `concurrency` actions, and finishes them at a stop #threads", function(t)
     local ids, concurrency = {}, t.client == "lua" and 1 or 3
     local worker = t.start("worker", t.name, nil, { concurrency = concurrency, grace = 600 })

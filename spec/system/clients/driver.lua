@@ -139,6 +139,7 @@ function verbs.worker()
     while input.wait and not is_open() do
       if call:cancelled() then
         say("cancelled", true)
+        if input.quit then return input.quit == "returns" or error { code = "gave_up" } end
         error "cancelled"
       end
       client.host.sleep(0.02)

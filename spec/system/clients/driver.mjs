@@ -81,7 +81,9 @@ const verbs = {
       if (input.stop) worker.stop();
       say("began", call.key);
       while (input.wait && !existsSync(gate)) {
-        if (call.cancelled()) throw say("cancelled");
+        if (input.quit === "returns" && call.signal.aborted) return true;
+        if (input.quit === "rejects" && call.cancelled()) throw new Rejection("gave_up");
+        if (!input.quit && call.cancelled()) throw say("cancelled");
         if (!input.blocks) await sleep(20);
       }
       if (input.reject) throw new Rejection(input.reject, { detail: 7 });

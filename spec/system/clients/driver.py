@@ -38,7 +38,9 @@ def action(given, call):
     while "wait" in given and not is_open():
         if call.cancelled():
             say("cancelled")
-            raise InterruptedError
+            if given.get("quit") == "returns":
+                return True
+            raise moonclave.Rejection("gave_up") if "quit" in given else InterruptedError
         time.sleep(0.02)
     if "reject" in given:
         raise moonclave.Rejection(given["reject"], detail=7)

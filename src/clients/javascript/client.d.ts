@@ -117,7 +117,7 @@ export interface Call {
   readonly attempt: number;
   /** The number of earlier attempts that failed. */
   readonly failures: number;
-  /** Aborted when the action should stop. */
+  /** Aborted when the action should stop. The outcome of an action that has read this property is then ignored. */
   readonly signal: AbortSignal;
   cancelled(): boolean;
 }

@@ -56,11 +56,13 @@ class Call:
         self._fields, self._age, self._elapsed = fields, age, stopwatch()
         self._cancelled: Stopwatch | None = None
         self._verdict: dict[str, Any] = RELEASE  # the answer if a cancelled action has no outcome
+        self._is_told = False  # The action has seen its cancellation, and may have stopped halfway.
         self._renewal: dict[str, Any] = {"renew": True}
 
     def cancelled(self) -> bool:
-        """Returns true if the action should stop, by raising an exception."""
-        return self._cancelled is not None
+        """Returns true if the action should stop. Its outcome is then ignored."""
+        self._is_told = self._cancelled is not None
+        return self._is_told
 
     def _cancel(self, verdict: dict[str, Any]) -> None:
         if not self._cancelled:
@@ -219,8 +221,8 @@ class Worker:
         except Rejection as rejection:
             answer = {"error": rejection.fields}
         except BaseException as error:  # sys.exit() would end only this thread, and silently.
-            answer = call._verdict if call.cancelled() else rejection_of(error) or failure_of(error)
-        self._finish(call, answer)
+            answer = call._verdict if call._cancelled else rejection_of(error) or failure_of(error)
+        self._finish(call, call._verdict if call._is_told else answer)
 
     def _finish(self, call: Call, answer: dict[str, Any]) -> None:
         try:
@@ -247,7 +249,7 @@ class Worker:
                 batch = [one for one in oldest if (size := size + one.size) <= BATCH_BYTES]
                 due = [
                     call for call in self._running
-                    if not call.cancelled() and call._lease_used() >= RENEW_SHARE
+                    if not call._cancelled and call._lease_used() >= RENEW_SHARE
                 ]
                 busy = len(self._running) + len(self._posted) - len(batch)
                 take = 0 if self._stopped else self._concurrency - busy
