@@ -184,6 +184,19 @@ describe("a finding that predicts a wrong result", function()
     )
     assert.is_nil(io.open(c.folder .. "/ran"))
   end)
+
+  cluster.it("stops a deploy that removes an action which a workflow still calls", function()
+    local flows = 'local flows = fsm.use("flows", require "moonclave.workflows") '
+    local function with_actions(fields)
+      shell.write(folder.path .. "/api.lua", ("return { actions = { %s } }"):format(fields))
+      return flows .. 'function flows.define.order(flow) flow:call "pay" end'
+    end
+    local _ <close> = start(with_actions "pay = function() end, unused = function() end")
+    local text = deploy(1, with_actions "")
+    has(text, "nothing was sent: api.actions no longer has `pay`")
+    assert.not_matches("`unused`", text)
+    deploy(0, with_actions "", "--force")
+  end)
 end)
 
 describe("every example", function()
