@@ -11,6 +11,7 @@ local NOTHING_EXPECTED = {}
 -- The codes of outages. An action may have copied one from an error, or chosen it for a service
 -- that has not responded, so they do not prove that an attempt has had no effect.
 local OUTAGES = {
+  call_failed = true,
   commit_unknown = true,
   disk_full = true,
   http_failed = true,

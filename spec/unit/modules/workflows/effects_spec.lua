@@ -95,7 +95,7 @@ describe("a call whose first attempt is rejected with the code of an outage", fu
     return app
   end
 
-  for _, code in ipairs { "unavailable", "timeout", "commit_unknown", "http_timeout" } do
+  for _, code in ipairs { "unavailable", "timeout", "call_failed", "http_timeout" } do
     it("is compensated, or else prevents a retry: " .. code, function()
       assert.equal("true", rejected(code, '{ compensation = "undo" }'):notes())
       assert.equal("conflict", rejected(code, "{}"):rejection("flows.retry", { id = "w" }))
