@@ -415,3 +415,27 @@ describe("a scheduled workflow whose module has a short keep_ms", function()
     assert.equal(5, #app:query("$failures", { kind = "cron2" }).items)
   end)
 end)
+
+describe("a scheduled workflow that has ended just before an outage", function()
+  local function outage(outcome, hours)
+    set("0 1 1 1 *", "ann", true, { sleep_ms = 200000 })
+    set_outcome(outcome)
+    app:pass(HOUR)
+    for _ = 1, 201 do
+      app:pass(1000, true)
+    end
+    assert.is_nil(app:failure "a")
+    app:pass(hours * HOUR)
+    return app:failure "a"
+  end
+
+  it(
+    "is listed if it has expired before the scheduler could see its outcome",
+    function() assert.matches("may have failed", (outage("failed", 30) or { error = "" }).error) end
+  )
+
+  it(
+    "is not listed if it is still kept, and has succeeded",
+    function() assert.is_nil(outage(nil, 20)) end
+  )
+end)

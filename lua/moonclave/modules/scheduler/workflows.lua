@@ -90,9 +90,13 @@ end
 function M.check(run, ctx)
   local workflow = run.workflow
   local is_found, outcome = find_outcome(workflow, ctx)
-  if not is_found then return nil end
-  if not outcome then
-    ctx.after(pause_for(workflow, ctx, check_pause_max_ms(workflow.module, ctx)), "check", run)
+  local pause_max_ms = check_pause_max_ms(workflow.module, ctx)
+  if not is_found then
+    -- The app may delete its workflows, but only a late check can miss one that expires.
+    local text = "the workflow %s may have failed: it was gone after an outage or a restore"
+    return run.task and ctx.time - ctx.due >= pause_max_ms and text:format(workflow.id) or nil
+  elseif not outcome then
+    ctx.after(pause_for(workflow, ctx, pause_max_ms), "check", run)
   elseif outcome.status == "failed" and not ctx.is_expected(outcome.error) then
     return ("the workflow %s has failed: %s"):format(workflow.id, outcome.error.code)
   elseif outcome.status == "cancelled" and not ctx.is_expected(outcome.error) then
