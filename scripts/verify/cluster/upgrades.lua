@@ -1,8 +1,8 @@
 -- Upgrades five nodes from an earlier release to this program, through each level between them. In
 -- each step the nodes are upgraded in random order, taken back, upgraded again, and finalized. Each
 -- node changes its program during a fault, and so does the level. Meanwhile, clients use SQL
--- tables, timers, workflows, live and long queries, imports and the features of the new level, the
--- app fills a column, and an archiver follows the log.
+-- tables, timers, workflows, live and long queries, long SELECTs, imports and the features of the
+-- new level, the app fills a column, and an archiver follows the log.
 --
 -- It checks the history, the hashes, live queries, snapshots in both directions, the archive, and
 -- the tools of both releases. No work may be lost or done twice. A step takes five to ten minutes.
@@ -18,12 +18,13 @@ local features = require "scripts.verify.cluster.upgrades.features"
 local find_releases = require "scripts.verify.cluster.upgrades.releases"
 local generator = require "support.generator"
 local harness = require "scripts.verify.cluster.harness"
+local imports = require "scripts.verify.cluster.upgrades.imports"
 local loads = require "support.compatibility.upgrades.load"
 local networks = require "support.faults.network"
 local programs = require "support.compatibility.upgrades.programs"
+local selects = require "scripts.verify.cluster.upgrades.selects"
 local shell = require "support.shell"
 local stages = require "support.compatibility.upgrades.stages"
-local with_imports = require "scripts.verify.cluster.upgrades.imports"
 local work = require "scripts.verify.cluster.upgrades.work"
 
 local options = harness.options {
@@ -34,6 +35,7 @@ local options = harness.options {
   tools = 1, -- 0: do not try each release's commands on the nodes of the other
   import_rows = 500, -- of each import; 0: no imports
   long_read_steps = 5000000, -- of one read in ten; 0: no long queries
+  long_select_rows = 100000, -- of one SELECT in each second; 0: no long SELECTs
 }
 
 local PAUSE_MS = 80
@@ -61,7 +63,7 @@ end
 -- Restarts a node during a fault, in which the releases `a` and `b` import.
 local function restart(t, name, fault, a, b)
   local other = shuffled(t.cluster:others(name))[1]
-  local description = with_imports(t, { a.program, b.program }, fault, name, other)
+  local description = imports.during(t, { a, b }, fault, name, other)
   checks.nodes(t)
   checks.hashes(t)
   assert.equal(b.version, t:status(name).version)
@@ -142,9 +144,9 @@ local function finalize(t, new)
   checks.nodes(t)
   t.archive:mark(new)
 
-  if t.features then t.features.may_rise = true end
+  if t.features then t.features:before_finalize() end
   local interrupt, delay_ms = shuffled(faults.INTERRUPTIONS)[1], random(10)
-  while not with_imports(t, { new.program }, interrupt_finalize, new, interrupt, delay_ms) do
+  while not imports.during(t, { new }, interrupt_finalize, new, interrupt, delay_ms) do
     assert(delay_ms < 10000, "finalize never succeeds")
     delay_ms = delay_ms + delay_ms // 2 + random(20)
     checks.hashes(t)
@@ -153,6 +155,7 @@ local function finalize(t, new)
   t.archive:mark(new)
 
   stages.wait_for_level(t, new.level)
+  if t.features then t.features:after_finalize() end
   checks.nodes(t)
   checks.hashes(t)
 end
@@ -204,12 +207,11 @@ harness.run(SETTINGS, function(t)
     table.insert(CHAIN, { version = "99.0.0", level = level, program = tree.program })
   end
   t.network, t.streams, t.import_rows = networks.new(t.cluster), {}, options.import_rows
+  features.set_secret()
   work.start(t, 2 + STAGES_PER_STEP * (#CHAIN - 1))
 
   local written = {}
-  loads.during(t, function(load)
-    t.load = load
-    load:progress()
+  local function run_chain()
     work.stage(t, "deploy with " .. CHAIN[1].version, work.deploy)
     for step = 1, #CHAIN - 1 do
       local old, new = CHAIN[step], CHAIN[step + 1]
@@ -224,6 +226,11 @@ harness.run(SETTINGS, function(t)
     end
     work.stage(t, "fail and retry timers", work.fail_timers)
     work.audit(t)
+  end
+  loads.during(t, function(load)
+    t.load = load
+    load:progress()
+    selects.during(t, options.long_select_rows, run_chain)
   end, { pause_ms = PAUSE_MS, long_read_steps = options.long_read_steps })
 
   assert(t.has_handed or options.long_read_steps == 0, "no long query was handed over")

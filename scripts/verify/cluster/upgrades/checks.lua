@@ -1,6 +1,7 @@
 -- The checks between the faults of an upgrade: readiness, live queries, hashes and snapshots.
 local assert = require "luassert"
 local cluster = require "support.cluster"
+local selects = require "scripts.verify.cluster.upgrades.selects"
 local streams = require "support.clients.streams"
 
 local M = {}
@@ -33,6 +34,7 @@ end
 ---@param t table the testbed
 function M.nodes(t)
   t.load:progress()
+  selects.progress(t)
   if t.features then t.features:progress() end
   local changes = t:call("query/state").counts.changes
   for _, name in ipairs(t.cluster.names) do

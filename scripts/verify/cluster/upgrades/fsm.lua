@@ -1,5 +1,6 @@
 -- Extends the app of the upgrade specs, which work.lua provides as `base`. The module `release` has
 -- the number of this deploy, or 0 for the cluster's first app, and the number of document columns.
+-- luacheck: read globals null
 local fsm = require "base"
 local release = require "release"
 
@@ -56,10 +57,50 @@ end
 
 function fsm.queries.work(state) return state.work end
 
--- ---- the tables of imports.lua and features.lua ----
+-- ---- for selects.lua, imports.lua and features.lua ----
 
-fsm.sql.tables.imported = { key = { "id" }, columns = { id = "integer", text = "string" } }
-fsm.sql.queries.imported = "SELECT count(*) AS count FROM imported WHERE text = 'row ' || id"
+-- It looks up the newest note again for each row.
+fsm.declare.long = { arguments = { rows = "integer" } }
+fsm.sql.queries.long = [[WITH RECURSIVE
+  numbers(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < :rows),
+  seen AS (SELECT n, (SELECT max(id) FROM notes WHERE id > -n) AS newest FROM numbers)
+  SELECT sum(n) AS sum, min(newest) AS lowest, max(newest) AS highest,
+    (SELECT count(*) FROM changes) AS changes FROM seen]]
+
+for _, name in ipairs { "imported", "replaced", "large" } do
+  fsm.sql.tables[name] = { key = { "id" }, columns = { id = "integer", text = "string" } }
+end
+fsm.sql.queries.imported = [[SELECT count(*) AS count, max(id) AS last,
+  sum(text = 'row, "№ ' || id || '"') AS correct FROM imported]]
+fsm.sql.queries.replaced = "SELECT * FROM replaced ORDER BY id"
+fsm.sql.queries.large = "SELECT * FROM large"
+
+fsm.sql.tables.loans = {
+  key = { "id" },
+  columns = { id = "integer", ends = "integer?" },
+  indexes = { by_end = { "ends" } },
+}
+
+local function loans_in(ctx, bounds)
+  local ids = {}
+  for row in ctx.sql.range("loans.by_end", "all", bounds) do
+    ids[#ids + 1] = row.id
+  end
+  return table.concat(ids, " ")
+end
+
+-- The client sends the bounds, and the error is caught, or else `finalize` would stop for them. The
+-- state keeps all outcomes, so the hashes differ if a node changes its rule at another entry.
+function commands.sweep(state, bounds, ctx)
+  ctx.sql.put("loans", { id = 1 })
+  ctx.sql.put("loans", { id = 2, ends = 3 })
+  ctx.sql.put("loans", { id = 3, ends = 9 })
+  local from = bounds.from == "null" and null or bounds.from
+  local _, outcome = pcall(loans_in, ctx, { from = from, to = bounds.to })
+  state.sweeps = state.sweeps or {}
+  state.sweeps[outcome] = (state.sweeps[outcome] or 0) + 1
+  return outcome
+end
 
 if release.columns > 0 then
   local columns = { id = "integer" }

@@ -20,7 +20,7 @@ function M.write_app(t, columns)
   local folder = ("%s/app-%d-%d"):format(t.cluster.folder, t.step, columns)
   local base = shell.read(services.APP .. "/fsm.lua")
   shell.write_files(folder, {
-    ["api.lua"] = shell.read(services.APP .. "/api.lua"),
+    ["api.lua"] = shell.read "scripts/verify/cluster/upgrades/api.lua",
     ["base.lua"] = base:gsub("version = 1", "version = " .. t.step + 1),
     ["fsm.lua"] = shell.read "scripts/verify/cluster/upgrades/fsm.lua",
     ["release.lua"] = ("return { step = %d, columns = %d }"):format(t.step, columns),
