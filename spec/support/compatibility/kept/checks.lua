@@ -68,7 +68,7 @@ end)
 
 M.backup = with_advice("The backups of all releases must stay readable.", function(release)
   local folder <close> = releases.unpack(release, "backup")
-  assert_same(recorded(release, "backup"), observe.backup(folder.path))
+  assert_same(observe.shorten(recorded(release, "backup")), observe.backup(folder.path))
 end)
 
 M.replay = with_advice(NEW_LEVEL, function(release)

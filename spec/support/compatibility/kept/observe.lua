@@ -9,6 +9,8 @@ local shell = require "support.shell"
 
 local M = {}
 
+local ROWS_SHOWN = 120
+
 local function json_lines(...)
   local values = shell.lines(must(...))
   for i, line in ipairs(values) do
@@ -23,6 +25,23 @@ local function digest(bytes) return sha256.hex(bytes):sub(1, 16) end
 
 local function about(backup) return json.decode(must("restore", "--verify", backup, "--json")) end
 
+---Replaces the further rows of each large table by their digest, which keeps a record small. Lines
+---that are already shortened stay as they are.
+---@param lines string[]
+---@return string[]
+function M.shorten(lines)
+  local short, counts, further = {}, {}, {}
+  for _, line in ipairs(lines) do
+    local name = line:match '^{"table":"([^"]*)","row":'
+    if name then counts[name] = (counts[name] or 0) + 1 end
+    table.insert(name and counts[name] > ROWS_SHOWN and further or short, line)
+  end
+  if further[1] then
+    add(short, "%d further rows have the digest %s", #further, digest(table.concat(further)))
+  end
+  return short
+end
+
 ---The position and the hash of the backup, and its values and rows.
 function M.backup(folder)
   local found = about(folder .. "/backup")
@@ -31,7 +50,8 @@ function M.backup(folder)
     add(lines, "%s %s", field, assert(found[field], field))
   end
   local exported = shell.lines(must("export", "--backup", folder .. "/backup"))
-  return table.move(exported, 2, #exported - 1, #lines + 1, lines) -- without its head and its end
+  table.move(exported, 2, #exported - 1, #lines + 1, lines) -- without its head and its end
+  return M.shorten(lines)
 end
 
 local function add_replay(lines, name, path, from)

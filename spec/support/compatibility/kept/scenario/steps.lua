@@ -35,6 +35,14 @@ local function each_second(name, command, arguments)
   return { "cron.set", set }
 end
 
+local function signal(id, name, value)
+  return { "flows.signal", { id = id, name = name, value = value } }
+end
+
+local function dismiss_workflow(id)
+  return { "$failures.dismiss", { kind = "flows", id = id }, gives = ONE_RESOLVED }
+end
+
 -- Waits for one failure of this kind, and retries or dismisses it.
 local function resolve(action, kind)
   return {
@@ -67,6 +75,7 @@ local IMPORT = {
   writes = {
     { table = "stock", row = { item = "Bolt" } },
     { path = { "imported" }, value = { Bolt = 3 } },
+    { table = "stock", columns = { "item" }, rows = { { "Nut" }, { "Screw" } } },
   },
 }
 local ABANDON = { run = { "import", "--abandon", "--yes" } }
@@ -82,6 +91,7 @@ local DELETED_HAS_FAILED = {
   takes_ms = 1000,
 }
 
+local PADDING = ("large "):rep(50) -- A queue notes the size of such a body.
 local ONCE = { "add", { amount = 1 }, key = "Once", gives = 1 }
 
 return {
@@ -128,13 +138,15 @@ return {
     { "nest", { wide = 40 } },
     { "deepen", gives = 1 },
     { "revise", { title = "Old" }, gives = "Old" },
+    { "first_note", { to = 1 }, field = "is_rejected", gives = true },
+    { "first_note", { from = 0, to = 1 }, field = "is_rejected", gives = false },
     { "fail_later" },
     { "locks.acquire", { name = "Lock", owner = "Ann", ttl_ms = DAY_MS } },
     { "leases.grant", { ttl_ms = DAY_MS, values = { Agent = "here" } } },
     { "quota.take", { name = "Ann" } },
-    { "mails.push", { body = { name = "Late mail" }, delay_ms = DAY_MS } },
+    { "mails.push", { body = { name = "Late mail", text = PADDING }, delay_ms = DAY_MS } },
     { "work", { report = "ack" } },
-    { "work", { report = "fail", attempts = 1 } },
+    { "work", { report = "fail", attempts = 1, body = { PADDING } } },
     schedule("Nightly", "finish", { name = "Scheduled" }),
     schedule("Failing", "reject"),
     schedule("Flow", "flows.start", { name = "parent" }),
@@ -155,10 +167,25 @@ return {
     { "answer", { error = { code = "declined", message = "no funds" } }, repeats = true },
     finished("Unreversed", "declined"),
     { "flows.delete", { id = "Unreversed" }, gives = false },
+    start("Charged", "charge", 1),
+    { "answer", { result = 1 } },
+    { "answer", { result = 2 }, repeats = true },
+    start("Erased", "decline"),
+    { "answer", { result = 1 } },
+    finished("Erased", "failed"),
+    { "flows.delete", { id = "Erased" }, gives = true },
+    start("Guardian", "guardian"),
+    { "answer", { result = 1 }, repeats = true },
+    start("Impatient", "impatient", 1),
+    finished "Timed out",
+    signal("Impatient", "Paid"),
+    start("Resumed", "read_later"),
+    signal("Resumed", "Unread", 5),
+    { "flows.cancel", { id = "Resumed" } },
     start("Orphan", "tag", { id = 6, note = 30, name = "Too early" }),
     start("Waiting", "manual"),
     start("Cancelled", "order"),
-    { "flows.signal", { id = "Cancelled", name = "Unread", value = 1 } },
+    signal("Cancelled", "Unread", 1),
     start("Report", "report", { note = 10 }),
     finished "Selected",
 
@@ -171,6 +198,9 @@ return {
     { query = "has_begun", arguments = { name = "Changed" }, gives = true, takes_ms = 1000 },
     each_second("Changed", "finish", { name = "Later run" }),
     DELETED_HAS_FAILED,
+    { "schedule_daily", { name = "Missed" } },
+    { query = "has_begun", arguments = { name = "Missed" }, gives = true, takes_ms = 1000 },
+    schedule("Missed", "finish", { name = "Next run" }),
     IMPORT,
     ABANDON,
     IMPORT,
@@ -228,6 +258,7 @@ return {
     { "imported", rejects = "importing" },
     ABANDON,
     { "imported", gives = 3 },
+    { query = "stock", gives = { { item = "Bolt" }, { item = "Nut" }, { item = "Screw" } } },
     { indexes = "failed", gives = 1 },
   },
 
@@ -258,18 +289,32 @@ return {
     { "locks.acquire", { name = "Lock", owner = "Bob" }, rejects = "held" },
     { "quota.take", { name = "Ann" }, rejects = "exhausted" },
     { "tag", { id = 5, note = 10, name = "Reported" }, gives = 10 },
-    { "flows.signal", { id = "Report", name = "Go" } },
+    signal("Report", "Go"),
     finished("Report", "1 2"),
     { "put_code", { id = 0, code = "c3", n = 0 }, rejects = "duplicate" },
     { "put_code", { id = 0, code = "c0", n = 0 } },
     { "revoke", { name = "Agent" } },
     { "answer", { result = 8 } },
-    { "flows.signal", { id = "Signalled", name = "Go", value = 21 } },
+    signal("Signalled", "Go", 21),
     { "flows.cancel", { id = "Cancelled" } },
     ONCE,
     batch(2),
     { "$failures.dismiss", { kind = "flows", id = "Outage" } },
-    { "$failures.dismiss", { kind = "flows", id = "Unreversed" }, gives = ONE_RESOLVED },
+    dismiss_workflow "Unreversed",
+    signal("Charged", "Go"),
+    finished("Charged", "failed"),
+    { "flows.retry", { id = "Charged" }, rejects = "conflict" },
+    dismiss_workflow "Charged",
+    signal("Impatient", "Go"),
+    finished("Impatient", "done"),
+    dismiss_workflow "Impatient",
+    signal("Guardian", "Go"),
+    finished("Guardian", "done"),
+    { "flows.retry", { id = "Resumed" } },
+    signal("Resumed", "Go"),
+    finished("Resumed", 5),
+    { "$failures.retry", { kind = "cron", id = "Missed" }, gives = ONE_RESOLVED },
+    finished "Missed",
     { "$failures.retry", { kind = "cron", id = "Deleted" }, gives = ONE_RESOLVED },
     { "$failures.retry", { kind = "flows", all = true } },
     { "answer", { result = 9 }, repeats = true },
@@ -289,6 +334,7 @@ return {
     finished "Repeated",
     finished "Late mail",
     finished "Scheduled",
+    finished "Deployed run",
     finished "Saved run",
     finished "Later run",
     finished("Parent", "2 4 6"),

@@ -1,6 +1,6 @@
 -- The app with another table, module and two columns, which become dormant when the folder `app` is
 -- deployed again. That deploy also retires this version of by_code, adds by_n, computes `multiple`
--- again, and leaves a timer without its command.
+-- again, leaves a timer without its command, and renames a schedule.
 local fsm = require "base"
 local types = require "moonclave.types"
 
@@ -25,6 +25,10 @@ tables.codes.columns.upper = {
   fill_from = { "code" },
   fill = function(row) return row.code and row.code:upper() end,
 }
+
+function fsm.on_deploy(state)
+  fsm.commands.rename_schedule(state, { old = "Deployed", new = "Renamed" })
+end
 
 function fsm.commands.widen(_, args, ctx)
   for id = 1, args.codes do

@@ -102,6 +102,7 @@ fsm.sql = {
     pages = "SELECT body, body ->> 'title' AS title, body -> 'n' AS n FROM pages "
       .. "WHERE path = '/'",
     visits = "SELECT page FROM visits",
+    stock = "SELECT item FROM stock ORDER BY item",
   },
 }
 
@@ -124,6 +125,17 @@ function fsm.migrate(state)
 end
 
 local commands = fsm.commands
+
+function commands.rename_schedule(_, names)
+  if names.old then moonclave.try(cron.delete, { name = names.old }) end
+  local arguments = { name = "Deployed run" }
+  cron.set { name = names.new, cron = "0 3 * * *", command = "finish", arguments = arguments }
+end
+
+-- wider.lua renames this schedule. A rollback leaves both names, and the module stops the newer.
+function fsm.on_deploy(state, ctx)
+  commands.rename_schedule(state, { old = not ctx.is_rollback and "Renamed", new = "Deployed" })
+end
 
 function fsm.queries.finished(state, args) return state.finished[args.name] end
 
@@ -257,6 +269,12 @@ function commands.schedule(_, args, ctx) ctx.after(1, args.command, { name = arg
 
 function commands.unschedule(_, args) moonclave.try(cron.delete, args) end
 
+-- Sets a daily schedule whose first run is due within a second.
+function commands.schedule_daily(_, args, ctx)
+  local line = os.date("!%S %M %H * * *", ctx.time // 1000 + 1)
+  cron.set { name = args.name, cron = line, command = "finish_or_refuse", arguments = args }
+end
+
 function commands.fail() error "failed on purpose" end
 
 function commands.finish_or_refuse(state, args)
@@ -283,6 +301,15 @@ function commands.revise(_, args, ctx)
   return ctx.sql.range("pages.by_plain", { plain = plain })().body.title
 end
 
+-- Returns the first row within the bounds, or the error. They are arguments because a deploy would
+-- otherwise stop for those without a `from`.
+function commands.first_note(_, bounds, ctx)
+  local ok, found = pcall(
+    function() return ctx.sql.range("notes.by_share", "all", bounds)() end
+  )
+  return { is_rejected = not ok, found = found }
+end
+
 function commands.put_note(_, row, ctx) ctx.sql.put("notes", row) end
 
 function commands.put_code(_, row, ctx) ctx.sql.put("codes", row) end
@@ -293,7 +320,7 @@ function commands.renew(_, args) return leases.renew { ids = { leases.get(args).
 
 -- Acts as an outside worker: takes a new job, and reports on it with the command `args.report`.
 function commands.work(_, args)
-  jobs.push { body = "Job", attempts = args.attempts }
+  jobs.push { body = args.body or "Job", attempts = args.attempts }
   local job = jobs.take { lease_ms = DAY_MS }
   return jobs[args.report] { id = job.id, token = job.token }
 end
@@ -360,6 +387,45 @@ end
 function flows.define.refused(flow)
   flow:add_compensation("finish_or_refuse", { name = "Refused compensation" })
   flow:command "reject"
+end
+
+-- Only the call of the first round has an effect that nothing undoes.
+function flows.define.charge(flow, round)
+  if round == 1 then
+    flow:call("manual", 1)
+    flow:restart(2, { compensations = "keep" })
+  end
+  flow:call("manual", 2, { compensation = false })
+  pcall(flow.first, flow, {
+    function() flow:call("manual", 3) end,
+    function() flow:command "reject" end,
+  })
+  flow:wait "Go"
+  flow:command "reject"
+end
+
+function flows.define.decline(flow)
+  flow:call("manual", 1)
+  flow:command "reject"
+end
+
+function flows.define.guardian(flow)
+  pcall(flow.child, flow, "decline")
+  flow:wait "Go"
+end
+
+function flows.define.impatient(flow, round)
+  if round == 1 then
+    flow:wait("Paid", 1)
+    flow:restart(2)
+  end
+  flow:command("finish", { name = "Timed out" })
+  flow:wait "Go"
+end
+
+function flows.define.read_later(flow)
+  flow:wait "Go"
+  return flow:wait "Unread"
 end
 
 function flows.define.rounds(flow, round)
