@@ -41,6 +41,18 @@ function M.use_zones(folder)
   return tzdata.use(folder)
 end
 
+---Makes all nodes and commands run another program, until the result is closed.
+---@param program string
+---@return table
+function M.use_program(program)
+  local own = shell.program
+  local function set(path)
+    shell.program, cluster.program = path, path
+  end
+  set(program)
+  return setmetatable({}, { __close = function() set(own) end })
+end
+
 local function ask(c, ...)
   local words = { ... }
   table.insert(words, "--addr=" .. c:address "n1")
