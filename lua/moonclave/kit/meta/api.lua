@@ -113,10 +113,10 @@ the node. The functions [`key`](#key) and [`unkey`](#unkey) are the same as in `
 ---20 wrong fields of the path, the query string and the body, in that order, such as
 ---`{ "path": "percent", "rule": "max", "limit": 100 }`.
 ---
----In an HTML form or a query string, a ticked checkbox (`on`) is true. Browsers send nothing for an
----unticked one, so declare it as `{ type = "boolean", default = false }`. A blank field counts as
----omitted, unless its type accepts empty text. In a [patch](state.md#types), a blank field
----that cannot be empty text is rejected.
+---In an HTML form or the query string of a `GET`, a ticked checkbox (`on`) is true. Browsers send
+---nothing for an unticked one, so declare it as `{ type = "boolean", default = false }`. A blank
+---field counts as omitted, unless its type accepts empty text. In a [patch](state.md#types), a
+---blank field that cannot be empty text is rejected.
 ---
 ---A null in a declared body counts as an omitted field. To let a client clear a field, declare the
 ---body and the command's `arguments` with the same `types.patch`. A deploy stops if a `PATCH` route

@@ -40,7 +40,8 @@ local function read_query(request, form)
     local value = value_of(values, form.fields[name])
     if value == values then request.query[name] = values end
   end
-  return request.query, true
+  -- Only a GET form sends its fields here. In a write, an omitted filter could match everything.
+  return request.query, request.method == "GET" or request.method == "HEAD"
 end
 
 -- `curl -d` labels JSON as a form. A real form would escape the brace or the bracket.

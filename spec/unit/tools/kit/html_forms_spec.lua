@@ -27,6 +27,7 @@ local fields, types = require "fields", require "moonclave.types"
 local function data(request) return 200, request.data end
 return { routes = {
   ["GET /query"] = { query = fields, handler = function(request) return 200, request.query end },
+  ["DELETE /query"] = { query = { age = "integer?" }, handler = function() return 200, {} end },
   ["POST /body"] = { body = fields, handler = data },
   ["POST /optional"] = { body = types.optional(fields), handler = data },
   ["POST /multipart"] = { multipart = fields, handler = data },
@@ -108,6 +109,11 @@ describe("an HTML form", function()
     assert.matches("'age' is blank", send(request).error.message)
     assert.same({ news = true }, send { path = "/patch", body = "news=on", headers = FORM })
   end)
+
+  it(
+    "does not let a blank filter in the query string of a write match everything",
+    function() assert.equal("age type", mistake { method = "DELETE", path = "/query?age=" }) end
+  )
 
   it("lends none of these meanings to JSON", function()
     for _, path in ipairs { "/body", "/v1/query/echo" } do
