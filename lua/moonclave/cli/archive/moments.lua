@@ -61,23 +61,88 @@ function M.parse(text)
   return before_ms and { index = LAST, before_ms = before_ms }
 end
 
--- After a `repair time`, the same time can occur twice, and the last occurrence is the one that
--- counts. Returns the index of the last entry that set the time back to before the given time, or
--- 0. All entries up to that index count as earlier, whatever their own times are.
-local function last_rewind(kept, before_ms)
-  local index = 0
-  for _, file in ipairs(kept.rewinds) do
-    if file.time_ms < before_ms then index = file.index end
-  end
-  return index
-end
-
 -- Calls action(...). Returns its result; or nil and the message, if it finds damage.
 local function unless_damaged(action, ...)
   local done, result = pcall(action, ...)
   if done then return result end
   if type(result) ~= "table" or result.code ~= "corrupt" then error(result, 0) end
   return nil, result.message
+end
+
+-- ---- times that occur twice ----
+
+---Returns the snapshot from which to search the times that a rewind repeats, or nil.
+---@param kept table
+---@param rewind table  its file
+---@return table?
+local function snapshot_before(kept, rewind)
+  local base
+  for _, file in ipairs(kept.snapshots) do
+    if file.index >= rewind.index then break end
+    if not base or file.time_ms <= rewind.time_ms then base = file end
+  end
+  return base
+end
+
+---Raises an error if the log has passed a time before `repair time` went back to an earlier one.
+---A clock that has only jumped over that time does not count.
+---@param terminal table
+---@param kept table
+---@param rewind table  its file
+---@param before_ms integer
+local function check_once(terminal, kept, rewind, before_ms)
+  -- No earlier entry has a time above the timestamp of the rewind, which spares the search.
+  local base, stamp_ms = snapshot_before(kept, rewind), nil
+  kept:entries(rewind.index, rewind.index, function(entry) stamp_ms = entry.time_ms end)
+  if not base or before_ms > (stamp_ms or LAST) then return end
+  local reader <close> = readers.new()
+  if not unless_damaged(kept.read_snapshot, kept, terminal, base, reader) then return end
+
+  local rewind_ms, previous_ms, earlier, later =
+    reader:system().rewind_ms, base.time_ms, nil, nil
+  kept:entries(base.index + 1, LAST, function(entry)
+    if entry.damaged then return false end
+    if entry.index > rewind.index and not earlier then return true end
+    local time_ms = entry.time_ms - rewind_ms
+    if previous_ms < before_ms and before_ms <= time_ms then
+      if entry.index > rewind.index then
+        later = entry.index - 1
+      elseif previous_ms > rewind.time_ms or time_ms // 1000 == before_ms // 1000 then
+        earlier = entry.index - 1
+      end
+    end
+    if entry.type == "rewind" then rewind_ms = math.max(rewind_ms, entry.payload.total_ms) end
+    previous_ms = entry.time_ms - rewind_ms
+    return later ~= nil
+  end)
+
+  if not earlier then return end
+  fail(
+    "conflict",
+    "%s occurs twice, because entry %d has set the time back: use --to %d for the moment before "
+      .. "that entry, or --to %s for the moment after it",
+    iso8601.format(before_ms),
+    rewind.index,
+    earlier,
+    later or "latest"
+  )
+end
+
+---Returns the index of the last entry that set the time back to before the given time, or 0. All
+---entries up to that index count as earlier, whatever their own times are.
+---@param terminal table
+---@param kept table
+---@param before_ms integer
+---@return integer
+local function last_rewind(terminal, kept, before_ms)
+  local index = 0
+  for _, file in ipairs(kept.rewinds) do
+    if file.time_ms < before_ms then
+      if before_ms ~= LAST then check_once(terminal, kept, file, before_ms) end
+      index = file.index
+    end
+  end
+  return index
 end
 
 -- ---- one moment ----
@@ -271,7 +336,8 @@ function M.make_backup(terminal, kept, to, folder, verifies, amend)
   )
 
   local ignores_hashes = to.ignores_hashes
-  to = { index = to.index, before_ms = to.before_ms, rewind = last_rewind(kept, to.before_ms) }
+  local rewind = last_rewind(terminal, kept, to.before_ms)
+  to = { index = to.index, before_ms = to.before_ms, rewind = rewind }
   local base = load_base(terminal, kept, to, tables)
   collectgarbage()
   if ignores_hashes then base.replica:ignore_hashes() end

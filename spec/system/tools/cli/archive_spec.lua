@@ -923,6 +923,7 @@ end)
 describe("an archive of a cluster whose time was ahead #extra", function()
   if not shim.library() then return pending "needs a C compiler and LD_PRELOAD" end
   set_up(1, shim.wrap)
+  local ahead
 
   cluster.it(
     "finds a moment by time after `repair time`, although earlier entries have later times",
@@ -934,6 +935,8 @@ describe("an archive of a cluster whose time was ahead #extra", function()
       shim.set(c, "n1", { clock_ms = 86400000 })
       c:start "n1"
       add(1)
+      cluster.sleep(20) -- The next command gets a later time.
+      ahead = call "wipe"
       follow "--snapshot-every=0s"
       cluster.eventually("a snapshot", function() return said():find "snapshot at", said() end)
       end_archiver "sigterm"
@@ -958,14 +961,44 @@ describe("an archive of a cluster whose time was ahead #extra", function()
     end
   )
 
+  cluster.it("rejects a time that occurs twice, and names the index of each moment", function()
+    local to = "--to=" .. iso8601.format(number(ahead, "time"))
+    local function choices()
+      local text = expect.exit(1, cluster.moonclave("restore", place, to, "--verify"))
+      return { text:match "occurs twice.*%-%-to (%w+).*%-%-to (%w+)" }
+    end
+    local earlier = tostring(number(ahead, "index") - 1)
+    assert.same({ earlier, "latest" }, choices())
+
+    local last = metric "commit_index"
+    c:stop "n1"
+    shim.set(c, "n1", { clock_ms = 2 * 86400000 })
+    c:start "n1"
+    add(1)
+    follow()
+    wait_for_archive()
+    end_archiver "sigterm"
+    local found = choices()
+    assert.equal(earlier, found[1])
+    assert.is_true(tonumber(found[2]) >= last)
+    assert.is_true(number(moment(found[2]), "time_ms") < number(ahead, "time"))
+    assert.is_true(number(moment(tonumber(found[2]) + 1), "time_ms") > number(ahead, "time"))
+
+    shim.set(c, "n1", {})
+    cluster.eventually(
+      "the time is set back",
+      function() return ask("repair", "time", "--yes"):find "set back" end
+    )
+  end)
+
   cluster.it(
     "deletes a snapshot with a future time once a later snapshot has expired",
     function()
-      local ahead = place .. "/" .. names "backup"[2]
+      local future = place .. "/" .. names "backup"[2]
       follow("--snapshot-every=0s", "--keep=0s")
       cluster.eventually("the snapshot is deleted", function()
         add(1)
-        return not uv.fs_stat(ahead), said()
+        return not uv.fs_stat(future), said()
       end)
     end
   )
