@@ -100,13 +100,16 @@ static bool must_wait(const struct host *host)
     return host->role == RAFT_LEADER && host_runs(host) && !host->halted && app_may_change(host);
 }
 
+/* A restore may begin to hold the time (entries/time_hold.c), so commands that need no admission
+ * wait for its commit too. Those that have an epoch are rejected behind it anyway. */
 void app_rules_suspend_commands(struct host *host)
 {
     struct waiter *next = host->waiters.lists[WAITER_COMMAND].first;
     if (next == NULL || !must_wait(host)) return;
     for (struct waiter *waiter; (waiter = next) != NULL;) {
         next = waiter->next;
-        if (waiter->app_index == 0) continue;
+        const bool awaits_restore = restore_is_staged(host) && waiter->epoch_index == 0;
+        if (waiter->app_index == 0 && !awaits_restore) continue;
         await_app(host, waiter);
         host->waiters.await_app = true;
     }

@@ -477,6 +477,33 @@ describe("a restored backup", function()
     assert.equal(late_ms + 5, other.n1.host:status().time_ms)
   end)
 
+  it(
+    "gives no old date to a command that arrives behind the commit of an old backup",
+    function()
+      local YEAR_MS = 365 * 86400000
+      local old <close> = lone()
+      write(old, 1)
+      local backup = backup_of(old)
+
+      local w <close> = world.new { nodes = 1, settings = NEVER }
+      w.n1.options.expiries, w.n1.clock_ms = true, YEAR_MS
+      w:bootstrap()
+      w:elect "n1"
+      w:settle()
+      local id = begin(w, backup)
+      send(w, backup, id)
+      local due_ms = old.n1.host:status().time_ms + 86400000
+      function w.n1.on_stage(at) w.n1.machine.expiry_ms = at == "take" and due_ms or nil end
+
+      w.n1:submit(base.pack { "restore", { "commit", id } }, { kind = "admin" })
+      local request_id = w.n1:submit "put 2"
+      w:settle()
+      assert.is_true(w.n1.host:status().time_held_ms > 0)
+      assert.matches("^unavailable", w.n1:answer(request_id))
+      assert.equal("put 1", bodies(w.n1))
+    end
+  )
+
   it("gives its app and its settings to a cluster that has no app", function()
     local from <close> = lone {
       snapshot_log_bytes = 1 << 40,
