@@ -54,8 +54,8 @@ local function query(name)
   end))
 end
 
-local function start(count, rows)
-  c = cluster.started { nodes = count, app = path "app" }
+local function start(count, rows, flags)
+  c = cluster.started { nodes = count, app = path "app", flags = flags }
   expect.exit(0, exec(FILL:format(rows)))
 end
 
@@ -292,10 +292,25 @@ describe("moonclave exec --each", function()
     must("deploy", path "app", "--yes", "--force")
   end
 
+  cluster.it("applies no batch after a deploy that keeps the version", function()
+    start(1, 40)
+    local running <close> = launch("if row.rank then " .. UPDATE .. "end", "--batch-size=1")
+    assert(running:read(2))
+    deploy_renamed(
+      'rank = "integer" },%s*indexes = { by_rank = { "rank" }',
+      'place = { type = "integer", renamed_from = "rank" } }, indexes = { by_rank = { "place" }'
+    )
+    local text = expect.exit(1, running:finish())
+    has(text, "a deploy or a rollback at index", "continue with --resume")
+    expect.exit(0, exec(UPDATE, "--resume", flag_in(text)))
+    assert_each_changed_once(40)
+    assert.not_matches("may have run", text)
+  end)
+
   cluster.it(
-    "stops at a deploy that keeps the version, and names the doubtful batch",
+    "stops at such a deploy at level 6, and names the doubtful batch #extra",
     function()
-      start(1, 40)
+      start(1, 40, { "--initial-level=6" })
       local code = "if row.rank then " .. UPDATE .. "end"
       local running <close> = launch(code, "--batch-size=1")
       assert(running:read(2))

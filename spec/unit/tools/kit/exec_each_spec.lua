@@ -1,5 +1,7 @@
 -- The batches of `exec --each` in the test kit: what the code is given, what it may write, and the
 -- record of the run.
+local base = require "native.base"
+local fsm = require "moonclave.fsmcore"
 local merge = require "moonclave.base.collections".merge
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
@@ -58,6 +60,14 @@ describe("a batch of exec --each", function()
     local _, err = batch(...)
     return err and err.code or "ok"
   end
+
+  it("changes nothing if the app is not the one that it names", function()
+    local hash = ("%016x"):format(base.unpack(fsm.bundle(folder.path)).hash)
+    assert.equal("app_changed", outcome("tasks", RAISE, { app_hash = ("0"):rep(16) }))
+    assert.equal("000000", c:query "ranks")
+    assert.equal("ok", outcome("tasks", RAISE, { app_hash = hash }))
+    assert.equal("110000", c:query "ranks")
+  end)
   local function progress() return assert(c:exec("", { dry_run = true })).progress end
 
   -- Runs all batches, and returns their output. `between` is called after each batch.

@@ -27,6 +27,8 @@
  *   `data_replaced`.
  * - `version`: From the response of a dry run. If a deploy or a rollback has changed the app's
  *   `version` from this, it is rejected with `version_changed`.
+ * - `app_hash`: From level 7 on, `app.hash` of the status. If another app is running, it is
+ *   rejected with `app_changed`.
  * - `fingerprint`: From the response of a dry run. If the changes differ, it is rejected with
  *   `data_changed`.
  * - `each`, `batch_size`: The code runs for the next `batch_size` rows of this SQL table, or items
@@ -61,6 +63,7 @@
 #include "replicated/fsm/features/tools.h"
 
 #include "base/hash.h"
+#include "base/level.h"
 #include "replicated/fsm/calls/calls.h"
 #include "replicated/fsm/core/app.h"
 #include "replicated/fsm/core/system_root.h"
@@ -70,6 +73,9 @@
 #include "replicated/request/request.h"
 #include "replicated/vm/library.h"
 #include "replicated/vm/tree.h"
+
+#include <inttypes.h>
+#include <stdio.h>
 
 /* Changing one of these changes the outcome of entries. */
 #define SAVED_BYTES_MAX  (64u << 20) /* of the old values, and of the path of each write */
@@ -552,6 +558,29 @@ static void before_write(void *context, struct state_table *table, const struct 
     if (strays_in_map(exec->call.fsm->state, table, key, &path)) exec->has_strayed_in_map = true;
 }
 
+/* Checks the field `app_hash`, and removes it from the request on top of the stack. exec.lua does
+ * not know it, because that file is the same at all levels. */
+static void check_app(lua_State *L, const struct exec *exec)
+{
+    const struct fsm *fsm = exec->call.fsm;
+    struct slice wanted;
+    if (fsm->settings.level < LEVEL_1_2 || !lua_istable(L, -1) ||
+        !mp_get_string(exec->call.arguments, "app_hash", &wanted))
+        return;
+    lua_pushnil(L);
+    lua_setfield(L, -2, "app_hash");
+
+    char running[17];
+    snprintf(running, sizeof running, "%016" PRIx64, fsm->app->hash);
+    if (slice_is(wanted, running)) return;
+    lua_newtable(L);
+    lua_pushliteral(L, "app_changed");
+    lua_setfield(L, -2, "code");
+    lua_pushliteral(L, "another app is running: nothing was changed");
+    lua_setfield(L, -2, "message");
+    lua_error(L);
+}
+
 /* The file is loaded again for each call, so that it leaves nothing in the VM. */
 static int run(lua_State *L)
 {
@@ -582,6 +611,7 @@ static int run(lua_State *L)
     fsm_push_library(L, "moonclave/sandbox/exec.lua");
     fsm_charge_unpacked(L, exec->call.arguments);
     if (!fsm_push_arguments(L, exec->call.arguments, false)) lua_pushnil(L);
+    check_app(L, exec);
     fsm_push_state(L);
     app_push(L, APP_CONTEXT);
     lua_newtable(L);
