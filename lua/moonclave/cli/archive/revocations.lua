@@ -81,9 +81,9 @@ function M.each_after(terminal, kept, index, take)
 
   local missing = read_log(kept, index, take)
   if not missing then return end
-  terminal:print(
+  terminal:warn(
     (
-      "warning: the archive cannot be read completely after entry %d. If you have revoked tokens "
+      "the archive cannot be read completely after entry %d. If you have revoked tokens "
       .. "since then, and restore into a new cluster, revoke them again"
     ):format(missing - 1)
   )

@@ -20,6 +20,14 @@ function terminal:print(text)
   if not self.json then io.stderr:write(format.printable(text), "\n") end
 end
 
+---Prints a warning, and adds it to the list `warnings`, which a JSON result can include.
+---@param text string
+function terminal:warn(text)
+  self.warnings = self.warnings or {}
+  table.insert(self.warnings, text)
+  self:print("warning:  " .. text)
+end
+
 function terminal:wait_text(text)
   if self.json or not tty.isatty(2) or not (text or self.waits) then return end
   self.waits = text

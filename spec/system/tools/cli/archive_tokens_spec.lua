@@ -108,5 +108,7 @@ describe("an earlier moment of an archive, restored into a new cluster", functio
     shell.write(snapshots[#snapshots], "damaged")
     assert.matches("revoke them again", must("restore", archive, "--to=" .. moment, "--yes"))
     assert.equal("first honest", accepted())
+    local report = json.decode(must("restore", archive, "--to=" .. moment, "--yes", "--json"))
+    assert.matches("revoke them again", report.warnings[1])
   end)
 end)
