@@ -110,3 +110,14 @@ enum app_secret_state app_secret_read(struct server *server, struct slice name, 
     buffer_deinit(&file);
     return state;
 }
+
+enum error_code app_secrets_check_finalize(const struct server *server, struct error *error)
+{
+    const struct error *change = &server->auth.app_secret_change;
+    if (change->code == ERROR_OK || host_settings(server->host)->level != LEVEL_1_1)
+        return ERROR_OK;
+    return error_set(error, ERROR_CONFLICT,
+                     "the level is unchanged, because %.200s. Save the secret as you want the app "
+                     "to get it, on every node, and restart the nodes",
+                     change->text);
+}

@@ -7,11 +7,13 @@
  * have stored hashes that depend on it. The node's status names a secret for which the readings
  * differ, and `upgrade finalize` stops at it, so no value changes under a running app. A restore
  * stops likewise before it takes an older backup to level 7.
+ * The node that receives the admin action `finalize` checks its own secrets too.
  */
 #ifndef MOONCLAVE_NODE_SERVER_APP_SECRETS_H
 #define MOONCLAVE_NODE_SERVER_APP_SECRETS_H
 
 #include "base/buffer.h"
+#include "base/error.h"
 
 struct server;
 
@@ -26,5 +28,8 @@ enum app_secret_state {
  * the secret was found. */
 enum app_secret_state app_secret_read(struct server *server, struct slice name, struct buffer *out,
                                       const char **change);
+
+/* Fails with CONFLICT if the next level would change one of this node's secrets. */
+enum error_code app_secrets_check_finalize(const struct server *server, struct error *error);
 
 #endif

@@ -79,6 +79,9 @@ describe("an app's secrets", function()
       local code, text = finalize()
       assert.equal(1, code)
       assert.matches("on n1 the secret VARIABLE has a carriage return", text)
+      local response = assert(c:http("n1", "POST", "/v1/admin/finalize", "{}"))
+      assert.equal(409, response.status)
+      assert.matches("the secret VARIABLE has a carriage return", response.body)
 
       -- A deploy makes the node read its secrets again.
       for _, name in ipairs { "CRLF", "MARK", "LINES", "BINARY", "UTF16" } do
