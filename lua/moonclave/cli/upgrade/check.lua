@@ -2,8 +2,8 @@
 --
 -- The nodes run the previous release, so the files of this folder may ask them only for what that
 -- release provides. For the same reason, the next release depends on this one's `status`, `config`,
--- `app`, `app/bundles`, `backup/history`, `backup/open`, `backup/read`, `log/commands`, SELECTs,
--- and tables of read records.
+-- `members`, `app`, `app/bundles`, `backup/history`, `backup/open`, `backup/read`, `log/commands`,
+-- SELECTs, and tables of read records.
 local add = require "moonclave.cli.upgrade.report".add
 local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
@@ -12,6 +12,7 @@ local check_restart = require "moonclave.cli.upgrade.restart"
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local replay = require "moonclave.cli.upgrade.replay"
+local steps = require "moonclave.cli.upgrade.steps"
 local trial = require "moonclave.cli.upgrade.trial"
 
 local LIBRARIES = {
@@ -82,12 +83,17 @@ local function check_members(report, leader, health)
   if health.state ~= "healthy" then add(report.warnings, "health", "%s", health.text) end
 end
 
--- Adds the findings of the dry run that `upgrade finalize` would make.
+-- Adds the findings of the dry run that `upgrade finalize` would make, and of the next deploy's.
 local function check_next_level(report, node, timeout)
-  for list, texts in pairs(trial.of_cluster(node, report.level, report.level_max, timeout)) do
+  local result, of_deploy =
+    trial.of_cluster(node, report.level, report.level_max, timeout, true)
+  for list, texts in pairs(result) do
     for _, text in ipairs(texts) do
       add(report[list], "finalize", "%s", text)
     end
+  end
+  for _, text in ipairs(of_deploy) do
+    add(report.warnings, "deploy", "the next deploy would stop: %s", text)
   end
 end
 
@@ -124,13 +130,15 @@ return function(cluster, timeout)
   check_members(report, leader, cluster:ask_leader "health")
   check_restart(report, cluster, status, leader)
   if check_level(report, status) and not channel.is_too_old(status.version or "") then
+    steps.check_labels(report, node:rpc "members")
     local app, succeeded = replay(report, node, status)
     if app then
-      check_app(report, node, app, succeeded)
+      local api = check_app(report, node, app, succeeded)
       local levels = report.app.levels
       if levels[2] and levels[#levels] == report.level_max then
         check_next_level(report, node, timeout)
       end
+      if api and report.level < steps.LEVEL then steps.check_app(report, app, api) end
     else
       add(report.not_covered, "app", "the deployed app, which the replay has not reached")
     end

@@ -2,14 +2,19 @@
 -- systemd does not restart a node after such an error, so `upgrade check` must say it first.
 -- Those nodes do not report their flags, which can only be read from /proc on their own machine.
 local add = require "moonclave.cli.upgrade.report".add
+local collections = require "moonclave.base.collections"
 local credentials = require "moonclave.client.credentials"
+local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
+local start = require "moonclave.cli.command.start"
 
 local PROBE_S = 2
 
 ---@class upgrade.Process
 ---@field proc string its folder in /proc, with a final slash
 ---@field words string its command line, with a zero byte around each flag and each value
+---@field arguments string[] the words after `start`, as they were given
+---@field variables table<string, string> its environment
 ---@field config string the text of its config file, or ""
 
 ---@param path string
@@ -20,41 +25,83 @@ local function read(path)
   return file and file:read "a"
 end
 
----Reads a file by the path that a process has for it.
+---Returns this process's path for a file that another process knows as `path`.
 ---@param proc string
 ---@param path string
----@return string?
-local function read_as(proc, path)
-  return read(proc .. (path:find "^/" and "root" or "cwd/") .. path)
-end
+---@return string
+local function path_as(proc, path) return proc .. (path:find "^/" and "root" or "cwd/") .. path end
 
 ---Returns the node's process, or nil if it is not on this machine or cannot be inspected.
 ---@param status table
 ---@return upgrade.Process?
 local function find_process(status)
   local proc = ("/proc/%d/"):format(status.process.pid)
-  local words = (read(proc .. "cmdline") or ""):gsub("(\0%-%-[%w_-]+)=", "%1\0")
+  local line = read(proc .. "cmdline") or ""
+  local words = line:gsub("(\0%-%-[%w_-]+)=", "%1\0")
   if not words:find "^[^\0]*\0start\0" then return nil end
 
   local path = words:match "\0%-%-config\0([^\0]*)"
-  local config = not path and "" or read_as(proc, path)
+  local config = not path and "" or read(path_as(proc, path))
   if not config then return nil end
   config = config:gsub("%-%-[^\n]*", ""):gsub("app_config%s*=%s*%b{}", "")
 
   -- A node on another machine may have the same process id as a node on this one.
   local id = status.id:gsub("%p", "%%%0")
-  if words:find("\0%-%-id\0" .. id .. "\0") or config:find("[\"']" .. id .. "[\"']") then
-    return { proc = proc, words = words, config = config }
+  if not (words:find("\0%-%-id\0" .. id .. "\0") or config:find("[\"']" .. id .. "[\"']")) then
+    return nil
   end
+
+  local process = { proc = proc, words = words, config = config, variables = {} }
+  process.arguments = { table.unpack(collections.matches(line, "([^\0]*)\0"), 3) }
+  for name, value in (read(proc .. "environ") or ""):gmatch "([^\0=]*)=([^\0]*)\0" do
+    process.variables[name] = value
+  end
+  return process
+end
+
+---Raises the error with which `start` would reject a process's flags or config file. It passes over
+---a missing secret or --data, because the other checks say how to add those to a running node.
+---@param process upgrade.Process
+local function read_options(process)
+  local options = flags.parse("start", start, process.arguments)
+  options.config = options.config and path_as(process.proc, options.config)
+  options.secret_file, options.data = "secret", "data"
+  options.force = true -- The cluster exists, so APP is not checked.
+  start.run(options) -- This only returns the options for the node.
+end
+
+---@param report table
+---@param id string
+---@param process upgrade.Process
+local function check_options(report, id, process)
+  local getenv = os.getenv
+  rawset(os, "getenv", function(name) return process.variables[name] end)
+  local is_valid, err = pcall(read_options, process)
+  rawset(os, "getenv", getenv)
+  if is_valid then return end
+
+  ---@cast err { message: string? }
+  local why = credentials.redact(err.message or tostring(err))
+  why = why:gsub(process.proc .. "root/", "/"):gsub(process.proc .. "cwd/", "")
+  add(report.problems, "start", "this program would not start %s: %s", id, why)
+end
+
+---@param report table
+---@param id string
+---@param process upgrade.Process
+local function check_unit(report, id, process)
+  if not (read(process.proc .. "mountinfo") or ""):find "[ ,]subset=pid" then return end
+  local text =
+    "%s cannot check the machine's overcommit: remove ProcSubset=pid from its systemd unit"
+  add(report.warnings, "start", text, id)
 end
 
 ---@param report table
 ---@param status table
 ---@param process upgrade.Process?
 local function check_insecure(report, status, process)
-  local variables = process and read(process.proc .. "environ") or ""
   if status.insecure or process and process.words:find "\0%-%-insecure\0" then return end
-  if ("\0" .. variables):find("\0MOONCLAVE_INSECURE=1\0", 1, true) then return end
+  if process and process.variables.MOONCLAVE_INSECURE == "1" then return end
   local text = "%s has neither a secret nor --insecure, so this program would not start it. Give "
     .. "the cluster a secret (`moonclave help security`). Or, if every client may have full "
     .. "control, restart the node with MOONCLAVE_INSECURE=1 in its environment, or with --insecure"
@@ -82,7 +129,7 @@ local function check_key(report, id, process)
       process.words:match "\0%-%-tls[_-]key\0([^\0]*)"
       or process.config:match "tls_key%s*=%s*[\"']([^\"']*)[\"']%s*[,;}]"
     )
-  local key = process and path and read_as(process.proc, path)
+  local key = process and path and read(path_as(process.proc, path))
   if not key then
     add(report.not_covered, "start", "the TLS key of %s, which must have no passphrase", id)
   elseif key:find "[ ,]ENCRYPTED%s" then
@@ -112,6 +159,10 @@ return function(report, cluster, asked, leader)
         check_insecure(report, status, process)
       elseif process then
         check_data(report, member.id, process)
+      end
+      if process then
+        check_options(report, member.id, process)
+        check_unit(report, member.id, process)
       else
         unknown[#unknown + 1] = member.id
       end
@@ -123,8 +174,9 @@ return function(report, cluster, asked, leader)
   if unknown[1] then
     local needed = has_secret and "--data, which the supplied unit and manifests pass"
       or "a secret, --insecure or MOONCLAVE_INSECURE=1"
-    local text =
-      "the flags of %s cannot be read from here. This program starts a node only with %s"
+    local text = "the flags of %s cannot be read from here. This program starts a node only with "
+      .. "%s. It is also stricter about config files, --http-origins and --label, so run this "
+      .. "check as root on each machine"
     add(report.warnings, "start", text, table.concat(unknown, ", "), needed)
   end
   if has_archiver then

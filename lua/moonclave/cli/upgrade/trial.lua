@@ -9,8 +9,10 @@ local backups = require "moonclave.cli.backups"
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local commands = require "moonclave.cli.deploy.commands"
+local doubled_timers = require "moonclave.cli.check.doubled_timers"
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
+local gate = require "moonclave.cli.check.gate"
 local lookups = require "moonclave.cli.rows.lookups"
 local modules = require "moonclave.cli.stored.modules"
 local null_ranges = require "moonclave.cli.check.null_ranges"
@@ -19,6 +21,7 @@ local plural = require "moonclave.base.format".plural
 local reviews = require "moonclave.cli.deploy.reviews"
 local row_caches = require "moonclave.cli.rows.cache"
 local rows = require "moonclave.cli.deploy.rows"
+local steps = require "moonclave.cli.upgrade.steps"
 local temporary_rows = require "moonclave.cli.backups.rows"
 local timers = require "moonclave.cli.deploy.timers"
 local trials = require "moonclave.cli.deploy.trial"
@@ -179,6 +182,24 @@ local function compare_reviews(job)
   end
 end
 
+-- ---- the next deploy ----
+
+-- Adds to job.of_deploy what would stop a deploy of the same source with this program's modules.
+local function try_deploy(job)
+  local bundle = steps.with_own_modules((fsm.files(job.app.bundle)))
+  local machine = assert(copy_at(job, job.about.level))
+  local code, text = machine:upgrade(bundle, job.entry)
+  trials.check_outcome(code)
+  if code ~= "ok" then return table.insert(job.of_deploy, text) end
+
+  for _, one in ipairs(reviews.run(machine, "deploy")) do
+    if one.severity == "critical" then table.insert(job.of_deploy, reviews.text(one)) end
+  end
+  for _, one in ipairs(doubled_timers.in_each_deploy(machine, bundle, job.entry)) do
+    table.insert(job.of_deploy, gate.text_of(one))
+  end
+end
+
 -- ---- commands and timers ----
 
 local function note_skipped(job, tried, noun)
@@ -259,13 +280,14 @@ local function compare(job)
   check_ranges(job)
   compare_columns(job)
   compare_reviews(job)
+  if job.tries_deploy then try_deploy(job) end
   compare_runs(job)
 end
 
 -- Calls prepare(job), which must set what `compare` needs besides `level` and `result`, and may
 -- return a value to close afterwards. Any error becomes a problem.
 local function run(level, prepare)
-  local job = { level = level, result = new_result(), log = {} }
+  local job = { level = level, result = new_result(), log = {}, of_deploy = {} }
   local done, err = pcall(function()
     if level < channel.level_min or level > channel.level_max then
       fail(
@@ -283,14 +305,15 @@ local function run(level, prepare)
     local why = type(err) == "table" and err.message or tostring(err)
     add(job, "problems", "the app cannot be checked: %s", why)
   end
-  return job.result
+  return job.result, job.of_deploy
 end
 
 ---Tries the app of a cluster that runs `level` at the level `target`, with its open workflows,
 ---pending timers and recent commands. Returns a result. `timeout` is nil, or the seconds for each
----read.
-function M.of_cluster(cluster, level, target, timeout)
+---read. With `tries_deploy`, it also returns the texts of what would stop the app's next deploy.
+function M.of_cluster(cluster, level, target, timeout, tries_deploy)
   return run(target, function(job)
+    job.tries_deploy = tries_deploy
     if level < channel.level_min then
       fail("version", "this program does not run level %d: use the nodes' release", level)
     end

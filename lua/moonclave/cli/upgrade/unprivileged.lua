@@ -30,6 +30,7 @@ end
 ---@param app { bundle: string, config: any }
 ---@param names table the result of machine:names()
 ---@param problem fun(kind: string, text: string) is called for each file that does not load
+---@return { route_types: table?, secrets: string[]? } api what api.lua declares
 return function(node, app, names, problem)
   local ports = {}
   for _, method in ipairs { "status", "members", "config" } do
@@ -44,8 +45,8 @@ return function(node, app, names, problem)
     program.setenv("MOONCLAVE_TOKEN", "")
     local failures = {}
     local function note(file, text) failures[#failures + 1] = { file = file, why = text } end
-    source.load_scripts(app.bundle, config, names, ports, note)
-    return { failures = failures }
+    local secrets, _, report = source.load_scripts(app.bundle, config, names, ports, note)
+    return { failures = failures, secrets = secrets, route_types = (report or {}).route_types }
   end)
 
   if not result then
@@ -61,4 +62,5 @@ return function(node, app, names, problem)
       problem(one.file:match "^%a+", ("%s does not load: %s"):format(one.file, one.why))
     end
   end
+  return result or {}
 end

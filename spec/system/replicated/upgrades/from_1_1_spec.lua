@@ -16,14 +16,43 @@ if not programs.has_commit(commit) then
 end
 local OLD, NEW = programs.of_commit(commit), cluster.program
 
+-- An app that needs each of the steps that `upgrade check` looks for.
+local STEPS = {
+  ["fsm.lua"] = [[
+local app = require "moonclave.fsm" { version = 1 }
+local flows = app.use("flows", require "moonclave.workflows")
+function flows.define.main(flow)
+  flow:call("mail", {})
+  error { code = "no_luck", message = "no luck" }
+end
+function app.commands.begin() flows.start { name = "main", id = "w" } end
+function app.queries.status() return flows.get { id = "w" }.status end
+function app.commands.tick() end
+function app.on_deploy(_, ctx) ctx.every(60000, "tick") end
+return app]],
+  ["api.lua"] = [[
+local cluster = require "moonclave.cluster"
+local function user_of(key) return key and cluster.query "status" and { id = key } end
+return {
+  authenticate = function(request) return user_of(request.headers["x-key"]) end,
+  access = { ["*"] = "public" },
+  actions = { mail = function() return true end },
+}]],
+  ["Policy.lua"] = "return {}",
+  ["public/app.js"] = "",
+  ["public/app.js~"] = "",
+}
+
 -- Returns a cluster of 1.1.0 that is not yet started. Its nodes run in its folder, without --data
 -- and without MOONCLAVE_INSECURE. `c.extras[name]` has further flags, and the `variable` and the
 -- `program` of a node.
-local function old_cluster(extras)
+local function old_cluster(extras, nodes)
   local c = cluster.new {
+    nodes = nodes,
     wrap = function(c, name, _, arguments)
       local extra = c.extras[name] or {}
       local words = { "-C", c.folder, "MOONCLAVE_INSECURE=" .. (extra.variable or "") }
+      words[#words + 1] = "OF_NODE=.example"
       words[#words + 1] = extra.program or OLD
       for _, word in ipairs(arguments) do
         if not word:find "^%-%-data=" then words[#words + 1] = word end
@@ -35,7 +64,7 @@ local function old_cluster(extras)
   return c
 end
 
--- Runs `upgrade check`. Returns its verdict, and its problems and warnings of one kind.
+-- Runs `upgrade check`. Returns its verdict, and its problems and warnings of one kind, or all.
 local function check(c, kind)
   local words = { "upgrade", "check", "--json", "--addr=" .. c:address "n1", c.flags[1] }
   local report = cluster.eventually("a report", function()
@@ -46,7 +75,7 @@ local function check(c, kind)
   for _, list in ipairs { "problems", "warnings" } do
     found[list] = {}
     for _, finding in ipairs(report[list]) do
-      if finding.kind == kind then table.insert(found[list], finding.text) end
+      if finding.kind == (kind or finding.kind) then table.insert(found[list], finding.text) end
     end
   end
   return found
@@ -101,6 +130,57 @@ describe("`upgrade check` on a cluster of 1.1.0 #extra", function()
     c.extras.n1 = { "--data=" .. flag, program = NEW }
     assert.is_true(check(c:start "n1", "start").passed)
     assert.not_matches("removed", c:log "n1")
+  end)
+
+  cluster.it("names the flags and config files that only 1.1.0 accepts", function()
+    local c <close> = old_cluster {
+      n1 = { "--config", "n1.lua", variable = "1" },
+      n2 = { "--http-origins=https://*.example", variable = "1" },
+      n3 = { "--label", "Zone=a", variable = "1" },
+    }
+    shell.write(c.folder .. "/n1.lua", "return { policy = statefulset }")
+    local found = check(c:start(), "start")
+    table.sort(found.problems)
+    assert.same({ false, 3 }, { found.passed, #found.problems })
+    assert.matches("not start n1: .*n1.lua:1: statefulset is not defined", found.problems[1])
+    assert.matches("not start n2: .*there are no wildcards", found.problems[2])
+    assert.matches("not start n3: .*does not set the zone", found.problems[3])
+
+    -- The file is read with the node's variables, which the check lacks.
+    local source = 'return { http_origins = { "https://a" .. os.getenv "OF_NODE" } }'
+    shell.write(c.folder .. "/n1.lua", source)
+    assert.equal(2, #check(c, "start").problems)
+  end)
+
+  cluster.it("warns of the steps that the app and the labels need", function()
+    local c <close> = old_cluster({ n1 = { "--label=zone=a, rack=1", variable = "1" } }, 1)
+    c.app = c.folder .. "/app"
+    shell.write_files(c.app, STEPS)
+    c:start()
+    assert.equal(200, c:http("n1", "POST", "/v1/command/begin", "{}").status)
+    cluster.eventually(
+      "the workflow has failed",
+      function() return c:http("n1", "GET", "/v1/query/status").body == '"failed"' end
+    )
+    cluster.eventually(
+      "the labels are stored",
+      function() return c:http("n1", "GET", "/v1/members").body:find "rack" end
+    )
+
+    local found = check(c)
+    assert.same({ true, {} }, { found.passed, found.problems })
+    local text = table.concat(found.warnings, "\n")
+    for _, expected in ipairs {
+      'the label " rack=1" of n1 will become "rack=1"',
+      "editors' copies: public/app.js~%. ",
+      "set api.authenticate_cache_ms = 5000",
+      "could found no new cluster: Policy.lua: ",
+      'next deploy would stop: flows: .*the call "mail" in the workflow main',
+      "next deploy would stop: fsm.lua:%d+: .* timer for `tick`",
+    } do
+      assert.matches(expected, text)
+    end
+    assert.equal(7, #found.warnings, text) -- One node also gets a warning about health.
   end)
 
   -- A node of 1.1.0 reads the passphrase from its standard input if it has no terminal.

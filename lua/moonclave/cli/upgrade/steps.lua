@@ -1,0 +1,128 @@
+-- Finds the upgrade steps of release 1.2.0 that show in a cluster's labels and in the files of its
+-- app. None of them stops a node or a command, so they are warnings.
+local add = require "moonclave.cli.upgrade.report".add
+local collections = require "moonclave.base.collections"
+local fsm = require "moonclave.fsmcore"
+local gate = require "moonclave.cli.check.gate"
+local modules = require "moonclave.cli.deploy.modules"
+local programs = require "moonclave.cli.check.api.program"
+local trim = require "moonclave.base.format".trim
+
+local M = {}
+
+---A cluster at this level has finished that upgrade.
+M.LEVEL = 7
+
+local SHIPPED = "^lua_modules/share/lua/5%.4/moonclave/"
+-- Only the app's author knows whether these changes matter.
+local CHANGED = {
+  ["moonclave.scheduler"] = "the missed runs that `failures` lists",
+  ["moonclave.workflows"] = "the workflows that `failures` lists, and their `retry` and `delete`",
+}
+
+---Returns the bundle that this program would make from the source of a deployed app.
+---@param files table<string, string>
+---@return string
+function M.with_own_modules(files)
+  local own = {}
+  for path, text in pairs(files) do
+    own[path] = not path:find(SHIPPED) and text or nil
+  end
+  return fsm.bundle(own)
+end
+
+---@param report table
+---@param members { id: string, labels: table<string, string>? }[]
+function M.check_labels(report, members)
+  for _, member in ipairs(members) do
+    for _, name in ipairs(collections.keys(member.labels or {})) do
+      local value = member.labels[name]
+      if trim(name) ~= name or trim(value) ~= value then
+        local text = 'the label "%s=%s" of %s will become "%s=%s". The policy may then move votes, '
+          .. "and a policy.lua must compare the label without the white space"
+        add(report.warnings, "label", text, name, value, member.id, trim(name), trim(value))
+      end
+    end
+  end
+end
+
+---@param report table
+---@param files table<string, string>
+local function check_copies(report, files)
+  local copies = {}
+  for _, path in ipairs(collections.keys(files)) do
+    copies[#copies + 1] = fsm.is_editor_copy(path) and path or nil
+  end
+  if not copies[1] then return end
+  local text = "this program does not serve backups and editors' copies: %s. Rename those that you "
+    .. "mean to publish, and treat the others as published"
+  add(report.warnings, "public", text, table.concat(copies, ", "))
+end
+
+---Returns the expressions that api.lua gives to the fields with this name.
+---@param program moonclave.cli.check.api.program
+---@param name string
+---@return table[]
+local function values_of(program, name)
+  local list = {}
+  for _, node in ipairs(program.nodes) do
+    list[#list + 1] = (node.fields or {})[name]
+    for position, target in ipairs(node.targets or {}) do
+      list[#list + 1] = target.key == name and node.values[position] or nil
+    end
+  end
+  return list
+end
+
+---@param report table
+---@param files table<string, string>
+local function check_authenticate(report, files)
+  local program = programs.read(files, {}, {})
+  if values_of(program, "authenticate_cache_ms")[1] then return end
+  for node in pairs(program:reach(values_of(program, "authenticate"))) do
+    if ((program.calls[node] or {}).name or ""):find "^cluster%." then
+      local text = "api.authenticate uses moonclave.cluster, so this program runs it for every "
+        .. "request: set api.authenticate_cache_ms = 5000 to keep its results cached"
+      return add(report.warnings, "authenticate", "%s", text)
+    end
+  end
+end
+
+---@param report table
+---@param app moonclave.cli.check.subject
+local function check_findings(report, app)
+  local reported = collections.append(collections.append({}, report.problems), report.warnings)
+  local known = " " .. table.concat(collections.pluck(reported, "text"), " ")
+  for _, one in ipairs(gate.find(app)) do
+    local place = (" %s:%d%%D"):format(one.file:gsub("%p", "%%%0"), one.line)
+    if gate.stops(one) and not known:find(place) then
+      local text = "`moonclave check` predicts a wrong result, so this app could found no new "
+        .. "cluster: %s"
+      add(report.warnings, "finding", text, gate.text_of(one))
+    end
+  end
+end
+
+---Adds the findings to the report. It must have those of the other checks, which are not repeated.
+---@param report table
+---@param app { bundle: string, config: table? }
+---@param api { route_types: table?, secrets: string[]? }
+function M.check_app(report, app, api)
+  local files = fsm.files(app.bundle)
+  check_copies(report, files)
+  check_authenticate(report, files)
+
+  local subject = { bundle = app.bundle, api = api, config = app.config, level = report.level }
+  check_findings(report, gate.load(subject))
+
+  for _, name in ipairs(modules.replaced(files, (fsm.files(M.with_own_modules(files)))) or {}) do
+    local text = "%s, which change when a deploy brings this release's %s: see CHANGELOG.md"
+    if CHANGED[name] then add(report.not_covered, "module", text, CHANGED[name], name) end
+  end
+  if (api.secrets or {})[1] then
+    local text = "the values of %s, which `upgrade finalize` checks for Windows line ends"
+    add(report.not_covered, "secrets", text, table.concat(api.secrets, ", "))
+  end
+end
+
+return M
