@@ -109,6 +109,7 @@ describe("a finding that predicts a wrong result", function()
   with_1_1("blocks no hotfix of an app that 1.1.0 runs", function()
     local old = programs.of_commit(commit)
     local _ <close> = start(SHARES, { wrap = function(_, _, _, words) return old, words end })
+    releases.pin_modules("1.1.0", folder.path) -- A deploy brings no modules of another release.
     deploy(0, "\n" .. SHARES)
     has(deploy(1, SHARES .. "\nfunction fsm.queries.q(s) return s.no.x end"), "[never done]")
   end)
