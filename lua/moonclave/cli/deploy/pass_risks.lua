@@ -1,11 +1,12 @@
 -- Calls the function of each filled or computed column for a sample of rows, and finds the deploys
 -- that would do harm: the function fails, or code relies on values that a pass has yet to write.
 --
--- Functions cannot be compared, because they may call helpers. So a function counts as changed if
--- the two versions differ for a sampled row.
+-- A function counts as changed if the two versions differ for a sampled row. If the sample lacks
+-- some rows, an edit of a computed column's code counts too, because it may affect only those.
 local by_name = require "moonclave.sandbox.declaration".by_name
 local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
+local computed_code = require "moonclave.cli.deploy.computed_code"
 local dormant = require "moonclave.cli.deploy.dormant"
 local fail = require "moonclave.base.errors".fail
 local plural = require "moonclave.base.format".plural
@@ -28,12 +29,16 @@ local READ_EARLY =
   "until a pass has reached all rows, %s is missing in some, but it is read by %s"
 local CHANGED = "the computed column %s changes in %d of %s, and has both old and new values until "
   .. "a pass has reached all rows, but it is used by %s"
+local EDITED = "the code of the computed column %s has changed, so rows outside the %s may have "
+  .. "old values until a pass has reached them, but it is used by %s"
+local NEW_COLUMN = "first add a new column with the new function, and then move the readers to it, "
+  .. "when `moonclave health` no longer lists the pass"
 local CURES = {
   [FAILS] = "correct the function or the row, because such writes would fail too",
   [READ_EARLY] = "first deploy the column alone, and then its readers, when `moonclave health` no "
     .. "longer lists the pass",
-  [CHANGED] = "first add a new column with the new function, and then move the readers to it, when "
-    .. "`moonclave health` no longer lists the pass",
+  [CHANGED] = NEW_COLUMN,
+  [EDITED] = NEW_COLUMN .. ". If no row gets another value, use --force",
 }
 
 -- ---- the sample ----
@@ -127,6 +132,7 @@ function M.sample(old, new, cache)
         job.new = side_of(new, name, column.name)
         job.old = old_table
           and side_of(old, old_table.old_name, was and was.old_name or column.name)
+        job.old_columns = old_table and old_table.columns
         job.sample = take_sample(job, cache)
         jobs[name .. "." .. column.name] = job
       end
@@ -155,6 +161,18 @@ local function list_text(places)
   return places[PLACES_SHOWN + 1] and shown .. " and more" or shown
 end
 
+-- An edit does not count while the running function is stuck at a row, because it is the remedy.
+local function is_edited(job)
+  local old, old_names = job.old, {}
+  if job.sample.is_whole or not (old and job.column.computed) then return false end
+  if (old.machine:fills()[old.table .. "." .. old.column] or {}).error then return false end
+  for _, column in ipairs(job.old_columns) do
+    old_names[column.name] = column.old_name
+  end
+  return computed_code(old.files, old.column, {})
+    ~= computed_code(job.new.files, job.new.column, old_names)
+end
+
 -- Returns the text of a finding and its arguments after the column's name, or nil.
 local function risk_of(job, fill)
   local sample = job.sample
@@ -163,13 +181,13 @@ local function risk_of(job, fill)
   local is_first = fill.computed ~= "again"
   local places = is_first and readers.list(job.new, job.old) or {}
   if places[1] then return READ_EARLY, list_text(places) end
-  if sample.differing == 0 then return nil end
+  if sample.differing == 0 and (is_first or not is_edited(job)) then return nil end
   -- During a first pass, the cluster itself rejects the calls that rely on an index.
   places = collections.append(is_first and {} or indexes_of(job), readers.list(job.new))
-  return places[1] and CHANGED,
-    sample.differing,
-    plural(sample.rows, "sampled row"),
-    list_text(places)
+  if not places[1] then return nil end
+  local sampled = plural(sample.rows, "sampled row")
+  if sample.differing == 0 then return EDITED, sampled, list_text(places) end
+  return CHANGED, sample.differing, sampled, list_text(places)
 end
 
 -- Returns { objections, warnings, failing }: two lists of texts, and the set of the columns whose

@@ -118,13 +118,13 @@ describe("a declared backfill", function()
     assert.matches("NOT possible.*cannot become computed", run("deploy", c.app, "--dry-run"))
     -- The sample has the first 1,000 and the last 1,000 rows, and so misses this change.
     local in_middle = computed:format "row.id > 1000 and row.id <= 2000 and 0 or row.id"
-    cluster.write_file(c.app, APP:format(in_middle))
+    local index = " fsm.sql.tables.t.indexes = { by_n = { 'n', unique = true } }"
+    cluster.write_file(c.app, APP:format(in_middle .. index))
     assert.matches(
-      "changes 0 of 2000 sampled rows\n.*a sample can miss a change: .* in a new column",
-      run("deploy", c.app, "--dry-run")
+      "nothing was sent: the code of the computed column t.n has changed",
+      expect.exit(1, cluster.moonclave("deploy", "--addr=" .. c:address "n1", c.app, "--yes"))
     )
     local in_newer = computed:format "row.id > 2000 and -row.id or row.id"
-    local index = " fsm.sql.tables.t.indexes = { by_n = { 'n', unique = true } }"
     cluster.write_file(c.app, APP:format(in_newer .. index))
     assert.matches(
       "nothing was sent: the computed column t.n changes in 1000 of 2000 sampled rows",

@@ -829,6 +829,30 @@ describe("the dry run of a deploy with a filled or computed column", function()
     assert.equal("", (risks(sparse, sparse .. TOTAL)))
   end)
 
+  describe("whose sample lacks the rows in the middle", function()
+    local LARGE = { code = "for i = 1101, 2100 do sql.put('t', { id = i, euros = i }) end" }
+    local HELPED = "local RARE, lib = 0, {} "
+      .. "function lib.rate(id) return id == RARE and 7 or 100 end "
+      .. computed "return row.euros * lib.rate(row.id)"
+    local function edited(from, to, rest)
+      return (risks(HELPED .. UNIQUE, HELPED:gsub(from, to) .. (rest or UNIQUE), LARGE))
+    end
+
+    it("objects to an edit of the function, of its helper or of a constant", function()
+      local wanted =
+        "code of the computed column t.cents has changed.*index by_cents: first add"
+      assert.matches(wanted, edited("rate%(row.id%)", "rate(row.id == 1050 and 0 or 1)"))
+      assert.matches(wanted, edited("id == RARE", "id - 1050 == RARE"))
+      assert.matches(wanted, edited("lib = 0", "lib = 1050"))
+    end)
+
+    it("accepts other edits, renamings, and any edit of a column that nothing uses", function()
+      assert.equal("", edited("RARE", "ODD", UNIQUE .. "function lib.other() end " .. TOTAL))
+      assert.equal("", edited("row.euros", "-- net\nrow.eur", RENAMED .. UNIQUE))
+      assert.equal("", edited("lib = 0", "lib = 1050", ""))
+    end)
+  end)
+
   it("accepts any readers if the pass ends with its first batch", function()
     local small = { code = SHRINK:format(400) }
     assert.equal("", (risks("", CENTS .. TOTAL, small)))
