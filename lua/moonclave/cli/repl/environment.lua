@@ -6,6 +6,7 @@ local fail = require "moonclave.base.errors".fail
 local format = require "moonclave.base.format"
 local functions = require "moonclave.cli.repl.functions"
 local help = require "moonclave.cli.repl.help"
+local hints = require "moonclave.cli.repl.hints"
 local internal = require "moonclave.cli.repl.internal"
 local libraries = require "moonclave.cli.repl.libraries"
 local names = require "moonclave.base.names"
@@ -19,8 +20,9 @@ local M = {}
 local LIBRARIES =
   { "coroutine", "debug", "io", "math", "os", "package", "string", "table", "utf8" }
 
+---@param session table
 ---@return table
-local function new_environment()
+local function new_environment(session)
   local env = { _VERSION = _VERSION, collectgarbage = collectgarbage, warn = warn }
   for _, name in ipairs(names.LUA_FUNCTIONS) do
     env[name] = _G[name]
@@ -32,7 +34,13 @@ local function new_environment()
 
   -- Code that an input loads has the REPL's globals, unless it is given others.
   function env.load(code, name, mode, ...) return load(code, name, mode, ... or env) end
-  function env.loadfile(path, mode, ...) return loadfile(path, mode, ... or env) end
+  function env.loadfile(path, mode, ...)
+    local file <close> = path and not ... and io.open(path)
+    -- A pipe, which cannot seek, can be read only once.
+    local text = file and file:seek "set" and file:read "a"
+    hints.reject_flags_as_comments(session, text or "")
+    return loadfile(path, mode, ... or env)
+  end
   function env.dofile(path)
     local chunk, problem = env.loadfile(path or error("dofile takes the name of a file", 2))
     return (chunk or error(problem, 0))()
@@ -107,7 +115,7 @@ end
 ---@param nodes_folder string?  has the mailbox of a local cluster
 ---@param app_folder string?  where `require` searches
 function M.install(session, nodes_folder, app_folder)
-  local env = new_environment()
+  local env = new_environment(session)
   session.environment = env
   env.print = function(...)
     local parts = table.pack(...)

@@ -56,7 +56,6 @@ local function find_flag(session, line)
   end
 end
 
--- To Lua, the flag in `deploy "app" --dry-run` is a comment, so the call would run without it.
 local function reject_flag_as_comment(session, line)
   local words, flag = find_flag(session, line)
   if not words then return end
@@ -68,6 +67,16 @@ local function reject_flag_as_comment(session, line)
     flags.kind(commands.load(words), flag) == "boolean" and "true" or "VALUE",
     words
   )
+end
+
+---Raises an error for a line such as `deploy "app" --dry-run`. To Lua, that flag is a comment, so
+---the call would run without it.
+---@param session table
+---@param text string  Lua code
+function M.reject_flags_as_comments(session, text)
+  for line in text:gmatch "[^\n]+" do
+    if line:find "%s%-%-%l" then reject_flag_as_comment(session, line) end
+  end
 end
 
 -- Returns the Lua text to run. If that cannot be guessed, raises an error that says how to write
@@ -100,9 +109,7 @@ function M.meant(session, text)
     )
   end
 
-  for one in text:gmatch "[^\n]+" do
-    if one:find "%s%-%-%l" then reject_flag_as_comment(session, one) end
-  end
+  M.reject_flags_as_comments(session, text)
 
   local name, rest = text:match "^%s*([%a_][%w_.]*)%s*(.-)%s*$"
   if not name or session.is_inside then return text end

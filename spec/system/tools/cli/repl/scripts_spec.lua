@@ -108,6 +108,11 @@ describe("a script in the REPL", function()
       local printed, complaint = expect.exit(1, piped("print(1)\n" .. call .. "\n", "-y"))
       assert.equal("", printed)
       assert.matches("begins a comment in Lua", complaint)
+
+      local path = file("flag.lua", "print(1)\n" .. call)
+      printed, complaint = expect.exit(1, run("-y", "-e", ("dofile %q"):format(path)))
+      assert.equal("", printed)
+      assert.matches("begins a comment in Lua", complaint)
     end
     assert.equal("deploy 'a' --force\n", (expect.exit(0, piped [[print "deploy 'a' --force"]])))
   end)
