@@ -2,6 +2,7 @@
 -- second also answers queries, and the third is restored from its snapshot every few entries. All
 -- three must give the same replies and the same state, or the nodes of a cluster would differ too.
 local callers = require "moonclave.kit.sim.callers"
+local fields = require "moonclave.kit.sim.fields"
 local fsm = require "moonclave.fsmcore"
 local lookups = require "moonclave.cli.rows.lookups"
 local randoms = require "moonclave.kit.sim.random"
@@ -18,6 +19,9 @@ local RESTORE_EVERY_MIN, RESTORE_EVERY_MAX = 3, 20
 local PAUSE_EVERY, PAUSE_MS = 100, 86400000
 -- The pause is left out while timers catch up with the clock at this rate, as it would be slow.
 local PROBE_MS, PROBE_TIMERS = 120000, 12
+-- A request is left out once this many similar calls have used up all their steps.
+local OVERRUNS_MAX = 5
+local DRAWS_MAX = 50
 local INIT = { index = 1, term = 1, time = 1700000000000, seed = 1 }
 
 M.START_MS = INIT.time
@@ -160,10 +164,18 @@ function M.run(app, entries, seed, results, inspect)
   end
 
   local random, drawn, drawn_at, spent_s = randoms.new(seed), nil, nil, {}
+  local overruns, drawn_times = {}, nil -- counts by request, and by the result of fields.times_in
   local function draw(kind, index)
     local chosen = random:weighted(list[kind])
-    drawn, drawn_at = chosen, os.clock()
-    local arguments, _, caller = chosen.draw(random)
+    drawn, drawn_at, overruns[chosen] = chosen, os.clock(), overruns[chosen] or {}
+    local arguments, caller
+    -- A made-up integer is sometimes a time, which is no use where it is the bound of a loop.
+    for _ = 1, DRAWS_MAX do
+      local values_drawn = { chosen.draw(random) }
+      arguments, caller = values_drawn[1], values_drawn[3]
+      drawn_times = chosen.is_guessed and fields.times_in(arguments) or ""
+      if drawn_times == "" or not overruns[chosen][drawn_times] then break end
+    end
     return callers.choose(scenario, random, {
       client = index % (scenario.settings.clients or CLIENTS) + 1,
       kind = kind,
@@ -173,9 +185,15 @@ function M.run(app, entries, seed, results, inspect)
   end
 
   -- Charges the time since the last draw to its request, which is left out once it is too slow.
-  local function charge()
+  local function charge(operation)
+    local counts, err = overruns[drawn], operation.error
+    if type(err) == "table" and tostring(err.message):find "_steps_max%)" then
+      counts[drawn_times] = (counts[drawn_times] or 0) + 1
+    end
     spent_s[drawn] = (spent_s[drawn] or 0) + os.clock() - drawn_at
-    for i, one in ipairs(spent_s[drawn] > (app.name_s or math.huge) and list[drawn.kind] or {}) do
+    local is_slow = spent_s[drawn] > (app.name_s or math.huge)
+      or counts[drawn_times] == OVERRUNS_MAX
+    for i, one in ipairs(is_slow and list[drawn.kind] or {}) do
       if one == drawn then table.remove(list[drawn.kind], i) end
     end
   end
@@ -187,7 +205,7 @@ function M.run(app, entries, seed, results, inspect)
         query,
         asked:query(query.name, query.arguments, query.user, callers.encode(query.caller))
       )
-      charge()
+      charge(query)
     end
   end
 
@@ -222,7 +240,7 @@ function M.run(app, entries, seed, results, inspect)
 
     local first = apply(plain, entry, command)
     answered(command, first.code, first.reply)
-    charge()
+    charge(command)
     if type(first.reply) == "table" and first.reply.traceback then
       failures[command.name] = first.reply.message
     end

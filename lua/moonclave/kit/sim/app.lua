@@ -347,20 +347,23 @@ local function run_chunk(self)
   return scenario
 end
 
--- Returns the requests that clients can send, in a fixed order: { kind, name, draw, weight }. If a
--- name has no generator and `guesses(name)` returns true, its arguments are guessed (fields.lua).
+-- Returns the requests that clients can send, in a fixed order: { kind, name, draw, weight,
+-- is_guessed }. If a name has no generator and `guesses(name)` returns true, its arguments are
+-- guessed (fields.lua).
 local function list_of(self, scenario, guesses)
   local list, guessed = {}, nil
   for kind, key in pairs { command = "commands", query = "queries" } do
     for _, name in ipairs(self.names[key]) do
       local draw = (scenario[key] or {})[name]
-      if not draw and guesses and guesses(name) then
+      local is_guessed = not draw and guesses and guesses(name) or nil
+      if is_guessed then
         guessed = guessed or fields.of(fsm.files(self.bundle))
         draw = fields.generator(guessed[key][name], (self.names.declare or {})[name])
       end
       local weight = (scenario.weights or {})[name] or 1
       if draw and weight > 0 then
-        list[#list + 1] = { kind = kind, name = name, draw = draw, weight = weight }
+        list[#list + 1] =
+          { kind = kind, name = name, draw = draw, weight = weight, is_guessed = is_guessed }
       end
     end
   end

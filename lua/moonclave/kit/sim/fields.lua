@@ -274,6 +274,17 @@ local function has_time(arguments)
   return false
 end
 
+---Returns the names of the generated arguments that are or contain a time, as one text.
+---@param arguments table
+---@return string
+function M.times_in(arguments)
+  local list = {}
+  for _, name in ipairs(names.of(arguments)) do
+    list[#list + 1] = has_time(arguments[name]) and name or nil
+  end
+  return table.concat(list, " ")
+end
+
 ---Like M.generator, but avoids the arguments that make correct code look wrong: an undeclared field
 ---that is missing, and a time where the app may expect a duration or a count.
 ---@param fields? string[]

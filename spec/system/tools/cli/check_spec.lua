@@ -1227,6 +1227,8 @@ return fsm]],
       lines[1]
     )
     assert.matches("^check: 1 file, 0 findings", lines[2])
+    app["sim.lua"] = "return { invariants = { fine = function() return true end } }"
+    assert.same(lines[1], expect.exit(0, check(app, "--entries 60"))[1])
     app["sim.lua"] = "return { commands = { close = function() return {} end } }"
     local _, text = expect.exit(1, check(app, "--entries 60"))
     assert.matches("app/fsm.lua: every command close is rejected", text)
