@@ -19,6 +19,9 @@ local UNITES_STAR = "it combines SELECT * with UNION ALL, and so can fail after 
 local ORDERS_BY_VALUE = "it sorts or groups by %s, which is the same value in every row, and does "
   .. "not name a column: write one query for each column, or choose the column with CASE"
 
+local MATCHES_BYTES = "sql.queries.%s: %s on the bytes column %s never matches in some builds of "
+  .. "SQLite: write CAST(%s AS TEXT), or use instr()"
+
 local ENDS_LIST = collections.set { "limit", "having", "window", "select" }
 local ENDS_TERM =
   collections.set { ",", ")", ";", "asc", "desc", "collate", "nulls", "limit", "having" }
@@ -103,6 +106,42 @@ local function scanned(plan, statement)
     and not words:find "%f[%w_]WHERE%f[^%w_]"
     and not words:find "%f[%w_]GROUP%f[^%w_]"
   return not stops and first or nil
+end
+
+-- Returns a set of the names that are `bytes` columns in all tables of a statement that have them.
+local function bytes_columns(tokens, tables)
+  local is_bytes = {}
+  for _, token in ipairs(tokens) do
+    for _, column in ipairs((tables[(token.text or ""):lower()] or {}).columns or {}) do
+      is_bytes[column.name] = is_bytes[column.name] ~= false and column.type == "bytes"
+    end
+  end
+  return is_bytes
+end
+
+---Returns a finding for each LIKE or GLOB on a `bytes` column.
+---@param machine table  one of moonclave.fsmcore that has loaded the app
+---@param files table<string, string>
+---@return moonclave.cli.check.finding[]
+function M.patterns_on_bytes(machine, files)
+  local sql, findings = machine:sql() or {}, {}
+  for _, name in ipairs(names.of(sql.queries or {})) do
+    local tokens = tokens_of(sql.queries[name])
+    local function word(i) return (tokens[i] and tokens[i].text or ""):lower() end
+    local is_bytes = bytes_columns(tokens, sql.tables or {})
+    for i = 2, #tokens do
+      local column = word(word(i - 1) == "not" and i - 2 or i - 1)
+      if (word(i) == "like" or word(i) == "glob") and is_bytes[column] then
+        findings[#findings + 1] = {
+          file = "fsm.lua",
+          line = line_of(files["fsm.lua"], name, sql.queries[name]),
+          rule = "select",
+          text = MATCHES_BYTES:format(name, word(i):upper(), column, column),
+        }
+      end
+    end
+  end
+  return findings
 end
 
 ---Returns a finding for each query that is not valid, and a note for each that scans a whole table,

@@ -16,6 +16,7 @@ finding with its file, its line and advice. These are the kinds of findings:
   call          an `assert` or a second variable for the error of a function that raises its errors
   option        something that is ignored, such as `references` in the type of an argument
   unused        a declared argument that neither its SELECT nor the check of that query uses
+  select        a SELECT that is not valid, or that has LIKE or GLOB on a bytes column
   time          a time in microseconds for ctx.at or expire, which take milliseconds
   order         __lt without __le: `<=` differs between builds of Lua
   kept outside  a variable outside the state that a function changes after loading
@@ -26,6 +27,7 @@ finding with its file, its line and advice. These are the kinds of findings:
   prefix        a range whose prefix can be nil, so that it reads other users' data
   bound         a `to` or `after` that has fewer parts than the table's keys
   null in range a `to` without a `from` on an optional column of an index
+  wraps         an integer argument without a `max`, in a product or in a sum that is compared
   limit         two rate limits that have the same name and different windows
   timer         a repeating timer that each deploy would set again
   response      a response of http.request whose status is never read

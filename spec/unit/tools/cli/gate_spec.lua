@@ -1,6 +1,7 @@
 -- Which apps the findings about shared tables, holes and failing functions stop, and which not.
 local bounded = require "moonclave.cli.check.bounded"
 local doubled_timers = require "moonclave.cli.check.doubled_timers"
+local fields = require "moonclave.kit.sim.fields"
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
 local replay = require "moonclave.cli.check.replay"
@@ -188,6 +189,55 @@ describe("the rule about times", function()
     { "a power of two that means never", "1 << 50" },
   })
 end)
+
+describe("the rule about integers that wrap around", function()
+  local COMMAND = "local types = require 'moonclave.types' fsm.declare.c = { arguments = { "
+    .. "n = { type = 'integer', min = 1 }, few = { type = 'integer', max = 9 }, "
+    .. "lines = types.list { n = 'integer' } } } function commands.c(s, a, ctx) %s end"
+  cases("wraps", COMMAND, {
+    { "a price times a count", "s.a.total = s.list[1].id * a.n" },
+    { "a fee before a test", "local n = a.n if n > 0 and n + 5 <= s.n then s.n = s.n - n end" },
+    { "a quota", "local used = s.n + a.n if used > 100 then return end s.n = used" },
+    { "a sum of lines", "local sum = 0 for _, line in ipairs(a.lines) do sum = sum + line.n end "
+      .. "return sum <= s.n" },
+  }, {
+    { "an argument with a max", "return s.n * a.few" },
+    { "a counter", "s.n = s.n + a.n" },
+    { "a count that is tested first", "if a.n > s.n then return end return s.n * a.n" },
+    { "a count that a helper tests", "local function check() end check(a.n) return s.n * a.n" },
+    { "a count that is cut", "return s.n * math.min(a.n, 10)" },
+    { "a balance that must not be negative", "local n = s.n + a.n if n >= 0 then s.n = n end" },
+    { "a change of units", "local MINUTE = 60 * 1000 s.n = a.n * MINUTE" },
+    { "a deadline", "return ctx.time + a.n * 1000 > s.n" },
+    { "an internal command", "return s.n * a.n end fsm.declare.c.access = 'internal' do" },
+  })
+end)
+
+describe("the rule about the prefix of a delete", function()
+  local TABLE = "fsm.sql.tables.t = { key = { 'a', 'b', 'c' }, columns = { a = 'integer', "
+    .. "b = 'integer', c = 'integer' } } "
+  cases("argument", TABLE .. GUARDED:gsub("s, a", "s, a, ctx"), {
+    { "all rows with two columns open", "ctx.sql.delete('t', { a = a.x }, 'all')" },
+    { "bounds without their column", "ctx.sql.delete('t', { a = 1 }, { from = 1, to = 2 })" },
+  }, {
+    { "one open column", "ctx.sql.delete('t', { a = 1, b = 2 }, 'all')" },
+    { "a named column", "ctx.sql.delete('t', { a = 1 }, { column = 'b', from = 1, to = 2 })" },
+    { "a prefix that grows", "local key = { a = 1 } key.b = 2 ctx.sql.delete('t', key, 'all')" },
+    { "the whole table", "ctx.sql.delete('t', 'all', { from = 1, to = 2 })" },
+  })
+end)
+
+describe("the rule about patterns on bytes", function()
+  local QUERY = "fsm.sql.tables.t = { key = { 'id' }, columns = { id = 'string', b = 'bytes' } } "
+    .. "fsm.sql.queries.q = [[SELECT id FROM t WHERE %s]]"
+  cases("select", QUERY, {
+    { "LIKE on bytes", "b LIKE 'a%'" },
+    { "NOT GLOB on bytes", "t.b NOT GLOB 'a*'" },
+  }, {
+    { "LIKE on a string", "id LIKE 'b%'" },
+    { "LIKE on bytes that are cast", "CAST(b AS TEXT) LIKE 'a%'" },
+  })
+end)
 -- stylua: ignore end
 
 describe("a rule that takes too long", function()
@@ -240,6 +290,28 @@ it("the replay leaves out a command or query that has used up its time", functio
   end
   local _, _, tally = replay.run(app, 100, 1)
   assert.same({ 1, 1 }, { tally["command c"].tried, tally["query q"].tried })
+end)
+
+it("the replay soon stops sending arguments that use up all steps", function()
+  local code = "function commands.c(_, a) for _ = 1, a.n do end assert(a.at > 1 << 40) end "
+    .. "function queries.q() while true do end end"
+  local settings = { command_steps_max = 100000, query_steps_max = 100000 }
+  local app = { bundle = fsm.bundle { ["fsm.lua"] = APP:format(code) }, settings = settings }
+  local integer, overruns = { type = "integer" }, 0
+  local draw = fields.generator(nil, { arguments = { n = integer, at = integer } })
+  function app.scenario()
+    return {
+      settings = {},
+      list = {
+        { kind = "command", name = "c", weight = 1, draw = draw, is_guessed = true },
+        { kind = "query", name = "q", weight = 1, draw = function() return {} end },
+      },
+      answered = function(one) overruns = overruns + ((one.arguments.n or 0) > 10 and 1 or 0) end,
+    }
+  end
+  local _, _, tally = replay.run(app, 300, 1)
+  assert.same({ 2, 300, 5 }, { overruns, tally["command c"].tried, tally["query q"].tried })
+  assert.is_true(tally["command c"].done > 0)
 end)
 
 describe("the running version", function()
