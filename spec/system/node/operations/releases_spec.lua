@@ -9,9 +9,8 @@ local uv = require "luv"
 
 -- The releases of one level share their formats, and differ only in their modules. Returns a tag
 -- that leaves a spec to the deep run, unless this is the first release of its level. Data from
--- before 1.0.0 does not count as the first, and is the only data with the oldest modules.
+-- before 1.0.0 does not count as the first. The specs without a tag cover its modules.
 local function deep_unless_first(release)
-  if releases.is_before_1_0(release) then return " #extra" end
   for _, other in ipairs(releases.list()) do
     if other.level == release.level and not releases.is_before_1_0(other) then
       return other.version == release.version and "" or " #deep"
