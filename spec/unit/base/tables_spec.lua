@@ -334,9 +334,9 @@ describe("settings", function()
       { frame_bytes_max = 2097152 + 4096 },
     },
     {
-      { append_bytes_max = 16777216 },
+      { append_bytes_max = 17825792 },
       "one append of append_bytes_max",
-      { append_bytes_max = 16777216 - 4096 },
+      { append_bytes_max = 17825792 - 4096 },
     },
     {
       { entry_bytes_max = 15728640, frame_bytes_max = 15728640 },

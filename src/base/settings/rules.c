@@ -93,7 +93,8 @@ enum error_code settings_check(const struct settings *settings, struct error *er
 uint64_t settings_entry_bytes_limit(const struct settings *settings)
 {
     static const char name[] = "entry_bytes_max";
-    uint64_t limit = settings_find(name)->max;
+    /* Other nodes may have the default. It holds a row of 16 MiB with the names of its columns. */
+    uint64_t limit = settings_find("frame_bytes_max")->initial - FRAME_OVERHEAD;
     for (const struct rule *rule = rules; rule < rules + RULES; rule++) {
         if (strcmp(rule->small, name) != 0) continue;
         const uint64_t allowed = (value_of(settings, rule->large) - rule->overhead) / rule->factor;

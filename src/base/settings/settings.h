@@ -67,7 +67,7 @@
     X(user_stream_ms,          60000, 100, 86400000, "ms", NODE, true, EXPERIMENTAL, "the live query of a user or anonymous client ends after this long, and its client connects again; so signing out ends it") \
     X(user_streams_max,        500, 1, 1000000, "streams", NODE, true, STABLE, "maximum number of live queries and streams that one user or anonymous address has on this node") \
     X(peer_queue_bytes_max,    67108864, 65536, 1073741824, "bytes", NODE, true, EXPERIMENTAL, "maximum size of the unsent messages to one node; further messages are dropped, and Raft sends them again") \
-    X(frame_bytes_max,         16777216, 65536, 1073741824, "bytes", NODE, false, EXPERIMENTAL, "maximum size of one message between nodes, and of one msgpack-RPC message") \
+    X(frame_bytes_max,         17825792, 65536, 1073741824, "bytes", NODE, false, EXPERIMENTAL, "maximum size of one message between nodes, and of one msgpack-RPC message") \
     X(http_header_bytes_max,   65536, 1024, 1048576, "bytes", NODE, true, STABLE, "maximum size of the request line and headers of an HTTP request. A change applies to new connections") \
     X(http_body_bytes_max,     8388608, 1024, 1073741824, "bytes", NODE, true, STABLE, "maximum size of the body of an HTTP request. A change applies to new connections") \
     X(http_idle_ms,            60000, 100, 3600000, "ms", NODE, true, EXPERIMENTAL, "an HTTP connection that sends no request for this long is closed") \
@@ -176,7 +176,7 @@ enum error_code settings_check(const struct settings *settings, struct error *er
  * the same decision. Does not check whether a setting is live. */
 enum error_code settings_check_change(const struct settings *before, const struct settings *after,
                                       bool replicated, struct error *error);
-/* Returns the highest entry_bytes_max that the other settings allow. */
+/* Returns the size of the largest entry that the settings besides entry_bytes_max allow. */
 uint64_t settings_entry_bytes_limit(const struct settings *settings);
 /* Returns a message that says why the setting cannot change while running, or null if it can. */
 const char *settings_why_fixed(const struct setting_row *row);

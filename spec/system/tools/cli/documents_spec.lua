@@ -259,6 +259,15 @@ describe("documents", function()
     assert.not_matches("entry_bytes_max", (select(2, online "health")))
   end)
 
+  with_node("are imported if their row has nearly the largest size #deep", function()
+    local code = [[ctx.sql.update("docs", { id = "d001" },
+      { body = { text = ("x"):rep((16 << 20) - 200) } })]]
+    must("exec", "--yes", "-e", code)
+    export_and_import("--table=docs")
+    local sql = "SELECT length(body ->> '$.text') AS bytes FROM docs WHERE id = 'd001'"
+    assert.same({ { bytes = (16 << 20) - 200 } }, post("sql", { sql = sql }))
+  end, { "--command-steps-max=100000000" })
+
   with_node("can be exported and imported after each deploy and rollback", function()
     local renamed = 'text = types.optional(types.map("any", { renamed_from = "body" }))'
     must("deploy", write_app(renamed, "text"), "--yes")
