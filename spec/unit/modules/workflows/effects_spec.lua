@@ -95,7 +95,19 @@ describe("a call whose first attempt is rejected with the code of an outage", fu
     return app
   end
 
-  for _, code in ipairs { "unavailable", "timeout", "call_failed", "http_timeout" } do
+  it("is compensated at once if the workflow catches a passed-on call_failed", function()
+    local app = workflows.new [[
+      function fsm.commands.undo(state) state.notes[1] = "undone" end
+      function flows.define.main(flow)
+        moonclave.try(flow.call, flow, "charge", nil, { compensation = "undo" })
+      end]]
+    app:start "w"
+    app:answer(app:take "charge"[1], { error = { code = "call_failed" } })
+    assert.equal("undone", app:notes())
+  end)
+
+  local codes = { "unavailable", "timeout", "call_failed", "commit_unknown", "http_timeout" }
+  for _, code in ipairs(codes) do
     it("is compensated, or else prevents a retry: " .. code, function()
       assert.equal("true", rejected(code, '{ compensation = "undo" }'):notes())
       assert.equal("conflict", rejected(code, "{}"):rejection("flows.retry", { id = "w" }))
