@@ -7,6 +7,8 @@ local objection = require "moonclave.sandbox.access".objection
 local M = {}
 
 local MODULE_DEFAULT = "operate"
+-- With these commands of a module, a client does the app's own work, and repairs nothing.
+local WORK = { set = true, take = true, work = true }
 
 local function fail(format, ...) error("api.lua: " .. format:format(...), 0) end
 
@@ -62,6 +64,9 @@ local function rule_of_name(access, modules, name, default)
   if not module then return access["*"] end
   local opened, restricted = access[prefix .. ".*"] or default, (module.access or {})[own]
   if not restricted then return opened end
+  if type(opened) == "table" and WORK[own] then
+    return Rule.intersection("admin", restricted)
+  end
   -- Naming the clients of a module does not take its repair commands from the operators.
   return type(opened) == "table" and restricted or Rule.intersection(opened, restricted)
 end

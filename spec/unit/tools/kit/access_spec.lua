@@ -175,12 +175,13 @@ describe("the rule for a whole module", function()
         fsm.use("cron", require "moonclave.scheduler", { commands = { "flows.start" } })
         fsm.use("flows", require "moonclave.workflows")
         fsm.use("named", require "moonclave.workflows")
+        fsm.use("listed", require "moonclave.workflows")
         fsm.use("jobs", require "moonclave.queue")
         fsm.use("mails", require "moonclave.queue", { action = "send" })
         return fsm]],
       ["api.lua"] = [[return { actions = { send = function() end }, access = {
         ["cron.*"] = "write", ["flows.*"] = "write", ["named.work"] = "write",
-        ["jobs.*"] = "write", ["mails.*"] = "write" } }]],
+        ["jobs.*"] = "write", ["mails.*"] = "write", ["listed.*"] = { callers = { "a" } } } }]],
     })
     local c <close> = sim.cluster { app = folder.path, nodes = 1, secret = true }
     for name, is_closed in pairs {
@@ -197,6 +198,8 @@ describe("the rule for a whole module", function()
         assert.equal(is_forbidden, c:request(request).status == 403, name)
       end
     end
+    local unlisted = { path = "/v1/command/listed.work", json = {}, token = c:token "operate" }
+    assert.equal(403, c:request(unlisted).status)
   end)
 end)
 
