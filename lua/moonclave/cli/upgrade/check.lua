@@ -98,7 +98,7 @@ local function check_next_level(report, node, timeout)
 end
 
 ---Returns the report (report.lua). Raises an error if the node cannot provide its history.
-return function(cluster, timeout)
+return function(cluster, timeout, start)
   local node = backups.one_node(cluster)
   local status = node:rpc "status"
   if status.app.index == 0 then
@@ -128,7 +128,7 @@ return function(cluster, timeout)
 
   local leader = cluster:ask_leader "status"
   check_members(report, leader, cluster:ask_leader "health")
-  check_restart(report, cluster, status, leader)
+  check_restart(report, cluster, status, leader, start)
   if check_level(report, status) and not channel.is_too_old(status.version or "") then
     steps.check_labels(report, node:rpc "members")
     local app, succeeded = replay(report, node, status)

@@ -6,7 +6,6 @@ local collections = require "moonclave.base.collections"
 local credentials = require "moonclave.client.credentials"
 local flags = require "moonclave.cli.shell.flags"
 local program = require "moonclave.program"
-local start = require "moonclave.cli.command.start"
 
 local PROBE_S = 2
 
@@ -62,7 +61,8 @@ end
 ---Raises the error with which `start` would reject a process's flags or config file. It passes over
 ---a missing secret or --data, because the other checks say how to add those to a running node.
 ---@param process upgrade.Process
-local function read_options(process)
+---@param start table the command `start`
+local function read_options(process, start)
   local options = flags.parse("start", start, process.arguments)
   options.config = options.config and path_as(process.proc, options.config)
   options.secret_file, options.data = "secret", "data"
@@ -73,10 +73,11 @@ end
 ---@param report table
 ---@param id string
 ---@param process upgrade.Process
-local function check_options(report, id, process)
+---@param start table
+local function check_options(report, id, process, start)
   local getenv = os.getenv
   rawset(os, "getenv", function(name) return process.variables[name] end)
-  local is_valid, err = pcall(read_options, process)
+  local is_valid, err = pcall(read_options, process, start)
   rawset(os, "getenv", getenv)
   if is_valid then return end
 
@@ -148,7 +149,8 @@ local function may_be_old(version) return not version or version:find "^1%.[01]%
 ---@param cluster table
 ---@param asked table the status of the node at --addr
 ---@param leader table the leader's status
-return function(report, cluster, asked, leader)
+---@param start table the command `start`
+return function(report, cluster, asked, leader, start)
   local has_secret, unknown, has_archiver = credentials.given(), {}, false
   local known = { [asked.id] = asked, [leader.id] = leader }
   for _, member in ipairs(leader.configuration) do
@@ -161,7 +163,7 @@ return function(report, cluster, asked, leader)
         check_data(report, member.id, process)
       end
       if process then
-        check_options(report, member.id, process)
+        check_options(report, member.id, process, start)
         check_unit(report, member.id, process)
       else
         unknown[#unknown + 1] = member.id

@@ -14,11 +14,6 @@ local M = {}
 M.LEVEL = 7
 
 local SHIPPED = "^lua_modules/share/lua/5%.4/moonclave/"
--- Only the app's author knows whether these changes matter.
-local CHANGED = {
-  ["moonclave.scheduler"] = "the missed runs that `failures` lists",
-  ["moonclave.workflows"] = "the workflows that `failures` lists, and their `retry` and `delete`",
-}
 
 ---Returns the bundle that this program would make from the source of a deployed app.
 ---@param files table<string, string>
@@ -115,9 +110,10 @@ function M.check_app(report, app, api)
   local subject = { bundle = app.bundle, api = api, config = app.config, level = report.level }
   check_findings(report, gate.load(subject))
 
-  for _, name in ipairs(modules.replaced(files, (fsm.files(M.with_own_modules(files)))) or {}) do
-    local text = "%s, which change when a deploy brings this release's %s: see CHANGELOG.md"
-    if CHANGED[name] then add(report.not_covered, "module", text, CHANGED[name], name) end
+  local replaced = modules.replaced(files, (fsm.files(M.with_own_modules(files)))) or {}
+  if replaced[1] then
+    local text = "the changes in %s, which the next deploy brings: see CHANGELOG.md"
+    add(report.not_covered, "module", text, table.concat(replaced, ", "))
   end
   if (api.secrets or {})[1] then
     local text = "the values of %s, which `upgrade finalize` checks for Windows line ends"

@@ -35,7 +35,8 @@ run as you, or as the user nobody if you are root. A token of the role operate i
 ]],
   connects = true,
   run = function(options, cluster)
-    local report = require "moonclave.cli.upgrade.check"(cluster, options.timeout)
+    local start = require "moonclave.cli.command.start"
+    local report = require "moonclave.cli.upgrade.check"(cluster, options.timeout, start)
     return report, require "moonclave.cli.upgrade.report".text(report), report.passed and 0 or 1
   end,
 }
