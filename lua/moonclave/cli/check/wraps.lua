@@ -53,16 +53,18 @@ local function is_compared(node, definition)
     )
 end
 
--- Returns "product" or "sum" if this use of an argument can give a harmful result.
-local function harm_of(node, definition)
-  local kind
+-- Returns "product" or "sum" if this use of an argument can give a harmful result. `is_float`
+-- recognises the operands that make the result a float, which cannot wrap.
+local function harm_of(node, definition, is_float)
+  local kind, has_factor
   while ARITHMETIC[node.parent.operator] and node.parent.left do
     local operator, other = node.parent.operator, other_operand(node)
     if value_of(other).key == "time" then return nil end
-    if operator == "*" and not is_constant(other) then return "product" end
+    if is_float(other) then return has_factor and "product" end
+    has_factor = has_factor or operator == "*" and not is_constant(other)
     kind, node = operator == "*" and "product" or kind or operator == "+" and "sum", node.parent
   end
-  return kind and is_compared(node, definition) and kind
+  return kind and (has_factor or is_compared(node, definition)) and kind
 end
 
 local function check_command(findings, file, definition, arguments)
@@ -74,8 +76,14 @@ local function check_command(findings, file, definition, arguments)
     is_limited[form] = is_limited[form] or limits(node)
   end)
 
+  local function is_float(node)
+    local literal = value_of(node).type == "number" and tonumber(value_of(node).value)
+    local form = form_of(node, parameter, arguments) or {}
+    return math.type(literal or 0) == "float" or form.type == "number"
+  end
+
   for _, use in ipairs(uses) do
-    local harm = not is_limited[use.form] and harm_of(use.node, definition)
+    local harm = not is_limited[use.form] and harm_of(use.node, definition, is_float)
     if harm then
       local name = value_of(use.node).key or use.node.name or "item"
       tree.report(findings, file, use.node.line, "wraps", TEXT:format(name, harm))

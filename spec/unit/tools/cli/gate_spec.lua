@@ -193,7 +193,8 @@ end)
 describe("the rule about integers that wrap around", function()
   local COMMAND = "local types = require 'moonclave.types' fsm.declare.c = { arguments = { "
     .. "n = { type = 'integer', min = 1 }, few = { type = 'integer', max = 9 }, "
-    .. "lines = types.list { n = 'integer' } } } function commands.c(s, a, ctx) %s end"
+    .. "rate = 'number', lines = types.list { n = 'integer' } } } "
+    .. "function commands.c(s, a, ctx) %s end"
   cases("wraps", COMMAND, {
     { "a price times a count", "s.a.total = s.list[1].id * a.n" },
     { "a fee before a test", "local n = a.n if n > 0 and n + 5 <= s.n then s.n = s.n - n end" },
@@ -209,6 +210,9 @@ describe("the rule about integers that wrap around", function()
     { "a balance that must not be negative", "local n = s.n + a.n if n >= 0 then s.n = n end" },
     { "a change of units", "local MINUTE = 60 * 1000 s.n = a.n * MINUTE" },
     { "a deadline", "return ctx.time + a.n * 1000 > s.n" },
+    { "a deadline in stored units", "return ctx.time + a.n * s.n" },
+    { "a product with a float", "return a.n * 0.1 > s.n" },
+    { "a product with a declared number", "return a.n * a.rate" },
     { "an internal command", "return s.n * a.n end fsm.declare.c.access = 'internal' do" },
   })
 end)
