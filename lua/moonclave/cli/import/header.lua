@@ -205,8 +205,8 @@ function M.find(text, is_whole, declared, options, reject)
   local why = assign_fields(header, declared, options)
   if why then reject(header.line, why) end
 
-  -- A title fills one cell, or is narrower than the header. A row of one column would be right
-  -- above the header. A column of strings accepts any title, so its validity proves nothing.
+  -- A title fills at most half of the cells, or is narrower than the header. A row of one column
+  -- would be right above the header. A column of strings accepts any title, which proves nothing.
   local begins_with_string = false
   for _, column in ipairs(declared.columns) do
     if column.name == header.fields[1] then begins_with_string = column.type == "string" end
@@ -221,7 +221,7 @@ function M.find(text, is_whole, declared, options, reject)
     local is_filled = filled >= 2
       or filled == 1 and header.count == 1 and line == header.line - 1
     if is_filled or filled == 1 and not begins_with_string then
-      local is_row = is_filled and #cells >= #header.cells
+      local is_row = is_filled and #cells >= #header.cells and filled * 2 > #header.cells
       table.insert(header.doubtful_titles, { line = line, text = rest, is_row = is_row })
     end
   end

@@ -408,6 +408,7 @@ describe("the rows of a CSV file", function()
     assert_rejected("1: this looks like a row", "1x\nid\n2\n", { table = "kinds" })
     assert_rejected("1: this looks like a row", "1,\nid,string\n2,b\n", { table = "kinds" })
     assert.equal(1, #read "Source,Payroll\nStaff,,\n2026\nid,name,note\n2,Bo,\n")
+    assert.equal(1, #read "Account,12345,,\nid,name,note,\n2,Bo,,\n")
     assert.equal(1, #read("Words,\nword,text\na,b\n", { table = "words" }))
   end)
 
