@@ -1,4 +1,4 @@
--- Prints a summary of the results of peers.lua. The project's README shows six of its rows.
+-- Prints a summary of the results of peers.lua. The project's README shows some of its rows.
 local kit = require "scripts.bench.support.kit"
 
 local PEERS = { "etcd", "tarantool", "script", "redis", "dqlite", "postgres" }
