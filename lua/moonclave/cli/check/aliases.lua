@@ -11,7 +11,8 @@ local TEXT = "`%s` is another name for `%s`, but does not get its restricted acc
 ---@param node? table
 ---@return string?, string?
 local function entry_of(node)
-  local list = node and node.kind == "index" and node.key and (node.base.key or node.base.name)
+  if not (node and node.kind == "index" and node.key) then return end
+  local list = node.base.key or node.base.name
   if USUAL[list] then return list, node.key end
 end
 

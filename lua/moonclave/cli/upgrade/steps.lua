@@ -78,7 +78,8 @@ local function check_authenticate(report, files)
     if ((program.calls[node] or {}).name or ""):find "^cluster%." then
       local text = "api.authenticate uses moonclave.cluster, so this program runs it for every "
         .. "request: set api.authenticate_cache_ms = 5000 to keep its results cached"
-      return add(report.warnings, "authenticate", "%s", text)
+      add(report.warnings, "authenticate", "%s", text)
+      return
     end
   end
 end
@@ -116,7 +117,7 @@ function M.check_app(report, app, api)
     add(report.not_covered, "module", text, table.concat(replaced, ", "))
   end
   if (api.secrets or {})[1] then
-    local text = "the values of %s, which `upgrade finalize` checks for Windows line ends"
+    local text = "the values of %s, which `moonclave upgrade finalize` checks for a CR"
     add(report.not_covered, "secrets", text, table.concat(api.secrets, ", "))
   end
 end
