@@ -282,7 +282,7 @@ describe("a cluster's state", function()
       ['{"path":["a"],"value":{"$pairs":[[1,2],[1,3]]}}'] = '"$pairs" has the key 1 twice',
       ['{"path":["a"],"value":{"$pairs":[[1,2],["1",3]]}}'] = "value: the key 1 is there as an integer "
         .. "and as a string",
-      ['{"path":["a"],"value":"' .. ("x"):rep(15800000) .. '"}'] = "it takes 15800",
+      ['{"path":["a"],"value":"' .. ("x"):rep(17900000) .. '"}'] = "it takes 17900",
     } do
       local text = complaint(1, import(records(1, 1) .. "\n" .. line .. "\n"))
       assert.matches("lines: line 3: " .. why, text, 1, true)
