@@ -419,7 +419,8 @@ describe("an abandoned call", function()
   for status, abandon in pairs(ABANDON) do
     for _, row in ipairs {
       { "succeeds", { result = "p1" }, "tea=p1" },
-      { "is rejected", { error = { code = "call_failed" } }, "" },
+      { "is rejected", { error = { code = "declined" } }, "" },
+      { "passes on call_failed", { error = { code = "call_failed" } }, "tea=?" },
       { "fails", { failure = "down" }, "tea=?" },
       { "is released", { release = true }, "tea=?" },
       { "loses its lease", nil, "tea=?" },

@@ -1,7 +1,5 @@
 -- The batches of `exec --each` in the test kit: what the code is given, what it may write, and the
 -- record of the run.
-local base = require "native.base"
-local fsm = require "moonclave.fsmcore"
 local merge = require "moonclave.base.collections".merge
 local shell = require "support.shell"
 local sim = require "moonclave.sim"
@@ -62,7 +60,7 @@ describe("a batch of exec --each", function()
   end
 
   it("changes nothing if the app is not the one that it names", function()
-    local hash = ("%016x"):format(base.unpack(fsm.bundle(folder.path)).hash)
+    local hash = c:status(c:leader()).app.hash
     assert.equal("app_changed", outcome("tasks", RAISE, { app_hash = ("0"):rep(16) }))
     assert.equal("000000", c:query "ranks")
     assert.equal("ok", outcome("tasks", RAISE, { app_hash = hash }))
