@@ -39,6 +39,7 @@ function M:entry()
     term = self.term or 1,
     time = self.time,
     seed = self.index,
+    fence_offset = self.fence_offset,
     no_growth = self.is_disk_low,
   }
 end

@@ -123,6 +123,23 @@ describe("a queue", function()
 end)
 
 describe("a job that a worker has taken", function()
+  it("stays a dead letter if a restore comes before its late ack", function()
+    local app = queue "{ attempts = 1 }"
+    local attempt = { id = app:must "jobs.push", token = app:must "jobs.take".token }
+    app:pass(60000)
+    app.fence_offset = 1 << 32
+    assert.equal("not_taken", app:rejection("jobs.ack", attempt))
+    assert.equal(1, app:query "jobs.counts".dead)
+  end)
+
+  it("accepts its ack in the dry run of a deploy, which also raises ctx.epoch", function()
+    local app, entry = queue "{}", { fence_offset = 0 }
+    local attempt = { id = app:must "jobs.push", token = app:must "jobs.take".token }
+    require("moonclave.cli.deploy.trial").reserve_ids(entry, app.machine)
+    app.fence_offset = entry.fence_offset
+    assert.is_true(app:must("jobs.ack", attempt))
+  end)
+
   it("accepts reports only from that caller, and a late ack from an earlier one", function()
     local c <close> =
       require("support.units.problems").start 'fsm.use("jobs", require "moonclave.queue")'

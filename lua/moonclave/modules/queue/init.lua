@@ -222,7 +222,8 @@ return function(name, given)
   end
 
   -- Removes a job that is done, even if its lease has ended or it has become a dead letter. Rejects
-  -- with `not_taken` if the job no longer exists, or the caller did not take this attempt.
+  -- with `not_taken` if the job no longer exists, or the caller did not take this attempt, or took
+  -- it before a restore.
   function M.commands.ack(state, command, ctx)
     if not state.dead[command.id] then check_open(state, command.id) end
     return report(world(state, ctx), command, {})

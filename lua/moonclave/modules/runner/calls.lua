@@ -51,6 +51,9 @@ local BATCH_BYTES = 1 << 20 -- a worker gets no further call after inputs of thi
 -- A call whose attempts are lost or released this often is reported as failing, although it was not
 -- at fault. It may kill its node, or take longer than the time between two deploys.
 local LOSSES_REPORTED = 5
+-- A restore puts ctx.epoch about 2^32 or more above all earlier tokens. The dry run of a deploy
+-- also raises it, by far less than this limit, and must accept the outcomes that it replays.
+local RESTORE_JUMP_MIN = 1 << 30
 local IDS_SHOWN = 3
 -- The summary must fit into the steps of a health function. It makes at most SEARCHES_MAX searches
 -- for actions with old calls, and describes at most ACTIONS_MAX of them.
@@ -638,6 +641,15 @@ local function counts_late(world, call, answer)
     or not answer.error and claims.is_earlier(world, call, answer.token)
 end
 
+-- Returns true if a restore invalidates the answer. Another worker may have been given the call in
+-- the discarded history, so the lease cannot be renewed. The attempt's commands may have been
+-- undone, so its outcome does not count either. The call is repeated when the lease ends.
+local function is_overtaken(world, call, answer)
+  if answer.renew then return call and call.term and call.term < world.ctx.epoch end
+  if answer.failure or answer.release then return false end
+  return answer.token <= world.ctx.epoch - RESTORE_JUMP_MIN
+end
+
 -- Workers pass on any error with a code. Returns it as a failure unless it is a rejection.
 local function classified(world, answer)
   local err = answer.error
@@ -663,8 +675,7 @@ function M.answer(world, answer, lease_ms)
   local call_key = answer.key
   local call = world.state.calls[call_key]
 
-  -- Another worker may have been given the call in the history that a restore has discarded.
-  if answer.renew and call and call.term and call.term < world.ctx.epoch then
+  if is_overtaken(world, call, answer) then
     return nil, "lease_ended", "the lease is from before a restore, recovery or import"
   end
 

@@ -13,7 +13,8 @@ M.EXCESS_PERCENT = { outcomes = 20, renewals = 100, ending = 100 }
 ---Each item of `answers` repeats the `key` and `token` of a call, and adds one of `result`,
 ---`error`, `failure`, `renew` and `release`. Report an outcome even if the lease has expired. A
 ---late `result` is accepted as long as the call is unfinished, and a late `error` until the next
----attempt starts. Other late reports are rejected with `lease_ended`.
+---attempt starts. Other late reports are rejected with `lease_ended`, and so are both of those if
+---the attempt began before a restore, a recovery or an import that makes ids jump.
 ---@class runner.answer
 ---@field key string The call's idempotency key.
 ---@field token integer Identifies one attempt, and is never used again, even after a restore. Only

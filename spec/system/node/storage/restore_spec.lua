@@ -195,7 +195,7 @@ describe("the leases of locks and jobs", function()
     fsm.use("jobs", require "moonclave.queue")
     return fsm]]
 
-  cluster.it("cannot be renewed when they come back with a restore", function()
+  cluster.it("cannot be renewed or completed when they come back with a restore", function()
     local folder <close> = shell.folder()
     shell.write(folder.path .. "/fsm.lua", LEASES)
     local c <close> = cluster.started { nodes = 1, app = folder.path, flags = FAST }
@@ -224,9 +224,11 @@ describe("the leases of locks and jobs", function()
     assert.equal(third, number(acquire("ann", third), "token"))
 
     assert.matches('"not_taken"', call("jobs.renew", '{"id":%s,"token":%s}', job, taken))
+    assert.matches('"not_taken"', call("jobs.ack", '{"id":%s,"token":%s}', job, taken))
     call("jobs.release", '{"id":%s,"token":%s}', job, taken)
     taken = number(call("jobs.take", '{"lease_ms":600000}'), "token")
     assert.equal("true", call("jobs.renew", '{"id":%s,"token":%s}', job, taken))
+    assert.equal("true", call("jobs.ack", '{"id":%s,"token":%s}', job, taken))
   end)
 end)
 

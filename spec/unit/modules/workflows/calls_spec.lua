@@ -53,6 +53,22 @@ describe("a workflow's call", function()
     end
   )
 
+  it("is repeated without a failure if a restore comes before its outcome", function()
+    for _, outcome in ipairs { { result = "undone" }, { error = { code = "undone" } } } do
+      local app = caller "{ lease_ms = 1000, attempts = 1 }"
+      app:start "w"
+      local first = app:take "x"[1]
+      app.fence_offset = 1 << 32
+      assert.equal("lease_ended", app:answer(first, outcome))
+      app:pass(1000)
+      local second = app:take "x"[1]
+      assert.same({ first.key, 0 }, { second.key, second.failures })
+      assert.equal("lease_ended", app:answer(first, outcome))
+      assert.is_nil(app:answer(second, { result = "right" }))
+      assert.equal("right", app:get "w".result)
+    end
+  end)
+
   it("has the same key if its workflow is started again later, after a restore", function()
     local function key_after(ms)
       local app = apps.new [[function flows.define.main(flow, invoice)
