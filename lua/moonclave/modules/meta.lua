@@ -31,6 +31,9 @@
 ---@field kind? string Unstable. Names the form of the module's data, such as `"queue"`. `moonclave
 ---  deploy` needs `--force` to add, change or remove the kind under a name, also while the data is
 ---  dormant.
+---@field importable? table<integer, string|true> Unstable. Its keys are the older versions whose
+---  data the module reads as it is. `moonclave import` accepts such data without calling `migrate`,
+---  and shows a string as a warning.
 ---@field level? integer Unstable. The lowest compatibility level that the module needs. A cluster
 ---  at a lower level rejects the deploy.
 ---@field callbacks? string[] Unstable. The app's commands to which the module reports events, as in

@@ -51,6 +51,13 @@ local function describe_modules(plan, note, needs_mode)
       )
     end
   end
+  for _, name in ipairs(printer.sorted_keys(plan.older_modules)) do
+    local older = plan.older_modules[name]
+    if older.warning then
+      local text = "warning: the data of the module %s has the older version %d: %s"
+      note(text, name, older.version, older.warning)
+    end
+  end
   for _, name in ipairs(printer.sorted_keys(plan.skipped_tables)) do
     note(
       "skips: the SQL table %s, which is named after the module %s. --table includes it",

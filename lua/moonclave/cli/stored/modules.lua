@@ -25,6 +25,11 @@ function M.versions(machine) return by_name(machine, "version") end
 ---Returns the kind of each module that declares one, by its name.
 function M.kinds(machine) return by_name(machine, "kind") end
 
+---Returns the field `importable` of each module that declares it, by its name.
+---@param machine table
+---@return table<string, table<integer, string|true>>
+function M.importable(machine) return by_name(machine, "importable") end
+
 ---Returns a list of { name, from, to } for the modules of a machine's app that would get the data
 ---of another kind of module. `stored` has the known kinds of that data by name. M.NO_KIND stands
 ---for a module that declares none.

@@ -39,12 +39,26 @@ describe("after 1.1.0 at level 5, a node #deep", function()
   end
 end)
 
--- Returns the lines of an export, without its header and its trailer.
+-- Returns a temporary folder with the app of the upgrade specs, which also has a scheduler there.
+local function app_with_scheduler()
+  local app = shell.folder()
+  shell.must("cp -RT %s %s", shell.quote(services.APP), shell.quote(app.path))
+  local use =
+    'fsm.use("scheduler", require "moonclave.scheduler", { commands = { "catch" } })\n'
+  local path = app.path .. "/fsm.lua"
+  shell.write(path, (shell.read(path):gsub("return fsm\n$", use .. "%0")))
+  return app
+end
+
+-- Returns an export's lines of data, its lines with the modules' versions, and its path.
 local function export(service, program)
   local path = service.cluster.folder .. "/export.jsonl"
   service:must(program, "export", path)
-  local lines = shell.lines(shell.read(path))
-  return table.move(lines, 2, #lines - 1, 1, {}), path
+  local lines, data, versions = shell.lines(shell.read(path)), {}, {}
+  for i = 2, #lines - 1 do
+    table.insert(lines[i]:find '"_modules"' and versions or data, lines[i])
+  end
+  return data, versions, path
 end
 
 local function await_workflow(service, what, condition)
@@ -61,46 +75,52 @@ for _, case in ipairs { { FIRST, 5 }, { SECOND, 5 }, { SECOND, 6 } } do
     local program
     lazy_setup(function() program = programs.of_commit(release.commit) end)
 
-    cluster.it(
-      "is imported whole with that release's modules, and its workflow ends",
-      function()
-        local flags = level < release.level and { "--initial-level=" .. level } or nil
-        local old <close> = services.new(program, { nodes = 1, flags = flags })
-        old.cluster:start()
-        assert.equal(level, old:status("n1").level)
-        old:call("command/change", { kind = "write", key = "k", value = "São Paulo" })
-        old:call("command/flows.start", { id = "w", name = "order", input = { waits = true } })
-        -- An export has no timers.
-        old:await(
-          "the timer fires",
-          function() return old:call("query/state").counts.timers == 1 end
-        )
-        await_workflow(
-          old,
-          "the workflow waits for its signal",
-          function(run) return #run.steps == 2 end
-        )
-        local lines, path = export(old, program)
+    cluster.it("is imported whole, its workflow ends, and a rollback works", function()
+      local app <close> = app_with_scheduler()
+      local flags = level < release.level and { "--initial-level=" .. level } or nil
+      local old <close> = services.new(program, { nodes = 1, flags = flags })
+      old.cluster.app = app.path
+      old.cluster:start()
+      assert.equal(level, old:status("n1").level)
+      old:call("command/change", { kind = "write", key = "k", value = "São Paulo" })
+      old:call("command/flows.start", { id = "w", name = "order", input = { waits = true } })
+      -- An export has no timers.
+      old:await(
+        "the timer fires",
+        function() return old:call("query/state").counts.timers == 1 end
+      )
+      await_workflow(
+        old,
+        "the workflow waits for its signal",
+        function(run) return #run.steps == 2 end
+      )
+      local lines, versions, path = export(old, program)
 
-        local app <close> = shell.folder()
-        shell.must("cp -RT %s %s", shell.quote(services.APP), shell.quote(app.path))
-        releases.pin_modules(release.version, app.path)
-        local new <close> = services.new(cluster.program, { nodes = 1 })
-        new.cluster.app = app.path
-        new.cluster:start()
-        new:must(cluster.program, "import", path, "--mode=replace", "--yes")
-        assert.same(lines, (export(new, cluster.program)))
+      -- The rollback will return to that release's modules.
+      local pinned <close> = app_with_scheduler()
+      releases.pin_modules(release.version, pinned.path)
+      local new <close> = services.new(cluster.program, { nodes = 1 })
+      new.cluster.app = pinned.path
+      new.cluster:start()
+      new:must(cluster.program, "deploy", app.path, "--yes")
+      local _, current_versions = export(new, cluster.program)
 
-        new:must(cluster.program, "deploy", services.APP, "--yes")
-        new:call("command/flows.signal", { id = "w", name = "finish" })
-        await_workflow(
-          new,
-          "the workflow is done",
-          function(run) return run.status == "done" end
-        )
-        assert.same({ changes = 1, timers = 1, workflows = 1 }, new:call("query/state").counts)
-        assert.same({ value = "São Paulo" }, new:call("query/read", { key = "k" }))
-      end
-    )
+      local text = new:must(cluster.program, "import", path, "--mode=replace", "--yes")
+      assert.matches("flows has the older version 4: `moonclave failures` does not list", text)
+      local imported, imported_versions = export(new, cluster.program)
+      assert.same(lines, imported)
+      assert.same(current_versions, imported_versions)
+
+      new:call("command/flows.signal", { id = "w", name = "finish" })
+      await_workflow(new, "the workflow is done", function(run) return run.status == "done" end)
+      assert.same({ changes = 1, timers = 1, workflows = 1 }, new:call("query/state").counts)
+      assert.same({ value = "São Paulo" }, new:call("query/read", { key = "k" }))
+      new:call("command/scheduler.set", { name = "s", cron = "@yearly", command = "catch" })
+
+      new:must(cluster.program, "rollback", "--yes")
+      assert.same(versions, (select(2, export(new, cluster.program))))
+      assert.equal("done", new:call("query/flows.get", { id = "w" }).status)
+      assert.equal("@yearly", new:call("query/scheduler.get", { name = "s" }).cron)
+    end)
   end)
 end

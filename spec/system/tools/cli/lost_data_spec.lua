@@ -304,6 +304,24 @@ describe("data that an expiry, a timer and keep_ms have removed", function()
     assert_has(text, "the data of version 1 of the module jobs, the cluster runs version 2")
   end)
 
+  cluster.it("is imported from an older version only if its module can read that", function()
+    local function import(version)
+      local lines = '{"export":{"table":["flows"],"modules":{"flows":%d}}}\n'
+        .. '{"path":["flows"],"value":{}}\n{"end":true}\n'
+      shell.write(path "flows.jsonl", lines:format(version))
+      return online(
+        "import",
+        path "flows.jsonl",
+        "--mode=replace",
+        "--without-timers",
+        "--dry-run"
+      )
+    end
+    assert_has(expect.exit(0, import(4)), "warning: the data of the module flows has the older")
+    assert_has(expect.exit(1, import(1)), "the data of version 1 of the module flows")
+    assert_has(expect.exit(1, import(99)), "the data of version 99 of the module flows")
+  end)
+
   cluster.it(
     "is added to a module's SQL table only with --table, and at its version",
     function()
