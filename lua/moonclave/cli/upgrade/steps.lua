@@ -1,9 +1,11 @@
 -- Finds the upgrade steps of release 1.2.0 that show in a cluster's labels and in the files of its
 -- app. None of them stops a node or a command, so they are warnings.
+local access = require "moonclave.cli.check.access"
 local add = require "moonclave.cli.upgrade.report".add
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
+local load_scripts = require "moonclave.cli.upgrade.unprivileged"
 local modules = require "moonclave.cli.deploy.modules"
 local programs = require "moonclave.cli.check.api.program"
 local trim = require "moonclave.base.format".trim
@@ -99,11 +101,26 @@ local function check_findings(report, app)
   end
 end
 
+---@param report table
+---@param node table
+---@param app moonclave.cli.check.subject  with this program's modules
+---@param rules table  the access rules of the running app
+local function check_access(report, node, app, rules)
+  local after = app.machine
+    and load_scripts(node, app, app.machine:names(), function() end).rules
+  local closed = collections.pluck(after and access.closed(rules, after) or {}, "name")
+  if not closed[1] then return end
+  local text = "the next deploy will close %s, because a wildcard rule no longer covers such "
+    .. "commands: name in api.access those that external workers or other clients need"
+  add(report.warnings, "access", text, table.concat(closed, ", "))
+end
+
 ---Adds the findings to the report. It must have those of the other checks, which are not repeated.
 ---@param report table
+---@param node table
 ---@param app { bundle: string, config: table? }
----@param api { route_types: table?, secrets: string[]? }
-function M.check_app(report, app, api)
+---@param api { route_types: table?, secrets: string[]?, rules: table? }
+function M.check_app(report, node, app, api)
   local files = fsm.files(app.bundle)
   check_copies(report, files)
   check_authenticate(report, files)
@@ -111,10 +128,13 @@ function M.check_app(report, app, api)
   local subject = { bundle = app.bundle, api = api, config = app.config, level = report.level }
   check_findings(report, gate.load(subject))
 
-  local replaced = modules.replaced(files, (fsm.files(M.with_own_modules(files)))) or {}
+  local renewed =
+    { bundle = M.with_own_modules(files), config = app.config, level = report.level }
+  local replaced = modules.replaced(files, (fsm.files(renewed.bundle))) or {}
   if replaced[1] then
     local text = "the changes in %s, which the next deploy brings: see CHANGELOG.md"
     add(report.not_covered, "module", text, table.concat(replaced, ", "))
+    if api.rules then check_access(report, node, gate.load(renewed), api.rules) end
   end
   if (api.secrets or {})[1] then
     local text = "the values of %s, which `moonclave upgrade finalize` checks for a CR"

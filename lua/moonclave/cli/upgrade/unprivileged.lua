@@ -30,7 +30,7 @@ end
 ---@param app { bundle: string, config: any }
 ---@param names table the result of machine:names()
 ---@param problem fun(kind: string, text: string) is called for each file that does not load
----@return { route_types: table?, secrets: string[]? } api what api.lua declares
+---@return { route_types: table?, secrets: string[]?, rules: table? } api what api.lua declares
 return function(node, app, names, problem)
   local ports = {}
   for _, method in ipairs { "status", "members", "config" } do
@@ -45,8 +45,9 @@ return function(node, app, names, problem)
     program.setenv("MOONCLAVE_TOKEN", "")
     local failures = {}
     local function note(file, text) failures[#failures + 1] = { file = file, why = text } end
-    local secrets, _, report = source.load_scripts(app.bundle, config, names, ports, note)
-    return { failures = failures, secrets = secrets, route_types = (report or {}).route_types }
+    local secrets, rules, report = source.load_scripts(app.bundle, config, names, ports, note)
+    local route_types = (report or {}).route_types
+    return { failures = failures, secrets = secrets, rules = rules, route_types = route_types }
   end)
 
   if not result then

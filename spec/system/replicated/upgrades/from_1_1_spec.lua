@@ -35,7 +35,7 @@ local cluster = require "moonclave.cluster"
 local function user_of(key) return key and cluster.query "status" and { id = key } end
 return {
   authenticate = function(request) return user_of(request.headers["x-key"]) end,
-  access = { ["*"] = "public" },
+  access = { ["*"] = "public", ["flows.*"] = "write" },
   actions = { mail = function() return true end },
 }]],
   ["Policy.lua"] = "return {}",
@@ -175,12 +175,13 @@ describe("`upgrade check` on a cluster of 1.1.0 #extra", function()
       "editors' copies: public/app.js~%. ",
       "set api.authenticate_cache_ms = 5000",
       "could found no new cluster: Policy.lua: ",
+      "next deploy will close flows.work, because ",
       'next deploy would stop: flows: .*the call "mail" in the workflow main',
       "next deploy would stop: fsm.lua:%d+: .* timer for `tick`",
     } do
       assert.matches(expected, text)
     end
-    assert.equal(7, #found.warnings, text) -- One node also gets a warning about health.
+    assert.equal(8, #found.warnings, text) -- One node also gets a warning about health.
   end)
 
   -- A node of 1.1.0 reads the passphrase from its standard input if it has no terminal.
