@@ -68,6 +68,7 @@ from_1_0.it(
     local raised = json.decode(c:must(c.new, "upgrade", "finalize", "--yes", "--json"))
     assert.same({ 5, 7 }, { raised.previous_level, raised.level })
     assert.equal(2, call(c, "query/due").id)
+    assert.matches(FINDING, c:must(c.new, "rollback", "--dry-run"))
 
     -- The old backup would bring the range back. A node that has restarted rejects it too.
     assert.matches(
