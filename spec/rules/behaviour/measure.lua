@@ -70,6 +70,13 @@ function kinds.run(level, code)
   return outcome(level, app_with(code), fsm.body("run", {}, { id = "ann" }, "write.shop"))
 end
 
+function kinds.held(level, code)
+  local machine = fsm.new({}, level)
+  assert(machine:load(bundle(app_with(code))) == "ok")
+  local _, reply = machine:apply({ index = 2, term = 1, holds_work = true }, "run", {})
+  return ("%s, %d steps"):format(reply[2], machine:steps())
+end
+
 function kinds.app(level, code)
   local app, arguments = value_of(code)
   return outcome(level, app, fsm.body("run", arguments))

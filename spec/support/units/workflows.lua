@@ -41,6 +41,7 @@ function M:entry()
     seed = self.index,
     fence_offset = self.fence_offset,
     no_growth = self.is_disk_low,
+    holds_work = self.holds_work,
   }
 end
 

@@ -33,6 +33,22 @@ describe("a queue", function()
     assert.equal("bad_request", err.code)
   end)
 
+  it("makes a timer that takes a job wait for the end of the hold after a restore", function()
+    local source = [[
+      local jobs = fsm.use("jobs", require "moonclave.queue")
+      function fsm.commands.plan(_, _, ctx) ctx.after(10, "assign") end
+      function fsm.commands.assign() jobs.take {} end]]
+    local app = apps.new(source)
+    app:must("jobs.push", { body = 1 })
+    app:must "plan"
+    app.holds_work = true
+    app:pass(10, true)
+    assert.equal(1, app:query "jobs.counts".ready)
+    app.holds_work = false
+    app:pass(60000)
+    assert.equal(0, app:query "jobs.counts".ready)
+  end)
+
   it("rejects the option per_ms without a rate", function()
     assert.error_matches(function() queue "{ per_ms = 5 }" end, "without the option rate")
   end)

@@ -83,6 +83,14 @@ static int push_is_rollback(lua_State *L)
     return 1;
 }
 
+/* Private to the shipped modules. It is nil in queries, because snapshots do not keep the flag. */
+static int push_holds_work(lua_State *L)
+{
+    if (!fsm_of(L)->entry.holds_work || fsm_of(L)->mode == FSM_QUERY) return 0;
+    lua_pushboolean(L, true);
+    return 1;
+}
+
 /* Each access makes a copy, so a script cannot change who its caller is. */
 static int push_user(lua_State *L)
 {
@@ -135,6 +143,7 @@ static const struct member {
     {"caller", .push = push_caller},
     {"exceed_limit", .function = fsm_exceed_limit},
     {"is_rollback", .push = push_is_rollback},
+    {"_holds_work", .push = push_holds_work},
 };
 
 /* Its upvalues are ctx.sql and, in the ctx of a module, the name of that module. */

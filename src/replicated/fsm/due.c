@@ -25,6 +25,7 @@ static enum error_code run_timer(struct fsm *fsm, const struct machine_entry *en
                                       .downtime_ms = entry->downtime_ms,
                                       .fence_offset = entry->fence_offset,
                                       .no_growth = entry->no_growth,
+                                      .holds_work = entry->holds_work,
                                       .seed = hash_pair(entry->seed ^ entry->index, timer->id)};
 
     fsm->timer = timer;

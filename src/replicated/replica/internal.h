@@ -58,6 +58,7 @@ static inline struct machine_entry entry_stamps(const struct replica *replica)
         .session = keyed ? 0 : entry->session,
         .sequence = keyed ? 0 : entry->sequence,
         .no_growth = (entry->flags & RAFT_ENTRY_NO_GROWTH) != 0,
+        .holds_work = (entry->flags & RAFT_ENTRY_WORK_HELD) != 0,
     };
 }
 

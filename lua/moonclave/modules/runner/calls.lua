@@ -391,10 +391,22 @@ local function take_turn(world, batch, action, wanted, free)
   return taken
 end
 
+-- Rejects a command or timer that asks for work during the hold after a restore. An empty result
+-- would claim that no work is left. The status makes clients and timers try again.
+local function reject_held()
+  error {
+    code = "unavailable",
+    status = 503,
+    message = "no work is handed out since a restore: review the restored work, and then run "
+      .. "`moonclave restore --release`",
+  }
+end
+
 ---Leases the action's next call, and returns it as a worker receives it, or nil. `worker` may have
 ---the `lease_ms` that it wants. If it is `supervised`, it enforces the timeout itself, and reports
 ---an attempt that has killed its process.
 function M.take_one(world, action, worker)
+  if world.ctx._holds_work then reject_held() end
   local batch = { worker = worker, calls = {} }
   take_turn(world, batch, action, 1, 1)
   return batch.calls[1]
@@ -403,6 +415,7 @@ end
 ---Leases up to worker.take calls, in equal shares for worker.actions, and no more calls of an
 ---action than worker.capacity has for it. Returns the calls, and whether more may be ready.
 function M.take(world, worker)
+  if worker.take > 0 and world.ctx._holds_work then reject_held() end
   local batch, left = { worker = worker, calls = {}, bytes = 0 }, worker.take
   local turns, counts, capacity = copy(worker.actions or {}), {}, worker.capacity or {}
 

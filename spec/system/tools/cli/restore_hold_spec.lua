@@ -27,6 +27,12 @@ function flows.define.order(flow) flow:call "pay" end
 fsm.use("jobs", require "moonclave.queue")
 fsm.use("quota", require "moonclave.limiter")
 return fsm]]
+local NESTED = [[
+local fsm = require "moonclave.fsm" { version = 1 }
+local jobs = fsm.use("jobs", require "moonclave.queue")
+function fsm.commands.claim() return jobs.take { lease_ms = 3600000 } end
+function fsm.commands.batch(_, command) return jobs.work(command) end
+return fsm]]
 
 local old_commit
 for _, release in ipairs(releases.list()) do
@@ -178,6 +184,44 @@ describe("the hold after a restore", function()
     must("restore", backup, "--yes")
     expect_held()
     restore_plain()
+  end)
+
+  cluster.it("covers the app's own commands that take work, also in a replay", function()
+    shell.write_files(folder .. "/nested", { ["fsm.lua"] = NESTED })
+    c = cluster.started { nodes = 1, app = folder .. "/nested" }
+    local function send(command, arguments)
+      local path, headers = "/v1/command/" .. command, { ["Idempotency-Key"] = command }
+      local response = c:http("n1", "POST", path, json.encode(arguments), { headers = headers })
+      return response.status, json.decode(response.body)
+    end
+    must("repl", "-e", "jobs.push { body = 1 }", "-e", "jobs.push { body = 2 }")
+    must("backup", folder .. "/nested.backup")
+    must("restore", folder .. "/nested.backup", "--yes")
+
+    local work = { actions = { "job" } }
+    for _, command in ipairs { "claim", "batch" } do
+      local code, err = send(command, work)
+      assert.equal(503, code)
+      assert.matches("unavailable.*restore %-%-release", json.encode(err))
+    end
+    must("repl", "-e", "batch { take = 0 }")
+
+    must("restore", "--release")
+    c:kill "n1"
+    c:start "n1"
+    c:leader()
+    assert.equal(1, select(2, send("claim", work)).body)
+    assert.equal(2, select(2, send("batch", work)).calls[1].input)
+  end)
+
+  cluster.it("does not change what a command does at level 6, which 1.1.0 also runs", function()
+    shell.write_files(folder .. "/nested", { ["fsm.lua"] = NESTED })
+    c =
+      cluster.started { nodes = 1, app = folder .. "/nested", flags = { "--initial-level=6" } }
+    must("backup", folder .. "/level6.backup")
+    must("restore", folder .. "/level6.backup", "--yes")
+    assert.is_true(status().work_held)
+    must("repl", "-e", "claim {}")
   end)
 
   if not programs.has_commit(old_commit) then

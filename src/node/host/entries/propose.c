@@ -116,9 +116,11 @@ static enum error_code propose_batch(struct host *host, size_t count)
     assert(count > 0);
     struct raft_event event = {.type = RAFT_EVENT_PROPOSE};
     uint64_t time_ms = clock_ms(host);
+    const bool is_held = work_hold_marks_entries(host);
     for (size_t i = 0; i < count; i++) {
         host->batch->entries[i].time_ms = time_ms;
         if (host->space.below) host->batch->entries[i].flags |= RAFT_ENTRY_NO_GROWTH;
+        if (is_held) host->batch->entries[i].flags |= RAFT_ENTRY_WORK_HELD;
     }
 
     event.propose.entries = host->batch->entries;

@@ -2,8 +2,13 @@
  * Tells whether work is held after a restore (members/hold.c), and keeps external workers from
  * taking any. The leader rejects their commands before they enter the log, so the hold depends
  * neither on the cluster's level nor on the release of the app's modules.
+ *
+ * An app's own command or timer may also take work, which only the module can see. From level 7 on,
+ * the leader therefore marks its entries, and modules/runner/calls.lua rejects those calls.
  */
 #include "node/host/entries/internal.h"
+
+#include "base/level.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -60,12 +65,26 @@ static bool module_has(struct host *host, struct slice module, const char *funct
     return host->machine.has_function(host->machine.context, buffer_slice(name));
 }
 
+/* The log may have the commit of a restore that is not applied yet. */
+static bool is_hold_known(const struct host *host)
+{
+    return app_is_settled(host) && !host->replica.is_loading;
+}
+
+bool work_hold_marks_entries(const struct host *host)
+{
+    if (host->replica.system.level < LEVEL_1_2) return false;
+    if (is_hold_known(host)) return host_holds_work(host);
+    struct raft_status status;
+    raft_status(host->raft, &status);
+    return work_hold_label(status.configuration) != NULL;
+}
+
 void work_hold_reject_takers(struct host *host)
 {
     struct waiter *waiter = host->waiters.lists[WAITER_COMMAND].first, *next;
     if (waiter == NULL || host->machine.has_function == NULL || !host_is_leader(host)) return;
-    /* The log may have the commit of a restore that is not applied yet. */
-    const bool is_known = app_is_settled(host) && !host->replica.is_loading;
+    const bool is_known = is_hold_known(host);
     if (is_known && !host_holds_work(host)) return;
     raft_status(host->raft, &host->status);
     if (work_hold_label(host->status.configuration) == NULL) return;

@@ -15,6 +15,7 @@ const struct field machine_entry_fields[] = {
     {"sequence", FIELD_PLAIN(struct machine_entry, sequence)},
     {"fence_offset", FIELD_PLAIN(struct machine_entry, fence_offset)},
     {"no_growth", FIELD_PLAIN(struct machine_entry, no_growth)},
+    {"holds_work", FIELD_PLAIN(struct machine_entry, holds_work)},
     {"shortens_retention", FIELD_PLAIN(struct machine_entry, shortens_retention)},
     {"is_rollback", FIELD_PLAIN(struct machine_entry, is_rollback)},
     {"is_substitute", FIELD_PLAIN(struct machine_entry, is_substitute)},
