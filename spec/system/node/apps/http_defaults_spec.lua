@@ -239,16 +239,11 @@ describe("a deploy of an app that uses the option http2 #extra", function()
       wrap = function(_, _, _, arguments) return program, arguments end,
     }
     shell.write(app.path .. "/api.lua", (API:gsub("%(options%)", '{ url = "", http2 = true }')))
-    -- Until its release, this program has the version of the previous one.
-    local function deploy(version)
-      local script = [[require("moonclave.channel").version = %q
-        os.exit((require("moonclave.cli.main").main { words = { "deploy", %q, "--yes", %q } }))]]
-      local address = "--addr=" .. c:address "n1"
-      version = version or require("moonclave.channel").version
-      return cluster.moonclave("repl", address, "-e", script:format(version, app.path, address))
+    local function deploy()
+      return cluster.moonclave("deploy", app.path, "--yes", "--addr=" .. c:address "n1")
     end
 
-    local code, text = deploy "1.2.0"
+    local code, text = deploy()
     assert.equal(1, code, text)
     assert.matches("api.lua:6: n1 runs 1.1.0, which rejects the option `http2`", text)
 
