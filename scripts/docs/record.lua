@@ -47,7 +47,8 @@ local function story(nodes)
     { "-P", tostring(nodes.pid), "-f", "addr=127.0.0.1:500" .. leader }
   )
   run("kill -9 " .. pid:match "%d+", "^$")
-  run("moonclave health --addr 127.0.0.1:500" .. other, "^degraded: 2 of 3[^\n]*%s*$")
+  local health = "moonclave health --addr 127.0.0.1:500%d | head -1"
+  run(health:format(other), "^degraded: 2 of 3[^\n]*%s*$")
   run(
     ("moonclave status --addr 127.0.0.1:500%d | head -1"):format(other),
     "leader n[^" .. leader .. "]"
