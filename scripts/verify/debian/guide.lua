@@ -77,6 +77,7 @@ end
 
 -- A command that ends with a node's id, such as those for systemd, is meant for each machine.
 function enter_on.cluster(terminal, command, shown, block)
+  if command:find "^moonclave start " then return end -- That is the alternative to systemd.
   local run = command:find "^sudo .*n1$" and enter_on_each_machine or enter
   run(terminal, command, shown, block)
 end
