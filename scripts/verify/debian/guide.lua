@@ -96,13 +96,10 @@ local function enter_in_production(terminal, command, shown, block)
   if command:find "%-%-follow" then
     local options = { cwd = terminal.folder, output = 1 }
     cluster.process("sh", terminal:shell(command), options)
-  else
-    -- The archive is up to a second behind the cluster.
-    cluster.eventually(
-      "the command succeeds",
-      function() return succeeds(terminal, command) end
-    )
+    command = "sudo moonclave restore --verify " .. command:match "/mnt/%S+" -- It must have begun.
   end
+  -- The archive is up to a second behind the cluster.
+  cluster.eventually("the command succeeds", function() return succeeds(terminal, command) end)
 end
 
 -- The archive is restored to the time before the page's mistake.
