@@ -3,7 +3,7 @@
 name: moonclave
 
 x-node: &node
-  image: moonclave:1.1.0
+  image: moonclave:1.2.0
   pull_policy: never
   entrypoint:
     - moonclave
@@ -23,7 +23,7 @@ x-node: &node
 services:
   # Builds the image, and makes the cluster's secret at the first start.
   secret:
-    image: moonclave:1.1.0
+    image: moonclave:1.2.0
     pull_policy: build
     build: { context: ../.., dockerfile: scripts/package/Dockerfile }
     entrypoint: [sh, -c, "test -s /secret/cluster.secret || moonclave secret >/secret/cluster.secret"]
