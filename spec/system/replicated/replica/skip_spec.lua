@@ -221,7 +221,9 @@ describe("`repair skip` #extra", function()
     assert.matches("n1 has been running entry[^\n]*wait until it ends", health)
     assert.matches("n1 refuses.*replaying its log", expect.exit(1, b:skip(index, "--force")))
 
-    b:halt_by_kills "n1"
+    b.c:kill "n1" -- A graceful stop gives the entry only one more try.
+    b.c:launch "n1"
+    b:await_halted "n1"
     assert.matches("That write is then lost", expect.exit(0, b:skip(index, "--force")))
     assert.is_false(b:await_agreement "a")
   end)
