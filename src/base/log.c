@@ -254,7 +254,8 @@ void log_write_fields(enum log_level level, const char *component, const char *r
     char whole[LOG_TEXT_MAX];
     if (is_copied(component)) {
         char line[LINE_MAX_SIZE];
-        finish_text(whole, join_fields(whole, sizeof whole, request_id, text, fields));
+        const int joined = join_fields(whole, sizeof whole, request_id, text, fields);
+        finish_text(whole, joined);
         log_copy(line, plain_line(line, level, component, whole));
     }
 
