@@ -278,7 +278,7 @@ describe("a purge", function()
   )
 
   cluster.it(
-    "erases integer keys from all levels of a table, and changes no row #extra",
+    "erases integer keys from all levels of a table, and changes no row #extra #layout",
     function()
       start(1, NUMBERS_FSM)
       local function for_all_rows(name)
