@@ -7,6 +7,7 @@
 ---@field is_reversible boolean it has a compensation once it has succeeded
 ---@field is_declined? true in its first attempt, while the workflow was waiting for it
 ---@field is_of_closed_round? true a restart has dropped the compensations of its round
+---@field is_before_retry? true it had not finished then, but a kept round may pass its receipt on
 ---@field dismissed? string how an item that the operator has dismissed has listed it
 
 ---@class search.signal
@@ -120,6 +121,7 @@ function M:note_retry()
     if not is_settled and not self.calls[effect.key].dismissed then
       self:complain("retried before an effect was settled: " .. effect.receipt)
     end
+    if not self.final[effect.receipt] then self.calls[effect.key].is_before_retry = true end
   end
   self.timed_out = {}
   for receipt, signal in pairs(self.signals) do
@@ -172,6 +174,7 @@ function M:may_be_listed()
   local is_finished = {}
   for _, effect in ipairs(self.ledger.effects) do
     is_finished[effect.key] = self.final[effect.receipt]
+      and not self.calls[effect.key].is_before_retry
   end
   for key, call in pairs(self.calls) do
     if call.action == "payout" and not (is_finished[key] or call.is_declined) then

@@ -16,7 +16,7 @@ describe("random workflows with children, branches, cancels and retries", functi
   end)
 
   it("pass the seeds that have found gaps in the listing and in retries", function()
-    for _, seed in ipairs { 407, 925, 943, 1036 } do
+    for _, seed in ipairs { 407, 925, 943, 1036, 6469 } do
       assert.matches("\npassed", shell.must(SEARCH .. "seed=%d", seed))
     end
   end)
