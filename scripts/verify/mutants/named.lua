@@ -62,8 +62,8 @@ return {
   {
     "timer_early",
     "a timer fires a little before its time",
-    "return replica->timers_due_ms <= `replica->system.clock_ms` &&",
-    "... + (ON ? 3 : 0)",
+    "uint64_t due_ms = `timers_first(fsm, &(struct slice){0})`;",
+    "... - (ON && timers_first(fsm, &(struct slice){0}) != MACHINE_NEVER ? 3 : 0)",
   },
   {
     "timer_overtaken",
