@@ -72,7 +72,15 @@ describe("a flipped bit in the SQL file of a node #extra", function()
     -- What happens directly after the flip, unless the node's own scan comes first.
     local uses = {
       function() answers "n1" end,
-      function() post("n2", "/v1/command/fill", ('{"rows":%d}'):format(ROWS)) end,
+      function()
+        post("n2", "/v1/command/fill", ('{"rows":%d}'):format(ROWS))
+        -- The write may replace a cached page in the WAL. The flipped one is then never read, and
+        -- stays in the file until a checkpoint, which a backup makes.
+        cluster.eventually("the flipped page is replaced", function()
+          c:http("n1", "GET", "/v1/backup")
+          return not pages.damaged(cluster.read_file(file "n1") or "")[1]
+        end)
+      end,
       function()
         local path, answer = c.folder .. "/backup", c:http("n1", "GET", "/v1/backup")
         cluster.write_file(path, answer and answer.body or "")
