@@ -244,8 +244,8 @@ function M.lines(preview)
     )
   end
   if preview.workers[1] then
-    local text = "workers:  no hold covers a command of your own that takes work from %s for an "
-      .. "external worker: stop any such worker first"
+    local text = "workers:  a command of your own that takes work from %s is held only from "
+      .. "level 7 on, if 1.2.0 or later deployed the backup's app. Otherwise stop its workers first"
     note_names(text:format(table.concat(preview.workers, ", ")))
   end
   if not preview.access then

@@ -196,7 +196,8 @@ describe("the hold after a restore", function()
     end
     must("repl", "-e", "jobs.push { body = 1 }", "-e", "jobs.push { body = 2 }")
     must("backup", folder .. "/nested.backup")
-    must("restore", folder .. "/nested.backup", "--yes")
+    local preview = must("restore", folder .. "/nested.backup", "--yes")
+    assert.matches("workers: [^\n]*from jobs is held only from level 7", preview)
 
     local work = { actions = { "job" } }
     for _, command in ipairs { "claim", "batch" } do
@@ -256,7 +257,7 @@ describe("the hold after a restore", function()
 
     start_empty { nodes = 2 }
     local text = must("restore", folder .. "/outside.backup", "--yes")
-    assert.matches("takes work from flows, jobs for.*\nhold: .*\nheld: ", text)
+    assert.matches("takes work from flows, jobs is held.*\nhold: .*\nheld: ", text)
     local TAKERS = {
       ["jobs.take"] = { lease_ms = 9000 },
       ["jobs.work"] = { actions = { "job" } },
