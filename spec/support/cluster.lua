@@ -132,10 +132,12 @@ function M.eventually(what, condition, limit_ms)
   local deadline = uv.hrtime() + (limit_ms or LIMIT_MS) * 1000000
   local last
   repeat
+    local began_ns = uv.hrtime()
     local value, detail = condition()
     if value then return value end
     last = detail
-    M.sleep(20)
+    -- A condition that starts a program would otherwise keep a core busy.
+    M.sleep(math.min(math.max(20, (uv.hrtime() - began_ns) // 1000000), 200))
   until uv.hrtime() > deadline
   error("never happened: " .. what .. (last and " (" .. tostring(last) .. ")" or ""), 2)
 end

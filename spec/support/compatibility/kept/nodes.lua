@@ -2,6 +2,7 @@
 -- All functions must be called within cluster.run.
 local channel = require "moonclave.channel"
 local cluster = require "support.cluster"
+local fsm = require "moonclave.fsmcore"
 local json = require "moonclave.json"
 local moonclave = require "moonclave"
 local shell = require "support.shell"
@@ -64,15 +65,17 @@ local function connect(c)
 end
 
 -- Deploys the scenario's app with the file `name` as its fsm.lua, which extends the module `base`.
-local function deploy_variant(c, scenario, name)
+local function deploy_variant(client, scenario, name)
   local app <close> = shell.folder()
   shell.must("cp -r '%s/app/.' '%s'", scenario, app.path)
   shell.write_files(app.path, {
     ["base.lua"] = shell.read(scenario .. "/app/fsm.lua"),
     ["fsm.lua"] = shell.read(scenario .. "/" .. name),
   })
-  -- A variant may bring back a filled column together with its readers.
-  return ask(c, "deploy", app.path, "--yes", "--force")
+  -- `moonclave deploy` would spend seconds on checks, and then need --force, because a variant may
+  -- bring back a filled column together with its readers.
+  local bundle, running = assert(fsm.bundle(app.path)), assert(client:status()).app
+  return client:admin("deploy", { bundle = bundle, replaces = running.hash })
 end
 
 -- Sends what `moonclave import` sends if it is interrupted after one batch
@@ -95,7 +98,7 @@ end
 local function send(c, client, scenario, step)
   if step.run then return ask(c, table.unpack(step.run)) end
   if step.join then return join(c, step.join) end
-  if step.variant then return deploy_variant(c, scenario, step.variant) end
+  if step.variant then return deploy_variant(client, scenario, step.variant) end
   if step.deploy then return ask(c, "deploy", scenario .. "/app", table.unpack(step.deploy)) end
   if step.import then return begin_import(client, step.import, step.writes) end
   if step.indexes then
