@@ -79,7 +79,7 @@ describe("the records of a level", function()
     assert.matches("make behaviour", message)
   end)
 
-  it("notice a change of a constant in any file that the replica links to", function()
+  it("notice a change of a constant in any file that the replica links to #deep", function()
     local names =
       "JUMP_MS_MAX OWNER_TOKEN_FACTOR RESTORE_TIMEOUT_MS CLIENT_TOKEN JSON_FLOATS_MAX"
     local printed = shell.must("scripts/verify/constants %s", names)

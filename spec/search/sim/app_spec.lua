@@ -138,7 +138,7 @@ function fsm.commands.append(state, command, ctx)
     )
   end)
 
-  it("keeps a fault in the shrunk schedule if the app's bug needs that fault #extra", function()
+  it("keeps a fault in the shrunk schedule if the app's bug needs that fault #deep", function()
     -- Later terms are taken for another app's: without a fault there is no later term.
     local folder = app {
       ["sim.lua"] = example_sim,

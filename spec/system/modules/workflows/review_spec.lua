@@ -1,5 +1,5 @@
 -- What deploys, removals and restores report about open workflows. The program may use only the
--- module interface, so each test also runs with a renamed copy of workflows and the runner.
+-- module interface, so the deep run repeats each test with renamed copies of the modules.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local renamed = require "support.units.renamed_modules"
@@ -23,7 +23,9 @@ local function paying(who)
 end
 
 for module, files in pairs { ["moonclave.workflows"] = {}, [renamed.NAME] = renamed.files() } do
-  describe(("with the module %s,"):format(module), function()
+  -- Each deploy analyses a renamed copy as the app's own code, which takes seconds.
+  local tag = module == renamed.NAME and " #deep" or ""
+  describe(("with the module %s,%s"):format(module, tag), function()
     local folder, c
     -- The lines of a renamed copy count as the app's own.
     local position = module == renamed.NAME and "fork/engine/replay.lua:" or "fsm.lua:1"

@@ -280,7 +280,7 @@ describe("a deploy to a cluster of three", function()
   end)
 
   cluster.it(
-    "reports success through a follower although the leader dies during the migration #extra",
+    "reports success through a follower although the leader dies during the migration #deep",
     function()
       local apps = cluster.folder()
       local c <close> =

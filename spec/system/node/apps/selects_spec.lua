@@ -627,7 +627,7 @@ describe("a node whose SQL database file is deleted", function()
 end)
 
 describe("a consumer of a SQL table", function()
-  cluster.it("gets every row once, and in order, while leaders are killed #extra", function()
+  cluster.it("gets every row once, and in order, while leaders are killed #deep", function()
     local seen, written, cursor, tag =
       0, tonumber(emit { count = 1 }), { _index = 0, _number = 0 }, ""
     local function ask_any(attempt, method, path, body, headers)
@@ -688,7 +688,7 @@ end)
 
 describe("the WAL of the SQL database #extra", function()
   cluster.it(
-    "is reset although a client does not read its result and long SELECTs always overlap",
+    "is reset although a client does not read its result and long SELECTs always overlap #deep",
     function()
       local alone <close> = cluster.started { nodes = 1, app = APP }
       local admin = bearer "mct1.admin.dev"

@@ -49,7 +49,7 @@ end
 
 describe("a cluster of real processes", function()
   cluster.it(
-    "grows from one node to five and shrinks to one under load, losing nothing #extra",
+    "grows from one node to five and shrinks to one under load, losing nothing #deep",
     function()
       local c <close> = cluster.started { nodes = 1, flags = FLAGS }
       under_load(c, function()

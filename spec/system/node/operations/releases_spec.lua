@@ -41,8 +41,7 @@ for _, release in ipairs(releases.kept()) do
     )
 
     cluster.it(
-      "finishes the work in its data folder at the newest level, with the current modules"
-        .. tag,
+      "finishes the work in its data folder at the newest level, with the current modules #deep",
       function() checks.continue(release, "data", true) end
     )
 

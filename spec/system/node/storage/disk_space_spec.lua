@@ -471,7 +471,7 @@ describe("a cluster on small disks", function()
   )
 
   cluster.it(
-    "abandons a slow backup while the rows in the WAL still fit into the file #extra",
+    "abandons a slow backup while the rows in the WAL still fit into the file #deep",
     function()
       local app = cluster.folder()
       finally(function() cluster.remove(app) end)

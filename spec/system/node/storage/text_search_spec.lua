@@ -114,7 +114,7 @@ describe("a search index", function()
   end)
 
   cluster.it(
-    "is purged again after a copy from a member that has not finished #extra",
+    "is purged again after a copy from a member that has not finished #deep",
     function()
       local app <close> = shell.folder()
       local c <close> = start_with_shim(app, 3)

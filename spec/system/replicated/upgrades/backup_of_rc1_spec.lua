@@ -70,7 +70,7 @@ local LAST_STEPS = {
 
 describe("the kept backup of 1.0.0-rc1", function()
   cluster.it(
-    "needs --app for the worker halves, and then its workflows, jobs and timers finish once each",
+    "needs --app for the worker halves, and its workflows, jobs and timers finish once each #deep",
     function()
       local kept <close> = releases.unpack(RELEASE)
       local scenario = kept.path .. "/scenario"

@@ -1335,7 +1335,7 @@ return fsm]]
 end)
 
 describe("the Lua parser of `moonclave check`", function()
-  it("parses every Lua file of the project, and tells globals from locals #extra", function()
+  it("parses every Lua file of the project, and tells globals from locals #deep", function()
     local reader = require "moonclave.cli.check.reader"
     local count = 0
     for _, path in

@@ -364,7 +364,7 @@ describe("flow:map", function()
     app:assert_no_calls()
   end)
 
-  it("processes 10,000 items within the default limits #extra", function()
+  it("processes 10,000 items within the default limits #deep", function()
     local app = apps.new [[
       function flows.define.item(flow, user)
         return { user = user.id, sent = flow:call("work", user.n) }
