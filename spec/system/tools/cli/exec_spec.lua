@@ -66,6 +66,36 @@ describe("moonclave exec", function()
     assert.equal("0AAA", all())
   end)
 
+  cluster.it(
+    "rejects code that reads an unknown name, and accepts the app's globals",
+    function()
+      shell.write(path "app/fsm.lua", "LIMITS = { n = 7 } -- check: ignore\n" .. FSM)
+      start(1)
+      for problem, words in pairs {
+        ["line 2: there is no name price. "] = { "\nstate.n = price" },
+        ["there is no name rehearsal. "] = { "if not rehearsal then state.n = 1 end" },
+        ["there is no name amount. "] = { "state.n = amount or 1" },
+        ["there is no name math.maxint"] = { "state.n = math.maxint" },
+        ["there is no name row without --each"] = { "state.n = row" },
+        ["there is no name item for orders"] = { "state.n = item", "--each=orders" },
+        ["total is a global here"] = { "if state.n > 0 then total = 1 end state.n = total" },
+        ["count is a function here"] = { "if count then state.n = 1 end" },
+      } do
+        has(expect.exit(1, exec(words[1], "--yes", words[2])), problem)
+      end
+      assert.equal("0AAA", all())
+
+      for code, result in pairs {
+        ["return LIMITS.none or LIMITS.n"] = 7,
+        ["local unpack = table.unpack or unpack return (unpack { count(state) })"] = 1,
+        ["local _ENV = { x = 2 } return x"] = 2,
+        ["return ('1'):gsub('%d', tostring) .. select('#', null)"] = "11",
+      } do
+        assert.equal(result, apply(code).result)
+      end
+    end
+  )
+
   cluster.it("previews a change, runs an internal command, and wakes live queries", function()
     start(1)
     assert.equal(403, c:http("n1", "POST", "/v1/command/add", '{"n":1}').status)

@@ -211,7 +211,8 @@ return {
       local caller = is_quiet
         and setmetatable({ print = function() end }, { __index = session })
       local exec = require "moonclave.cli.exec"
-      local report, text = exec.run(caller or session, code, state.plain(options or {}))
+      local report, text =
+        exec.run(caller or session, code, state.plain(options or {}), session:variables())
       session:hint(report, { text = function() return format.printable(text) end })
       return report
     end,

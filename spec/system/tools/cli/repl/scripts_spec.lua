@@ -95,6 +95,33 @@ describe("a script in the REPL", function()
     assert.equal("nil\n", stored "half")
   end)
 
+  it("cannot use its variables in a transaction, but can pass their values", function()
+    local function block(head, value)
+      local text =
+        '%s\ntransaction\n  command.put { key = "price", value = "is " .. %s }\nend\n'
+      return piped(text:format(head, value), "-y")
+    end
+    for problem, parts in pairs {
+      ['exec(("local price = %q; ..."):format(price))'] = { "local price = 4", "(price or 1)" },
+      ["line 2: there is no name rehearsal"] = { "rehearsal = true", "tostring(rehearsal)" },
+      ["type is the node's own"] = { 'local type = "a"', 'tostring(type == "a")' },
+      ["log is the node's own"] = { "log = false", "(log and 1 or 2)" },
+      ["state is the node's own"] = { 'local state = "a"', 'tostring(state == "a")' },
+      ["key is the node's own"] = { "local function key(id) return id end", 'key("a")' },
+    } do
+      assert.matches(problem, select(2, expect.exit(1, block(parts[1], parts[2]))), 1, true)
+    end
+    assert.equal("nil\n", stored "price")
+
+    local head = "local count, tostring, state = 3, tostring, { 1 }"
+    expect.exit(0, block(head, "tostring(count(state) > 0)"))
+    assert.equal("is true\n", stored "price")
+    local call =
+      [[exec(("local price = %q; command.put { key = 'price', value = price }"):format(price))]]
+    expect.exit(0, piped('local price = "4"\n' .. call, "-y"))
+    assert.equal("4\n", stored "price")
+  end)
+
   it("keeps its own variable `_`, and does not go on after a bare return", function()
     assert.same({ 0, "2\n2\n3\n5\n", "" }, { piped "1 + 1\n_\n_ = 5\n1 + 2\n_\n" })
     assert.equal("", (expect.exit(1, piped "print(1)\nreturn\nprint(2)\nprint(3)\n")))

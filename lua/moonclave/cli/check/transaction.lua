@@ -1,0 +1,107 @@
+-- Finds the mistakes in the code of a one-off transaction that a node would not notice. A node
+-- reads an unknown name as nil, so storing it deletes a value. It also ignores a surplus argument,
+-- so `ctx.sql.delete` with a table of options such as `limit` deletes the whole range.
+local misspellings = require "moonclave.cli.check.misspellings"
+local reader = require "moonclave.cli.check.reader"
+local rules = require "moonclave.cli.check.rules"
+local source = require "moonclave.cli.check.source"
+local tree = require "moonclave.cli.check.tree"
+
+-- The locals that sandbox/exec.lua gives to all code.
+local GIVEN = { state = true, ctx = true, command = true, query = true, print = true }
+
+local HOW_TO_PASS = "The code runs on the cluster, without the variables of the REPL or the shell. "
+  .. "Define NAME in it with `local`. The REPL can pass a value as in "
+  .. 'exec(("local NAME = %q; ..."):format(NAME))'
+
+---@class moonclave.cli.check.transaction_scope
+---@field each? string  the table or map that the code walks
+---@field is_nil fun(path: string): boolean  asks the cluster, since an app may add globals
+---@field variables? table<string, string>  the types of the REPL's variables, by name
+
+---@param text string
+---@param name string
+---@return string
+local function with_advice(text, name) return text .. ". " .. HOW_TO_PASS:gsub("NAME", name) end
+
+---@param name string
+---@param each? string
+---@return string
+local function describe_unknown(name, each)
+  local text = "there is no name " .. name
+  if name == "row" or name == "item" or name == "item_key" then
+    text = text .. (each and " for " .. each or " without --each")
+  end
+  return name:find "%." and text or with_advice(text, name)
+end
+
+---@param text string  the code as a file that compiles
+---@param scope moonclave.cli.check.transaction_scope
+---@return integer? line
+---@return string? problem
+local function find_unknown(text, scope)
+  local sandbox, is_of_app = source.sandbox(), {}
+  for _, one in ipairs(rules.check("fsm.lua", text, sandbox)) do
+    local name = one.unknown
+    if one.rule == "global" then return one.line, one.text end
+    if name and not sandbox(name) then
+      return one.line, with_advice(name .. " is a function here, and not a variable", name)
+    end
+    -- The node itself rejects a function that it lacks on purpose, such as os.getenv.
+    if name and one.text:find "does not exist" and not is_of_app[name] then
+      if scope.is_nil(name) then return one.line, describe_unknown(name, scope.each) end
+      is_of_app[name] = true
+    end
+  end
+end
+
+---Returns true if a name could mean the REPL's variable of this type. The ordinary uses of the
+---node's own names cannot: `count(state.items)` does not call a number, and `pairs(state)` is not
+---about a copy of the state.
+---@param node table
+---@param parent table
+---@param kind string
+---@return boolean
+local function may_mean_variable(node, parent, kind)
+  if parent.target == node and not parent.method then return kind == "function" end
+  return parent.base ~= node and not (GIVEN[node.name] and kind == "table")
+end
+
+---@param text string  code that compiles, and whose globals all exist on a node
+---@param variables table<string, string>
+---@return integer? line
+---@return string? problem
+local function find_hidden(text, variables)
+  local first
+  local _, root = reader.read(text, {})
+  tree.walk(root, function(node, parent)
+    local kind = node.kind == "name" and not node.variable and variables[node.name]
+    if kind and not first and may_mean_variable(node, parent, kind) then first = node end
+  end)
+  if not first then return nil end
+  local problem = first.name
+    .. " is the node's own here, and not the REPL's variable: rename that"
+  return first.line, with_advice(problem, "value")
+end
+
+---Returns the line and the description of the first mistake, or nil. The node reports code that does
+---not compile.
+---@param code string
+---@param scope moonclave.cli.check.transaction_scope
+---@return integer? line
+---@return string? problem
+return function(code, scope)
+  local walked = scope.each and (scope.each:find "^state%." and "item_key, item" or "row")
+  local body = (walked and "local " .. walked .. " = ...; " or "") .. code
+  local text = "return function(state, ctx, command, query, ...) " .. body .. "\nend"
+  if not (load(body, "=", "t") and load(text, "=", "t")) then return nil end
+
+  for _, one in ipairs(misspellings({ ["fsm.lua"] = text }, {}, {})) do
+    if one.rule == "argument" then return one.line, one.text end
+  end
+  if code:find "%f[%w_]_ENV%f[^%w_]" then return nil end -- The code chooses its own globals.
+
+  local line, problem = find_unknown(text, scope)
+  if line then return line, problem end
+  return find_hidden(body, scope.variables or {})
+end
