@@ -31,6 +31,8 @@ local function new_environment(session)
     env[name] = _G[name]
   end
   env._G = env
+  env.os = collections.merge({}, os)
+  function env.os.execute(line) return os.execute(line and shell.with_job_control(line)) end
 
   -- Code that an input loads has the REPL's globals, unless it is given others.
   function env.load(code, name, mode, ...) return load(code, name, mode, ... or env) end

@@ -60,18 +60,27 @@ local function is_block_finished(body)
   return (body:find "\nend%s*$" or body:find "^[^\n]* end%s*$") ~= nil
 end
 
--- A command line goes on within quotes, and after a backslash.
-local function is_shell_finished(text)
-  local quote, in_comment = nil, false
-  for character in text:gsub("\\[^']", ""):gsub("(%S)#+", "%1"):gmatch "([\"'#\n])" do
+-- Returns what a command line has outside its quotes and comments, and the quote that is left open.
+local function unquoted(text)
+  local kept, quote, in_comment = {}, nil, false
+  for character in text:gsub("\\[^']", ""):gsub("(%S)#+", "%1"):gmatch "." do
     if character == quote or character == "\n" and in_comment then
       quote, in_comment = nil, false
-    elseif not quote and not in_comment and character ~= "\n" then
-      in_comment, quote = character == "#", character ~= "#" and character or nil
+    elseif not quote and not in_comment then
+      in_comment, quote = character == "#", character:match "[\"']"
+      kept[#kept + 1] = character
     end
   end
-  return not quote and not text:find "\\$"
+  return table.concat(kept), quote
 end
+
+-- A command line goes on within quotes, and after a backslash.
+local function is_shell_finished(text)
+  return not select(2, unquoted(text)) and not text:find "\\$"
+end
+
+-- Returns true if a command line runs something in the background.
+function M.has_background_job(text) return unquoted(text):gsub("[&<>]&", ""):find "&" ~= nil end
 
 -- Returns true if the input is complete. At a terminal an empty line ends any input but a
 -- transaction, so that the user can leave an input that cannot be completed.

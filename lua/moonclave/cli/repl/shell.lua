@@ -14,6 +14,7 @@ local format = require "moonclave.base.format"
 local names = require "moonclave.base.names"
 local printer = require "moonclave.base.printer"
 local program = require "moonclave.program"
+local reader = require "moonclave.cli.repl.reader"
 
 local M = {}
 
@@ -150,12 +151,28 @@ local function run(session, name, ...)
   return execute(session, code, "moonclave " .. line, wants_value)
 end
 
+-- Returns true if this process gets the signals of a terminal. The fields are those of proc(5).
+local function is_in_foreground()
+  local file <close> = assert(io.open "/proc/self/stat")
+  local group, of_terminal = file:read("a"):match ".*%) %S+ %S+ (%S+) %S+ %S+ (%S+)"
+  return group == of_terminal
+end
+
+-- Job control takes the terminal from the REPL, so the shell gives it back and passes Ctrl-C on.
+local JOB_CONTROL = "trap 'set +m; trap - INT; kill -INT 0' INT QUIT; set -m; "
+
+-- Returns a line of the shell whose background jobs get neither Ctrl-C nor the terminal's hang-up.
+-- Other lines go without job control, because it hides a Ctrl-C that a command handles itself.
+function M.with_job_control(line)
+  return reader.has_background_job(line) and is_in_foreground() and JOB_CONTROL .. line or line
+end
+
 -- Runs a line of the shell, in which `moonclave` is this program. The shell outlasts Ctrl-C, so
 -- that the prompt returns only after its commands have ended.
 function M.execute(session, line, title)
-  local program_word = format.shell_word(program.path())
-  local code = ('trap "exit 130" INT; moonclave() { %s "$@"; }\n%s'):format(program_word, line)
-  execute(session, code, title or line)
+  local alias = format.shell_word(format.shell_word(program.path()))
+  local code = ('trap "exit 130" INT; alias moonclave=%s\n'):format(alias)
+  execute(session, code .. M.with_job_control(line), title or line)
 end
 
 -- Runs `moonclave` with the rest of a command line, in the syntax of the shell.

@@ -4,6 +4,7 @@ local cluster = require "support.cluster"
 local depth = require "support.depth"
 local screens = require "support.clients.screen"
 local shell = require "support.shell"
+local uv = require "luv"
 
 local APP = [[
 local fsm = require "moonclave.fsm" { version = 1 }
@@ -33,6 +34,11 @@ local function open(c, ...)
   screen:expect "n%d leader.*>$"
   ask(screen, PRESS)
   return screen
+end
+
+local function is_running(pid)
+  local file <close> = io.open("/proc/" .. pid .. "/stat")
+  return file ~= nil and (file:read "a" or ""):find "%) [RSD] " ~= nil
 end
 
 local function start(folder)
@@ -73,6 +79,47 @@ describe("Ctrl-C in the REPL", function()
     screen:keys "C-c"
     assert.matches(CANCELLED, screen:expect "\nn1 leader[^\n]*>$", 1, true)
     assert.matches("\nnil", ask(screen, 'rawget(_G, "went_on")'), 1, true)
+  end)
+
+  cluster.it("stops no background job, and neither does the terminal's hang-up", function()
+    local folder <close> = shell.folder()
+    local c <close> = start(folder)
+    local screen <close> = open(c)
+    local pids = {}
+    local function end_jobs()
+      for _, pid in ipairs(pids) do
+        uv.kill(pid, "sigkill")
+      end
+    end
+    local _ <close> = setmetatable({}, { __close = end_jobs })
+
+    -- An archiver handles Ctrl-C itself, as a node does, and `sleep` ends at a hang-up.
+    local archive = shell.quote(folder.path .. "/archive")
+    for _, input in ipairs {
+      ("moonclave backup --follow %s >/dev/null 2>&1 & echo job $! # it's on"):format(archive),
+      "\\! for i in 1; do sleep 600 & echo job $!; done",
+      'os.execute "sleep 600 & echo job $!"',
+    } do
+      pids[#pids + 1] = tonumber((assert(ask(screen, input):match "job (%d+)")))
+    end
+    screen:keys "C-l"
+    screen:type "\\! sleep 600 & sh -c 'echo job '$!'; exec sleep 600'\n"
+    pids[#pids + 1] = tonumber(screen:expect("\njob %d+$"):match "job (%d+)$")
+    screen:keys "C-c"
+    screen:expect(CANCELLED .. "\nn1 leader[^\n]*>$")
+    screen:keys "C-l"
+    screen:expect "^[^\n]*>$"
+    screen:type "live list{}\n"
+    screen:expect "tea"
+    screen:keys "C-c"
+    screen:expect(CANCELLED)
+
+    local repl = tonumber(ask(screen, "\\! echo repl $PPID"):match "repl (%d+)")
+    screen:tmux "kill-server"
+    cluster.eventually("the REPL has ended", function() return not is_running(repl) end)
+    for i, pid in ipairs(pids) do
+      assert(is_running(pid), ("job %d has ended"):format(i))
+    end
   end)
 
   cluster.it("does not warn of a pending change after the input has finished", function()
