@@ -1,5 +1,5 @@
--- Finds the values in the source of a node's config file that Lua drops without a trace, so that
--- the table which the file returns cannot reveal them.
+-- Finds the mistakes in the source of a node's config file that the table which it returns cannot
+-- reveal: values that Lua drops without a trace, and text in another encoding.
 local collections = require "moonclave.base.collections"
 local reader = require "moonclave.cli.check.reader"
 local tree = require "moonclave.cli.check.tree"
@@ -21,13 +21,14 @@ local function unset_variable(node)
   return name and not os.getenv(name) and name or nil
 end
 
----Returns the line and the description of the first value that is dropped, or nil.
+---Returns the line and the description of the first mistake, or nil.
 ---@param text string  source that compiles
 ---@param is_option fun(name: string?): boolean  whether a name is a key of a config file
 ---@return integer? line
 ---@return string? problem
-function M.find_dropped(text, is_option)
-  local keys, is_read, globals, line, problem = {}, {}, {}, nil, nil
+function M.find_mistake(text, is_option)
+  local keys, is_read, globals = {}, {}, {}
+  local line, problem = reader.find_other_encoding(text)
   local function found(node, format, ...)
     if not line then
       line, problem = node.line, format:format(...)

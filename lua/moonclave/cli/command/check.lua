@@ -34,6 +34,7 @@ finding with its file, its line and advice. These are the kinds of findings:
   late status   a 429 or 503 that a handler or middleware returns after a command was applied
   decode        json.decode of a request, which lets NaN through
   patch         a PATCH route that cannot tell null from an omitted field
+  encoding      a string that is not UTF-8, which clients would get as bytes
   file name     a file that is not used because of its letter case, such as API.lua or Public/
   syntax, loading, sim.lua, raises   code that does not compile or load; errors raised by commands of sim.lua
   never done    a command or query that always fails (one note for all whose arguments were guessed)

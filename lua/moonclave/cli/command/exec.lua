@@ -102,9 +102,9 @@ run stopped.
     if (options[1] == nil) == (options.eval == nil) then
       flags.usage "give either a FILE, or -e CODE"
     end
-    options.code = format.without_header(
-      options.eval and table.concat(options.eval, "\n") or read_code(options[1])
-    )
+    local code = options.eval and table.concat(options.eval, "\n") or read_code(options[1])
+    options.code =
+      format.without_header(format.require_utf8(code, options[1] ~= "-" and options[1]))
     if not options.code:find "%S" then flags.usage "the code is empty" end
   end,
   run = function(options, cluster)

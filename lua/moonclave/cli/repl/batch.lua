@@ -1,9 +1,9 @@
 -- The REPL without a terminal: runs expressions from the command line, or a script from a file or a
 -- pipe. Results go to standard output, errors to standard error. It stops at the first error.
 local errors = require "moonclave.base.errors"
+local format = require "moonclave.base.format"
 local lines = require "moonclave.cli.repl.lines"
 local runner = require "moonclave.cli.repl.runner"
-local without_header = require "moonclave.base.format".without_header
 
 local M = {}
 
@@ -39,9 +39,12 @@ local function run_all(console, options)
   if not (options.expressions or options.file) then
     return runner.script(console, lines.of_stdin())
   end
+  for _, text in ipairs(options.expressions or {}) do
+    format.require_utf8(text)
+  end
   for _, given in ipairs(options.expressions or options.file) do
     local is_done = options.file and console.include(given)
-      or not options.file and console.run(without_header(given))
+      or not options.file and console.run(format.without_header(given))
     if not is_done or console.over then return is_done end
   end
   return true

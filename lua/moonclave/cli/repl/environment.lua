@@ -40,6 +40,7 @@ local function new_environment(session)
     local file <close> = path and not ... and io.open(path)
     -- A pipe, which cannot seek, can be read only once.
     local text = file and file:seek "set" and file:read "a"
+    if text and not text:find "^\27Lua" then format.require_utf8(text, path) end
     hints.reject_flags_as_comments(session, text or "")
     return loadfile(path, mode, ... or env)
   end

@@ -234,6 +234,7 @@ function M.inputs(source)
       if not line and (line == nil or seconds < FOREVER_S) then return nil end
       if line then
         count = count + 1
+        format.require_utf8(line, source.file, count)
         arrived[count] = (count == 1 and format.without_header(line) or line):gsub("\r$", "")
       end
     end

@@ -30,6 +30,8 @@ local NAME_MAX = 64
 local UNIT_S = { s = 1, min = 60, h = 3600, d = 86400 }
 -- The values that name a file or a folder. An empty name usually comes from an unset variable.
 local PATHS = { APP = true, DIR = true, FILE = true, ["FILE|DIR"] = true }
+-- The values that are stored as text, or compared with it. A path may have any bytes.
+local TEXTS = { NAME = true, QUERY = true, TEXT = true, ZONE = true }
 
 -- Every command that talks to nodes has these two flags (client/credentials.lua).
 M.SECRET = { "secret-file", "the cluster's secret (MOONCLAVE_SECRET_FILE)", value = "FILE" }
@@ -122,6 +124,9 @@ local function value_of(row, text)
     usage("--%s=%s: must be true or false, or have no value", row[1], text)
   end
 
+  if TEXTS[row.value] and row[1] ~= "grep" and not utf8.len(text) then
+    usage("--%s is not UTF-8: set your terminal or your script to UTF-8", row[1])
+  end
   if is_list(row) then return (text:gsub("[^,]+", trim)) end
   if text == "" and PATHS[row.value] then usage("--%s is empty: give a path", row[1]) end
   if collections.contains(row.one_of, text) then return text end

@@ -16,7 +16,9 @@ local SEVERAL = '"%s" has several labels: separate them by commas in --label, an
 local function split(pair)
   local name, text = pair:match "^([^=]+)=(.*)$"
   name, text = trim(name or ""), trim(text or "")
-  if text:find "[%s;,][%w_.-]+=" then
+  if not utf8.len(pair) then
+    fail("usage", "a label is not UTF-8: set your terminal or your script to UTF-8")
+  elseif text:find "[%s;,][%w_.-]+=" then
     fail("usage", SEVERAL, pair)
   elseif text ~= "" and name ~= "zone" and name:lower():gsub("[^%w_.-]", "") == "zone" then
     fail("usage", '"%s" does not set the zone: write the name as zone, in lower case', pair)

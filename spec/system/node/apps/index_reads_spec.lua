@@ -82,6 +82,8 @@ describe("with an app that reads an index,", function()
     assert.matches(LISTED, run("inspect", "replay", address))
     run("backup", backup, address)
     assert.matches(LISTED, run("inspect", "replay", backup, "--query=list { board = 'ä' }"))
+    local unquoted = "--query=list { board = news }"
+    assert.equal(2, (cluster.moonclave("inspect", "replay", backup, unquoted)))
   end)
 
   cluster.it("an expression in the debugger reads the index", function()

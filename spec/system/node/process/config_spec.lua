@@ -95,6 +95,7 @@ describe("a config file", function()
         ["return 5"] = "table",
         ["return {"] = "node.lua:1",
         ["\xff\xfer\0e\0t\0"] = "UTF-16",
+        ['-- \xe9\nreturn { app_config = { name = "Zo\xeb" } }'] = ":2: this string is not UTF-8",
         ["return {\n policy = statefulset }"] = "node.lua:2: statefulset is not defined",
         ['return { peers = { "n1=a:1", n2 = "b:1" } }'] = 'as in { "n2=...", ... }',
         ['return { peers = { "a:1", nil, "b:1" } }'] = "peers lacks item 2",

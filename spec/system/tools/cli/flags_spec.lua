@@ -10,6 +10,18 @@ local function assert_rejected(cases)
   end
 end
 
+describe("a text on the command line", function()
+  it(
+    "is rejected if it is not UTF-8",
+    function()
+      assert_rejected {
+        ["exec --addr 127.0.0.1:1 -e x=1 --reason Zo\xeb"] = "--reason is not UTF-8",
+        ["start --id a --addr 127.0.0.1:1 --insecure --label zone=Z\xfcrich"] = "a label is not UTF-8",
+      }
+    end
+  )
+end)
+
 describe("a flag that is repeated", function()
   it(
     "is rejected if its values differ",

@@ -65,10 +65,11 @@ describe("a finding that predicts a wrong result", function()
       ["function fsm.queries.allowed(s, a) return s.typo[a.user] end"] = "never done",
       ["function fsm.commands.plan(s, _, ctx) ctx.at(ctx.time * 1000, 'plan') end"] = "time",
       ["function fsm.queries.now() return os.time() end"] = "not there",
+      ["function fsm.queries.name() return 'Zo\xeb' end"] = "encoding",
     } do
       assert.matches("nothing was sent: fsm.lua:4: [^\n]*%[" .. rule .. "%]", deploy(1, code))
     end
-    deploy(0, COPIES)
+    deploy(0, COPIES .. " function fsm.queries.bytes() return 'Zo\\xeb' end -- Zo\xeb")
     deploy(0, SHARES .. " -- check: ignore")
 
     shell.write(folder.path .. "/api.LUA", "return {}")

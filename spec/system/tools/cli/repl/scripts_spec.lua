@@ -186,6 +186,27 @@ describe("a script in the REPL", function()
     assert.matches("\\i FILE", select(2, expect.exit(2, run("-f", "a", "-e", "1"))), 1, true)
   end)
 
+  it("stores nothing if it is in Windows-1252, but may have any bytes as escapes", function()
+    local text =
+      'put{ key = "name", value = "Ann" }\r\nput{ key = "name", value = "Zo\xeb" }\r\n'
+    local path, address = file("ansi.lua", text), "--addr=" .. c:address "n1"
+    local transaction = file("exec.lua", (text:gsub("put", "command.put")))
+    for _, case in ipairs {
+      { "ansi.lua:2", run("-f", path) },
+      { "ansi.lua:2", run("-e", "\\i " .. path) },
+      { "ansi.lua:2", run("-e", ("dofile %q"):format(path)) },
+      { "line 2", run("-e", text) },
+      { "line 2", piped(text) },
+      { "exec.lua:2", shell.moonclave { "exec", transaction, address, "-y" } },
+      { "line 2", shell.moonclave({ "exec", "-", address, "-y" }, transaction) },
+    } do
+      assert.not_equal(0, case[2])
+      assert.matches(case[1] .. ": the script is not UTF-8", case[4], 1, true)
+    end
+    assert.equal("nil\n", stored "name")
+    assert.equal("3\t4\n", (expect.exit(0, piped 'print(#"Zo\\xeb", #"Zoë")')))
+  end)
+
   it("answers a program that waits for each value before it sends more", function()
     local code = [[mkfifo %s/in %s/out && { env -u LD_PRELOAD %s repl %s <%s/in >%s/out &
       exec 3>%s/in 4<%s/out; echo 'x = 6' >&3; echo 'x * 7' >&3; read a <&4
