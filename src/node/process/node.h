@@ -43,6 +43,7 @@ struct node_options {
     const char *api_user;    /* the user that workers run as; null: the node's user */
     const char *app;         /* a folder or a .lua file; null: the app comes from the cluster */
     struct slice config;     /* the app's configuration, as one msgpack value */
+    struct slice flags;      /* the contents of the data folder's file `flags` */
     struct settings settings;
     struct setting_sources sources; /* where each setting comes from */
     const char *tls_cert, *tls_key; /* of the HTTP ports; null: they do not speak TLS */

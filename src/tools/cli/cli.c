@@ -50,6 +50,7 @@ static const struct row rows[] = {
     ROW(policy, TEXT),
     ROW(labels, BYTES),
     ROW(config, BYTES),
+    ROW(flags, BYTES),
     ROW(settings, SETTINGS),
     ROW(secret_file, TEXT),
     ROW(app_secrets, TEXT),

@@ -2,30 +2,41 @@
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local reader = require "support.clients.reader"
+local shell = require "support.shell"
+local uv = require "luv"
 local run = cluster.moonclave
 
--- Returns the commands of a numbered list, without the comments after them.
+-- Returns the commands of a numbered list. Each follows its number, or has a line of its own.
 local function steps_of(text)
   local steps = {}
-  for line in text:gmatch "\n  %d+%. ([^\n]+)" do
-    steps[#steps + 1] = (line:gsub("   #.*", ""))
+  for line in text:gsub("(\n  %d+%. )[^\n]*:\n +", "%1"):gmatch "\n  %d+%. ([^\n]+)" do
+    steps[#steps + 1] = line
   end
   return steps
 end
 
--- Runs a recommended command that terminates by itself.
-local function type_in(line)
-  local words = {}
-  for word in line:gmatch "%S+" do
-    words[#words + 1] = word
+-- Runs a recommended command in a shell, without the variables that would complete it.
+local function type_in(c, line)
+  local code =
+    'unset MOONCLAVE_INSECURE MOONCLAVE_SECRET_FILE; cd "$0"; %s\nstatus=$?; echo $! >>pids; exit $status'
+  expect.exit(0, cluster.execute("/bin/sh", { "-c", code:format(line), c.folder }))
+end
+
+-- Returns a value that kills the nodes which type_in has started, when it is closed.
+local function typed_nodes(c)
+  local function close()
+    for pid in cluster.read_file(c.folder .. "/pids"):gmatch "%d+" do
+      uv.kill(tonumber(pid), "sigkill")
+    end
   end
-  if words[1] == "mv" then
-    assert(os.rename(words[2], words[3]))
-    return
-  end
-  assert.are.equal(cluster.program, words[1]) -- the steps name the program as it was called
-  local code, text = run(table.unpack(words, 2))
-  assert.are.equal(0, code, line .. "\n" .. text)
+  return setmetatable({}, { __close = close })
+end
+
+local function await_ready(c, name)
+  cluster.eventually(name .. " is ready", function()
+    local response = c:http(name, "GET", "/readyz")
+    return response and response.status == 200, c:log(name)
+  end)
 end
 
 local function put(c, name, from, to)
@@ -73,29 +84,72 @@ describe("a follower whose data was damaged while it was down", function()
 
     local steps = steps_of(text)
     assert.are.equal(4, #steps, text)
-    type_in(steps[1])
-    type_in(steps[2])
-    local join = steps[3]:match "moonclave start %-%-join 127%.0%.0%.1:(%d+) %-%-id "
-    assert.is_truthy(
-      join
-        and steps[3]:find("--id " .. name .. " ", 1, true)
-        and steps[3]:find("--data " .. node.data, 1, true),
-      steps[3]
-    )
-    for other, its in pairs(c.nodes) do
-      if its.port == tonumber(join) then c:join(name, other) end
+    local _ <close> = typed_nodes(c)
+    for i = 1, 3 do
+      type_in(c, steps[i])
     end
     cluster.eventually(
       "it votes again",
       function() return voters(c, leader) == 3, c:log(name) end
     )
-    type_in(steps[4])
-    cluster.eventually(name .. " is ready", function() return c:ready(name) end)
+    type_in(c, steps[4])
+    await_ready(c, name)
     has(c, name, 1, 25)
   end)
 end)
 
 describe("a cluster that has permanently lost its majority", function()
+  cluster.it(
+    "is started again by the printed commands, with its secret and its flags",
+    function()
+      local c <close> = cluster.new { nodes = 2 }
+      local secret, n1, n2 = c.folder .. "/the secret", c.nodes.n1, c.nodes.n2
+      shell.must("umask 077; %s secret >%s", cluster.program, shell.quote(secret))
+      c.flags = { "--secret-file=" .. secret, "--label=rack=it's 7", "--clients-max=77" }
+      c.app = false
+      c:launch()
+      local function tool(name, ...)
+        local words = { ... }
+        table.move(
+          { "--addr", c:address(name), "--secret-file", secret },
+          1,
+          4,
+          #words + 1,
+          words
+        )
+        return run(table.unpack(words))
+      end
+      local function await(name, pattern, ...)
+        local words = { ... }
+        cluster.eventually(pattern, function()
+          local _, text = tool(name, table.unpack(words))
+          return text:find(pattern), text .. c:log(name)
+        end)
+      end
+      await("n1", "leader", "member", "list")
+      expect.exit(0, tool("n1", "deploy", "examples/kv", "--first", "--yes"))
+      for _, name in ipairs(c.names) do
+        await_ready(c, name)
+      end
+      await("n1", "it's 7.*it's 7", "member", "list")
+      c:stop("n2", "n1")
+
+      local _ <close> = typed_nodes(c)
+      local steps = steps_of(
+        expect.exit(0, run("repair", "recover", n1.data, "--yes", "--compare", n2.data))
+      )
+      assert.equal(3, #steps)
+      type_in(c, steps[1])
+      await_ready(c, "n1")
+      type_in(c, steps[2])
+      type_in(c, steps[3])
+      await_ready(c, "n2")
+      await("n2", "77", "config", "get", "clients_max")
+      await("n2", "it's 7.*it's 7", "member", "list")
+      assert.equal(401, c:http("n2", "GET", "/v1/status").status)
+    end
+  )
+
   cluster.it(
     "is rebuilt from the survivor with all its data, and the lost nodes cannot return",
     function()
@@ -124,14 +178,17 @@ describe("a cluster that has permanently lost its majority", function()
       c:start("n1")
       has(c, "n1", 1, 30)
       put(c, "n1", 31, 35)
-      type_in(steps[2])
+      type_in(c, steps[2])
       for i, name in ipairs { "n2", "n3" } do
         local typed = ("moonclave start --join 127.0.0.1:%d --id %s "):format(
           c.nodes.n1.port,
           name
         )
         assert.is_truthy(steps[2 + i]:find(typed, 1, true), text)
-        assert.matches(name .. " [^\n]* DIR +# and its other flags", text)
+        local distance = c.nodes[name].port - c.nodes.n1.port
+        local port = c.nodes.n1.http_port + distance
+        local flag = ("--http-port %s "):format(port > 0 and port < 65536 and port or "PORT")
+        assert.matches(flag, steps[2 + i], 1, true)
         c:join(name, "n1")
       end
       cluster.eventually("both vote", function() return voters(c, "n1") == 3 end)

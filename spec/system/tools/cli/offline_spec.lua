@@ -662,7 +662,11 @@ describe("moonclave repair recover", function()
       assert.matches("gone  n2, n3: never start them on their folders again", text)
       assert.matches("undo  a copy of the folder is kept", text)
       assert.is_truthy(
-        text:find("moonclave start --id n1 --addr 127.0.0.1:1 --data " .. folder, 1, true),
+        text:find(
+          "moonclave start --id n1 --addr 127.0.0.1:1 --http-port PORT --data ",
+          1,
+          true
+        ),
         text
       )
       before.lock = nil

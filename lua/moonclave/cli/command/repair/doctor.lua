@@ -4,11 +4,14 @@
 -- salvage it first. No step deletes a file.
 local cluster = require "moonclave.cli.cluster"
 local collections = require "moonclave.base.collections"
+local credentials = require "moonclave.client.credentials"
 local fail = require "moonclave.base.errors".fail
 local flags = require "moonclave.cli.shell.flags"
 local folders = require "moonclave.folders"
+local format = require "moonclave.base.format"
 local moonclave = require "moonclave"
 local settings = require("moonclave.program").settings
+local start_lines = require "moonclave.cli.start_lines"
 local tty = require "moonclave.tty"
 local view = require "moonclave.cli.shell.folder"
 
@@ -266,7 +269,8 @@ local function advise(case)
   end
 
   local steps, program, about, id, leader = {}, arg[0], case.about, case.id, case.leader
-  local folder = about.folder
+  local folder = format.argument(about.folder)
+  local at_leader = leader and start_lines.connection(leader.address, credentials.secret_file)
   local function step(text, ...) steps[#steps + 1] = text:format(...) end
   local function salvage_to_backup()
     step(
@@ -285,10 +289,10 @@ local function advise(case)
       case.lost_from
     )
     step(
-      "%s backup %s.backup --addr %s   # what %s has acknowledged since then",
+      "%s backup %s.backup%s   # what %s has acknowledged since then",
       program,
       leader.id,
-      leader.address,
+      at_leader,
       leader.id
     )
     if case.damaged then salvage_to_backup() end
@@ -303,7 +307,7 @@ local function advise(case)
     )
     step("or, to give it up and continue with what %s has, run these commands:", leader.id)
   elseif case.stray then
-    step("mv %s %s.stray", case.stray, case.stray)
+    step("mv %s %s.stray", format.argument(case.stray), format.argument(case.stray))
     step "start the node again"
     return steps
   elseif not case.damaged then
@@ -344,17 +348,16 @@ local function advise(case)
       )
     end
 
-    step("%s member remove %s --yes --addr %s", program, id, leader.address)
+    local its = start_lines.read(about.folder)
+      or start_lines.unknown(own and own.address, credentials.given())
+    step("%s member remove %s --yes%s", program, id, at_leader)
     step("mv %s %s.damaged", folder, folder)
     step(
-      "%s start --join %s --id %s --addr %s --data %s   # and its other flags, without --peers",
+      "%s %s",
       program,
-      leader.address,
-      id,
-      own and own.address or "HOST:PORT",
-      folder
+      start_lines.line(its, own or { id = id }, about.folder, leader.address)
     )
-    step("%s member list --addr %s   # until %s is a voter again", program, leader.address, id)
+    step("%s member list%s   # until %s is a voter again", program, at_leader, id)
   elseif case.rejected then
     step(
       "%s repair doctor %s --secret-file FILE   # with the cluster's secret, to ask the others",
@@ -466,7 +469,7 @@ local function text_of(case, meaning, steps)
 
   if case.about.exposed then
     lines[#lines + 1] = "warning: other users of this machine can read the data: chmod 700 "
-      .. case.about.folder
+      .. format.argument(case.about.folder)
   end
   if case.about.volatile and not os.getenv "MOONCLAVE_TEMPORARY_DATA" then
     lines[#lines + 1] = ("warning: the data is on %s: put the data folder on a disk"):format(

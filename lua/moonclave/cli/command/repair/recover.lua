@@ -4,7 +4,10 @@
 local collections = require "moonclave.base.collections"
 local fail = require "moonclave.base.errors".fail
 local folders = require "moonclave.folders"
+local format = require "moonclave.base.format"
 local probe = require "moonclave.cli.cluster".probe
+local program = require "moonclave.program"
+local start_lines = require "moonclave.cli.start_lines"
 local view = require "moonclave.cli.shell.folder"
 local tty = require "moonclave.tty"
 
@@ -22,7 +25,7 @@ local function check(folder, about, id)
           .. "as much, or save this one's data with `%s repair salvage`",
         path,
         arg[0],
-        path,
+        format.argument(path),
         arg[0]
       )
     end
@@ -81,7 +84,7 @@ local function check_tables(tables, path)
     tables.needed == 0 and "The log has all rows: move tables.db* away, and try again"
       or ("First run `%s repair salvage %s`, and give it the other survivors with --from"):format(
         arg[0],
-        path
+        format.argument(path)
       )
   )
 end
@@ -115,7 +118,8 @@ local function compare_running(about, others)
   end
 end
 
-local function compare(about, path)
+-- Adds the other survivor's flags to `flags_by_id`.
+local function compare(about, path, flags_by_id)
   local other <close> = folders.open(path)
   local its = other:about()
   if its.cluster ~= about.cluster then
@@ -127,6 +131,7 @@ local function compare(about, path)
   end
 
   check_not_ahead(its.folder, its, about)
+  flags_by_id[its.id] = start_lines.read(its.folder)
   print(
     ("%s: %s ends with entry %d of term %d: not later than %s"):format(
       its.folder,
@@ -178,48 +183,70 @@ local function confirm(id)
   end
 end
 
-local function print_next_steps(about, others, done)
-  local program, own, number = arg[0], view.own(about), 0
-  local function step(text, ...)
+local FLAGS_UNKNOWN = [[
+The folder does not record the flags of %s. Replace the words in capitals, and add any other flags.
+If the cluster has no secret, write --insecure instead of --secret-file FILE.]]
+
+-- Returns a folder for another node that no earlier cluster has used, so that its old one is kept.
+local function new_folder(data, about, id, done)
+  local parent, name = data:match "^(.*/)(.*)$"
+  return ("%s%s%s.%s"):format(
+    parent,
+    name == about.id and "" or name .. "-",
+    id,
+    done.cluster:sub(1, 6)
+  )
+end
+
+local function next_steps(about, others, flags_by_id, done)
+  local lines, number = {}, 0
+  local function add(text, ...) lines[#lines + 1] = text:format(...) end
+  local function step(text, command)
     number = number + 1
-    print(("  %d. %s "):format(number, program) .. text:format(...))
+    add("  %d. %s:\n     %s %s", number, text, arg[0], command)
   end
 
-  local address = own.address or "HOST:PORT"
-  print(
-    (
-      "%s is recovered: entry %d of term %d makes it the only member of cluster "
-      .. "%s\nwhat to do:"
-    ):format(about.id, done.index, done.term, done.cluster)
-  )
-
-  step(
-    "start --id %s --addr %s --data %s   # and its other flags",
+  local own, data = view.own(about), program.path(about.folder)
+  local known = start_lines.read(data)
+  local flags = known or start_lines.unknown(own.address, true)
+  local address = flags.advertise or flags.addr
+  add(
+    "%s is recovered: entry %d of term %d makes it the only member of cluster %s",
     about.id,
-    address,
-    about.folder
+    done.index,
+    done.term,
+    done.cluster
   )
-  step("snapshot --addr %s   # others then join from it", address)
+  if not known then add(FLAGS_UNKNOWN, about.id) end
+
+  add "what to do:"
+  step(
+    ("Start %s with its service, or with"):format(about.id),
+    start_lines.line(flags, own, data)
+  )
+  step(
+    "Once it runs, make the snapshot from which the others join",
+    "snapshot" .. start_lines.connection(address, flags["secret-file"])
+  )
   for _, server in ipairs(others) do
-    if server.address then
-      step(
-        "start --join %s --id %s --addr %s --data DIR   # and its other flags, without --peers. "
-          .. "DIR must be empty: keep its old folder",
-        address,
-        server.id,
-        server.address
-      )
+    local its = flags_by_id[server.id]
+      or server.address and start_lines.moved(flags, server.address)
+    if its then
+      local text = "On the machine of %s, start it with a new folder, and keep the old one"
+      local folder = new_folder(data, about, server.id, done)
+      step(text:format(server.id), start_lines.line(its, server, folder, address))
     end
   end
 
-  print(
-    ("To undo it, as long as %s was not started: rm -r %s && mv %s %s"):format(
-      about.id,
-      about.folder,
-      done.copy,
-      about.folder
-    )
+  local folder, copy = format.argument(about.folder), format.argument(done.copy)
+  add(
+    "To undo it, as long as %s was not started: rm -r %s && mv %s %s",
+    about.id,
+    folder,
+    copy,
+    folder
   )
+  return table.concat(lines, "\n")
 end
 
 return {
@@ -234,7 +261,8 @@ were acknowledged.
 If several nodes have survived, choose the one whose last entry has the highest term, and then the
 highest index, as shown by `moonclave repair doctor`. The command keeps a copy of the original
 folder next to it. The other survivors must join again with empty data folders, but keep their old
-folders too.
+folders too. The command prints how to start each node, with the flags with which the survivor last
+ran. The other nodes get those flags too, on their own addresses, unless they are in --compare.
 
 Make sure that the lost nodes never start again. The new cluster rejects them, but a majority of the
 old nodes could continue as a separate cluster.
@@ -254,11 +282,11 @@ old nodes could continue as a separate cluster.
   },
   run = function(options)
     local folder <close> = folders.open(options[1])
-    local about, others = folder:about(), {}
+    local about, others, flags_by_id = folder:about(), {}, {}
     check(folder, about, options.id)
     local tables = view.tables(folder)
     for path in (options.compare or ""):gmatch "[^,]+" do
-      compare(about, path)
+      compare(about, path, flags_by_id)
     end
     for _, server in ipairs(about.servers) do
       if server.id ~= about.id then others[#others + 1] = server end
@@ -267,6 +295,6 @@ old nodes could continue as a separate cluster.
     check_tables(tables, about.folder)
     explain(about, others, options.compare)
     if not options.yes then confirm(about.id) end
-    print_next_steps(about, others, folder:recover())
+    return nil, next_steps(about, others, flags_by_id, folder:recover())
   end,
 }
