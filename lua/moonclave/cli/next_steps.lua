@@ -1,8 +1,10 @@
 -- Turns a health report into the commands that an operator can run next. They are the same in a
 -- shell and in the REPL. A word in capitals stands for a value that only the operator knows.
 local collections = require "moonclave.base.collections"
+local credentials = require "moonclave.client.credentials"
 local format = require "moonclave.base.format"
 local printer = require "moonclave.base.printer"
+local start_lines = require "moonclave.cli.start_lines"
 
 local M = {}
 
@@ -65,7 +67,19 @@ end
 
 ---@param steps next_steps.Step[]
 ---@param report table
-local function add_for_members(steps, report)
+---@param cluster table
+---@param connection string
+local function add_for_members(steps, report, cluster, connection)
+  local function join(id)
+    local _, leader = cluster.client:leader()
+    return start_lines.line(
+      start_lines.unknown(nil, credentials.given()),
+      { id = id },
+      "DIR",
+      leader or "LEADER"
+    )
+  end
+
   local reasons = {}
   for _, server in ipairs((split_members(report))) do
     reasons[server.id] = "Start %s. If its machine or its data is lost, replace it"
@@ -74,24 +88,20 @@ local function add_for_members(steps, report)
     if problem.remedy == "replace_node" then reasons[problem.id] = "Stop %s, and replace it" end
   end
   for _, id in ipairs(collections.keys(reasons)) do
-    local word = format.argument(id)
-    add(
-      steps,
-      reasons[id]:format(id),
-      "member remove " .. word,
-      "member add " .. word .. " HOST:PORT"
-    )
+    local text = reasons[id]:format(id) .. " with a node whose DIR is empty"
+    add(steps, text, "member remove " .. format.argument(id) .. connection, join(id))
   end
 
   if #report.servers < 3 and report.remedy == "add_capacity" and not next(reasons) then
-    add(steps, "Add nodes until there are three", "member add ID HOST:PORT")
+    add(steps, "Add nodes until there are three", join "ID")
   end
 end
 
 ---@param steps next_steps.Step[]
 ---@param report table
 ---@param cluster table
-local function add_for_full_state(steps, report, cluster)
+---@param connection string
+local function add_for_full_state(steps, report, cluster, connection)
   local stats = cluster.client:rpc("app/stats", nil, cluster:where(RESPONSE_S))
   local tables, sizes = stats and stats.tables or {}, {}
   table.sort(tables, function(a, b) return a.bytes > b.bytes end)
@@ -106,25 +116,32 @@ local function add_for_full_state(steps, report, cluster)
   if sizes[1] then
     text = "The largest tables are " .. table.concat(sizes, ", ") .. ". " .. text
   end
-  add(steps, text, "config set state_bytes_max=SIZE")
+  add(steps, text, "config set state_bytes_max=SIZE" .. connection)
 end
 
 ---Returns the steps for a report of the command `health`. For a full state, also sets the report's
 ---`largest_tables`.
 ---@param report table  its `servers` have `responds` if they have responded to this program
 ---@param cluster table  see cluster.lua
+---@param connection string  the flags with which a command reaches that cluster
 ---@return next_steps.Step[]
-function M.of(report, cluster)
+function M.of(report, cluster, connection)
   local steps, codes = {}, collections.set(collections.pluck(report.problems, "code"))
   if not add_for_lost_majority(steps, report) and report.leads then
-    add_for_members(steps, report)
+    add_for_members(steps, report, cluster, connection)
   end
 
-  if codes.state then add_for_full_state(steps, report, cluster) end
+  if codes.state then add_for_full_state(steps, report, cluster, connection) end
   if codes.call_failing then
-    add(steps, "See the failing lines, and whether a rollback is advised", "errors")
+    add(
+      steps,
+      "See the failing lines, and whether a rollback is advised",
+      "errors" .. connection
+    )
   end
-  if codes.timer_failed then add(steps, "See the work that has failed", "failures") end
+  if codes.timer_failed then
+    add(steps, "See the work that has failed", "failures" .. connection)
+  end
   return steps
 end
 

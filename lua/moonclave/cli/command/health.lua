@@ -4,6 +4,7 @@ local health = require "moonclave.node.monitor.health"
 local next_steps = require "moonclave.cli.next_steps"
 local program = require "moonclave.program"
 local remedies = require "moonclave.node.monitor.remedies"
+local start_lines = require "moonclave.cli.start_lines"
 local view = require "moonclave.cli.shell.view"
 
 local RESPONSE_S = 2.0
@@ -194,8 +195,8 @@ local function describe_remedy(name)
 end
 
 -- Returns the leader's health report, with the problems that the other members report, and the
--- `next` steps.
-local function examine(cluster)
+-- `next` steps. `connection` has the flags that their commands need to reach the cluster, if any.
+local function examine(cluster, connection)
   local first = cluster:rpc "health"
   local responses = ask_members(cluster, first)
   local settings_by_id = ask_settings(cluster, responses)
@@ -212,7 +213,7 @@ local function examine(cluster)
   for _, server in ipairs(report.servers) do
     server.responds = responds[server.id]
   end
-  report.next = next_steps.of(report, cluster)
+  report.next = next_steps.of(report, cluster, connection or "")
   return report
 end
 
@@ -292,8 +293,9 @@ With --json, and at GET /v1/health, a report has these fields. The leader's is t
     report.remedy = remedies.of "no_answer"
     return report, text .. "\n" .. describe_remedy(report.remedy), STATUS.unavailable
   end,
-  run = function(_, cluster)
-    local report = examine(cluster)
+  run = function(options, cluster)
+    local address = not options.expected_cluster and options.addr or nil -- The REPL has its own.
+    local report = examine(cluster, start_lines.connection(address, options.secret_file))
     local lines = { report.text, table.unpack(problem_lines(report)) }
     local releases = view.releases(report.servers)
     if releases[2] then collections.append(lines, releases) end

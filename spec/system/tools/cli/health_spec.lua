@@ -65,8 +65,12 @@ describe("moonclave health", function()
             .. one
             .. " silent for %d+%.%d s\nremedy: check_machine%. "
             .. "[^\n]*problems/check_machine`%.\n"
-            .. ("next: [^\n]*\n  moonclave member remove %s\n"):format(one)
-            .. ("  moonclave member add %s HOST:PORT\n$"):format(one)
+            .. ("next: [^\n]*\n  moonclave member remove %s"):format(one)
+            .. (" %%-%%-addr %s,%s\n"):format(c:address(one), c:address(two))
+            .. ("  moonclave start %%-%%-join %s %%-%%-id %s [^\n]* &\n$"):format(
+              c:address(leader),
+              one
+            )
         ),
           text
       end)
@@ -142,7 +146,9 @@ describe("moonclave health", function()
       "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n"
         .. "remedy: add_capacity. Add the disk space, memory, workers or voters that are lacking. "
         .. "See `moonclave help problems/add_capacity`.\n"
-        .. "next: Add nodes until there are three:\n  moonclave member add ID HOST:PORT\n",
+        .. "next: Add nodes until there are three:\n  moonclave start --join "
+        .. c:address "n1"
+        .. " --id ID --addr HOST:PORT --http-port PORT --data DIR --insecure >>ID.log 2>&1 &\n",
     }, { code, text })
   end)
 

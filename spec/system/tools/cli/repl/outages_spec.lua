@@ -1,10 +1,11 @@
 -- An operator who has not read the manual cures five outages at a terminal. Each cure begins with
 -- health(), and then types only what the REPL has printed, with the operator's own values in place
--- of the words in capitals. Machines are stopped and started outside the REPL.
+-- of the words in capitals. Machines are stopped outside the REPL.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local screens = require "support.clients.screen"
 local shell = require "support.shell"
+local uv = require "luv"
 
 local INPUTS_MAX = 8
 
@@ -24,7 +25,7 @@ function Operator:__close() self.screen:close() end
 
 local function open(c)
   local screen = screens.open(
-    { cluster.program, "repl", c:address "n1" },
+    { "env", "-C", c.folder, cluster.program, "repl", c:address "n1" },
     { columns = 100, rows = 80, environment = { MOONCLAVE_REPL_HISTORY = "" } }
   )
   screen:expect "#%d+>$"
@@ -55,6 +56,15 @@ function Operator:paste(words, values, answer)
   end
   assert(command, ("the REPL has not advised `%s`:\n%s"):format(words, self.printed))
   return self:enter((command:gsub("%u[%u:]+", values or {})), answer)
+end
+
+-- Pastes a command that starts a node. Returns a value that kills the node when it is closed.
+function Operator:start(words, values)
+  local line = self.printed:match(".*(moonclave " .. words .. "[^\n]*&)")
+  assert(line, ("the REPL has not advised `%s`:\n%s"):format(words, self.printed))
+  local pid =
+    self:enter(line:gsub("%u[%u:]+", values or {}) .. " echo pid $!"):match "pid (%d+)"
+  return setmetatable({}, { __close = function() uv.kill(tonumber(pid), "sigkill") end })
 end
 
 local function agree(screen)
@@ -98,10 +108,10 @@ describe("an operator at the REPL", function()
 
     operator:enter "health()"
     operator:paste("member remove", nil, agree)
-    operator:paste("member add", { ["HOST:PORT"] = c:address "n3" }, function(screen)
-      screen:expect "start it with\n +moonclave start %-%-join"
-      c:join("n3", "n1", "n2")
-    end)
+    local n3 = c.nodes.n3
+    local values =
+      { ["HOST:PORT"] = c:address "n3", PORT = n3.http_port, DIR = shell.quote(n3.data) }
+    local _ <close> = operator:start("start %-%-join", values)
     await_health(c, "^healthy")
     assert.matches("^healthy: 3 of 3 voters", operator:enter "health()")
   end)
@@ -182,7 +192,7 @@ describe("an operator at the REPL", function()
       screen:type "n1\n"
     end)
     assert.matches("moonclave start %-%-id n1 .*moonclave start %-%-join", steps)
-    c:start "n1"
+    local _ <close> = operator:start "start %-%-id n1"
     operator.screen:expect "\nn1 leader t%d+ #%d+>$"
     operator:paste "snapshot"
     for _, name in ipairs { "n2", "n3" } do
