@@ -25,10 +25,17 @@ local HOW_TO_PASS = "The code runs on the cluster, without the variables of the 
 local function with_advice(text, name) return text .. ". " .. HOW_TO_PASS:gsub("NAME", name) end
 
 ---@param name string
+---@param code string
 ---@param each? string
 ---@return string
-local function describe_unknown(name, each)
+local function describe_unknown(name, code, each)
   local text = "there is no name " .. name
+  if code:find("%f[%w_]" .. name:gsub("%p", "%%%0") .. "%s*{") then
+    return ("%s: call the app as in command.%s{ ... }, or define it with `local`"):format(
+      text,
+      name
+    )
+  end
   if name == "row" or name == "item" or name == "item_key" then
     text = text .. (each and " for " .. each or " without --each")
   end
@@ -49,7 +56,7 @@ local function find_unknown(text, scope)
     end
     -- The node itself rejects a function that it lacks on purpose, such as os.getenv.
     if name and one.text:find "does not exist" and not is_of_app[name] then
-      if scope.is_nil(name) then return one.line, describe_unknown(name, scope.each) end
+      if scope.is_nil(name) then return one.line, describe_unknown(name, text, scope.each) end
       is_of_app[name] = true
     end
   end

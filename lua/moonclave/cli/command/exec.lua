@@ -17,7 +17,7 @@ return {
   help = [[
 Runs a piece of Lua on the cluster as one command. The code has `state` and `ctx`, and calls the
 commands and queries of the app and its modules as `command.NAME {...}` and `query.NAME {...}`. If it
-fails, nothing changes. The FILE `-` is the standard input.
+fails, or reads a name that does not exist, nothing changes. The FILE `-` is the standard input.
 
   moonclave exec -e 'ctx.sql.update("orders", { id = 1100 }, { ref = "A-7b" })'
   moonclave exec repair.lua --reason "ticket 4711"
