@@ -41,13 +41,13 @@ function M.read(folder)
   return program.address(tostring(flags.advertise or flags.addr)) and flags or nil
 end
 
----Returns a node's flags for another node, which has this address. On another machine that node gets
----the same ports. On the same machine, all its ports are as far away as that of its address.
+---Returns a node's flags for another node, which has this address. Another machine gets the same
+---ports. On the same machine, all ports move by as much as the port of the address has moved.
 ---@param flags start_lines.Flags
 ---@param address string
 ---@return start_lines.Flags
 function M.moved(flags, address)
-  local from, from_port = (flags.advertise or flags.addr):match "^(.*):(.*)$"
+  local from, from_port = tostring(flags.advertise or flags.addr):match "^(.*):(.*)$"
   local to, to_port = address:match "^(.*):(.*)$"
   local distance = from == to and tonumber(to_port) - tonumber(from_port) or 0
   local function move(host, port)

@@ -91,8 +91,8 @@ local function find_hidden(text, variables)
   return first.line, with_advice(problem, "value")
 end
 
----Returns the line and the description of the first mistake, or nil. The node reports code that does
----not compile.
+---Returns the line and the description of the first mistake, or nil. The node reports code that
+---does not compile.
 ---@param code string
 ---@param scope moonclave.cli.check.transaction_scope
 ---@return integer? line

@@ -17,8 +17,8 @@ end
 
 -- Runs a recommended command in a shell, without the variables that would complete it.
 local function type_in(c, line)
-  local code =
-    'unset MOONCLAVE_INSECURE MOONCLAVE_SECRET_FILE; cd "$0"; %s\nstatus=$?; echo $! >>pids; exit $status'
+  local code = 'unset MOONCLAVE_INSECURE MOONCLAVE_SECRET_FILE; cd "$0"; %s\n'
+    .. "status=$?; echo $! >>pids; exit $status"
   expect.exit(0, cluster.execute("/bin/sh", { "-c", code:format(line), c.folder }))
 end
 
