@@ -106,6 +106,26 @@ function M.wrong_collation(path)
   )
 end
 
+-- Like wrong_strtod, but a node never stores statistics of its tables.
+function M.no_statistics(path)
+  return preload(
+    path,
+    [[
+    #include <dlfcn.h>
+    #include <string.h>
+    int sqlite3_exec(void *db, const char *sql, void *take, void *context, char **error)
+    {
+        __typeof__(sqlite3_exec) *execute = dlsym(RTLD_NEXT, __func__);
+        return strncmp(sql, "ANALYZE", 7) == 0 ? 0 : execute(db, sql, take, context, error);
+    }]]
+  )
+end
+
+-- Like wrong_strtod, but no optimization of SQLite can be switched off.
+function M.all_optimizations(path)
+  return preload(path, "int sqlite3_test_control(int operation, ...) { return 0; }")
+end
+
 -- Like wrong_strtod, but comparing the string "wait for NAME" with `<` sleeps for as long as a file
 -- exists whose path is the environment variable GATES followed by NAME.
 function M.gated_strcoll(path)

@@ -13,9 +13,6 @@ static int compare_folded(void *context, int size, const void *text, int other_s
 int sql_open_database(const char *name, sqlite3 **db, int flags, const char *vfs)
 {
     int result = sqlite3_open_v2(name, db, flags, vfs);
-    if (result == SQLITE_OK)
-        result = sqlite3_create_collation(*db, SQL_UNINDEXED_COLLATION, SQLITE_UTF8, NULL,
-                                          compare_folded);
     if (result != SQLITE_OK) return result;
     return sqlite3_create_collation(*db, "ignore_case", SQLITE_UTF8, NULL, compare_folded);
 }

@@ -123,12 +123,6 @@ bool sql_names_index(struct slice sql); /* Returns true if the statement has IND
  * it. Skips comments. The result is borrowed from the statement, and is empty at its end. */
 struct slice sql_next_token(struct slice sql, size_t *at);
 
-#define SQL_UNINDEXED_COLLATION "_ignore_case" /* It equals ignore_case, but no index has it. */
-/* Returns true if the statement has COLLATE ignore_case or RTRIM for more than sorting and
- * grouping. Appends the statement, with SQL_UNINDEXED_COLLATION in place of each such ignore_case.
- */
-bool sql_rewrite_collations(struct slice sql, struct buffer *out);
-
 /* ---- shrinking.c ---- */
 #define SQL_SPARE_PAGES 2048
 

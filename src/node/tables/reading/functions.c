@@ -7,10 +7,8 @@
  * interrupt it. The list is not part of the replicated behaviour.
  *
  * The guide's rules for portable SELECTs come from these differences between 3.40.1 and 3.54.1:
- * - `doc ->> 'a.b'` reads `b` inside `a` in 3.40, but the key "a.b" from 3.45 on. 3.40 also finds
- *   no key of digits, as in `doc ->> '2026'`.
- * - Up to 3.47, json_group_object of a NULL key returns the invalid text {:null}.
- * - In 3.40, a json_set that appends to a list and then edits it can edit the wrong item.
+ * - `doc ->> 'a.b'` reads `b` inside `a` in 3.40, but the key "a.b" from 3.45 on. 3.40 also takes
+ *   an argument of digits, as in `doc ->> :year`, for a position in a list.
  * - 3.40 nests a json_group_array subquery in json_object, and 3.54 quotes it as a string.
  * - 3.40 rejects ORDER BY inside group_concat, and returns NULL for %F, %G and %V in strftime.
  * - 3.54 writes the stored float 0.0009971 in JSON as 0.0009970999999999999, and

@@ -60,8 +60,8 @@ void sql_select_on(struct sqlite3 *db, struct slice select, size_t bytes_max,
 
 /* Prepares the statement of a named query on empty tables of this schema
  * (replicated/rows/schema.h), without running it. Appends the rows of EXPLAIN QUERY PLAN. Returns
- * FORBIDDEN if it calls a function that no node allows, and COMMAND_FAILED if it is invalid for
- * another reason. Any thread may call it. */
+ * FORBIDDEN if it calls a function that no node allows or has a form that this SQLite gets wrong,
+ * and COMMAND_FAILED if it is invalid for another reason. Any thread may call it. */
 enum error_code sql_check_select(struct slice schema, struct slice sql, struct buffer *out,
                                  struct error *error);
 

@@ -16,9 +16,11 @@
 
 struct prepared_select {
     sqlite3_stmt *statement;
-    struct buffer text; /* empty until the statement is first kept */
-    uint64_t tables;    /* as in select_outcome */
-    bool unites_star;   /* as from sql_check_syntax */
+    struct buffer text;    /* empty until the statement is first kept */
+    uint64_t tables;       /* as in select_outcome */
+    bool unites_star;      /* as from sql_check_syntax */
+    uint32_t switched_off; /* as from sql_faulty_optimizations */
+    bool is_amended;       /* SQLite has compiled another text (faults/faults.h). */
 };
 
 /* A zeroed cache is empty. */

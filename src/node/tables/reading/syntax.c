@@ -155,22 +155,3 @@ size_t sql_count_common_tables(struct slice sql)
     }
     return count;
 }
-
-bool sql_rewrite_collations(struct slice sql, struct buffer *out)
-{
-    bool compares = false, is_after_by = false, is_collation = false;
-    char previous = ' ';
-    for (size_t at = 0, start = 0; at < sql.size; start = at) {
-        const char kind = read_token(sql, &at);
-        const struct slice token = slice_of(sql.data + start, at - start);
-        const bool folds = kind == 'w' && is_collation && is_word(token, "ignore_case");
-        buffer_append_slice(out, folds ? slice_text(" " SQL_UNINDEXED_COLLATION " ") : token);
-        if (kind == ' ') continue;
-        compares |= folds || (is_collation && is_word(token, "rtrim"));
-        if (kind == 'b' && previous != 'i') is_after_by = true;
-        previous = kind;
-        if (kind == ')' || kind == 's' || is_word(token, "having")) is_after_by = false;
-        is_collation = !is_after_by && token.size == strlen("collate") && is_word(token, "collate");
-    }
-    return compares;
-}

@@ -1,7 +1,8 @@
 /*
  * Statistics for SQLite's query planner, without which it may join tables in a very slow order.
  * Each node estimates its own, and stores them in the table sqlite_stat1. They are only names and
- * counts, and are no part of the replicated state.
+ * counts, and are no part of the replicated state. They also enable optimizations, some of which
+ * give wrong results (reading/faults).
  *
  * ANALYZE is not used. Even with `analysis_limit` it may read a whole table, while all writes wait.
  * It also counts NULL as a frequent value, and some builds copy indexed values to sqlite_stat4.
