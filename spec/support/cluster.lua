@@ -397,7 +397,8 @@ cluster.__close = function(self) self:close() end
 
 -- Returns a cluster that is not yet started. The main options are `nodes` (default 3), `app`
 -- (default "examples/kv", or false to name none) and `flags` (a list, for every node).
--- Nodes are started with --experimental, unless `stable` is true.
+-- Nodes are started with --experimental, unless `stable` is true. A new cluster with a secret gets
+-- its app from `start` or `ready`. After a mere `launch`, call `deploy_first`.
 --
 -- A leader that was stalled for a little longer than a heartbeat adds an entry to its log, which
 -- shifts all later indexes and runs all live queries again. A spec that predicts either on a single
@@ -539,12 +540,54 @@ function cluster:launch(...)
     if self.options.wrap then
       program, arguments = self.options.wrap(self, name, program, arguments)
     end
-    node.process = M.process(
-      program,
-      arguments,
-      { log = self.folder .. "/" .. name .. ".log", output = self.options.output }
-    )
+    local log = self.folder .. "/" .. name .. ".log"
+    node.log_size, self.has_deployed = (uv.fs_stat(log) or { size = 0 }).size, false
+    self.secret_file = table.concat(arguments, "\0"):match "%-%-secret%-file=([^\0]+)"
+      or self.secret_file
+    node.process = M.process(program, arguments, { log = log, output = self.options.output })
   end
+end
+
+-- The request of `deploy --first`, without that command's checks, which would slow every spec. It
+-- runs in a process of its own, because this loop may carry the traffic between the nodes.
+local DEPLOY_FIRST = [[
+local options = { addresses = { %q }, secret_file = %q, session = false }
+local body = { bundle = assert(require "moonclave.fsmcore".bundle(%q)), first = true }
+local client, err = require "moonclave".connect(options)
+if client then err = select(2, client:admin("deploy", body)) end
+if err then io.write(err.code, ": ", err.message) end]]
+
+-- Gives the app to a new cluster with a secret, through the named node (default: the first).
+function cluster:deploy_first(name)
+  name = name or self.names[1]
+  local source = DEPLOY_FIRST:format(self:address(name), self.secret_file, self.app)
+  local preload = "LD_PRELOAD=" .. (os.getenv "LD_PRELOAD" or "")
+  M.eventually("the first deploy", function()
+    local code, text = M.execute("env", { preload, uv.exepath(), "-e", source })
+    assert(code == 0 and not text:find "^script_error", text)
+    return text == "" or text:find "^conflict", text
+  end)
+  self.has_deployed = true
+  return self
+end
+
+-- Creates the cluster without its secret, and stops it. Unlike a deploy, this accepts an api.lua
+-- that does not load.
+function cluster:found_without_secret()
+  local flags = self.flags
+  self.flags = {}
+  self:launch()
+  for _, name in ipairs(self.names) do
+    M.eventually(name .. " has the app", function()
+      local status = self:status(name)
+      return status and status:find '"loaded":true', status
+    end)
+  end
+  self:kill(table.unpack(self.names))
+  for _, name in ipairs(self.names) do
+    os.remove(self.nodes[name].process.log)
+  end
+  self.flags = flags
 end
 
 function cluster:ready(name)
@@ -556,6 +599,12 @@ function cluster:ready(name)
     )
   end
   local answer = self:http(name, "GET", "/readyz", nil, { limit_ms = 2000 })
+  local may_wait = self.secret_file and self.app and not self.has_deployed
+  if
+    may_wait and self:log(name):find("`start` does not deploy it", node.log_size + 1, true)
+  then
+    self:deploy_first(name)
+  end
   return answer and answer.status == 200
 end
 

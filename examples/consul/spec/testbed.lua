@@ -201,6 +201,7 @@ function testbed:start(flags)
   for _, node in pairs(c.nodes) do
     self:start_relay(node)
   end
+  c:deploy_first()
   self:await_health()
   assert(c:http("n1", "GET", "/v1/kv/a", nil, { headers = {} }).status == 401)
 end

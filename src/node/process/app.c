@@ -11,6 +11,9 @@
 #include "node/script/policy.h"
 #include "replicated/vm/library.h"
 
+#include <limits.h>
+#include <stdlib.h>
+
 static void log_script_line(void *component, const char *text)
 {
     const bool is_warning = library_take_warning(&text);
@@ -111,8 +114,27 @@ void app_close(struct node *node)
     node->policy = NULL;
 }
 
+/* A wrong data folder looks like a new service or a loss of all data, so the log names it. */
+static void explain_wait(struct node *node)
+{
+    const struct node_options *options = node->options;
+    char folder[PATH_MAX];
+    node->wait_explained = true;
+    log_write(LOG_LEVEL_WARN, "app",
+              "the cluster has no app and no data. If it had data, check that %s is the right "
+              "folder and that its volume is mounted, or else run `moonclave restore`",
+              realpath(options->data, folder) != NULL ? folder : options->data);
+    log_write(LOG_LEVEL_WARN, "app", "if the service is new, run `moonclave deploy %s --first`%s",
+              options->app != NULL ? options->app : "APP",
+              options->app != NULL && options->awaits_app
+                  ? ": with a secret, `start` does not deploy it"
+                  : "");
+}
+
 void app_review(struct node *node)
 {
+    if (!node->wait_explained && host_awaits_app(node->host)) explain_wait(node);
+
     const struct slice bundle = buffer_slice(&server_app(node->server)->bundle);
     if (bundle.size == 0 || !host_ready(node->host)) return;
     const struct raft_status status = node_raft_status(node);
@@ -203,7 +225,8 @@ enum error_code app_check_first(const struct node *node, struct slice bundle, st
 {
     const struct node_options *options = node->options;
     const bool may_join = options->join.count > 0 || options->auto_join;
-    if (options->app == NULL || may_join || store_identity(node->store)->cluster != 0)
+    if (options->app == NULL || options->awaits_app || may_join ||
+        store_identity(node->store)->cluster != 0)
         return ERROR_OK;
     struct buffer declared = {0};
     struct error why;

@@ -42,6 +42,7 @@ struct node_options {
     const char *secret_file; /* null: everybody who reaches the node may do everything */
     const char *api_user;    /* the user that workers run as; null: the node's user */
     const char *app;         /* a folder or a .lua file; null: the app comes from the cluster */
+    bool awaits_app;         /* a new cluster does not begin with `app` */
     struct slice config;     /* the app's configuration, as one msgpack value */
     struct slice flags;      /* the contents of the data folder's file `flags` */
     struct settings settings;

@@ -51,7 +51,7 @@ struct hello {
     uint64_t committed;      /* its log is committed at least up to this index */
     uint64_t committed_term; /* of the entry there */
     uint64_t leads_until;    /* its last index if it is the leader of that term, otherwise 0 */
-    bool lacks_app;          /* the node was started without an app for a new cluster */
+    bool lacks_app;          /* the node has no app with which a new cluster may begin */
     /* The configuration at index 0, encoded (raft/types/configuration.h); empty while uninitialized
      */
     struct slice configuration;

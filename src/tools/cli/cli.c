@@ -43,6 +43,7 @@ static const struct row rows[] = {
     ROW(public_http, TEXT),
     ROW(data, TEXT),
     ROW(app, TEXT),
+    ROW(awaits_app, BOOLEAN),
     ROW(log_level, TEXT),
     ROW(peers, LIST),
     ROW(join, LIST),

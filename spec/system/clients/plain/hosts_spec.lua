@@ -488,7 +488,7 @@ script.lua:18: address 1 must be the URL of a node's HTTP port, like http://127.
           },
         }
         one:launch()
-        return one
+        return one:deploy_first()
       end
       local own <close> = launched "own"
       local other <close> = launched "other"

@@ -29,7 +29,7 @@ describe("an app's own problems", function()
         app = folder.path .. "/app",
         flags = { "--secret-file=" .. file },
       }
-      c:launch(table.unpack(c.names))
+      c:start()
 
       local function ask(role, node, method, path, body)
         local token = assert(secret.token(file, role, role, 4102444800))

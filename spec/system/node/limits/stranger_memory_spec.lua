@@ -89,6 +89,7 @@ local function scenario(title, scheme, flags, body)
       table.insert(c.flags, "--tls-key=" .. c.folder .. "/key")
     end
     c:launch()
+    c:deploy_first()
     local n1 = c.nodes.n1
     cluster.eventually(
       "the node is ready",

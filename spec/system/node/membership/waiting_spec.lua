@@ -1,4 +1,4 @@
--- Nodes that are started without an app wait for `deploy --first` or `restore`.
+-- New nodes that have a secret, or no app, wait for `deploy --first` or `restore`.
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
@@ -178,22 +178,38 @@ describe("a cluster without an app", function()
     assert.matches("warning: " .. c:address "n1" .. " gave no backup", text, 1, true)
   end)
 
-  cluster.it("accepts an operator's token", function()
-    local c <close> = cluster.new { nodes = 1, app = false }
+  cluster.it("takes none from `start` if it has a secret, but accepts a token's", function()
+    local c <close> = cluster.new { nodes = 1 }
     local secret = c.folder .. "/secret"
     shell.must("umask 077 && '%s' secret >'%s'", cluster.program, secret)
-    c.flags = { "--secret-file=" .. secret, table.unpack(FAST) }
+    c.flags = { "--secret-file=" .. secret, "--insecure", "--force", table.unpack(FAST) }
     local _, token = cluster.moonclave("token", "--name=me", "--role=admin", c.flags[1])
     token = token:match "%S+"
     c.headers = { authorization = "Bearer " .. token }
     c:launch()
     await_waiting(c)
     assert.equal(503, c:http("n1", "PUT", "/kv/a", "1").status)
+    assert.matches(("`moonclave deploy %s --first`"):format(c.app), c:log "n1", 1, true)
     local words = { "MOONCLAVE_TOKEN=" .. token, cluster.program, "deploy", "examples/kv" }
     table.move({ "--first", "--yes", "--addr", c:address "n1" }, 1, 4, #words + 1, words)
     expect.exit(0, cluster.execute("env", words))
     cluster.eventually("n1 is ready", function() return c:ready "n1" end)
     assert.equal(200, c:http("n1", "PUT", "/kv/a", "1").status)
+
+    -- A wrong folder is empty at the first start, but not at the second.
+    local right, wrong = c.nodes.n1.data, c.folder .. "/wrong"
+    c.nodes.n1.data = wrong
+    for _ = 1, 2 do
+      c:kill "n1"
+      c:launch()
+      await_waiting(c)
+      assert.equal(503, c:http("n1", "GET", "/kv/a").status)
+    end
+    assert.matches(uv.fs_realpath(wrong) .. " is the right folder", c:log "n1", 1, true)
+
+    c:kill "n1"
+    c.nodes.n1.data = right
+    assert.equal("1", c:start():http("n1", "GET", "/kv/a").body)
   end)
 
   cluster.it("names the peers that keep `deploy --first` waiting", function()

@@ -82,6 +82,7 @@ describe("#extra with Caddy in front of three nodes,", function()
       return program, arguments
     end
     c:launch()
+    c:deploy_first()
     for i = 1, 3 do
       local url = ("https://127.0.0.%d:%d/readyz"):format(i, public_port)
       cluster.eventually(

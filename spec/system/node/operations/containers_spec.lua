@@ -218,6 +218,15 @@ describe("the address in kubernetes.yaml, in a network namespace", function()
       "n1 listens",
       function() return c:log "n1":find "nodes and RPC on" or c.nodes.n1.process.exited end
     )
+    must(
+      shell.program,
+      "deploy",
+      "examples/kv",
+      "--first",
+      "--yes",
+      "--addr=" .. address,
+      secret
+    )
     for _, host in ipairs(hosts) do
       must("curl", "-gsSf", "--noproxy", "*", "http://" .. host .. ":9091/readyz/voter")
       must(shell.program, "status", "--addr=" .. host .. ":5001", secret)

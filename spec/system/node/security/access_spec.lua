@@ -48,7 +48,7 @@ return {
 local PUBLIC = 'access = { ["GET /*"] = "public", ["POST /*"] = "public", %s },'
 local FOREVER = 4102444800
 
-local function with_app(fields, body, nodes)
+local function with_app(fields, body, nodes, is_broken)
   cluster.run(function()
     local folder = cluster.folder()
     local file = folder .. "/secret"
@@ -71,6 +71,7 @@ local function with_app(fields, body, nodes)
       return answer.status, answer.body
     end
     c.headers = { authorization = "Bearer " .. token "read" }
+    if is_broken then c:found_without_secret() end
     c:launch()
     for _, name in ipairs(c.names) do -- a node whose api.lua does not load never becomes ready
       cluster.eventually(
@@ -142,14 +143,14 @@ describe("an app", function()
         c:http("n1", "POST", "/v1/command/wipe", "{}", { headers = { cookie = "session=ann" } })
       assert.same({ 503, 503 }, { user.status, (ask(nil, "GET", "/who")) })
       assert.matches("api.lua does not load", user.body, 1, true)
-    end)
+    end, 1, true)
   end)
 
   it("denies access if api.access names a command that does not exist", function()
     with_app("access = { Wipe = 'admin' },", function(c, ask)
       assert.equal(503, (ask("write", "POST", "/v1/command/wipe", "{}")))
       assert.matches("api.access names `Wipe`.*did you mean `wipe`", c:log "n1")
-    end)
+    end, 1, true)
   end)
 
   it("denies access on a node that has not loaded it yet", function()

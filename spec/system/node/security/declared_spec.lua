@@ -18,7 +18,9 @@ local function start(c, api)
   shell.write(c.folder .. "/secret", secret.make() .. "\n")
   shell.must("chmod 600 '%s/secret'", c.folder)
   table.insert(c.flags, "--secret-file=" .. c.folder .. "/secret")
+  if api then c:found_without_secret() end
   c:launch "n1"
+  if not api then c:deploy_first() end
 end
 
 local function token(c, role)

@@ -83,6 +83,7 @@ describe("a node with a secret and a certificate", function()
         "--tls-key=" .. c.folder .. "/key",
       }
       c:launch()
+      c:deploy_first()
       cluster.eventually(
         "n1 serves",
         function() return get("/v1/query/list", monitor):find "^%[" end

@@ -702,7 +702,8 @@ void bootstrap_app(struct host *host)
     if (without != NULL) {
         if (host->awaits_app || host->replica.applied < host->committed) return;
         host->awaits_app = true;
-        host_log(host, LOG_LEVEL_WARN, "%s was started without an app: " HOST_AWAITS_APP, without);
+        if (host->bundle.size > 0)
+            host_log(host, LOG_LEVEL_WARN, "%s has no app for a new cluster", without);
         resume_requests(host);
         return;
     }
