@@ -1,10 +1,12 @@
--- Finds the nodes of 1.1.0 and earlier that this program would not start with their present flags.
+-- Finds the nodes that this program would not start with their present flags and files.
 -- systemd does not restart a node after such an error, so `upgrade check` must say it first.
--- Those nodes do not report their flags, which can only be read from /proc on their own machine.
+-- Nodes do not report their flags, which can only be read from /proc on their own machine.
 local add = require "moonclave.cli.upgrade.report".add
+local channel = require "moonclave.channel"
 local collections = require "moonclave.base.collections"
 local credentials = require "moonclave.client.credentials"
 local flags = require "moonclave.cli.shell.flags"
+local fsm = require "moonclave.fsmcore"
 local program = require "moonclave.program"
 
 local PROBE_S = 2
@@ -58,30 +60,56 @@ local function find_process(status)
   return process
 end
 
----Raises the error with which `start` would reject a process's flags or config file. It passes over
----a missing secret or --data, because the other checks say how to add those to a running node.
+---Raises an error if the APP of a node does not load, as the node does at each start.
+---@param process upgrade.Process
+---@param node table the options that `start` has returned for the node
+local function load_app(process, node)
+  local bundle, code, why = fsm.bundle(path_as(process.proc, node.app))
+  if code == "not_found" and node.app:find "^examples/" then
+    bundle = fsm.bundle(node.app) -- The program has some examples built in.
+  end
+  if bundle then
+    local settings = {}
+    for _, setting in ipairs(node.settings) do
+      settings[setting[1]] = setting[2]
+    end
+    local config = node.config and channel.unpack(node.config)[1] or channel.object {}
+    code, why = fsm.new(settings):load(bundle, config, { index = 1, term = 1 })
+    if code == "ok" then return end
+  end
+  local text = "its APP %s does not load: %s. Correct it, or leave it out: a member needs none"
+  flags.usage(text, node.app, why)
+end
+
+---Raises the error with which `start` would reject a process's flags, config file or APP. It passes
+---over a missing secret or --data, because the other checks say how to add those to a running node.
 ---@param process upgrade.Process
 ---@param start table the command `start`
+---@return string? app the node's APP
 local function read_options(process, start)
   local options = flags.parse("start", start, process.arguments)
   options.config = options.config and path_as(process.proc, options.config)
   options.secret_file, options.data = "secret", "data"
   options.force = true -- The cluster exists, so APP is not checked.
-  start.run(options) -- This only returns the options for the node.
+  local node = select(4, start.run(options)).start -- This only returns the options for the node.
+  -- Other users can read a process's command line, but not its files.
+  if node.app and program.folder(process.proc .. "cwd") then load_app(process, node) end
+  return node.app
 end
 
 ---@param report table
 ---@param id string
 ---@param process upgrade.Process
 ---@param start table
+---@return string? app the APP of a node that would start
 local function check_options(report, id, process, start)
   local getenv = os.getenv
   rawset(os, "getenv", function(name) return process.variables[name] end)
-  local is_valid, err = pcall(read_options, process, start)
+  local is_valid, result = pcall(read_options, process, start)
   rawset(os, "getenv", getenv)
-  if is_valid then return end
+  if is_valid then return result end
 
-  ---@cast err { message: string? }
+  local err = result --[[@as { message: string? }]]
   local why = credentials.redact(err.message or tostring(err))
   why = why:gsub(process.proc .. "root/", "/"):gsub(process.proc .. "cwd/", "")
   add(report.problems, "start", "this program would not start %s: %s", id, why)
@@ -141,8 +169,11 @@ local function check_key(report, id, process)
 end
 
 ---@param version string? nil if the member's release is not known
+---@param minor integer
 ---@return boolean
-local function may_be_old(version) return not version or version:find "^1%.[01]%." ~= nil end
+local function may_precede(version, minor)
+  return not version or (tonumber(version:match "^1%.(%d+)") or minor) < minor
+end
 
 ---Adds the findings to the report.
 ---@param report table
@@ -151,28 +182,41 @@ local function may_be_old(version) return not version or version:find "^1%.[01]%
 ---@param leader table the leader's status
 ---@param start table the command `start`
 return function(report, cluster, asked, leader, start)
-  local has_secret, unknown, has_archiver = credentials.given(), {}, false
+  local has_secret, has_archiver = credentials.given(), false
+  local unknown, unread, founders = {}, {}, {}
   local known = { [asked.id] = asked, [leader.id] = leader }
   for _, member in ipairs(leader.configuration) do
-    if may_be_old((known[member.id] or member).version) then
-      local status = known[member.id] or cluster.probe(member.address, PROBE_S)
-      local process = status and find_process(status)
+    local version = (known[member.id] or member).version
+    local status = known[member.id] or cluster.probe(member.address, PROBE_S)
+    local process = status and find_process(status)
+    if may_precede(version, 2) then
       if status and not has_secret then
         check_insecure(report, status, process)
       elseif process then
         check_data(report, member.id, process)
       end
-      if process then
-        check_options(report, member.id, process, start)
-        check_unit(report, member.id, process)
-      else
-        unknown[#unknown + 1] = member.id
-      end
+      if process then check_unit(report, member.id, process) end
       if status and status.certificate_expires_ms then check_key(report, member.id, process) end
       has_archiver = has_archiver or status and status.archive.expected
     end
+
+    if not process then
+      table.insert(may_precede(version, 2) and unknown or unread, member.id)
+    elseif check_options(report, member.id, process, start) and may_precede(version, 3) then
+      founders[#founders + 1] = member.id
+    end
   end
 
+  if founders[1] and has_secret then
+    local text = "the app in the flags or config file of %s will no longer fill a new cluster, "
+      .. "because of the secret. Restarts do not change, but a script that sets up a new cluster "
+      .. "needs `moonclave deploy APP --first`"
+    add(report.warnings, "first_app", text, table.concat(founders, ", "))
+  end
+  if unread[1] then
+    local text = "the flags of %s: run this check as root on each machine"
+    add(report.not_covered, "start", text, table.concat(unread, ", "))
+  end
   if unknown[1] then
     local needed = has_secret and "--data, which the supplied unit and manifests pass"
       or "a secret, --insecure or MOONCLAVE_INSECURE=1"

@@ -214,7 +214,7 @@ describe("`upgrade check` on a cluster of 1.1.0 #extra", function()
     assert.is_true(check(c, "start").passed)
   end)
 
-  cluster.it("warns of a node that it cannot inspect, and of the archiver", function()
+  cluster.it("warns of a node that it cannot inspect, of APP, and of the archiver", function()
     local c <close> = old_cluster {}
     for _, name in ipairs(c.names) do
       c.extras[name] = { "--data=" .. name }
@@ -222,6 +222,7 @@ describe("`upgrade check` on a cluster of 1.1.0 #extra", function()
     add_secret(c)
     c:start():stop "n3"
     assert.same({}, check(c, "archive").warnings)
+    assert.matches("of n1, n2 will no longer fill", check(c, "first_app").warnings[1])
     local found = check(c, "start")
     assert.is_true(found.passed)
     assert.matches("^the flags of n3 cannot be read.* %-%-data", found.warnings[1])

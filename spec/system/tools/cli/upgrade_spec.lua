@@ -45,7 +45,7 @@ describe("moonclave upgrade", function()
   local function check() return json.decode(must("upgrade", "check", "--json")) end
 
   cluster.it(
-    "check replays rows and timers, and lists the commands that did not run",
+    "check replays rows and timers, lists the commands that did not run, and loads APP",
     function()
       local _ <close> = start()
       send "add"
@@ -65,6 +65,19 @@ describe("moonclave upgrade", function()
       assert.not_matches("release is not known", text)
       assert.equal(1, json.decode(c:status "n1").snapshot.taken)
       assert.matches("already at level", must("upgrade", "finalize"))
+
+      -- The node loads its APP at each start, although it runs the cluster's app.
+      for _, spoil in ipairs { function(path) cluster.write_file(path, "error()") end, os.remove } do
+        spoil(c.app)
+        local words = { "upgrade", "check", "--json", "--addr=" .. c:address "n1" }
+        local problem =
+          json.decode((expect.exit(1, cluster.execute(cluster.program, words)))).problems[1]
+        assert.equal("start", problem.kind)
+        assert.matches(c.app, problem.text, 1, true)
+      end
+      c:stop "n1"
+      c:launch()
+      assert.not_equal(0, (cluster.wait(c.nodes.n1.process)))
     end
   )
 

@@ -8,9 +8,9 @@ with the node's. It then loads the deployed app, prepares its SELECTs, and looks
 functions that this program lacks. It also compares the compatibility levels, and the releases of
 Lua and SQLite. If this program has a higher level, it makes the dry run of `upgrade finalize` too.
 
-A node of 1.1.0 may have flags or a config file with which this program does not start. The check
+A node may have flags, a config file or an APP with which this program does not start. The check
 names them, but it can read them only on that node's machine. It also warns of the other upgrade
-steps that show in the labels or the app, such as what would stop the next deploy.
+steps that show in the flags, the labels or the app, such as what would stop the next deploy.
 
 The report lists problems, warnings, and the parts of the app that the check could not cover. The
 exit code is 1 if there is a problem. The cluster keeps serving, and its data is not changed.
