@@ -26,6 +26,11 @@ local function hear(self, message)
   if tonumber(id) == self.id then
     self.timer:start(0, 0, function() self.resume(message) end)
   end
+  if method == "Page.javascriptDialogOpening" and self.dialogs then
+    table.insert(self.dialogs, message:match '"message":"(.-)"')
+    local answer = '{"id":0,%s"method":"Page.handleJavaScriptDialog","params":{"accept":%s}}\0'
+    self.input:write(answer:format(self.session, self.accepts))
+  end
   if method == "Network.requestWillBeSent" then
     table.insert(self.requests, message:match '"request":{"url":"(.-)"')
   end
@@ -39,7 +44,8 @@ end
 
 -- Starts the process, without a page.
 local function launch(folder, detours)
-  local rules = "MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+  local rules =
+    "MAP *.test 127.0.0.1, MAP localhost 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
   for port, other in pairs(detours or {}) do
     rules = ("MAP *.test:%d 127.0.0.1:%d, %s"):format(port, other, rules)
   end
@@ -96,8 +102,8 @@ local function launch(folder, detours)
   return self
 end
 
-local function open_blank_page(self)
-  local target = self:call("Target.createTarget", '"url":"about:blank"'):match '"targetId":".-"'
+local function attach(self, target)
+  self.session = "" -- These calls go to the browser, and not to a tab.
   self.session = self
     :call("Target.attachToTarget", target .. ',"flatten":true')
     :match '"sessionId":".-"' .. ","
@@ -107,10 +113,14 @@ local function open_blank_page(self)
   self:call("Emulation.setFocusEmulationEnabled", '"enabled":true')
 end
 
+local function open_blank_page(self)
+  attach(self, self:call("Target.createTarget", '"url":"about:blank"'):match '"targetId":".-"')
+end
+
 -- Starts Chromium and opens `url`. Use the result as a `<close>` variable. Chromium writes only to
--- `folder`, and resolves only *.test. The field `requests` lists the URLs that the page has
--- requested, and `errors` lists its exceptions and security policy violations. `detours` maps ports
--- of *.test to the ports that Chromium connects to instead.
+-- `folder`, and resolves only *.test and localhost. The field `requests` lists the URLs that the
+-- page has requested, and `errors` lists its exceptions and security policy violations. `detours`
+-- maps ports of *.test to the ports that Chromium connects to instead.
 function M.open(folder, url, detours)
   -- Chromium 156 has been seen to crash while it started on a busy machine.
   for attempt = 1, STARTS_MAX do
@@ -158,6 +168,35 @@ function M:call(method, parameters)
 end
 
 function M:go(url) self:call("Page.navigate", '"url":' .. quoted(url)) end
+
+-- Opens `url` in a new tab, which gets a copy of this tab's sessionStorage if it has the same
+-- origin. Further calls go to the new tab. The field `session` selects the tab, and can be set back.
+function M:open_tab(url)
+  local before = self:call("Target.getTargets", "")
+  local opens = quoted(("void window.open(%s)"):format(quoted(url)))
+  self:call("Runtime.evaluate", '"userGesture":true,"expression":' .. opens)
+  for target in self:call("Target.getTargets", ""):gmatch '("targetId":"%x+"),"type":"page"' do
+    if not before:find(target) then return attach(self, target) end
+  end
+  error "Chromium has opened no tab"
+end
+
+-- Closes the current tab, and continues in the one whose `session` is given.
+function M:close_tab(session)
+  local target = self:call("Target.getTargetInfo", ""):match '"targetId":".-"'
+  self.session = session
+  self:call("Target.closeTarget", target)
+  cluster.eventually(
+    "the tab closes",
+    function() return not self:call("Target.getTargets", ""):find(target) end
+  )
+end
+
+-- From now on, accepts or cancels the dialogs of this tab. The field `dialogs` lists their texts.
+function M:answer_dialogs(accepts)
+  self.dialogs, self.accepts = {}, accepts
+  self:call("Page.enable", "")
+end
 
 function M:resize(width, height)
   self:call(
