@@ -8,6 +8,7 @@ api.routes["GET /config"] = { access = "public", handler = function() return 200
 
 local login = config.provider
   or { secret = moonclave.secret "LOGIN_KEY", lifetime_s = 7 * 86400 }
+login.claims = { "auth_time" } -- fsm.lua compares it with the time of the user's last sign-out.
 api.authenticate = jwt.verifier(login)
 if config.provider then return api end
 api.secrets = { "LOGIN_KEY" }
@@ -28,8 +29,8 @@ local function sign_in(request)
   local attempt = { name = request.data.name, address = request.address }
   local hash = cluster.command("attempt", attempt, { key = false })
   if crypto.verify_password(request.data.password, hash) then
-    cluster.command("signed_in", attempt, { key = false })
-    return 200, { token = jwt.sign({ sub = attempt.name }, login) }
+    local time = cluster.command("signed_in", attempt, { key = false })
+    return 200, { token = jwt.sign({ sub = attempt.name, auth_time = time }, login) }
   end
   error { code = "unauthorized", message = "wrong name or password" }
 end

@@ -1,7 +1,7 @@
 -- A chat with private rooms. Only a room's members can read it, write to it, and invite others.
-local fsm = require "moonclave.fsm" { version = 1 }
+local fsm = require "moonclave.fsm" { version = 2 }
 local ROOMS_MAX, MEMBERS_MAX, ATTEMPTS_MAX = 50, 50, 10 -- for each person, room and minute
-local INVITED_MAX = 200 -- the people whom one person may invite in a week
+local INVITED_MAX = 200 -- the invitations that one person may send in a week
 local ONLINE_MS, WEEK_MS, YEAR_MS = 90 * 1000, 7 * 86400 * 1000, 365 * 86400 * 1000
 
 function fsm.init() return { people = {}, rooms = {}, online = {}, attempts = {} } end
@@ -18,18 +18,20 @@ fsm.sql.tables.receipts =
 local function text(max) return { type = "string", min = 1, max = max } end
 local NAME, ROOM = text(255), "integer"
 local BEFORE = { type = "integer", default = 1 << 53 }
-local ID = require "moonclave.types".optional(text(64))
+local optional = require "moonclave.types".optional
+local ID = optional(text(64))
 fsm.declare = {
   sign_up = { access = "internal", arguments = { name = NAME, hash = text(255) } },
   attempt = { access = "internal", arguments = { name = NAME, address = NAME } },
   signed_in = { access = "internal", arguments = { name = NAME, address = NAME } },
   forget = { access = "internal", arguments = { name = NAME } },
+  sign_out = { access = "user", arguments = {} },
   here = { access = "user", arguments = {} },
   create = { access = "user", arguments = { title = text(60) } },
   invite = { access = "user", arguments = { room = ROOM, name = NAME } },
-  join = { access = "user", arguments = { from = NAME } },
+  join = { access = "user", arguments = { from = NAME, room = optional(ROOM) } },
   invitations = { access = "user", arguments = {} },
-  leave = { access = "user", arguments = { room = ROOM } },
+  leave = { access = "user", arguments = { room = ROOM, keep = optional "boolean" } },
   rooms = { access = "user", arguments = {} },
   say = { access = "user", arguments = { room = ROOM, text = text(1000), id = ID } },
   room = { access = "user", arguments = { room = ROOM } },
@@ -39,14 +41,22 @@ fsm.declare = {
 local function reject(status, code, message)
   error { status = status, code = code, message = message }
 end
-local function me(ctx)
-  return ctx.user and ctx.user.id or reject(403, "no_user", "only a user can do this")
+
+-- Returns the caller's name. Every function for users calls this, so that signing out also ends the
+-- live queries that are already open.
+local function me(state, ctx)
+  local user = ctx.user or reject(403, "no_user", "only a user can do this")
+  local person = state.people[user.id]
+  if person and person.signed_out_s and (user.auth_time or 0) <= person.signed_out_s then
+    reject(401, "signed_out", "you have signed out")
+  end
+  return user.id
 end
 
 -- Returns a room of the caller. Somebody else's room looks like one that does not exist.
 local function my_room(state, id, ctx)
   local room = state.rooms[id]
-  return room and room.members[me(ctx)] and room
+  return room and room.members[me(state, ctx)] and room
     or reject(404, "no_room", "you are not in this room")
 end
 
@@ -104,8 +114,20 @@ function fsm.commands.attempt(state, a, ctx)
   return person.hash
 end
 
+-- Returns the `auth_time` for a new token, which is later than the person's last sign-out.
 function fsm.commands.signed_in(state, a, ctx)
-  state.people[a.name].address, state.people[a.name].seen = a.address, ctx.time
+  local person = state.people[a.name]
+  person.address, person.seen = a.address, ctx.time
+  return math.max(ctx.time // 1000, (person.signed_out_s or 0) + 1)
+end
+
+-- Revokes all of the caller's tokens, also those that a provider still issues for an old sign-in.
+-- The provider's clock may be ahead of the cluster's.
+function fsm.commands.sign_out(state, _, ctx)
+  local name = me(state, ctx)
+  if not state.people[name] then add_person(state, name, nil, ctx) end
+  state.people[name].signed_out_s = math.max(ctx.time // 1000, ctx.user.auth_time or 0)
+  state.online[name] = nil
 end
 
 -- A timer removes a person who has been away for a year.
@@ -121,7 +143,7 @@ end
 -- An open page repeats this command, which returns the caller's name. The first call adds the user
 -- of a provider.
 function fsm.commands.here(state, _, ctx)
-  local name = me(ctx)
+  local name = me(state, ctx)
   if not state.people[name] then add_person(state, name, nil, ctx) end
   state.people[name].seen, state.online[name] = ctx.time, true
   expire(state.online, name, ctx.time + ONLINE_MS)
@@ -131,50 +153,73 @@ end
 function fsm.commands.create(state, a, ctx)
   local id = ctx.new_id()
   state.rooms[id] = { id = id, title = a.title, members = {}, said = 0 }
-  add_member(state, state.rooms[id], me(ctx))
+  add_member(state, state.rooms[id], me(state, ctx))
   return id
 end
 
--- An invitation counts against its sender only, and replaces that sender's last one to the guest.
+-- An invitation counts against its sender only. A guest can have one for each sender and room.
 function fsm.commands.invite(state, a, ctx)
-  local room, guest = my_room(state, a.room, ctx), find_person(state, a.name)
-  local invited = state.people[me(ctx)].invited
-  invited[a.name], guest.invitations[me(ctx)] = true, { room = room.id, title = room.title }
-  if count(invited) > INVITED_MAX then
-    reject(409, "full", "you have invited too many people")
+  local name, room = me(state, ctx), my_room(state, a.room, ctx)
+  local sent, received = state.people[name].invited, find_person(state, a.name).invitations
+  sent[key(a.name, room.id)], received[key(name, room.id)] = true, true
+  if count(sent) > INVITED_MAX then
+    reject(409, "full", "you have sent too many invitations")
   end
-  expire(invited, a.name, ctx.time + WEEK_MS)
-  expire(guest.invitations, me(ctx), ctx.time + WEEK_MS)
+  expire(sent, key(a.name, room.id), ctx.time + WEEK_MS)
+  expire(received, key(name, room.id), ctx.time + WEEK_MS)
 end
 
--- Accepts the invitation of a person who is still in its room, and returns the room's id.
+-- Returns a person's invitations from those senders who are still in the room.
+local function invitations_of(state, name)
+  local list = {}
+  for invitation in pairs((state.people[name] or {}).invitations or {}) do
+    local from, id = unkey(invitation)
+    local room = state.rooms[id]
+    if room and room.members[from] then
+      list[#list + 1] = { from = from, room = id, title = room.title }
+    end
+  end
+  return list
+end
+
+-- Accepts an invitation, by default the first one of its sender, and returns the room's id.
 function fsm.commands.join(state, a, ctx)
-  local invitations = find_person(state, me(ctx)).invitations
-  local room = invitations[a.from] and state.rooms[invitations[a.from].room]
-  if not (room and room.members[a.from]) then reject(404, "no_room", "you are not invited") end
-  invitations[a.from] = nil
-  add_member(state, room, me(ctx))
-  return room.id
+  local name = me(state, ctx)
+  local received = find_person(state, name).invitations
+  for _, one in ipairs(invitations_of(state, name)) do
+    if one.from == a.from and one.room == (a.room or one.room) then
+      received[key(one.from, one.room)] = nil
+      add_member(state, state.rooms[one.room], name)
+      return one.room
+    end
+  end
+  reject(404, "no_room", "you are not invited")
 end
 
+-- With `keep`, the last member is rejected instead of deleting the room. A page cannot tell by
+-- itself who is last, because another member may leave at the same moment.
 function fsm.commands.leave(state, a, ctx)
-  remove_member(state, my_room(state, a.room, ctx), me(ctx), ctx)
+  local room = my_room(state, a.room, ctx)
+  if a.keep and count(room.members) == 1 then
+    reject(409, "last_member", "leaving would delete this room and its messages")
+  end
+  remove_member(state, room, me(state, ctx), ctx)
 end
 
 -- Returns the message's number in its room. A message with an id is posted only once.
 function fsm.commands.say(state, a, ctx)
-  local room = my_room(state, a.room, ctx)
+  local author, room = me(state, ctx), my_room(state, a.room, ctx)
   local receipt = a.id
-    and ctx.sql.get("receipts", { room = room.id, author = me(ctx), id = a.id })
+    and ctx.sql.get("receipts", { room = room.id, author = author, id = a.id })
   if receipt then return receipt.number end
 
   room.said = room.said + 1
   if a.id then
-    ctx.sql.put("receipts", { room = room.id, author = me(ctx), id = a.id, number = room.said })
+    ctx.sql.put("receipts", { room = room.id, author = author, id = a.id, number = room.said })
   end
   ctx.sql.put(
     "messages",
-    { room = room.id, number = room.said, author = me(ctx), text = a.text, time = ctx.time }
+    { room = room.id, number = room.said, author = author, text = a.text, time = ctx.time }
   )
   return room.said
 end
@@ -185,12 +230,17 @@ fsm.sql.queries.messages = {
   check = function(state, a, ctx) return my_room(state, a.room, ctx) ~= nil end,
 }
 
+-- Lists the invitations that would let the caller into a new room.
 function fsm.queries.invitations(state, _, ctx)
-  return (state.people[me(ctx)] or {}).invitations or moonclave.object {}
+  local name, list = me(state, ctx), moonclave.array {}
+  for _, one in ipairs(invitations_of(state, name)) do
+    if not state.rooms[one.room].members[name] then list[#list + 1] = one end
+  end
+  return list
 end
 
 function fsm.queries.rooms(state, _, ctx)
-  return (state.people[me(ctx)] or {}).rooms or moonclave.object {}
+  return (state.people[me(state, ctx)] or {}).rooms or moonclave.object {}
 end
 
 -- Returns the number of a room's newest message, and for each member's name whether that member is
@@ -202,5 +252,31 @@ function fsm.queries.room(state, a, ctx)
   end
   return { said = room.said, members = members }
 end
+
+-- Version 1 kept one invitation for each sender, as `invitations[from] = { room, title }`.
+local function convert_invitations(state, convert)
+  for _, person in pairs(state.people) do
+    for old, value in pairs(copy(person.invitations)) do
+      local ends, new, converted = expires(person.invitations, old), convert(old, value)
+      person.invitations[old], person.invitations[new] = nil, converted
+      expire(person.invitations, new, ends)
+    end
+  end
+  return state
+end
+
+function fsm.migrate(state, from_version)
+  if from_version > 1 then return state end
+  return convert_invitations(state, function(from, one) return key(from, one.room), true end)
+end
+
+fsm.rollback = {
+  [2] = function(state)
+    return convert_invitations(state, function(invitation)
+      local from, id = unkey(invitation)
+      return from, { room = id, title = (state.rooms[id] or {}).title }
+    end)
+  end,
+}
 
 return fsm

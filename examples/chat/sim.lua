@@ -1,9 +1,11 @@
 -- For `moonclave sim examples/chat`: only members get into a room, and its messages are neither
 -- lost nor doubled.
-local function name(random) return random:choice { "ann", "bob", "eve" } end
+local NAMES = { "ann", "bob", "eve" }
+local function name(random) return random:choice(NAMES) end
 local function nothing() return {} end
 
 local rooms = {} -- the ids that `create` has returned
+local invitations = {} -- the arguments of `join` for each invitation that was sent
 local function room(random) return { room = rooms[#rooms - random(0, 3)] or 0 } end
 local function in_room(field, value)
   return function(random) return { room = room(random).room, [field] = value(random) } end
@@ -23,23 +25,28 @@ end
 
 function rules.here(model, caller) model[caller] = model[caller] or 0 end
 
--- key(SENDER, GUEST) has the room of an invitation.
+-- key(SENDER, GUEST, ROOM) marks an invitation.
 function rules.invite(model, caller, arguments)
   if not model[arguments.name] then return nil, "no_person" end
-  model[key(caller, arguments.name)] = arguments.room
+  model[key(caller, arguments.name, arguments.room)] = true
 end
 
 function rules.join(model, caller, arguments)
   if not model[caller] then return nil, "no_person" end
-  local id = model[key(arguments.from, caller)]
-  if not (id and model[key(id, arguments.from)]) then return nil, "no_room" end
+  local id, invitation = arguments.room, key(arguments.from, caller, arguments.room)
+  if not (model[invitation] and model[key(id, arguments.from)]) then return nil, "no_room" end
   local _, rejection = join(model, id, caller)
   if rejection then return nil, rejection end
-  model[key(arguments.from, caller)] = nil
+  model[invitation] = nil
   return id
 end
 
 function rules.leave(model, caller, arguments)
+  local members = 0
+  for _, who in ipairs(NAMES) do
+    if model[key(arguments.room, who)] then members = members + 1 end
+  end
+  if members == 1 and arguments.keep then return nil, "last_member" end
   model[caller], model[key(arguments.room, caller)] = model[caller] - 1, nil
 end
 function rules.messages(model, _, arguments) return model[arguments.room] end
@@ -68,7 +75,7 @@ local function step(model, operation)
   if operation.time and operation.time >= model.began + WEEK_MS then return true end
   local caller, id, result = operation.user.id, operation.arguments.room, operation.result
   local wanted, rejection
-  if id and not model[key(id, caller)] then
+  if id and operation.name ~= "join" and not model[key(id, caller)] then
     rejection = "no_room"
   elseif rules[operation.name] then
     wanted, rejection = rules[operation.name](model, caller, operation.arguments, result)
@@ -86,8 +93,10 @@ return {
   commands = {
     here = nothing,
     create = function(random) return { title = random:key() } end,
-    join = function(random) return { from = name(random) } end,
-    leave = room,
+    join = function(random)
+      return invitations[#invitations - random(0, 2)] or { from = name(random), room = 0 }
+    end,
+    leave = in_room("keep", function(random) return random(2) == 1 end),
     invite = in_room("name", name),
     say = in_room("text", function(random) return tostring(random:unique()) end),
   },
@@ -95,6 +104,9 @@ return {
   weights = { say = 8, messages = 4, invite = 3, join = 3, leave = 2 },
   answered = function(operation)
     if operation.name == "create" then rooms[#rooms + 1] = operation.result end
+    if operation.name == "invite" and not operation.error then
+      table.insert(invitations, { from = operation.user.id, room = operation.arguments.room })
+    end
   end,
   settings = { clients = 3 },
   model = { init = nothing, step = step },

@@ -1,9 +1,6 @@
 // The page. The client retries commands and moves live queries to another node, which hides a failover.
-import { connect } from "/v1/client.js"
-import { config, signOut, token, user } from "./login.js"
+import { $, app, pause, report, signOut, storedKeys, user } from "./login.js"
 
-const $ = selector => document.querySelector(selector)
-const report = error => { $("#error").textContent = error.message }
 // An error without a status is an outage, which the header shows for as long as it lasts.
 const reportUnlessOutage = error => error.status && report(error)
 
@@ -17,24 +14,16 @@ const PAGE = 100 // the LIMIT of the query `messages`
 let room, stop
 let said = 0 // the number of the room's newest message
 let behind = false, loading = false
-let sending = false
+let sending // a promise, while messages are being sent
 
-// The room and the user's words outlast a reload, and wait for that user if the token has expired.
-const kept = JSON.parse(sessionStorage["resume " + user] ?? "{}")
-const unsent = kept.unsent ?? [] // the arguments of `say` for each message that the cluster has not confirmed yet
-const keep = () => { sessionStorage["resume " + user] = JSON.stringify({ room, unsent, draft: $("#say input").value }) }
+// The room and each room's draft outlast a reload, and wait for that user if the token has expired.
+const kept = JSON.parse(sessionStorage["resume " + user] ?? "{}"), drafts = kept.drafts ?? {}
+const keep = () => { sessionStorage["resume " + user] = JSON.stringify({ room, drafts }) }
 
-function signInAgain() {
-  signOut("Your sign-in has expired or was not accepted. Please sign in again.")
-  return new Promise(() => {}) // the page is being reloaded
-}
-
-const home = new URL(import.meta.url).origin
-const app = connect({
-  addresses: [home, ...config.nodes.filter(node => node !== home)],
-  token: ({ rejected }) => rejected ? signInAgain() : token,
-  onStatus: connected => { $("#status").textContent = connected ? "" : "Connecting…" },
-})
+// The messages that the cluster has not confirmed yet outlast the tab. Each has its own key, so that the user's tabs
+// cannot overwrite each other's messages.
+const UNSENT = `unsent ${JSON.stringify(user)} `
+const unsent = () => storedKeys(UNSENT).map(key => JSON.parse(localStorage[key])).sort((a, b) => a.order - b.order)
 
 function messageItem({ number, author, text, time }) {
   const when = new Date(time).toLocaleString([], { dateStyle: "short", timeStyle: "short" })
@@ -85,6 +74,9 @@ function showRoom({ members, said: newest }) {
 // Shows the room with this id, or none.
 function enter(id) {
   room = id
+  $("#say input").value = drafts[room] ?? ""
+  $("#invite").reset()
+  keep()
   said = 0
   stop?.()
   for (const list of ["#messages", "#members"]) $(list).replaceChildren()
@@ -99,72 +91,106 @@ function enter(id) {
 function showRooms(rooms) {
   $("#rooms").replaceChildren(...Object.entries(rooms).map(([id, title]) =>
     element("button", { value: id, ariaCurrent: id == room, onclick: () => enter(Number(id)) }, title)))
+  $("main").hidden = false // The cluster has accepted the token, so the drafts may be shown.
 }
 
 function showInvitations(invitations) {
-  $("#invitations").replaceChildren(...Object.entries(invitations).map(([from, { title }]) =>
+  $("#invitations").replaceChildren(...invitations.map(({ from, room, title }) =>
     element("p", {}, `${from} invites you to `,
-      element("button", { onclick: () => app.command("join", { from }).then(enter, report) }, title))))
+      element("button", { onclick: () => app.command("join", { from, room }).then(enter, report) }, title))))
 }
 
 function showUnsent() {
   const list = $("#messages"), bottom = list.scrollTop + list.clientHeight
-  $("#unsent").replaceChildren(...unsent.filter(message => message.room === room)
+  $("#unsent").replaceChildren(...unsent().filter(message => message.room === room)
     .map(({ text }) => element("li", {}, text, element("small", {}, "Sending…"))))
   list.scrollTop = bottom - list.clientHeight // the list above has changed its height
-  keep()
 }
 
-// Puts a text that has failed back into its field, unless the user has typed another one there.
-function giveBack(input, text, error) {
-  input.value ||= text
-  report({ message: `“${text}” ${error.outcomeUnknown ? "may not have been" : "was not"} sent: ${error.message}` })
+function reportUnsent(text, error) {
+  const message = `“${text}” ${error.outcomeUnknown ? "may not have been" : "was not"} sent: ${error.message}`
+  report({ ...error, message })
 }
 
 // Sends the messages in order, however long an outage lasts. `say` ignores a repeated id.
-async function sendUnsent() {
-  showUnsent()
-  if (sending) return
-  sending = true
-  while (unsent.length > 0) {
-    const error = await app.command("say", unsent[0]).then(() => null, error => error)
-    if (error && !error.status) {
-      await new Promise(resolve => setTimeout(resolve, 1000))
+async function sendAll() {
+  for (let message; message = unsent()[0]; showUnsent()) {
+    const { room: to, text, id } = message
+    const error = await app.command("say", { room: to, text, id }).then(() => null, error => error)
+    if (error && (!error.status || error.status === 401)) {
+      reportUnlessOutage(error)
+      await pause()
       continue
     }
-    const { text } = unsent.shift()
-    if (error) giveBack($("#say input"), text, error)
-    showUnsent()
+    delete localStorage[UNSENT + id]
+    if (!error) continue
+
+    // A rejected message returns to the draft of its own room.
+    drafts[to] = drafts[to] ? `${drafts[to]} ${text}` : text
+    if (to === room) $("#say input").value = drafts[to]
+    keep()
+    reportUnsent(text, error)
   }
-  sending = false
+}
+
+function sendUnsent() {
+  showUnsent()
+  return sending ??= sendAll().finally(() => { sending = undefined })
+}
+
+async function leave(room) {
+  await sendUnsent() // The room would reject them afterwards.
+  await app.command("leave", { room, keep: true }).catch(error => {
+    if (error.code !== "last_member") throw error
+    const title = $(`#rooms [value="${room}"]`).textContent
+    if (confirm(`You are the last member of “${title}”. Delete the room and all its messages?`)) {
+      return app.command("leave", { room })
+    }
+  })
 }
 
 function onSubmit(selector, action) {
   $(selector).onsubmit = event => {
     event.preventDefault()
-    const input = event.target.elements[0], text = input.value
+    const input = event.target.elements[0], text = input.value, from = room
     input.value = $("#error").textContent = ""
-    action(text).catch(error => giveBack(input, text, error))
+    action(text).catch(error => {
+      if (room === from) input.value ||= text
+      reportUnsent(text, error)
+    })
   }
 }
 
 onSubmit("#create", title => app.command("create", { title }).then(enter))
 onSubmit("#invite", name => app.command("invite", { room, name }))
-onSubmit("#say", text => {
-  unsent.push({ room, text, id: crypto.getRandomValues(new Uint32Array(4)).join("-") })
-  return sendUnsent()
+onSubmit("#say", async text => {
+  const id = crypto.getRandomValues(new Uint32Array(4)).join("-"), order = (unsent().at(-1)?.order ?? 0) + 1
+  localStorage[UNSENT + id] = JSON.stringify({ room, text, id, order })
+  delete drafts[room]
+  keep()
+  sendUnsent()
 })
-$("#leave").onclick = () => app.command("leave", { room }).catch(report)
+$("#say input").oninput = event => {
+  drafts[room] = event.target.value
+  keep()
+}
+$("#leave").onclick = () => leave(room).catch(report)
 $("#earlier").onclick = () => load($("#messages").firstChild.value).catch(report)
-$("#sign-out").onclick = () => signOut()
-onpagehide = keep
+$("#sign-out").onclick = () => {
+  if (unsent().length > 0 && !confirm("Some messages have not been sent yet. Sign out and discard them?")) return
+  for (const key of storedKeys(UNSENT)) delete localStorage[key]
+  signOut()
+}
+onstorage = showUnsent
 
-const here = () => app.command("here").then(name => { $("#me").textContent = name }, reportUnlessOutage)
-here()
-setInterval(here, 30_000)
+function stayOnline() {
+  app.command("here").then(name => { $("#me").textContent = name }, reportUnlessOutage)
+  sendUnsent() // A tab that has been closed may have left messages.
+}
+
 app.live("rooms", {}, showRooms, report)
 app.live("invitations", {}, showInvitations, report)
-$("#say input").value = kept.draft ?? ""
 enter(kept.room)
-sendUnsent()
-$("main").hidden = $("#sign-out").hidden = false
+stayOnline()
+setInterval(stayOnline, 30_000)
+$("#sign-out").hidden = false

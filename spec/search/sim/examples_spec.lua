@@ -28,7 +28,7 @@ local MISTAKES = {
     "pcall(book, state, command.to,",
     "conserved",
   },
-  { "chat", "lets everybody into a room", "room.members[me(ctx)] and ", "", "model" },
+  { "chat", "lets everybody into a room", "room.members[me(state, ctx)] and ", "", "model" },
   { "chat", "keeps empty rooms", "state.rooms[room.id] = nil", "", "listed" },
   {
     "chat",
@@ -43,7 +43,7 @@ local MISTAKES = {
     "check = function(state, a, ctx)",
     [[check = function(state, a, ctx)
       for row in ctx.sql.range("messages", { room = a.room }) do
-        if row.author == me(ctx) then return true end
+        if row.author == me(state, ctx) then return true end
       end]],
     "model",
   },

@@ -25,7 +25,7 @@ end
 
 -- Starts a provider, whose URL is in the field `issuer`. `options.audience` is also the id of the
 -- provider's client. `options.redirect_uris` is a list for browsers, which sign in at ISSUER/auth
--- with PKCE, scope=openid+app and login_hint=USER.
+-- with PKCE, scope=openid+app and login_hint=USER, and then click the button #provider.
 function M.start(options)
   local self = setmetatable({ claims = {} }, provider)
   self.port = cluster.free_port(self.claims)

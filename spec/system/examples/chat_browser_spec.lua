@@ -121,15 +121,20 @@ local function enter(person, label, text)
   person:press "Enter"
 end
 
-local function sign_up(person, url, name)
-  person:go(url)
+local function fill_in(person, name, button)
   person:sees("#login", "Sign up")
   person:reach "Name"
   person:type(name)
   person:reach "Password"
   person:type "long enough"
-  person:choose "Sign up"
+  person:choose(button)
   person:sees("#me", name)
+  person:sees("nav", "ROOMS")
+end
+
+local function sign_up(person, url, name)
+  person:go(url)
+  fill_in(person, name, "Sign up")
 end
 
 local function open_room(host, title, guest, guest_name)
@@ -403,6 +408,19 @@ describe("the chat example in Chromium #extra", function()
     end
   )
 
+  cluster.it("signs a user with a password out at every node's address", function()
+    sign_up(bob, origin "n1", "leaver")
+    assert.equal("", bob:eval "document.querySelector('#login').password.value")
+    local first_tab = bob.session
+    bob:open_tab(origin "n2")
+    fill_in(bob, "leaver", "Sign in")
+    bob:choose "Sign out"
+    bob:sees("#login", "Sign in")
+    bob:close_tab(first_tab)
+    bob:sees("#error", "You have signed out")
+    fill_in(bob, "leaver", "Sign in")
+  end)
+
   cluster.it("signs people in with an OpenID provider, across a key rotation #deep", function()
     site.node = origin "n1"
     local provider <close> =
@@ -416,7 +434,10 @@ describe("the chat example in Chromium #extra", function()
     local function sign_in(person, name)
       person:sees("#login", "^Name Sign in$")
       enter(person, "Name", name)
+      person:sees("#provider", "Log in")
+      person:click "#provider"
       person:sees("#me", name)
+      person:sees("nav", "ROOMS")
       return person:eval "JSON.parse(atob(sessionStorage.token.split('.')[0])).kid"
     end
     local function say(person, words)

@@ -1,12 +1,14 @@
 -- examples/chat in the test kit. chat_browser_spec.lua tests its web page, and
 -- spec/search/sim/examples_spec.lua runs its sim.lua.
+local releases = require "support.compatibility.releases"
+local shell = require "support.shell"
 local sim = require "moonclave.sim"
 
 local DAY_S = 86400
 
-local function new_cluster()
+local function new_cluster(app)
   return sim.cluster {
-    app = "examples/chat",
+    app = app or "examples/chat",
     nodes = 1,
     secret = true,
     secrets = { LOGIN_KEY = ("k"):rep(32) },
@@ -45,12 +47,123 @@ describe("the chat example", function()
       c:request { path = "/v1/command/here", json = {}, token = token }:json()
     )
     assert.equal(401, c:request { path = "/v1/command/here", json = {} }.status)
+    for _ = 1, 2 do -- This takes less than a second.
+      assert.equal(
+        200,
+        c:request { path = "/v1/command/sign_out", json = {}, token = token }.status
+      )
+      assert.equal(401, c:request { path = "/v1/query/rooms", token = token }.status)
+      token = post("/sign-in", "ann", "long enough"):json().token
+    end
     for _, name in ipairs { "attempt", "signed_in", "sign_up", "forget" } do
       assert.equal(
         403,
         c:request { path = "/v1/command/" .. name, json = { name = "ann" }, token = token }.status
       )
     end
+  end)
+
+  it("rejects every call and live query of an earlier sign-in after a sign-out", function()
+    local c <close> = new_cluster()
+    local ann = person(c, "ann")
+    local room = ann("create", { title = "tea" })
+    local ahead_s = c:state("n1").people.ann.seen // 1000 + 5 -- as the provider's clock may be
+    local function as(auth_time) return { user = { id = "ann", auth_time = auth_time } } end
+    local follow = c:live("messages", { room = room }, as(1))
+    assert.same({}, follow())
+    c:command("sign_out", {}, as(ahead_s))
+    assert.equal("signed_out", select(2, follow()).code)
+
+    local calls = {
+      command = {
+        sign_out = {},
+        here = {},
+        create = { title = "tea" },
+        invite = { room = room, name = "ann" },
+        join = { room = room, from = "ann" },
+        leave = { room = room },
+        say = { room = room, text = "hello" },
+      },
+      query = {
+        rooms = {},
+        invitations = {},
+        room = { room = room },
+        messages = { room = room },
+      },
+    }
+    for name in shell.read("examples/chat/fsm.lua"):gmatch '([%w_]+) = { access = "user"' do
+      local kind = calls.command[name] and "command" or "query"
+      for _, options in ipairs { as(ahead_s), as(1), as(nil) } do
+        local _, err = c[kind](c, name, assert(calls[kind][name], name), options)
+        assert.equal("signed_out", err and err.code, name)
+      end
+    end
+    assert.equal("ann", c:command("here", {}, as(ahead_s + 1)))
+  end)
+
+  it("keeps an invitation for each sender and room, and lists those that are of use", function()
+    local c <close> = new_cluster()
+    local ann, bob, eve = person(c, "ann"), person(c, "bob"), person(c, "eve")
+    local function listed() return c:query("invitations", {}, { user = { id = "bob" } }) end
+    local tea, cake = ann("create", { title = "tea" }), ann("create", { title = "cake" })
+    for _, room in ipairs { tea, cake, tea } do
+      ann("invite", { room = room, name = "bob" })
+    end
+    assert.same({
+      { from = "ann", room = tea, title = "tea" },
+      { from = "ann", room = cake, title = "cake" },
+    }, listed())
+
+    ann("invite", { room = tea, name = "eve" })
+    eve("join", { from = "ann", room = tea })
+    eve("invite", { room = tea, name = "bob" })
+    assert.equal("no_room", eve("join", { from = "ann", room = cake }))
+    assert.equal(cake, bob("join", { from = "ann", room = cake }))
+    ann("leave", { room = tea })
+    assert.same({ { from = "eve", room = tea, title = "tea" } }, listed())
+    ann("invite", { room = cake, name = "bob" })
+    assert.equal(tea, bob("join", { from = "eve", room = tea }))
+    assert.same({}, listed())
+  end)
+
+  it("takes over the data and the tokens of 1.2.0's example, and rolls back to it", function()
+    local old <close> = shell.folder()
+    for _, release in ipairs(releases.list()) do
+      if release.version == "1.2.0" then
+        shell.must(
+          "git archive %s:examples/chat | tar -x -C %s",
+          release.commit,
+          shell.quote(old.path)
+        )
+      end
+    end
+    local c <close> = new_cluster(old.path)
+    local form = { name = "bob", password = "long enough" }
+    c:request { path = "/sign-up", json = form }
+    local token = c:request({ path = "/sign-in", json = form }):json().token
+    local function listed()
+      return c:request({ path = "/v1/query/invitations", token = token }):json()
+    end
+    local ann, eve = person(c, "ann"), person(c, "eve")
+    local room = ann("create", { title = "tea" })
+    ann("say", { room = room, text = "hello" })
+    ann("invite", { room = room, name = "bob" })
+    ann("invite", { room = room, name = "eve" })
+    local before = listed()
+
+    assert(c:deploy "examples/chat")
+    assert.same({ { from = "ann", room = room, title = "tea" } }, listed())
+    assert(c:deploy(old.path))
+    assert.same(before, listed())
+    assert(c:deploy "examples/chat")
+    assert.equal(room, eve("join", { from = "ann" }))
+    assert.equal(
+      "hello",
+      c:query("messages", { room = room }, { user = { id = "eve" } })[1].text
+    )
+    c:clock_jump("n1", 8 * DAY_S)
+    c:run(120)
+    assert.same({}, c:state("n1").people.bob.invitations)
   end)
 
   it(
@@ -166,8 +279,10 @@ describe("the chat example", function()
       bob("join", { from = "ann" })
       local messages = c:live("messages", { room = first }, { user = { id = "bob" } })
       assert.equal("in 1", messages()[1].text)
-      bob("leave", { room = first })
+      bob("leave", { room = first, keep = true })
       assert.equal("no_room", select(2, messages()).code)
+      assert.same({ { room = first }, { room = second } }, rows())
+      assert.equal("last_member", ann("leave", { room = first, keep = true }))
       assert.same({ { room = first }, { room = second } }, rows())
       ann("leave", { room = first })
       assert.same({ { room = second } }, rows())

@@ -1,6 +1,7 @@
 // An OpenID provider for specs: node provider.js PORT AUDIENCE [REDIRECT_URI ...]
 // Its one client is public, has the id AUDIENCE, and uses the code flow with PKCE. There are no passwords: the user is
-// whoever login_hint names. Access tokens are JWTs for AUDIENCE, too. The paths under /spec/ are for support/external/oidc.lua.
+// whoever login_hint names, after a click on "Log in". Access tokens are JWTs for AUDIENCE, too.
+// The paths under /spec/ are for support/external/oidc.lua.
 const crypto = require("node:crypto");
 const http = require("node:http");
 const { text } = require("node:stream/consumers");
@@ -33,8 +34,16 @@ function changeKeys(keep) {
   serve = provider.callback();
 }
 
+// Many providers show their form at the URL of the authorization request, so that Back repeats that request.
+function showForm(request, response, params) {
+  response.writeHead(200, { "content-type": "text/html", "cache-control": "no-store" });
+  response.end(`<script>history.replaceState(null, "", "/auth?${new URLSearchParams(params)}")</script>
+    <form method="post" action="${request.url}"><button id="provider">Log in</button></form>`);
+}
+
 async function signIn(request, response) {
-  const accountId = (await provider.interactionDetails(request, response)).params.login_hint;
+  const { params } = await provider.interactionDetails(request, response), accountId = params.login_hint;
+  if (request.method === "GET" && request.headers.accept) return showForm(request, response, params);
   const grant = new provider.Grant({ accountId, clientId: audience });
   grant.addOIDCScope("openid");
   grant.addResourceScope(resource, "app");

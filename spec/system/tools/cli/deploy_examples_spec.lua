@@ -124,7 +124,12 @@ EXAMPLES.chat = {
     end
   end,
   bugs = {
-    { "anybody can read a room", "shows", "and room.members[me(ctx)] and room", "and room" },
+    {
+      "anybody can read a room",
+      "shows",
+      "and room.members[me(state, ctx)] and room",
+      "and room",
+    },
   },
   changes = {
     { "a longer message", "passes", "text(1000)", "text(2000)" },
