@@ -113,7 +113,9 @@ local function attach(self, target)
   self:call("Emulation.setFocusEmulationEnabled", '"enabled":true')
 end
 
-local function open_blank_page(self)
+-- Opens a blank tab with a history and a storage of its own. Further calls go to that tab.
+function M:new_tab()
+  self.session = ""
   attach(self, self:call("Target.createTarget", '"url":"about:blank"'):match '"targetId":".-"')
 end
 
@@ -125,7 +127,7 @@ function M.open(folder, url, detours)
   -- Chromium 156 has been seen to crash while it started on a busy machine.
   for attempt = 1, STARTS_MAX do
     local self = launch(folder, detours)
-    local is_open, problem = pcall(open_blank_page, self)
+    local is_open, problem = pcall(self.new_tab, self)
     local is_loaded = false
     if is_open then
       is_loaded, problem = pcall(self.go, self, url)

@@ -1,6 +1,7 @@
 // A form for each query and command, made from GET /v1/app. The parts of the address are the kind and the name.
 import { $, badge, clock, coloured, h, link, millis, show } from "./dom.js";
-import { ask, follow, lacks, mayBeApplied, parse, root, settles, sleep, token } from "./http.js";
+import { ask, follow, lacks, mayBeApplied, parse, settles, sleep } from "./http.js";
+import { root, token } from "./session.js";
 
 const SHOWN = 200000; // characters of a result
 const EMPTY = '""'; // what to type for the empty string, since an empty field leaves its argument out

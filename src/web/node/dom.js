@@ -1,5 +1,6 @@
 // Elements and words. Data reaches the document only as text nodes and attribute values: nothing parses HTML.
-export const $ = id => document.getElementById(id);
+const { body } = document; // session.js takes it out of the document, while answers may still be on their way
+export const $ = id => body.querySelector(`#${id}`);
 
 const nodes = children => children.flat(Infinity).filter(child => child != null && child !== false)
   .map(child => child instanceof Node ? child : new Text(child));

@@ -1,6 +1,7 @@
 // The frame of the dashboard: sections, theme, token, and the question to the node once a second.
 import { $, clock, facts, h, millis, show } from "./dom.js";
-import { ask, holder, role, sleep, storageKey, token } from "./http.js";
+import { ask, holder, role, sleep } from "./http.js";
+import { end, forget, marked, rejection, signIn, signOut, token } from "./session.js";
 import * as app from "./app.js";
 import * as errors from "./errors.js";
 import * as events from "./events.js";
@@ -22,6 +23,7 @@ function route() {
   try { [, name, ...parts] = path.split("/").map(decodeURIComponent) } catch { /* the overview, then */ }
   if (!Object.hasOwn(SECTIONS, name)) name = "overview";
   if (!$("login").hidden) name = null;
+  else if (!history.state) history.replaceState(marked(), "");
   for (const id in SECTIONS) $(id).hidden = id !== name;
   for (const a of document.querySelectorAll("header a")) a.ariaCurrent = a.hash === `#/${name}` ? "page" : null;
   visit?.abort();
@@ -63,24 +65,15 @@ function showGone(error) {
 }
 
 function showLogin(error) {
-  sessionStorage.removeItem(storageKey("token"));
+  if (token || status) return end(error.message);
+  forget();
   $("login").hidden = false;
-  $("identity").hidden = true;
   $("plain").hidden = isSecureContext;
-  $("dialog").close();
   document.title = "Sign in · Moonclave";
   show($("gone"));
-  show($("node"));
-  show($("rejection"), token && error.message);
+  show($("rejection"), rejection);
   route();
   $("login").token.focus();
-}
-
-function useToken(text) {
-  if (text) sessionStorage.setItem(storageKey("token"), text);
-  else sessionStorage.removeItem(storageKey("token"));
-  location.reload(); // nothing that the previous token has read stays
-  return false;
 }
 
 const system = matchMedia("(prefers-color-scheme: dark)");
@@ -106,11 +99,11 @@ addEventListener("keydown", event => event.repeat && event.key === "Enter" && dr
 paint();
 system.onchange = paint;
 onhashchange = () => status && route();
-$("login").onsubmit = () => useToken($("login").token.value.trim());
-$("identity").onclick = () => {
-  sql.forget();
-  useToken(null);
+$("login").onsubmit = event => {
+  event.preventDefault();
+  signIn($("login").token.value.trim());
 };
+$("identity").onclick = signOut;
 $("identity").hidden = !token;
 for (; $("login").hidden; await sleep(1000)) {
   await refresh().catch(error => error.status === 401 ? showLogin(error) : showGone(error));

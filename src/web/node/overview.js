@@ -158,7 +158,7 @@ function order(title, given, fields) {
       .then(() => confirm.isConnected && $("dialog").close(), error => show(problem, error.message));
     confirm.ariaDisabled = null;
   }
-  $("dialog").replaceChildren(h("form.padded", { onsubmit }, h("h1", { id: "question" }, title), fields, problem,
+  $("dialog").replaceChildren(h("form.padded", { onsubmit, autocomplete: "off" }, h("h1", { id: "question" }, title), fields, problem,
     h("div.row", {}, confirm, h("button", { type: "button", onclick: () => $("dialog").close() }, "Cancel"))));
   $("dialog").showModal();
 }

@@ -1,11 +1,12 @@
 // Ad hoc SELECTs on the app's SQL tables, which GET /v1/app lists. A statement may contain users' data, so it is not
-// a part of the address. Each entry of the tab's history has the statement that has run, and the tab's storage has the
-// typed text.
+// a part of the address. The tab's storage has the typed text and the statements that have run, because only that can
+// be erased. An entry of the tab's history has the number of its statement.
 import { $, badge, bytes, counted, h, millis, show } from "./dom.js";
-import { ask, lacks, storageKey } from "./http.js";
+import { ask, lacks } from "./http.js";
+import { marked, storageKey } from "./session.js";
 
 const SHOWN = 1000; // rows
-const TYPED = storageKey("statement");
+const TYPED = storageKey("statement"), STATEMENTS = storageKey("statements");
 let latest, ran; // `ran` is the statement whose result is shown
 
 const cell = value => value === null ? h("td.soft", {}, "NULL")
@@ -16,10 +17,20 @@ async function select(body, options) {
   return ask("/v1/sql?timeout=55", { ...body, columns: true }, options);
 }
 
+const statements = () => JSON.parse(sessionStorage.getItem(STATEMENTS)) ?? [];
+const current = () => statements()[history.state?.statement];
+
+// Gives a statement to the current entry of the history, or to a new entry if that has one.
+function remember(sql) {
+  const all = [...new Set(statements()).add(sql)];
+  history[current() ? "pushState" : "replaceState"](marked({ statement: all.indexOf(sql) }), "");
+  sessionStorage.setItem(STATEMENTS, JSON.stringify(all));
+}
+
 async function run(sql) {
   const began = performance.now(), mine = latest = {};
   let result = { columns: [], rows: [] }, note;
-  if (sql !== history.state?.sql) history[history.state ? "pushState" : "replaceState"]({ sql }, "");
+  if (sql !== current()) remember(sql);
   ran = sql;
   show($("selected"), "Running…");
   try {
@@ -62,15 +73,10 @@ function type(text) {
 
 // Shows the result that belongs to the current entry of the history. After a reload, the typed text stays.
 function restore() {
-  const sql = history.state?.sql;
+  const sql = current();
   if (!sql || sql === ran) return;
   if (ran) type(sql);
   run(sql);
-}
-
-export function forget() {
-  sessionStorage.removeItem(TYPED);
-  history.replaceState(null, "");
 }
 
 // Sorts in an order that the table has an index for, so that a large table is not scanned.
@@ -81,7 +87,7 @@ function showLast(table, { indexes, key }) {
 }
 
 export async function open(_, signal) {
-  if (ran && !history.state) history.replaceState({ sql: ran }, "");
+  if (ran && !current()) remember(ran);
   restore();
   const app = await ask("/v1/app").catch(error => show($("selected"), h("span.bad", {}, error.message)));
   if (!app || signal.aborted) return;
