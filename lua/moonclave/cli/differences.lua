@@ -85,6 +85,9 @@ function M.texts(list, is_literal)
     end
     local path = printer.path(one.path, is_literal)
     texts[i] = { change = one.change, path = path, before = before, after = after }
+    for name, text in pairs(one.has_labels and texts[i] or {}) do -- See deploy/mask.lua.
+      texts[i][name] = text:gsub('"(<%l+ #[%d */]+>)"', "%1")
+    end
   end
   return texts
 end
@@ -114,9 +117,12 @@ function M.lines(changes)
   return lines
 end
 
----Returns the list changes.first as a deploy's JSON has it. The list inherits the result of M.lines
----as `lines`, which JSON therefore omits.
-function M.for_report(changes)
+---Returns the list changes.first as a deploy's JSON has it, behind a mask (deploy/mask.lua). The
+---list inherits the result of M.lines as `lines`, which JSON therefore omits.
+function M.for_report(changes, mask)
+  changes = collections.merge({}, changes)
+  changes.first = mask:differences(changes.first)
+  changes.last = mask:differences(changes.last or {})
   return setmetatable(M.texts(changes.first, true), { __index = { lines = M.lines(changes) } })
 end
 

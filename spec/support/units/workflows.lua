@@ -2,6 +2,7 @@
 -- workers, and sets the clock.
 local assert = require "luassert"
 local fsm = require "native.machine"
+local masks = require "moonclave.cli.deploy.mask"
 local reviews = require "moonclave.cli.deploy.reviews"
 
 local M = {}
@@ -103,7 +104,7 @@ function M:get(id) return must(self:query("flows.get", { id = id })) end
 ---Returns the problems of the module's review by their codes.
 function M:review(occasion)
   local by_code = {}
-  for _, problem in ipairs(reviews.run(self.machine, occasion)) do
+  for _, problem in ipairs(reviews.run(self.machine, occasion, masks.OFF)) do
     by_code[problem.code] = problem
   end
   return by_code

@@ -5,6 +5,7 @@ local access = require "moonclave.cli.check.access"
 local collections = require "moonclave.base.collections"
 local fsm = require "moonclave.fsmcore"
 local iso8601 = require "moonclave.base.iso8601"
+local masks = require "moonclave.cli.deploy.mask"
 local narrowing = require "moonclave.cli.deploy.narrowing"
 local offline = require "moonclave.cli.archive.offline"
 local plural = require "moonclave.base.format".plural
@@ -21,20 +22,20 @@ local JUMP_MS_MAX = 30 * 86400000 -- as in src/replicated/replica/clock.c
 local GROUPS_SHOWN = 10
 
 -- Returns the result of system_root.overdue as JSON objects, with paths as the keys of `expiries`.
-local function find_overdue(...)
+local function find_overdue(mask, ...)
   local due, expiries = system_root.overdue(...), fsm.object {}
-  for top, count in pairs(due.expiries) do
-    expiries[printer.path({ "state", top }, true)] = count
+  for _, top in ipairs(printer.sorted_keys(due.expiries)) do
+    expiries[printer.path({ "state", mask:key(top) }, true)] = due.expiries[top]
   end
   return { timers = fsm.object(due.timers), expiries = expiries, rows = fsm.object(due.rows) }
 end
 
 -- Returns the problems that the backup's modules report for a restore. This moves the state from
 -- `reader` into the machine. The rows are not at hand, so a review that reads one fails.
-local function review_modules(machine, reader, about)
+local function review_modules(machine, reader, about, mask)
   reader:give_state(machine, reader:system().last)
   machine:follow_rows(function() end, about.index)
-  return fsm.array(reviews.run(machine, "restore"))
+  return fsm.array(reviews.run(machine, "restore", mask))
 end
 
 -- Returns what a trial would report about an app that has no API, and nil for any other app.
@@ -65,7 +66,7 @@ end
 -- and this response to the method `app`. `api` is the report of ../../worker/load.lua from the
 -- leader's trial of the backup's app, if there is one. `running` is nil or the result of
 -- scripts.running_declarations (../deploy/). The reader no longer has the state afterwards.
--- Returns a table with these fields:
+-- Returns a table with these fields, behind `mask` (../deploy/mask.lua):
 --   access    the backup's access rules, or nil if they are not known. `opens`, `closes` and
 --             `reveals` are the changes, as in ../check/access.lua
 --   narrows   as in ../deploy/narrowing.lua
@@ -78,7 +79,7 @@ end
 --   revoked   the names of the tokens that the backup has revoked
 --   tasks     true if the backup's app has tasks or work for external workers; nil if not known
 --   workers, new_keys   the results of find_workers
-function M.make(reader, about, status, app, without_rows, api, running)
+function M.make(reader, about, status, app, without_rows, api, running, mask)
   local machine, revoked = offline.load_app(reader, about), fsm.array {}
   local sql_tables = not without_rows and (machine:sql() or {}).tables or {}
   local now_ms = math.max(status.wall_ms, status.time_ms, about.time_ms)
@@ -109,7 +110,7 @@ function M.make(reader, about, status, app, without_rows, api, running)
     erased = status.cluster == about.cluster and status.purge_index > about.index,
     importing = system_root.is_importing(machine, root) or nil,
     old = now_ms > about.time_ms + JUMP_MS_MAX or nil,
-    overdue = find_overdue(machine, root, sql_tables, now_ms),
+    overdue = find_overdue(mask, machine, root, sql_tables, now_ms),
     revoked = revoked,
     tasks = api.has_tasks,
   }
@@ -117,14 +118,14 @@ function M.make(reader, about, status, app, without_rows, api, running)
   preview.workers, preview.new_keys = find_workers(machine:names(), preview.overdue.timers)
 
   -- The reviews come last, because they take the state from the reader.
-  preview.reviews = review_modules(machine, reader, about)
+  preview.reviews = review_modules(machine, reader, about, mask)
   return preview
 end
 
 -- Returns the result of find_overdue for the state in `reader` and `about`, at the time `now_ms`.
 function M.overdue(reader, about, now_ms)
   local machine, _, _, root = offline.load_app(reader, about), reader:roots()
-  return find_overdue(machine, root, (machine:sql() or {}).tables or {}, now_ms)
+  return find_overdue(masks.OFF, machine, root, (machine:sql() or {}).tables or {}, now_ms)
 end
 
 -- Calls show(name, count) for the largest counts. Returns the sum of the others.

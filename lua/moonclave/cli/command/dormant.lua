@@ -2,6 +2,7 @@ local deploy = require "moonclave.cli.command.deploy"
 local dormant = require "moonclave.cli.deploy.dormant"
 local flags = require "moonclave.cli.shell.flags"
 local fsm = require "moonclave.fsmcore"
+local masks = require "moonclave.cli.deploy.mask"
 
 return {
   summary = "list or drop the data that a deploy has set aside",
@@ -39,6 +40,7 @@ It warns you if a rollback to the previous app would need the data.
     { "drop", "delete the named data, or everything that is dormant" },
     { "dry-run", "only show what would change" },
     { "force", "even if the dry run finds likely problems" },
+    masks.FLAG,
     { "skip-dry-run", "do not fetch the state: for a state that is too large" },
     { "yes", "do not ask for confirmation" },
   },

@@ -1,5 +1,6 @@
 local deploy = require "moonclave.cli.command.deploy"
 local fail = require "moonclave.base.errors".fail
+local masks = require "moonclave.cli.deploy.mask"
 
 local NO_PREVIOUS = "the cluster has no previous app. A deploy keeps the app that it replaces, "
   .. "and a rollback forgets it. To go back further, use `moonclave deploy APP --keep-data`"
@@ -34,6 +35,7 @@ safely repeat the command after a timeout.
       "shorten-retention",
       "even if the previous app has a shorter keep_ms, which deletes rows",
     },
+    masks.FLAG,
     { "skip-dry-run", "do not fetch the state: if it is too large, or the dry run fails" },
     { "yes", "do not ask for confirmation" },
   },

@@ -95,7 +95,7 @@ local function try_unused(replay, calls)
 end
 
 -- Returns the field `rejections` of the result of M.try.
-local function rejections(calls)
+local function rejections(calls, mask)
   local groups, list = {}, {}
   for _, call in ipairs(calls) do
     local reply = call.outcome.new
@@ -103,7 +103,12 @@ local function rejections(calls)
       local code = tostring(reply.error_code or reply.code)
       local key = call.name .. " " .. code
       groups[key] = groups[key]
-        or { name = call.name, code = code, count = 0, error = tostring(reply.body or code) }
+        or {
+          name = call.name,
+          code = mask:text(code),
+          count = 0,
+          error = mask:text(tostring(reply.body or code)),
+        }
       groups[key].count = groups[key].count + 1
     end
   end
@@ -115,7 +120,7 @@ end
 
 -- Tries `calls`, a list of { name, entry, arguments, user, caller }, on the machines `job.old` and
 -- `job.new`, which read from `job.cache`. job.check_outcome(code) raises if a call has no outcome.
--- Returns the result of replies.summarize for `job.shows_calls`, with these fields:
+-- Returns the result of replies.summarize for `job.mask`, with these fields:
 --   commands   instead of `calls`
 --   is_uneven  true if the running version was too slow for a call that the new one has applied.
 --              The replies of later calls were not compared
@@ -148,9 +153,9 @@ function M.try(calls, job)
   end
   try_unused(replay, calls)
 
-  local result = replies.summarize(calls, { shows_calls = job.shows_calls })
+  local result = replies.summarize(calls, job.mask)
   result.commands, result.calls, result.is_uneven = result.calls, nil, replay.is_uneven or nil
-  result.rejections, result.untested = rejections(calls), names
+  result.rejections, result.untested = rejections(calls, job.mask), names
   M.note_tested(result, replay.succeeded)
   for _, is_always in pairs(replay.is_always_duplicate) do
     result.stops_at_duplicate = result.stops_at_duplicate or is_always

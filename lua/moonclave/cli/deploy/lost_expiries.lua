@@ -197,10 +197,11 @@ function M.find(deploy)
 
   local kept = find_kept(old, new, deploy.entry.time) and find_unintended(deploy, deploy.bundle)
   if not kept then return {} end
-  local to = kept.to and printer.state_path(kept.to)
+  local from = printer.state_path(deploy.mask:path(kept.from))
+  local to = kept.to and printer.state_path(deploy.mask:path(kept.to))
     or kept.to == false and "its renamed key"
     or "it"
-  local text = TEXT:format(printer.state_path(kept.from), to)
+  local text = TEXT:format(from, to)
   local finding = { file = "fsm.lua", line = 0, rule = "expiry", text = text }
   finding.is_shared = old:version() == new:version()
     and find_unintended(deploy, deploy.running) ~= nil

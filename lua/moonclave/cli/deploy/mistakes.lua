@@ -22,6 +22,7 @@ local M = {}
 ---@field entry table  the entry of the deploy
 ---@field about table  has the cluster's `settings` and `level`
 ---@field config table  the argument of `init`
+---@field mask deploy.mask
 ---@field is_rollback? boolean
 
 -- Returns the trees of the state machine's own files.

@@ -41,7 +41,7 @@ local function check_errors(cluster, found)
     plural(count, "error"),
     latest.file and ("at %s:%d "):format(latest.file, latest.line) or "",
     ("in %s %s"):format(latest.kind, latest.name),
-    latest.message
+    found.mask:text(latest.message)
   )
 end
 

@@ -28,15 +28,27 @@ local function problems_of(module, what, result, failure)
   return problems
 end
 
+---Hides the data in a problem, and returns it. A module must keep data out of its own messages,
+---because the role `read` can see them.
+function M.masked(problem, mask)
+  local what, failure = problem.message:match "^(its %l+ function fails: )(.*)"
+  if what then problem.message = what .. mask:text(failure) end
+  problem.detail = mask:text(problem.detail)
+  return problem
+end
+
 ---Returns the list of the problems that the modules of a machine's app report for an occasion. The
----modules whose names are keys of `except`, which may be nil, are not asked.
-function M.run(machine, occasion, except)
+---modules whose names are keys of `except`, which may be nil, are not asked. mask.lua describes
+---`mask`.
+function M.run(machine, occasion, mask, except)
   local problems = {}
   for _, module in ipairs(modules.list(machine)) do
     if (module.access or {})[modules.REVIEW] and not (except or {})[module.name] then
       local code, reply = machine:query(module.name .. "." .. modules.REVIEW, occasion)
       local failure = code ~= "ok" and (reply and reply.message or code) or nil
-      collections.append(problems, problems_of(module.name, "review", reply or {}, failure))
+      for _, one in ipairs(problems_of(module.name, "review", reply or {}, failure)) do
+        problems[#problems + 1] = M.masked(one, mask)
+      end
     end
   end
   return problems
@@ -57,7 +69,7 @@ end
 ---Returns the health problems that the modules of the machine `new` have at a time, and that those
 ---of `old` have less often or not at all. Notes are left out, and so is a code whose whole increase
 ---a critical problem in `reviewed` has predicted.
-function M.worse_health(old, new, time_ms, reviewed)
+function M.worse_health(old, new, time_ms, reviewed, mask)
   local function code_of(one) return one.module .. "." .. one.code end
   local before, unexpected, increased, worse = {}, {}, {}, {}
   for _, one in ipairs(health_of(old, time_ms)) do
@@ -76,7 +88,7 @@ function M.worse_health(old, new, time_ms, reviewed)
   end
 
   for _, one in ipairs(increased) do
-    if unexpected[code_of(one)] > 0 then table.insert(worse, one) end
+    if unexpected[code_of(one)] > 0 then table.insert(worse, M.masked(one, mask)) end
   end
   return worse
 end

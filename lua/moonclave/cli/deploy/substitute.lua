@@ -198,7 +198,8 @@ local function write_backup(terminal, job, path)
   check_declarations(old, decode_schema(replica:schema()))
   local done, err = pcall(replica.redeploy, replica, job.folder, os.time() * 1000)
   if not done then
-    fail(err.code, "the app of --app cannot take over the backup's data: %s", err.message)
+    local why = job.mask:rejection(err.message)
+    fail(err.code, "the app of --app cannot take over the backup's data: %s", why)
   end
   check_tables(old, decode_schema(replica:schema()))
   writer.write(path, replica, cluster, job.folder)
@@ -206,16 +207,16 @@ end
 
 -- ---- open work ----
 
-local function check_timers(machine, last, cache, objections)
+local function check_timers(machine, last, cache, mask, objections)
   for _, one in ipairs(timers.unfit(machine)) do
     local text = "%s of %s cannot run, and would be listed by `moonclave failures` when due: %s"
-    add(objections, text, plural(one.count, "pending timer"), one.name, one.error)
+    add(objections, text, plural(one.count, "pending timer"), one.name, mask:text(one.error))
   end
   local tried = timers.try(nil, machine, last, cache)
   for _, one in ipairs(tried.failing) do
     local text = "pending timers of %s fail, %d of the %d that were tried: %s"
     if not one.is_allowed then
-      add(objections, text, one.name, one.failed, one.tried, one.error)
+      add(objections, text, one.name, one.failed, one.tried, mask:text(one.error))
     end
   end
   return tried
@@ -230,7 +231,7 @@ local function check_open_work(terminal, job, path, objections)
   create_wal(job.folder)
   machine:follow_rows(cache.read, about.index)
 
-  for _, problem in ipairs(reviews.run(machine, "deploy")) do
+  for _, problem in ipairs(reviews.run(machine, "deploy", job.mask)) do
     if problem.severity == "critical" then
       terminal:print("critical: " .. reviews.text(problem))
       table.insert(objections, reviews.summary(problem))
@@ -246,7 +247,7 @@ local function check_open_work(terminal, job, path, objections)
     time = about.time_ms,
     seed = app.last.seed,
   }
-  local tried = check_timers(machine, last, cache, objections)
+  local tried = check_timers(machine, last, cache, job.mask, objections)
   local text = "checked:  the arguments of %s, of which %d were also run on a copy"
   if tried.after > 0 then
     terminal:print(text:format(plural(tried.after, "timer"), tried.tried))
@@ -262,12 +263,13 @@ end
 -- Writes the new backup into a temporary folder, and prints what it has checked. Raises an error if
 -- the app in `bundle` does not fit the data. The new backup has at least the compatibility level
 -- `level`. `backup` has the original's `path`, and the results `reader` and `about` of
--- backups.read. That reader is closed here.
+-- backups.read. That reader is closed here. `mask` (mask.lua) hides the data in the findings.
 --
 -- Returns the new backup's path, and a list of the findings that should stop a restore unless the
 -- operator forces it.
-function M.make_backup(terminal, backup, bundle, level, folder)
-  local job = collections.merge({ bundle = bundle, level = level, folder = folder }, backup)
+function M.make_backup(terminal, backup, bundle, level, folder, mask)
+  local job = { bundle = bundle, level = level, folder = folder, mask = mask }
+  collections.merge(job, backup)
   if job.about.tables and not job.reader:has_rows() then
     fail(
       "bad_request",
@@ -280,6 +282,7 @@ function M.make_backup(terminal, backup, bundle, level, folder)
   check_version(job, machine:version())
   check_modules(terminal, job, machine)
   job.original = job.reader:system()
+  mask:add(job.original.bundle)
   local objections = check_migrations(job, machine)
   job.reader:close()
 

@@ -91,7 +91,7 @@ end
 function reload:work(addresses, send)
   local options =
     { self.app, bundle = self.bundle, addr = addresses, yes = true, json = true, timeout = 60 }
-  options.skips_source, options.only_shows_queries = true, true
+  options.skips_source, options.only_shows_queries, options.show_calls = true, true, true
   local done, result = pcall(self.deploy, options)
   -- Retry if the deploy of the previous save was committed first.
   if not done and result.code == "conflict" then

@@ -14,6 +14,7 @@ local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
 local gate = require "moonclave.cli.check.gate"
 local lookups = require "moonclave.cli.rows.lookups"
+local masks = require "moonclave.cli.deploy.mask"
 local modules = require "moonclave.cli.stored.modules"
 local null_ranges = require "moonclave.cli.check.null_ranges"
 local pass_risks = require "moonclave.cli.deploy.pass_risks"
@@ -82,7 +83,7 @@ local function compare_declarations(job)
         "%s of %s cannot run: %s",
         plural(more, "timer"),
         one.name,
-        one.error
+        job.mask:text(one.error)
       )
     end
   end
@@ -109,7 +110,7 @@ local function compare_columns(job)
     local sample = sampled[path].sample
     if sample.error then
       local text = "the function of %s fails for the row %s: %s"
-      add(job, "problems", text, path, sample.row, sample.error)
+      add(job, "problems", text, path, job.mask:text(sample.row), job.mask:text(sample.error))
     elseif sample.differing > 0 then
       local text = "the computed column %s changes in %d of %s, but stored rows would keep their "
         .. "old values until the next deploy"
@@ -126,8 +127,8 @@ local function review_at(job, level)
   local machine = assert(copy_at(job, level))
   local code, text = machine:upgrade(job.app.bundle, job.entry)
   trials.check_outcome(code)
-  if code ~= "ok" then return { rejected = text, problems = {} } end
-  return { logged = machine:logged(), problems = reviews.run(machine, "deploy") }
+  if code ~= "ok" then return { rejected = job.mask:rejection(text), problems = {} } end
+  return { logged = machine:logged(), problems = reviews.run(machine, "deploy", masks.OFF) }
 end
 
 local function has_reviews(machine)
@@ -172,7 +173,7 @@ local function compare_reviews(job)
       if known.count then
         one.message = ("%s (%d at level %d)"):format(one.message, known.count, job.about.level)
       end
-      add(job, "problems", "%s", reviews.text(one))
+      add(job, "problems", "%s", reviews.text(reviews.masked(one, job.mask)))
       table.insert(job.reviewed, one)
     end
   end
@@ -192,7 +193,7 @@ local function try_deploy(job)
   trials.check_outcome(code)
   if code ~= "ok" then return table.insert(job.of_deploy, text) end
 
-  for _, one in ipairs(reviews.run(machine, "deploy")) do
+  for _, one in ipairs(reviews.run(machine, "deploy", job.mask)) do
     if one.severity == "critical" then table.insert(job.of_deploy, reviews.text(one)) end
   end
   for _, one in ipairs(doubled_timers.in_each_deploy(machine, bundle, job.entry)) do
@@ -211,7 +212,13 @@ end
 local function compare_commands(job, new)
   local tried = commands.try(
     trials.calls_of(job.log, job.entry),
-    { old = job.old, new = new, cache = job.cache, check_outcome = trials.check_outcome }
+    {
+      old = job.old,
+      new = new,
+      cache = job.cache,
+      check_outcome = trials.check_outcome,
+      mask = job.mask,
+    }
   )
   local blocks = collections.set(commands.blocking(tried))
   for _, one in ipairs(tried.findings) do
@@ -243,13 +250,13 @@ local function compare_runs(job)
   for _, one in ipairs(tried.failing) do
     if not one.is_allowed then
       local text = "pending timers of %s fail, %d of the %d that were tried: %s"
-      add(job, "problems", text, one.name, one.failed, one.tried, one.error)
+      add(job, "problems", text, one.name, one.failed, one.tried, job.mask:text(one.error))
     end
   end
   note_skipped(job, tried, "timer")
 
   -- A timer or a command succeeds even if it suspends the workflow that it has woken.
-  for _, one in ipairs(reviews.worse_health(old, new, job.entry.time, job.reviewed)) do
+  for _, one in ipairs(reviews.worse_health(old, new, job.entry.time, job.reviewed, job.mask)) do
     add(job, "problems", "after the calls that were tried, %s", reviews.text(one))
   end
 end
@@ -287,7 +294,8 @@ end
 -- Calls prepare(job), which must set what `compare` needs besides `level` and `result`, and may
 -- return a value to close afterwards. Any error becomes a problem.
 local function run(level, prepare)
-  local job = { level = level, result = new_result(), log = {}, of_deploy = {} }
+  local job =
+    { level = level, result = new_result(), log = {}, of_deploy = {}, mask = masks.OFF }
   local done, err = pcall(function()
     if level < channel.level_min or level > channel.level_max then
       fail(
@@ -329,9 +337,11 @@ function M.of_cluster(cluster, level, target, timeout, tries_deploy)
 end
 
 ---Tries the app of the backup file `path` at a higher `level`, with its open workflows and pending
----timers. Returns a result. With `without_rows`, its SQL tables are empty.
-function M.of_backup(terminal, path, level, without_rows)
+---timers. Returns a result. With `without_rows`, its SQL tables are empty. `mask` is from
+---../deploy/mask.lua.
+function M.of_backup(terminal, path, level, without_rows, mask)
   return run(level, function(job)
+    job.mask = mask
     job.reader, job.about = backups.read(terminal, path, nil, without_rows)
 
     -- The SQL tables may be large, so they are copied only once a row is needed.

@@ -86,7 +86,7 @@ for module, files in pairs { ["moonclave.workflows"] = {}, [renamed.NAME] = rena
         has(
           text,
           "critical  flows: 5 open workflows would be suspended",
-          "! w1: " .. position,
+          "! <text #1>: " .. position,
           ': step 1, call "pay", had the input "ann", and now has "abe"',
           " commands of the module flows\n",
           "nothing was sent: flows: 5 open workflows would be suspended",
@@ -103,7 +103,11 @@ for module, files in pairs { ["moonclave.workflows"] = {}, [renamed.NAME] = rena
         has(deploy(0), "critical  flows: 5 open workflows would be suspended")
         reaches "suspended"
         write(paying "amy", 1)
-        has(deploy(0), "flows: the deploy leaves 5 workflows suspended", "! w1: " .. position)
+        has(
+          deploy(0, "--show-calls"),
+          "flows: the deploy leaves 5 workflows suspended",
+          "! w1: " .. position
+        )
       end
     )
 
@@ -163,7 +167,7 @@ function fsm.commands.save(_, given, ctx) ctx.sql.put("notes", { id = given.id, 
       )
       write(paying "abe")
       has(
-        tool(1, "restore", backup, app, "--yes"),
+        tool(1, "restore", backup, app, "--yes", "--show-calls"),
         "nothing has changed: flows: 2 open workflows would be suspended",
         "! w1: " .. position
       )

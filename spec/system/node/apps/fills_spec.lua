@@ -36,7 +36,7 @@ describe("a declared backfill", function()
     end
     local function deploy(code, text)
       cluster.write_file(c.app, APP:format(text))
-      return try(code, "deploy", c.app, "--yes", "--keep-data", "--force")
+      return try(code, "deploy", c.app, "--yes", "--keep-data", "--force", "--show-calls")
     end
     local function await_failure()
       cluster.eventually("the row in the health report", function()
@@ -133,7 +133,10 @@ describe("a declared backfill", function()
     cluster.write_file(c.app, APP:format(computed:format "row.text * 2"))
     assert.matches(
       "nothing was sent: the function of t.n fails for the row { id = 2700 }",
-      expect.exit(1, cluster.moonclave("deploy", "--addr=" .. c:address "n1", c.app, "--yes"))
+      expect.exit(
+        1,
+        cluster.moonclave("deploy", "--addr=" .. c:address "n1", c.app, "--yes", "--show-calls")
+      )
     )
     assert.matches(
       "t.n is computed again.* changes 601 of 602 sampled rows",

@@ -177,7 +177,8 @@ describe("the dry run at a new level", function()
       assert.not_matches("level:", must(0, c, "restore", backup, "--dry-run"))
 
       assert.not_matches("dry run", must(0, c, "upgrade", "finalize", "--yes", "--force"))
-      text = must(1, c, "restore", backup, "--yes")
+      assert.not_matches("order%-1", must(1, c, "restore", backup, "--yes"))
+      text = must(1, c, "restore", backup, "--yes", "--show-calls")
       assert.matches("nothing was sent:.*" .. WORKFLOW .. ".*" .. TIMER .. ".*%-%-force", text)
       assert.not_matches("always", text:match "nothing was sent.*")
       assert.not_matches(
@@ -267,7 +268,7 @@ describe("the dry run at a new level", function()
     local newest <close> = waiting {}
     assert.matches(
       "gets level " .. NEW .. ".*" .. WORKFLOW,
-      must(1, newest, "restore", backup, "--yes")
+      must(1, newest, "restore", backup, "--yes", "--show-calls")
     )
     local oldest <close> = waiting { "--initial-level=" .. OLD }
     assert.not_matches("level:", must(0, oldest, "restore", backup, "--yes"))

@@ -59,7 +59,7 @@ describe("control characters in an app's text", function()
       broken,
       (APP:gsub("return fsm", "function fsm.migrate(s) error(s.text) end %0"))
     )
-    assert_escaped(online("deploy", broken, "--dry-run"))
+    assert_escaped(online("deploy", broken, "--dry-run", "--show-calls"))
 
     c:kill "n1"
     assert_escaped(output("inspect", "log", c.nodes.n1.data))

@@ -151,7 +151,7 @@ describe("the dry run of a deploy", function()
     local _ <close> = start()
     send_traffic()
     for line, edit in pairs {
-      ['~ owner  1 of 1: result.name  "ann" -> "ANN"'] = {
+      ['~ owner  1 of 1: result.name  "ann" -> <text #1>'] = {
         "state.keys[a.key]",
         "state.keys[a.key]:upper()",
       },
@@ -219,7 +219,7 @@ describe("the dry run of a deploy", function()
     call("query", "note", { above = "" })
     local edit = { '"no key "', '"unknown: "' }
     local hidden = try(1, edit, "--same-answers") .. try(0, edit, "--json")
-    has(hidden, '"no key <key>" -> "unknown: <key>"')
+    has(hidden, '"no key <text #1>" -> "unknown: <text #1>"')
     assert.not_matches("sk_live", hidden)
     has(try(0, edit, "--show-calls"), 'called with { key = "sk_live_2" }')
 

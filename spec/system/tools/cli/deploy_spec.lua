@@ -176,6 +176,7 @@ describe("moonclave deploy", function()
       contents = fsm.files(bundle),
       about = {},
       status = {},
+      mask = require "moonclave.cli.deploy.mask".OFF,
       trial = {
         changes = changes,
         before = old:names(),
@@ -303,7 +304,7 @@ describe("moonclave deploy", function()
       ["more.lua"] = "return 1\nlocal x = os.time()\n",
       ["api.lua"] = API:format 'api.routes["GET /new"] = function() return 200, "new" end',
     })
-    local code, printed, complaint = deploy(next_version, "--dry-run")
+    local code, printed, complaint = deploy(next_version, "--dry-run", "--show-calls")
     assert.same({ 0, "" }, { code, complaint })
     assert.equal(before, hash())
     for _, line in ipairs {
@@ -328,7 +329,7 @@ describe("moonclave deploy", function()
     assert.is_nil(printed:find "items%.k09")
     assert.is_nil(printed:find "\nqueries ")
 
-    printed = expect.exit(0, deploy(next_version, "--dry-run", "--json"))
+    printed = expect.exit(0, deploy(next_version, "--dry-run", "--show-calls", "--json"))
     for _, field in ipairs {
       '"deployed":false',
       '"version":{"from":1,"to":2}',
@@ -349,8 +350,11 @@ describe("moonclave deploy", function()
   it("shortens long values in its text, but not in JSON", function()
     local long =
       app(2, 'function fsm.migrate(state) state.gone = ("x"):rep(300) .. "!" return state end')
-    assert.matches('gone  "text" %-> "x+ %.%.%.\n', (expect.exit(0, deploy(long, "--dry-run"))))
-    local printed = expect.exit(0, deploy(long, "--dry-run", "--json"))
+    assert.matches(
+      'gone  "text" %-> "x+ %.%.%.\n',
+      (expect.exit(0, deploy(long, "--dry-run", "--show-calls")))
+    )
+    local printed = expect.exit(0, deploy(long, "--dry-run", "--json", "--show-calls"))
     assert.matches(("x"):rep(300) .. '!.*"more":false', printed)
   end)
 
@@ -511,7 +515,7 @@ fsm.rollback = { [3] = %s }]]):format(undo)
         assert.matches("the newer app has no fsm.rollback[3]", complaint, 1, true)
       end
       expect.exit(0, deploy(cents "function(state) return state end", "-y"))
-      local _, question = expect.exit(2, deploy(older))
+      local _, question = expect.exit(2, deploy(older, "--show-calls"))
       assert.matches(
         "again would change 1 item, first flat.one 100 -> 10000",
         question,

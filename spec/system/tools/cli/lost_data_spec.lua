@@ -5,6 +5,7 @@ local backups = require "moonclave.cli.backups"
 local cluster = require "support.cluster"
 local expect = require "support.expect"
 local json = require "moonclave.json"
+local masks = require "moonclave.cli.deploy.mask"
 local previews = require "moonclave.cli.archive.preview"
 local shell = require "support.shell"
 
@@ -563,7 +564,8 @@ describe("the preview of a restore", function()
     must("backup", path "backup")
     local reader <close>, about = backups.read({ wait_text = function() end }, path "backup")
     local status = { time_ms = first.time + 100100, wall_ms = 0 }
-    local lines = previews.lines(previews.make(reader, about, status))
+    local lines =
+      previews.lines(previews.make(reader, about, status, nil, nil, nil, nil, masks.OFF))
     assert.same({
       "opens:    nobody -> write: run",
       "tokens:   those of intern are revoked, as in the backup",

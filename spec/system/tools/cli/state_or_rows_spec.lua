@@ -109,7 +109,9 @@ local function start(place)
     local words = { command, "--addr", c:address "n1", ... }
     return cluster.execute(cluster.program, words, { limit_ms = LIMIT_MS })
   end
-  function node.deploy(code, ...) return (expect.exit(code, node.run("deploy", "--yes", ...))) end
+  function node.deploy(code, ...)
+    return (expect.exit(code, node.run("deploy", "--yes", "--show-calls", ...)))
+  end
   function node.prices() return c:http("n1", "GET", "/v1/query/prices").body:match '^"(.*)"$' end
   function node.command(name, body)
     assert.equal("true", c:http("n1", "POST", "/v1/command/" .. name, body).body)

@@ -77,6 +77,7 @@ local function try(before, after)
     new = new,
     cache = { lookups = 0 },
     check_outcome = function() end,
+    mask = require "moonclave.cli.deploy.mask".OFF,
   })
   local findings, blocking = {}, {}
   for i, one in ipairs(result.findings) do

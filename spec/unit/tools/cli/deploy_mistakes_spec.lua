@@ -42,6 +42,7 @@ local function deploy(before, after, version)
     entry = entry(3),
     about = {},
     config = {},
+    mask = require "moonclave.cli.deploy.mask".OFF,
   }
   objections[#objections + 1] =
     mistakes.in_source(running, bundle, inexact.versions(old), inexact.versions(new))[1]

@@ -12,6 +12,7 @@ local function try(names, count, run)
     end
   end
   local job = { old = machine, new = machine, cache = { lookups = 0 }, rows = {} }
+  job.mask = require "moonclave.cli.deploy.mask".OFF
   function job.check_outcome() end
   return queries.try({ calls = calls, lacking = {} }, job, {})
 end

@@ -1,5 +1,6 @@
 -- The comparison of two versions' replies (lua/moonclave/cli/deploy/replies.lua).
 local replies = require "moonclave.cli.deploy.replies"
+local masks = require "moonclave.cli.deploy.mask"
 local null = require "moonclave.channel".null
 local object = require "moonclave.fsmcore".object
 local samples = require "moonclave.cli.deploy.sample"
@@ -10,10 +11,10 @@ local function rejected(message, more)
 end
 
 -- Returns the kind and the text of the difference between two replies to a query, or "same".
-local function difference(old, new, arguments, user)
-  local call = { name = "q", arguments = arguments, user = user }
+local function difference(old, new)
+  local call = { name = "q" }
   replies.note(call, replies.compare(old, new))
-  local one = replies.summarize({ call }, { has_secrets = true }).differences[1]
+  local one = replies.summarize({ call }, masks.OFF).differences[1]
   return one and one.kind .. " " .. one.text or "same"
 end
 
@@ -57,20 +58,4 @@ describe("the comparison of two answers", function()
     assert.equal("differs error.more  1 -> 2", difference(rejected("x", 1), rejected("x", 2)))
     assert.equal("accepts not yours", difference(rejected "not yours", ok(1)))
   end)
-
-  it(
-    "hides the arguments and the user, even in keys and in the middle of long texts",
-    function()
-      local token, user = "t-0123456789-0123456789-0123456789", { id = "ann@example.com" }
-      local function hidden(old, new)
-        return difference(ok(old), ok(new), { token = token }, user)
-      end
-      assert.equal(
-        'differs result["<token>"]  "<user>" -> 1',
-        hidden({ [token] = user.id }, { [token] = 1 })
-      )
-      local text = hidden(("x"):rep(200) .. token .. "a", ("x"):rep(200) .. token .. "b")
-      assert.matches('x<token>a" -> "... x', text, 1, true)
-    end
-  )
 end)
