@@ -3,7 +3,7 @@
  * stalled disk, and jumps of the wall clock.
  *
  * MOONCLAVE_SHIM names a file that is read before each affected call, so the faults can change
- * while the node runs. The file has up to ten numbers:
+ * while the node runs. The file has up to eleven numbers:
  *
  *   1. 1 if writes to the node's database fail with ENOSPC, and 2 if they fail with EDQUOT
  *   2. the duration of a sync of the database, in milliseconds
@@ -15,6 +15,8 @@
  *   8. the duration of a write to those files
  *   9. the duration of closing one of them
  *  10. 1 if reads of them with RWF_NOWAIT succeed. Otherwise those fail while reads are slow.
+ *  11. how long the machine has slept in milliseconds, which advances CLOCK_BOOTTIME and the wall
+ * clock
  *
  * MOONCLAVE_SHIM_HOSTS overrides name resolution. It is either "name=address,address", with any
  * number of addresses, or the path of a folder with one file per name that holds its address.
@@ -39,7 +41,7 @@ enum tables_call { READ, WRITE, CLOSE };
 
 struct orders {
     int full, no_direct, batch_fault, cached;
-    long sync_ms, clock_ms, free_mib, tables_ms[3];
+    long sync_ms, clock_ms, slept_ms, free_mib, tables_ms[3];
 };
 
 static struct orders read_orders(void)
@@ -52,10 +54,10 @@ static struct orders read_orders(void)
     ssize_t size = read(file, text, sizeof text - 1);
     syscall(SYS_close, file);
     text[size > 0 ? size : 0] = 0;
-    sscanf(text, "%d %ld %ld %d %ld %d %ld %ld %ld %d", &orders.full, &orders.sync_ms,
+    sscanf(text, "%d %ld %ld %d %ld %d %ld %ld %ld %d %ld", &orders.full, &orders.sync_ms,
            &orders.clock_ms, &orders.no_direct, &orders.free_mib, &orders.batch_fault,
            &orders.tables_ms[READ], &orders.tables_ms[WRITE], &orders.tables_ms[CLOSE],
-           &orders.cached);
+           &orders.cached, &orders.slept_ms);
     return orders;
 }
 
@@ -231,8 +233,10 @@ int clock_gettime(clockid_t clock, struct timespec *now)
     static int (*next)(clockid_t, struct timespec *);
     if (!next) next = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
     int status = next(clock, now);
-    if (status != 0 || clock != CLOCK_REALTIME) return status;
-    long long ns = (long long)now->tv_nsec + (long long)read_orders().clock_ms * 1000000;
+    if (status != 0 || (clock != CLOCK_REALTIME && clock != CLOCK_BOOTTIME)) return status;
+    const struct orders orders = read_orders();
+    const long long ahead_ms = orders.slept_ms + (clock == CLOCK_REALTIME ? orders.clock_ms : 0);
+    long long ns = (long long)now->tv_nsec + ahead_ms * 1000000;
     now->tv_sec += ns / 1000000000;
     ns %= 1000000000;
     if (ns < 0) now->tv_sec--;

@@ -6,6 +6,7 @@
 --   shim.set(c, "n1", { over_quota = true })    -- they fail with EDQUOT
 --   shim.set(c, "n1", { sync_ms = 60000 })      -- a sync takes this long, or until the next `set`
 --   shim.set(c, "n1", { clock_ms = -3600000 })  -- its wall clock is an hour behind
+--   shim.set(c, "n1", { slept_ms = 3600000 })   -- its machine has slept for an hour in all
 --   shim.set(c, "n1", { no_direct = true })     -- its file system rejects O_DIRECT
 --   shim.set(c, "n1", { free_mib = 40 })        -- its file system reports this much free space
 --   shim.set(c, "n1", { batches = "io_error" }) -- writes to its journal fail (see BATCH_FAULTS)
@@ -241,7 +242,7 @@ function M.set(c, name, orders)
   local path = c.folder .. "/" .. name .. ".shim"
   cluster.write_file(
     path .. ".new",
-    ("%d %d %d %d %d %d %d %d %d %d\n"):format(
+    ("%d %d %d %d %d %d %d %d %d %d %d\n"):format(
       orders.over_quota and 2 or orders.full and 1 or 0,
       orders.sync_ms or 0,
       orders.clock_ms or 0,
@@ -251,7 +252,8 @@ function M.set(c, name, orders)
       orders.sql_read_ms or 0,
       orders.sql_write_ms or 0,
       orders.sql_close_ms or 0,
-      orders.sql_cached and 1 or 0
+      orders.sql_cached and 1 or 0,
+      orders.slept_ms or 0
     )
   )
   assert(os.rename(path .. ".new", path))

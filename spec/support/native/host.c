@@ -130,6 +130,7 @@ static int new (lua_State *L)
     options.peers = check_list(L, "peers", &options.peer_count);
     options.join = check_list(L, "join", &options.join_count);
     struct host_ports ports = world_ports;
+    if (!has_function(L, "ports", "slept_us")) ports.slept_us = NULL;
     if (!has_function(L, "ports", "policy")) ports.policy = NULL;
     if (!has_function(L, "ports", "evidence")) ports.dump_divergence = NULL;
     if (!has_function(L, "ports", "tables")) ports.tables = NULL;

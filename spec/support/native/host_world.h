@@ -84,6 +84,12 @@ static inline uint64_t port_now_us(void *context)
     return call_for_number(context, 0);
 }
 
+static inline uint64_t port_slept_us(void *context)
+{
+    begin(context, PORTS, "slept_us");
+    return call_for_number(context, 0);
+}
+
 static inline uint64_t port_wall_ms(void *context)
 {
     begin(context, PORTS, "wall_ms");
@@ -752,6 +758,7 @@ static inline size_t machine_follow_rows(void *context, const struct row_source 
 static const struct host_ports world_ports = {
     .now_us = port_now_us,
     .wall_ms = port_wall_ms,
+    .slept_us = port_slept_us,
     .persist = port_persist,
     .bootstrap = port_bootstrap,
     .log_read = port_log_read,

@@ -150,6 +150,13 @@ uint64_t net_now_us(void)
     return uv_hrtime() / 1000;
 }
 
+uint64_t net_boot_us(void)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_BOOTTIME, &now);
+    return (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000;
+}
+
 uint64_t net_wall_ms(void)
 {
     struct timespec now;

@@ -62,7 +62,8 @@ void net_free_data(uv_handle_t *handle);     /* for uv_close: frees the memory a
 void net_wake(void *net);                    /* any thread may call it, to have `woken` called */
 void net_request_iteration(struct net *net); /* the next iteration follows without sleeping */
 uint64_t net_now_us(void);                   /* reads the monotonic clock */
-uint64_t net_wall_ms(void);                  /* since 1970, never 0 */
+uint64_t net_boot_us(void); /* the same, plus the time that the machine has slept */
+uint64_t net_wall_ms(void); /* since 1970, never 0 */
 uint64_t net_loop_ms(const struct net *net); /* monotonic, cached for this iteration */
 
 /* A call that is deferred to the end of the iteration. The struct is embedded in its owner. */

@@ -370,6 +370,61 @@ describe("under disk and clock faults", function()
   )
 end)
 
+describe("a machine that has slept for eight hours", function()
+  local NIGHT_MS = 8 * 3600000
+  local APP = [[
+local fsm = { commands = {}, queries = {} }
+function fsm.commands.link(state, _, ctx) state.link = true expire(state, "link", ctx.time + 3600000) end
+function fsm.commands.time(_, _, ctx) return ctx.time end
+function fsm.queries.get(state, key) return state[key] or false end
+return fsm]]
+
+  local function start(flags)
+    local c = cluster.new { wrap = shim.wrap, flags = flags }
+    c.app = c.folder .. "/fsm.lua"
+    cluster.write_file(c.app, APP)
+    c:start()
+    return c, c:leader()
+  end
+
+  cluster.it("shows the new time in its first replies, if it runs all three nodes", function()
+    local c <close>, leader = start()
+    assert.equal(200, c:http(leader, "POST", "/v1/command/link", "{}").status)
+    for _, name in ipairs(c.names) do
+      c:signal(name, "sigstop")
+      shim.set(c, name, { slept_ms = NIGHT_MS })
+    end
+    for _, name in ipairs(c.names) do
+      c:signal(name, "sigcont")
+    end
+    local function first_result(path, body)
+      return cluster.eventually("it answers", function()
+        local answer = c:http(leader, "POST", path, body)
+        return answer.status == 200 and answer.body, answer.body
+      end)
+    end
+    assert.equal("false", first_result("/v1/query/get", '"link"'))
+    assert.near(
+      os.time() * 1000 + NIGHT_MS,
+      tonumber(first_result("/v1/command/time", "{}")),
+      60000
+    )
+  end)
+
+  cluster.it("has lost its lease as the leader", function()
+    local c <close>, leader = start { "--lease-reads=1" }
+    local function read()
+      return c:http(leader, "POST", "/v1/query/get?consistency=lease&timeout=0.2", '"x"')
+    end
+    cluster.eventually("it answers", function() return read().status == 200 end)
+    for _, name in ipairs(c:others(leader)) do
+      c:signal(name, "sigstop")
+    end
+    shim.set(c, leader, { slept_ms = NIGHT_MS })
+    assert.is_true(read().status >= 500)
+  end)
+end)
+
 describe("a node that was once started with its clock a day ahead", function()
   local DAY_MS = 86400000
   local APP = [[

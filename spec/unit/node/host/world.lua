@@ -245,6 +245,7 @@ local function ports_of(node)
     now_us = function() return world.now end,
     -- `node.clock_ms` is how far this node's wall clock is ahead.
     wall_ms = function() return world:time() + (node.clock_ms or 0) end,
+    slept_us = function() return (node.slept_ms or 0) * 1000 end,
     persist = function(write) node.writes[#node.writes + 1] = write end,
     bootstrap = function(configuration, cluster)
       node.writes[#node.writes + 1] = { configuration = configuration, cluster = cluster }

@@ -8,10 +8,25 @@
 #include <stdio.h>
 #include <string.h>
 
+#define SLEEP_US_MIN 50000 /* A shorter sleep of the machine counts as normal time. */
+
+/* The machine may also fall asleep between the two readings, so the sleep is limited to the time
+ * that has passed. */
+static void count_sleep(struct host *host, uint64_t passed_us)
+{
+    if (passed_us < SLEEP_US_MIN || host->ports.slept_us == NULL) return;
+    const uint64_t slept_us = host->ports.slept_us(host->ports.context);
+    if (slept_us < host->slept_us + SLEEP_US_MIN) return;
+    host->slept_us += slept_us - host->slept_us < passed_us ? slept_us - host->slept_us : passed_us;
+}
+
 uint64_t host_now(struct host *host)
 {
     uint64_t now_us = host->ports.now_us(host->ports.context);
-    if (now_us > host->now_us) host->now_us = now_us;
+    if (now_us > host->now_us) {
+        count_sleep(host, now_us - host->now_us);
+        host->now_us = now_us;
+    }
     return host->now_us;
 }
 

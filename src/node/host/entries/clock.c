@@ -13,8 +13,11 @@
  *   at once. It stamps no command before it knows the clocks of a majority, unless its own clock
  *   agrees with the replicated time.
  * - Later the time jumps forward only if `min` has been far ahead for a while. A clock that jumps
- *   and is soon corrected has no effect.
- * - Neither jump is made if it is longer than 30 days (time_hold.c).
+ *   and is soon corrected has no effect. But the clocks may be right, as in a virtual machine that
+ *   was paused. So while they are over a minute ahead, the leader does not know the time.
+ * - The time stands still while the machine sleeps, because the length of a sleep comes from the
+ *   machine's wall clock. A leader that wakes asks the majority, as a new leader does.
+ * - No jump is made if it is longer than 30 days (time_hold.c).
  * - If the time is more than a day ahead, because the clocks once were, it runs at normal speed:
  *   slowing down would take years. An operator can set it back (rewind.c). From then on the stamps
  *   are ahead of it by a constant.
@@ -37,12 +40,17 @@ int64_t clock_offset_us(const struct host *host, uint64_t time_ms)
     return (int64_t)(time_ms < LATEST_MS ? time_ms : LATEST_MS) * 1000 - (int64_t)host->now_us;
 }
 
+static uint64_t awake_us(const struct host *host)
+{
+    return host->now_us - host->slept_us;
+}
+
 /* Returns the corrected time that has passed since clock->since_us. */
 static uint64_t passed_us(const struct host *host)
 {
-    assert(host->now_us >= host->clock->since_us);
+    assert(awake_us(host) >= host->clock->since_us);
     const struct clock *clock = host->clock;
-    uint64_t passed = host->now_us - clock->since_us, max = (uint64_t)llabs(clock->correction_us);
+    uint64_t passed = awake_us(host) - clock->since_us, max = (uint64_t)llabs(clock->correction_us);
     uint64_t correction = passed / CORRECTION < max ? passed / CORRECTION : max;
     return clock->correction_us < 0 ? passed - correction : passed + correction;
 }
@@ -54,7 +62,7 @@ static void rebase(struct host *host)
     uint64_t part_us = clock->part_us + passed_us(host);
     clock->time_ms += part_us / 1000;
     clock->part_us = part_us % 1000;
-    clock->since_us = host->now_us;
+    clock->since_us = awake_us(host);
     clock->correction_us = 0;
 }
 
@@ -65,7 +73,9 @@ uint64_t clock_ms(const struct host *host)
 
 uint64_t clock_sure_ms(const struct host *host)
 {
-    return host->role == RAFT_LEADER && host->clock->asked ? clock_ms(host) : 0;
+    const bool is_sure = host->role == RAFT_LEADER && host->clock->asked && host->time_known &&
+                         host->clock->slept_us == host->slept_us;
+    return is_sure ? clock_ms(host) : 0;
 }
 
 int64_t clock_replicated_us(const struct host *host)
@@ -94,7 +104,10 @@ uint64_t host_wall_ms(const struct host *host)
 void clock_follow(struct host *host)
 {
     /* The time starts to run at the first call. */
-    if (host->clock->since_us == 0) host->clock->since_us = host->now_us;
+    if (host->clock->since_us == 0) {
+        host->clock->since_us = awake_us(host);
+        host->clock->slept_us = host->slept_us;
+    }
     clock_note(host, host->replica.system.clock_ms);
 }
 
@@ -129,8 +142,15 @@ void clock_correct(struct host *host)
     /* The time never goes back by itself, so the clocks must stay far ahead for a while. */
     bool far = behind_us > OFF_US;
     if (!far) clock->far_since_us = 0;
-    if (far && clock->far_since_us == 0) clock->far_since_us = host->now_us;
+    const bool begins = far && clock->far_since_us == 0;
+    if (begins) clock->far_since_us = host->now_us;
     bool lasts = host->now_us - clock->far_since_us >= timeouts_us(host, PATIENCE);
+    const bool is_stale = clock->asked && !lasts && behind_us > CLOCK_STALE_US;
+    if (is_stale && begins)
+        host_log(host, LOG_LEVEL_WARN,
+                 "the clocks of a majority are %.1f s ahead of the replicated time: commands wait "
+                 "until they are corrected, or for %.0f s",
+                 (double)behind_us / 1e6, (double)timeouts_us(host, PATIENCE) / 1e6);
 
     /* A new leader jumps at once, because it cannot know how long there was no leader. */
     if (behind_us > 0 && (!clock->asked || (far && lasts))) {
@@ -145,5 +165,6 @@ void clock_correct(struct host *host)
         clock->correction_us = -ahead_us;
     }
 
-    host->time_known = clock->asked = true;
+    clock->asked = true;
+    host->time_known = !is_stale;
 }

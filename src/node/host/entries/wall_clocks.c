@@ -2,6 +2,9 @@
  * The wall clocks of the members, which a leader uses to correct the replicated time
  * (entries/clock.c). Each response to an append carries the clock of its sender. Each append
  * carries the time of the majority, which all nodes use to check tokens.
+ *
+ * After its machine has slept or its wall clock has jumped forward, a node cannot trust the clocks
+ * that it has heard, nor those in the messages that were on their way.
  */
 #include "node/host/entries/internal.h"
 
@@ -141,19 +144,55 @@ static void check_clocks(struct host *host)
     if (host->time_known != was_set) resume_requests(host);
 }
 
+static void forget_clocks(struct host *host)
+{
+    host->time_known = false;
+    for (size_t i = 0; i < host->member_count; i++)
+        host->members[i].clock = (struct clock_reading){0};
+}
+
 void wall_clocks_begin_leading(struct host *host)
 {
-    host->time_known = host->clock->asked = false;
+    forget_clocks(host);
+    host->clock->asked = false;
     host->clock->far_since_us = 0;
     host->apply->timers.pacing = host->clock->outages.entry = 0;
     host->clock->outages.checked = false;
-    for (size_t i = 0; i < host->member_count; i++)
-        host->members[i].clock = (struct clock_reading){0};
+}
+
+static bool own_clock_has_jumped(const struct host *host)
+{
+    const struct member *own = host_is_leader(host) ? member_find(host, host->identity.id) : NULL;
+    return own != NULL && own->clock.heard &&
+           clock_offset_us(host, host->ports.wall_ms(host->ports.context)) >
+               own->clock.ahead_us + CLOCK_STALE_US;
+}
+
+static void notice_jump(struct host *host)
+{
+    struct clock *clock = host->clock;
+    const bool has_slept = clock->slept_us != host->slept_us;
+    if (!has_slept && !own_clock_has_jumped(host)) return;
+    forget_clocks(host);
+    if (has_slept) clock->asked = false;
+    clock->slept_us = host->slept_us;
+    clock->check_us = 0;
+    /* Machines are slow after a sleep. A jump of one clock must not cause an outage. */
+    clock->jumped_until_us = host->now_us + timeouts_us(host, 1) / (has_slept ? 1 : 4);
+}
+
+/* Returns true if the clock in a message may have been read before a sleep or a jump. */
+static bool is_outdated(const struct host *host, uint64_t wall_ms)
+{
+    const struct clock *clock = host->clock;
+    return (clock->slept_us != host->slept_us || host->now_us < clock->jumped_until_us) &&
+           wall_ms + HOST_CLOCK_OFF_MS < host->ports.wall_ms(host->ports.context);
 }
 
 void wall_clocks_poll(struct host *host)
 {
     clock_follow(host);
+    notice_jump(host);
     bool due = !host->clock->asked || host->now_us >= host->clock->check_us;
     if (host_is_leader(host) && due && !rewind_is_pending(host)) check_clocks(host);
     outages_poll(host);
@@ -163,12 +202,14 @@ void wall_clocks_on_result(struct host *host, const struct raft_message *message
 {
     struct member *member = member_find(host, message->from.text);
     if (host->role != RAFT_LEADER || message->term != host->term || member == NULL) return;
-    read_clock(host, member, message->append_result.clock_ms);
+    if (!is_outdated(host, message->append_result.clock_ms))
+        read_clock(host, member, message->append_result.clock_ms);
 }
 
 void wall_clocks_on_append(struct host *host, const struct raft_message *message)
 {
     if (message->term != host->term || message->append.clock_ms == 0) return;
+    if (is_outdated(host, message->append.clock_ms)) return;
     clock_note_wall(host, clock_offset_us(host, message->append.clock_ms));
     outages_on_append(host);
 }

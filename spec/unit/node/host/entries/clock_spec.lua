@@ -190,18 +190,18 @@ describe("the replicated time", function()
     for _ = 1, 3 do
       w.n1.clock_ms = DAY_MS
       for _ = 1, 5 do
+        local command = w.n1:submit "x"
         w:advance(PATIENCE_MS / 6)
-        near(w:time(), stamped(w.n1), 1000)
+        local code, body = w.n1:reply_to(command)
+        assert.equal("unavailable", code)
+        assert.matches("not sure of the time", body.message)
       end
       w.n1.clock_ms = 0
       w:advance(1000)
       near(w:time(), stamped(w.n1), 1000)
     end
     w.n1.clock_ms = DAY_MS
-    for _ = 1, 7 do
-      w:advance(PATIENCE_MS / 6)
-      stamped(w.n1)
-    end
+    w:advance(PATIENCE_MS + 1000)
     near(w:time() + DAY_MS, stamped(w.n1), 1000)
     assert.equal(
       1,
@@ -323,6 +323,113 @@ describe("the replicated time", function()
       assert.same({ case[3], case[3] - case[1] }, { ahead_ms(w.n1), (w.n1.host:clock_off()) })
     end)
   end
+end)
+
+describe("a machine that wakes", function()
+  local NIGHT_MS = 8 * HOUR_MS
+
+  -- Advances the time, while these nodes' machines sleep and nothing else happens.
+  local function sleep(w, ms, ...)
+    w:pass(ms)
+    for _, id in ipairs { ... } do
+      w[id].slept_ms = (w[id].slept_ms or 0) + ms
+    end
+  end
+
+  -- Returns a single node with an expiry that is due in an hour.
+  local function with_expiry()
+    local w = world.new { nodes = 1 }
+    w.n1.options.expiries = true
+    w.n1:start()
+    w:settle()
+    w.n1.machine.expiry_ms = w:time() + HOUR_MS
+    stamped(w.n1)
+    return w
+  end
+
+  it("stamps its first command with the new time", function()
+    local w <close> = world.lone()
+    stamped(w.n1)
+    sleep(w, NIGHT_MS, "n1")
+    near(w:time(), stamped(w.n1))
+  end)
+
+  it("expires keys before it answers its first query", function()
+    local w <close> = with_expiry()
+    sleep(w, NIGHT_MS, "n1")
+    assert.equal("ok answer 1 q", w.n1:request("q", { kind = "query" }))
+    assert.is_nil(w.n1.machine.expiry_ms)
+  end)
+
+  it("holds the time after a sleep of more than 30 days", function()
+    local w <close> = world.lone()
+    stamped(w.n1)
+    sleep(w, 40 * DAY_MS, "n1")
+    assert.matches("^unavailable", w.n1:request "x")
+    near(40 * DAY_MS, confirm(w.n1))
+  end)
+
+  for how, jump in pairs {
+    ["have slept"] = function(w) sleep(w, NIGHT_MS, "n1", "n2", "n3") end,
+    ["were paused"] = function(w) w.wall = w.wall + NIGHT_MS end,
+  } do
+    it("ignores the clocks in earlier messages, if all three nodes " .. how, function()
+      local w <close> = world.cluster()
+      w.n1:submit "before"
+      w.n1:iterate()
+      w.n1:flush()
+      w:deliver_all()
+      for _, node in ipairs { w.n2, w.n3 } do
+        node:iterate()
+        node:flush()
+        node:iterate()
+      end
+      assert.is_true(#w.wire > 0)
+      jump(w)
+      local woken_ms = w:time()
+      local command = w.n1:submit("after", { timeout_ms = 3000 })
+      w:advance(3000)
+      if how == "were paused" then
+        assert.same({ "unavailable", 1 }, { (w.n1:reply_to(command)), #w.n1.machine.commands })
+      else
+        assert.is_true(w.n1.machine.commands[2].entry.time_ms >= woken_ms)
+      end
+    end)
+  end
+
+  it("does not move the time if only its own clock says that it has slept", function()
+    for _, id in ipairs { "n1", "n2" } do
+      local w <close> = world.cluster()
+      sleep(w, NIGHT_MS, "n1", "n2", "n3")
+      w.wall, w[id].clock_ms = w.wall - NIGHT_MS, NIGHT_MS
+      w:advance(3000)
+      w:elect(id)
+      w:advance(1000)
+      near(w:time(), stamped(w[id]))
+    end
+  end)
+
+  it("shows no old time after a pause, in which only its wall clock has advanced", function()
+    local w <close> = with_expiry()
+    w.wall = w.wall + NIGHT_MS
+    local command, query = w.n1:submit "x", w.n1:query "q"
+    w:advance(PATIENCE_MS - 1000)
+    assert.same(
+      { "unavailable", "unavailable" },
+      { w.n1:reply_to(command), (w.n1:reply_to(query)) }
+    )
+    w:advance(2000)
+    assert.is_nil(w.n1.machine.expiry_ms)
+    near(w:time(), stamped(w.n1))
+  end)
+
+  it("keeps stamping commands while its wall clock is less than a minute ahead", function()
+    local w <close> = world.lone()
+    stamped(w.n1)
+    w.n1.clock_ms = 59000
+    w:advance(1000)
+    assert.equal("ok done 2 x", w.n1:request "x")
+  end)
 end)
 
 describe("a jump of more than 30 days", function()
@@ -499,6 +606,7 @@ describe("the replicated time", function()
   it("is the same on every node, because it comes from the entries", function()
     local w <close> = world.cluster()
     w.n1.clock_ms, w.n2.clock_ms = YEAR_MS, -YEAR_MS
+    w:advance(500) -- The leader first compares its clock with the others.
     for _ = 1, 3 do
       stamped(w.n1)
       w:advance(1000)
@@ -626,7 +734,7 @@ describe("a member's clock", function()
     } do
       w.n2.clock_ms = off_ms
       pass(w, 100)
-      w.n2.clock_ms = 7 -- The leader reads its own clock only once per heartbeat.
+      w.n2.clock_ms = off_ms + 7 -- The leader takes its own clock only once per heartbeat.
       w:settle()
       assert.same({ off_ms, text }, { w.n2.host:clock_off "n2" })
     end
