@@ -45,6 +45,8 @@ static const struct row {
      ENDLESS_LOOP "Leave a part of the work to later commands" OR_RAISE(migrate_steps_max)},
     {"", "a quarter of this node's memory",
      ". Hold fewer values at once, or give the node more memory"},
+    {"", "more memory than this node has free",
+     ". Hold fewer values at once, or give the node more memory"},
     /* Filled and computed columns. */
     {"", "has a fill, so it cannot be cleared",
      ": write another value, or deploy the column without its fill"},

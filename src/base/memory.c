@@ -120,15 +120,19 @@ void memory_keep_freed(void)
 
 /* ---- the limit of the process ---- */
 
-#define AMPLE_BYTES (UINT64_C(2) << 30)
+#define AMPLE_BYTES       (UINT64_C(2) << 30)
+#define RESERVE_BYTES_MIN (UINT64_C(16) << 20)
+#define RESERVE_BYTES_MAX (UINT64_C(64) << 20)
 
 static uint64_t limit_bytes;
+static uint64_t (*measure_free_bytes)(void);
 
 /* Once it has seen large blocks, glibc keeps up to 64 MiB of freed memory for each thread. That
  * saves page faults, but a process with little memory cannot afford it. */
-void memory_set_limit(uint64_t bytes)
+void memory_set_limit(uint64_t bytes, uint64_t (*free_bytes)(void))
 {
     limit_bytes = bytes;
+    measure_free_bytes = free_bytes;
 #ifdef __GLIBC__
     if (bytes == 0 || bytes >= AMPLE_BYTES) return;
     mallopt(M_MMAP_THRESHOLD, (int)(bytes / 512));
@@ -139,6 +143,28 @@ void memory_set_limit(uint64_t bytes)
 uint64_t memory_fraction(unsigned divisor, uint64_t max)
 {
     return limit_bytes > 0 && limit_bytes / divisor < max ? limit_bytes / divisor : max;
+}
+
+/* Tests the limits at which allocations fail: `ulimit -d`, `ulimit -v` and strict overcommit. */
+static bool can_map(size_t bytes)
+{
+    void *mapped = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    return mapped != MAP_FAILED && munmap(mapped, bytes) == 0;
+}
+
+/* The reserve grows with the work, because freed memory may stay with its thread and count as used.
+ * With a fixed reserve, one query that has come up to it would make all later ones fail. */
+bool memory_is_available(size_t bytes, size_t held_bytes)
+{
+    const size_t reserve = RESERVE_BYTES_MIN + (held_bytes + bytes) / 2;
+    const size_t needed =
+        bytes + memory_fraction(16, reserve < RESERVE_BYTES_MAX ? reserve : RESERVE_BYTES_MAX);
+    if (!can_map(needed)) return false;
+
+    /* At the limit of the machine or a control group no allocation fails: the kernel kills. */
+    if (measure_free_bytes == NULL || measure_free_bytes() >= needed) return true;
+    memory_trim();
+    return measure_free_bytes() >= needed;
 }
 
 /* ---- recycled blocks ---- */

@@ -46,11 +46,19 @@ void memory_trim(void);
 /* Has malloc reuse freed blocks of up to 16 MiB, instead of returning their pages to the system. */
 void memory_keep_freed(void);
 
-/* Records how much memory this process may use; 0: not known. Call it before threads start. */
-void memory_set_limit(uint64_t bytes);
+/* Records how much memory this process may use; 0: not known. `free_bytes` returns how much of it
+ * is free at the moment. Call it before threads start. */
+void memory_set_limit(uint64_t bytes, uint64_t (*free_bytes)(void));
 /* Returns the size for a cache or a local limit: that memory divided by `divisor`, but at most
  * `max`. It differs between nodes, so no outcome of a command may depend on it. */
 uint64_t memory_fraction(unsigned divisor, uint64_t max);
+
+/* Returns true if the system can give `bytes` more to work that has `held_bytes`, and still has a
+ * reserve for the allocations that must succeed. Work that may fail, such as a query, asks whenever
+ * it has grown by MEMORY_CHECK_BYTES. A call takes tens of microseconds, and far longer when memory
+ * is short. */
+#define MEMORY_CHECK_BYTES ((size_t)2 << 20)
+bool memory_is_available(size_t bytes, size_t held_bytes);
 
 /* Reports that `size` bytes could not be allocated, and aborts. For libraries that allocate by
  * themselves. */

@@ -20,6 +20,13 @@ function M.wrap(mib)
   end
 end
 
+-- Makes a node's control group report that this many MiB are in use.
+function M.use(c, name, mib)
+  local groups = ("/proc/%d/root/sys/fs/cgroup/"):format(c.nodes[name].process.pid)
+  cluster.write_file(groups .. "memory.stat", ("anon %d\n"):format(mib << 20))
+  cluster.write_file(groups .. "memory/memory.stat", ("total_rss %d\n"):format(mib << 20))
+end
+
 -- Returns the most resident memory that a node has had, plus that of each of its workers.
 function M.peak_mib(c, name)
   local pid, kib = c.nodes[name].process.pid, 0

@@ -23,8 +23,8 @@
  *                                 under way, and no
  *     COMPACT
  *   t:stop()  both threads, in order; t:restart()  stops, opens again; t:close()
- *   threads.memory_allowed(root)  how much this process may use (node/process/memory_limit.h), with
- *                                 /proc and /sys below root
+ *   threads.memory_allowed(root)  how much this process may use (node/process/memory_limit.h), and
+ *                                 how much is free, with /proc and /sys below root
  *
  * What fails returns nil, the error's code and its text.
  */
@@ -447,7 +447,8 @@ static const luaL_Reg methods[] = {
 static int memory_allowed(lua_State *L)
 {
     lua_pushinteger(L, (lua_Integer)memory_limit_bytes(luaL_checkstring(L, 1)));
-    return 1;
+    lua_pushinteger(L, (lua_Integer)memory_free_bytes(lua_tostring(L, 1)));
+    return 2;
 }
 
 int luaopen_native_threads(lua_State *L);

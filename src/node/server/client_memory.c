@@ -1,4 +1,5 @@
 /* The limits on the memory of clients. client_memory.h has their rules. */
+#include "base/memory.h"
 #include "replicated/codecs/json.h"
 #include "node/server/connections.h"
 
@@ -112,6 +113,17 @@ static enum error_code check_connection(const struct connection *connection, str
                   error);
 }
 
+/* A result is copied once, and written as JSON. */
+enum error_code client_memory_check_free(struct slice result, struct error *error)
+{
+    if (result.size < MEMORY_CHECK_BYTES / 4 ||
+        memory_is_available(result.size + json_encoding_bytes(result), 0))
+        return ERROR_OK;
+    return error_set(error, ERROR_OVERLOADED,
+                     "sending the result needs more memory than this node has free: read less at a "
+                     "time, or give the node more memory");
+}
+
 const struct reply *client_memory_check_result(struct connection *connection,
                                                const struct reply *reply)
 {
@@ -119,7 +131,8 @@ const struct reply *client_memory_check_result(struct connection *connection,
     if (reply->body.size < LARGE_RESULT_BYTES ||
         (check_connection(connection, &error) == ERROR_OK &&
          client_memory_check_user(connection, &error) == ERROR_OK &&
-         check_share(connection, 0, &error) == ERROR_OK))
+         check_share(connection, 0, &error) == ERROR_OK &&
+         client_memory_check_free(reply->body, &error) == ERROR_OK))
         return reply;
     return server_error(connection->server, error.code, error.text);
 }

@@ -80,8 +80,10 @@ enum error_code client_memory_check_user(struct connection *connection, struct e
  * caller must then send the error. It must close a connection with a partial request. */
 enum error_code client_memory_check_request(struct connection *connection, size_t arrived,
                                             struct error *error);
+/* Checks that the system has the memory to send this result of a query. Fails with OVERLOADED. */
+enum error_code client_memory_check_free(struct slice result, struct error *error);
 /* Returns the reply to a query, or an OVERLOADED from server_error if the reply is large and one of
- * the three limits is exceeded. It may be called from within the host. */
+ * the three limits or the free memory is exceeded. It may be called from within the host. */
 const struct reply *client_memory_check_result(struct connection *connection,
                                                const struct reply *reply);
 /* Checks that a JSON body can be decoded quickly, and within half of the memory for clients. Fails

@@ -219,3 +219,12 @@ enum error_code json_from_plain_value(struct slice value, struct buffer *out, st
     }
     return json_from_value(value, out, error);
 }
+
+/* The escape of a control character takes six bytes. A buffer may be twice as large as its text. */
+size_t json_encoding_bytes(struct slice value)
+{
+    size_t size = value.size;
+    for (size_t i = 0; i < value.size; i++)
+        size += value.data[i] < ' ' ? 5 : value.data[i] == '"' || value.data[i] == '\\';
+    return 2 * size;
+}

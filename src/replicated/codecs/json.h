@@ -58,6 +58,8 @@ struct json_cost json_decoding_cost(struct slice json);
     "the response has more than 262144 floats, which is too many for JSON: fetch the data in " \
     "pages, or over msgpack-RPC. If the request has run a command, this error does not undo it"
 bool json_has_too_many_floats(struct slice value);
+/* Returns an estimate of the memory that json_from_value needs for its text. */
+size_t json_encoding_bytes(struct slice value);
 /* Appends compact JSON. Map keys that are integers become strings. Fails with BAD_REQUEST if the
  * bytes are not one msgpack value, and `out` is then unchanged. */
 enum error_code json_from_value(struct slice value, struct buffer *out, struct error *error);

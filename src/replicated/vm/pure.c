@@ -3,6 +3,7 @@
 
 #include "replicated/codecs/base64.h"
 #include "replicated/codecs/digests.h"
+#include "base/memory.h"
 #include "replicated/codecs/json.h"
 #include "replicated/vm/dates.h"
 #include "replicated/vm/sandbox/sandbox.h"
@@ -29,6 +30,7 @@ static struct buffer *begin(lua_State *L, uint64_t steps, uint64_t bytes)
     if (host_of(L)->is_replicated) budget_charge(L, CALL_STEPS + steps);
     const uint64_t memory_max = host_of(L)->is_replicated ? budget_of(L)->memory_max : 0;
     if (memory_max > 0 && bytes > memory_max) budget_end(L, BUDGET_MEMORY);
+    if (memory_max > 0) budget_expect_memory(L, bytes);
     buffer_clear(host_of(L)->scratch(L));
     return host_of(L)->scratch(L);
 }
@@ -69,6 +71,8 @@ static int encode_json(lua_State *L)
     const bool is_plain = lua_toboolean(L, lua_upvalueindex(2));
     const struct slice value = value_text(L, -1);
     out = begin(L, steps, 0);
+    if (host_of(L)->is_replicated && value.size >= MEMORY_CHECK_BYTES / 4)
+        budget_expect_memory(L, json_encoding_bytes(value));
     if (is_plain ? json_from_plain_value(value, out, &error) : json_from_value(value, out, &error))
         return luaL_error(L, "%s", error.text);
     value_push_text(L, buffer_slice(out));
@@ -114,6 +118,7 @@ static int encode_base64(lua_State *L)
     check_surplus(L, "base64.encode", "base64.encode_url");
     struct slice bytes = check_text(L);
     struct buffer *out = begin(L, bytes.size, 0);
+    if (host_of(L)->is_replicated) budget_expect_memory(L, 3 * bytes.size);
     base64_encode(bytes, out);
     if (lua_toboolean(L, lua_upvalueindex(2))) {
         swap_alphabet(out);

@@ -38,6 +38,7 @@ struct encoder {
     struct buffer *out;
     const struct value_rules *rules;
     size_t size_before;
+    size_t expected;   /* The last result of rules->expect. */
     const void **path; /* for value_is_within_itself */
 };
 
@@ -623,6 +624,8 @@ static void encode(struct encoder *encoder, int index, int depth, const struct s
         snprintf(limit, sizeof limit, "%zu", rules->bytes_max - encoder->size_before);
         reject(encoder, where, "the value is too large: value_bytes_max is %s", limit);
     }
+    if (rules->expect && encoder->out->size + text.size > encoder->expected)
+        encoder->expected = rules->expect(L, encoder->out->size + text.size);
 
     if (type == LUA_TSTRING) {
         if (text.size > UINT32_MAX)

@@ -78,6 +78,7 @@ struct value_rules {
     size_t bytes_max; /* The limit of the whole buffer, or 0 for none. */
     /* Decides whether a table with a metatable is plain data. If null, every table is. */
     bool (*accepts)(lua_State *L, int index);
+    size_t (*expect)(lua_State *L, size_t size); /* Null, or budget_expect_result. */
 };
 void value_encode_with(lua_State *L, int index, struct buffer *out,
                        const struct value_rules *rules);

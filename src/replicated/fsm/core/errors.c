@@ -139,7 +139,9 @@ char *fsm_failure_text(struct fsm *fsm, char text[FSM_MESSAGE_MAX])
         break;
     case BUDGET_VIOLATION: snprintf(text, FSM_MESSAGE_MAX, "%s", budget->violation); break;
     case BUDGET_MEMORY:
-        if (is_limited_by_node(fsm))
+        if (budget->lacks_free_memory)
+            snprintf(text, FSM_MESSAGE_MAX, "more memory than this node has free");
+        else if (is_limited_by_node(fsm))
             snprintf(text, FSM_MESSAGE_MAX, "more than a quarter of this node's memory");
         else
             snprintf(text, FSM_MESSAGE_MAX,

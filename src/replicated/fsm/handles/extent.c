@@ -163,6 +163,7 @@ void fsm_encode_plain(lua_State *L, int at, struct buffer *out)
         .foreign = fsm_encode_handle,
         .bytes_max = before + fsm->budget.block_max,
         .accepts = is_plain,
+        .expect = budget_expect_result,
     };
     value_encode_with(L, at, out, &rules);
     budget_charge_bytes(L, out->size - before);

@@ -202,6 +202,8 @@ void fsm_push_table(struct fsm *fsm, struct state_table *table)
         if (handles->count >= SWEEP_MIN && handles->count >= handles->sweep_at &&
             handles->first_free == 0)
             sweep(fsm, table);
+        if (handles->count == handles->capacity)
+            budget_expect_memory(L, 2 * handles->capacity * sizeof *handles->all);
         handle = add_handle(fsm, table);
     }
 

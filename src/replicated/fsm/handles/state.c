@@ -152,8 +152,10 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
     if (has_links) {
         fsm_charge_copy(L, at);
         copy_out(L, table, depth);
-        value_encode_with(
-            L, -1, out, &(struct value_rules){.depth = depth, .bytes_max = fsm->budget.block_max});
+        value_encode_with(L, -1, out,
+                          &(struct value_rules){.depth = depth,
+                                                .bytes_max = fsm->budget.block_max,
+                                                .expect = budget_expect_result});
         lua_pop(L, 1);
         return true;
     }
@@ -161,10 +163,13 @@ bool fsm_encode_handle(lua_State *L, int at, struct buffer *out, int depth)
     if (state_reading) state_read_deep(table);
     if ((unsigned)depth + state_height(table) > fsm_depth_max(L))
         luaL_error(L, "nested too deep, or within itself");
-    if (!state_encode_within(table, out, fsm->budget.block_max))
-        luaL_error(L, "the value is too large: value_bytes_max is %I",
-                   (LUAI_UACINT)fsm->budget.block_max);
-    return true;
+    const size_t before = out->size;
+    for (size_t bytes_max = before;; out->size = before) {
+        bytes_max = budget_expect_result(L, bytes_max + 1);
+        if (state_encode_within(table, out, bytes_max)) return true;
+        if (bytes_max == fsm->budget.block_max)
+            luaL_error(L, "the value is too large: value_bytes_max is %I", (LUAI_UACINT)bytes_max);
+    }
 }
 
 /* ---- metamethods ---- */

@@ -230,6 +230,28 @@ static void spend(struct budget *budget, uint64_t steps)
 
 /* ---- the allocator ---- */
 
+/* Returns true if a query may take this much more memory. */
+static bool query_may_grow(struct budget *budget, size_t growth)
+{
+    const uint64_t used = budget->memory_used + growth;
+    if (used > budget->memory_before + budget->memory_max) {
+        budget->lacks_free_memory = false;
+        return false;
+    }
+    if (used <= budget->memory_checked) return true;
+    const uint64_t held = budget->memory_checked - budget->memory_before;
+    budget->lacks_free_memory = !memory_is_available(growth, held);
+    if (!budget->lacks_free_memory) budget->memory_checked = used + MEMORY_CHECK_BYTES;
+    return !budget->lacks_free_memory;
+}
+
+/* Lua now collects all garbage and tries again, which a query could cause endlessly. */
+static void *deny_query(struct budget *budget)
+{
+    spend(budget, budget->memory_used / COLLECTED_PER_STEP);
+    return NULL;
+}
+
 static __attribute__((noinline)) void *resize(struct budget *budget, void *block, size_t old_size,
                                               size_t size)
 {
@@ -241,15 +263,16 @@ static __attribute__((noinline)) void *resize(struct budget *budget, void *block
         return NULL;
     }
 
-    if (budget->memory_max > 0 && size > before && budget->running &&
-        budget->memory_used + (size - before) > budget->memory_before + budget->memory_max) {
-        /* Lua now collects all garbage and tries again, which a query could cause endlessly. */
-        spend(budget, budget->memory_used / COLLECTED_PER_STEP);
-        return NULL;
-    }
+    const bool grows_query = budget->memory_max > 0 && size > before && budget->running;
+    if (grows_query && !query_may_grow(budget, size - before)) return deny_query(budget);
 
-    if (size > before && budget->fail_in > 0 && --budget->fail_in == 0) budget->exhausted = true;
-    void *resized = size > before && budget->exhausted ? NULL : block_try_resize(block, size);
+    const bool fails = size > before && (budget->exhausted || budget->fail_in == 1);
+    if (size > before && budget->fail_in > 1) budget->fail_in--;
+    void *resized = fails ? NULL : block_try_resize(block, size);
+    if (!resized && grows_query) {
+        budget->lacks_free_memory = true;
+        return deny_query(budget);
+    }
     if (!resized) {
         budget->exhausted = true;
         if (size > before) return NULL;
@@ -329,10 +352,12 @@ void budget_begin(struct budget *budget)
     budget->steps_left = (int64_t)budget->steps_max;
     budget->charged = budget->memory_held = 0;
     budget->memory_before = budget->memory_used;
+    budget->memory_checked = budget->memory_used + MEMORY_CHECK_BYTES;
+    budget->buffer_checked = MEMORY_CHECK_BYTES;
     budget->pause = PAUSE_POSSIBLE;
     budget->warning_count = 0;
     budget->stop = BUDGET_RUNS;
-    budget->block_rejected = budget->compiling = false;
+    budget->block_rejected = budget->compiling = budget->lacks_free_memory = false;
     lua_sethook(budget->L, budget_tick, lines_hook_mask, STEPS_PER_TICK);
 }
 
@@ -390,6 +415,27 @@ void budget_expect(lua_State *L, uint64_t steps)
     if (!must_interrupt(budget_of(L), steps)) return;
     budget_of(L)->stop = BUDGET_INTERRUPTED;
     budget_end(L, BUDGET_INTERRUPTED);
+}
+
+void budget_expect_memory(lua_State *L, size_t bytes)
+{
+    struct budget *budget = budget_of(L);
+    if (budget->memory_max == 0 || bytes < MEMORY_CHECK_BYTES || memory_is_available(bytes, 0))
+        return;
+    budget->lacks_free_memory = true;
+    budget_end(L, BUDGET_MEMORY);
+}
+
+/* The steps are large, because a table of the state is encoded again after each one. */
+size_t budget_expect_result(lua_State *L, size_t size)
+{
+    struct budget *budget = budget_of(L);
+    if (budget->memory_max == 0) return budget->block_max;
+    if (size > budget->buffer_checked) {
+        const size_t next = budget->buffer_checked = 2 * size + 6 * MEMORY_CHECK_BYTES;
+        budget_expect_memory(L, next < budget->block_max ? next : budget->block_max);
+    }
+    return budget->buffer_checked < budget->block_max ? budget->buffer_checked : budget->block_max;
 }
 
 uint64_t budget_steps_available(const struct budget *budget)

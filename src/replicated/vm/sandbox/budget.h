@@ -12,7 +12,7 @@
  * command. Instead, everything that can allocate much is charged, and the step limit bounds memory:
  * a command allocates at most 80 bytes for each step (spec/system/replicated/vm/memory_spec.lua).
  * Code that allocates for a script must keep that true. A query is not replicated, so the allocator
- * simply limits it to `memory_max`.
+ * simply limits it to `memory_max`, and to the memory that the system has free.
  *
  * Every node must stop a command at the same instruction. All code that charges follows these
  * rules, which spec/unit/replicated/vm/sandbox/determinism_spec.lua tests on VMs with different
@@ -26,8 +26,8 @@
  *
  * Two things end a call without an outcome. The node may interrupt a call, because it runs too long
  * for the event loop or is no longer wanted; the VM's owner then rolls it back. And if the system
- * has no memory for a block, the VM never gets memory again (`exhausted`), and its owner must stop
- * the node.
+ * has no memory for a block outside a query, the VM never gets memory again (`exhausted`), and its
+ * owner must stop the node.
  */
 #ifndef MOONCLAVE_REPLICATED_VM_SANDBOX_BUDGET_H
 #define MOONCLAVE_REPLICATED_VM_SANDBOX_BUDGET_H
@@ -49,9 +49,9 @@
 #define RESULTS_MAX     100000 /* A C function may return this many values. */
 #define WARNINGS_MAX    16     /* One call reports at most this many warnings. */
 
-/* Why a call was ended. BUDGET_MEMORY: a query exceeds memory_max. BUDGET_STATE: a command adds
- * more to the state than state_bytes_max allows. BUDGET_NOT_READY: an SQL index is not ready, or an
- * import has locked a table. BUDGET_VIOLATION: see violations.h. */
+/* Why a call was ended. BUDGET_MEMORY: a query exceeds memory_max or the free memory. BUDGET_STATE:
+ * a command adds more to the state than state_bytes_max allows. BUDGET_NOT_READY: an SQL index is
+ * not ready, or an import has locked a table. BUDGET_VIOLATION: see violations.h. */
 enum budget_stop {
     BUDGET_RUNS,
     BUDGET_VIOLATION,
@@ -105,6 +105,10 @@ struct budget {
     uint64_t memory_used;   /* The bytes of all blocks of the VM, which differ between nodes. */
     uint64_t memory_before; /* The value of memory_used when the call began. */
     uint64_t memory_held;   /* Its value after the query's last collection near memory_max, or 0. */
+    /* A query may grow to this memory_used, and fill a buffer of this size, before it asks the
+     * system for free memory again. */
+    uint64_t memory_checked, buffer_checked;
+    bool lacks_free_memory; /* That is why the query was last denied memory. */
     bool had_large_block;   /* Lua's stack may have become large since the last full collection. */
     uint64_t collect_at;    /* From this memory_used on, a command begins with a full collection. */
     enum { PAUSE_POSSIBLE, PAUSE_ON, PAUSE_OVER } pause; /* of Lua's collector (budget.c) */
@@ -112,7 +116,7 @@ struct budget {
     char violation[256];   /* the message, while `stop` is BUDGET_VIOLATION */
     bool block_rejected;   /* The allocator has rejected a string above block_max. */
     bool exhausted;        /* The system has run out of memory. This is never reset. */
-    uint64_t fail_in;      /* For tests: this allocation fails, counted from now; 0: none does. */
+    uint64_t fail_in;      /* For tests: allocations fail from this one on; 0: none does. */
     uint64_t fail_call_in; /* For the simulator: the same, counted in calls of budget_begin. */
     /* The hashes of the warnings that the running call has reported (warnings.h). */
     uint64_t warnings[WARNINGS_MAX];
@@ -179,6 +183,11 @@ void budget_charge_text(lua_State *L, const luaL_Buffer *text, size_t size);
 /* Announces work in C that is charged later or never. Raises if that many steps would interrupt the
  * call, so that long work never begins on the event loop. */
 void budget_expect(lua_State *L, uint64_t steps);
+/* Announces `bytes` of memory outside of Lua. Raises in a query if that much is not free. */
+void budget_expect_memory(lua_State *L, size_t bytes);
+/* The same for a result that will grow to `size`. Returns the size to which it may grow before the
+ * next call, which is at most block_max. */
+size_t budget_expect_result(lua_State *L, size_t size);
 /* Returns the steps that a walk in C may take before it must call budget_expect. */
 uint64_t budget_steps_available(const struct budget *budget);
 /* Takes steps without raising an error. Returns false, and takes nothing, if too few are left. */

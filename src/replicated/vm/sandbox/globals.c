@@ -141,8 +141,20 @@ static void replace_string_metatable(lua_State *L, int string_library)
     lua_pop(L, 2);
 }
 
+/* Lua 5.4 registers the metatable of large buffers at their first use, and then fills it. If a
+ * query ran out of memory in between, every later command with such a buffer would fail on this
+ * node. */
+static void prepare_large_buffers(lua_State *L)
+{
+    luaL_Buffer buffer;
+    luaL_buffinitsize(L, &buffer, 2 * LUAL_BUFFERSIZE);
+    luaL_pushresult(&buffer);
+    lua_pop(L, 1);
+}
+
 void sandbox_push_globals(lua_State *L)
 {
+    prepare_large_buffers(L);
     library_open_pure(L, false);
     write_guards_open(L);
     lua_newtable(L);

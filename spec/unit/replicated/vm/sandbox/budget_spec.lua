@@ -278,17 +278,43 @@ describe("running out of system memory", function()
     assert.is_true(failures > 40, failures)
   end)
 
-  it("in a query is an internal error", function()
+  it("in a query fails only that query", function()
+    local source = [[
+      local fsm = { commands = {}, queries = {} }
+      function fsm.commands.add(state) state[#state + 1] = { n = #state } return #state end
+      function fsm.queries.report(state)
+        local t = {}
+        for i = 1, 20 do t[i] = { name = ("entry %d of a list"):format(i), item = state[1] } end
+        local fine = pcall(function() t[21] = { t[1].name:rep(100) } end)
+        return { fine, t }
+      end
+      return fsm]]
+    local function new_machine()
+      local machine = support.machine(source)
+      machine:apply({ index = 2 }, "add")
+      return machine
+    end
+    local healthy = new_machine()
+    local expected = { healthy:query "report" }
+    healthy:apply({ index = 3 }, "add")
     local nth = 0
     repeat
       nth = nth + 1
-      local machine = support.machine(app)
-      machine:apply({ index = 2 }, "run")
+      local machine = new_machine()
       machine:fail_allocation(nth)
-      local code = machine:query "nothing"
-      assert.is_true(code == "internal" or code == "no_such_command", code)
-    until code ~= "internal"
-    assert.is_true(nth > 1)
+      local code, reply = machine:query "report"
+      if code == "ok" then
+        assert.same(expected[2], reply)
+      else
+        assert.equal("command_failed", code, "allocation " .. nth)
+        assert.matches("^more memory than this node has free%. Hold fewer", reply.message)
+      end
+      machine:fail_allocation(0)
+      assert.same(expected, { machine:query "report" })
+      assert.equal("ok", (machine:apply({ index = 3 }, "add")))
+      assert.equal(healthy:hash(), machine:hash())
+    until code == "ok"
+    assert.is_true(nth > 40, nth)
   end)
 
   it("while loading an app is an internal error, not a script error", function()

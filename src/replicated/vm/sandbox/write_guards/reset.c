@@ -137,6 +137,7 @@ void reset_rawset(lua_State *L, int at)
     lua_rawset(L, at);
     budget->memory_max = memory_max;
     budget->memory_before += budget->memory_used - memory_used;
+    budget->memory_checked += budget->memory_used - memory_used;
     if (budget->memory_held > 0) budget->memory_held += budget->memory_used - memory_used;
 }
 
