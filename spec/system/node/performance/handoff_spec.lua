@@ -161,10 +161,15 @@ describe("long queries at the leader", function()
       lead(c, "n2")
       handed_audit(c)
 
-      -- Each audit begins before the kill, and n3 must get its answer from somewhere.
+      -- Each audit begins before the kill. It is rejected only if the killed node had it.
       for _, name in ipairs { "n1", "n2" } do
         cluster.all {
-          function() audit(c, "n3", 500000) end,
+          function()
+            local is_answered, problem = pcall(audit, c, "n3", 500000)
+            if is_answered then return end
+            assert.matches("a member was lost while it had this query", tostring(problem))
+            audit(c, "n3", 500000)
+          end,
           function() c:kill(name) end,
         }
         c:start(name)

@@ -119,7 +119,7 @@ void forward_or_suspend(struct host *host, struct waiter *waiter)
         answer_suspend(host, waiter, waiter->deadline_us);
     } else if (leader->lost_until_us > host->now_us) {
         answer_suspend(host, waiter, leader->lost_until_us);
-    } else {
+    } else if (lost_query_admit(host, waiter, leader->id.text)) {
         send_forward(host, waiter);
     }
 }

@@ -127,6 +127,8 @@ enum sim_outcome judge_reply(struct sim_node *node, struct sim_op *op, uint64_t 
                              const struct reply *reply, raft_index *shown)
 {
     struct sim *sim = node->sim;
+    if (op->kind == REQUEST_QUERY && host_is_lost_query(reply))
+        return judge_failure(node, op, reply);
     if (!judge_is_from_machine(sim, op, reply)) {
         if (!judge_is_passing(reply->code) && !judge_is_busy(sim, reply))
             violation_report(sim, node, "reply_sound", "a sound request is answered %s",

@@ -127,7 +127,7 @@ describe("the leader's long query", function()
     w:advance(500)
     ask(w.n1)
     assert.equal("n3", running(w))
-    w:kill "n3"
+    w.n3.host:stop()
     advance(w, 200)
     assert.same({ "n1", 0 }, { running(w), w.n2:counters().long_calls })
   end)
@@ -379,7 +379,6 @@ end)
 
 describe("a handed query", function()
   for fault, strike in pairs {
-    ["is killed"] = function(w) w:kill "n2" end,
     ["falls silent"] = function(w) w:isolate "n2" end,
     ["is stopped"] = function(w) w.n2.host:stop() end,
   } do
@@ -397,7 +396,7 @@ describe("a handed query", function()
     local w <close> = cluster { nodes = 2, replicas = 1 }
     local query = ask(w.n1)
     assert.equal("n2", running(w))
-    w:kill "n2"
+    w.n2.host:stop()
     advance(w, 200)
     finish(w, w.n1)
     assert.equal("ok answer 0 long", w.n1:answer(query))
@@ -552,6 +551,97 @@ describe("a handed query", function()
     assert.equal("ok done 1 c", w.n2:request "c")
     finish(w, w[running(w)])
     assert.matches("^ok answer %d long", w.n1:answer(query))
+  end)
+end)
+
+describe("a long query whose member dies", function()
+  -- Kills each node that runs the query for more than a moment, and returns their ids.
+  local function kill_its_members(w)
+    local killed = {}
+    for _ = 1, 12 do
+      for id in running(w):gmatch "%S+" do
+        killed[#killed + 1] = id
+        w:kill(id)
+      end
+      advance(w, 300)
+    end
+    return table.concat(killed, " ")
+  end
+
+  local function assert_rejected(node, query)
+    local code, body = node:reply_to(query)
+    assert.equal("too_large", code)
+    assert.matches("a member was lost while it had this query", body.message)
+  end
+
+  for _, case in ipairs {
+    { voters = 3, replicas = 0, killed = "n2" },
+    { voters = 4, replicas = 0, killed = "n2" },
+    { voters = 5, replicas = 0, killed = "n2 n3" },
+    { voters = 1, replicas = 1, killed = "n2" },
+    { voters = 1, replicas = 3, killed = "n2 n3" },
+    { voters = 3, replicas = 1, killed = "n4 n2" },
+  } do
+    local title = "ends only %s of %d voters and %d replicas, and is rejected"
+    it(title:format(case.killed, case.voters, case.replicas), function()
+      local w <close> =
+        cluster { nodes = case.voters + case.replicas, replicas = case.replicas }
+      local query = ask(w.n1)
+      assert.equal(case.killed, kill_its_members(w))
+      assert_rejected(w.n1, query)
+      assert.equal("ok done 1 c", w.n1:request "c")
+    end)
+  end
+
+  it("is answered by another member if a majority would survive that one too", function()
+    local w <close> = cluster { nodes = 5 }
+    local query = ask(w.n1)
+    w:kill "n2"
+    advance(w, 200)
+    finish(w, w.n3)
+    assert.equal("ok answer 0 long", w.n1:answer(query))
+  end)
+
+  it("is not tried again in a cluster of five that had already lost a voter", function()
+    local w <close> = cluster { nodes = 5 }
+    w:isolate "n5"
+    advance(w, 3000)
+    local query = ask(w.n1)
+    assert.equal("n2", kill_its_members(w))
+    assert_rejected(w.n1, query)
+  end)
+
+  it("is answered if only the connection has broken", function()
+    local w <close>, query = handed_over()
+    w:lose("n1", "n2")
+    advance(w, 300)
+    assert.same({ "n2" }, { running(w), w.n1:answer(query) })
+    finish(w, w.n2) -- Its reply is lost.
+    w:connect_all()
+    advance(w, 300)
+    finish(w, w.n2)
+    assert.equal("ok answer 0 long", w.n1:answer(query))
+  end)
+
+  it(
+    "is rejected by a follower that has forwarded it, while short queries fail over",
+    function()
+      local w <close> = cluster { settings = { follower_reads = 0 } }
+      local long = ask(w.n2)
+      local short = ask(w.n2, "q")
+      assert.equal("n1", kill_its_members(w))
+      assert_rejected(w.n2, long)
+      assert.equal("ok answer 0 q", w.n2:answer(short))
+    end
+  )
+
+  it("goes to the next leader if it was forwarded in a cluster of five", function()
+    local w <close> = cluster { nodes = 5, settings = { follower_reads = 0 } }
+    local query = ask(w.n2)
+    w:kill "n1"
+    advance(w, 3000)
+    finish(w, w[running(w)])
+    assert.equal("ok answer 0 long", w.n2:answer(query))
   end)
 end)
 
