@@ -247,6 +247,15 @@ describe("the file of the SQL tables", function()
     assert_damage("in its WAL .* another program has written it", sql_file.select(folder, ALL))
   end)
 
+  it("rejects a SELECT whose own text would fill the memory", function()
+    local _ <close> = opened()
+    local select = channel.pack { sql = "SELECT " .. ("("):rep(4000000) }
+    assert.matches(
+      "too_large.*split it",
+      (table.concat({ sql_file.select(folder, select) }, " ", 2, 3))
+    )
+  end)
+
   it("rejects a write to a damaged page", function()
     cluster.write_file(path, (sound:gsub("a150", "a151")))
     local writer <close> = opened()

@@ -56,11 +56,14 @@ describe("a SELECT", function()
     assert.same({ { ["or"] = "it's a OR b" } }, rows_of(sql, { "x", 1 }))
   end)
 
-  it("searches an index for each alternative of an OR with a collation", function()
-    local plan = machine:check_select [[SELECT id FROM users
+  it(
+    "searches an index for each alternative of an OR with a collation, if SQLite can",
+    function()
+      local plan = machine:check_select [[SELECT id FROM users
       WHERE email = :text COLLATE ignore_case OR name = :text COLLATE ignore_case]]
-    assert.equal("MULTI-INDEX OR", plan[1].detail)
-  end)
+      assert.equal(fsm.SQLITE < "3.54" and "MULTI-INDEX OR" or "SCAN users", plan[1].detail)
+    end
+  )
 
   it("matches a text search on the right of a RIGHT JOIN", function()
     local sql = "SELECT u.id FROM users u RIGHT JOIN users_search('ann') s ON s.id = u.id"

@@ -188,7 +188,7 @@ static const struct amendment {
      * (0243ca8245, d7d77eb56d, 62a3734e78). */
     {3'054'000, amend_row_in, "(,) not? in", ""},
     /* An index is searched without the subquery's collation (90687aa700). */
-    {3'055'000, amend_collated_in, "!collate _ in ( select ... collate ... from", ""},
+    {3'055'000, amend_collated_in, "!collate _ in ( select ... collate ... from", "collate"},
     /* Only the first row of `IN ((SELECT ...))` counts. */
     {3'041'000, amend_doubled_parentheses, "in ( (select) )", ""},
     /* A row appears although OFFSET has skipped all rows (ab63da3f1c, 066586509a, f2cdb6df7c). */
@@ -288,10 +288,8 @@ enum error_code sql_amend(sqlite3 *db, struct sql_tokens *tokens, struct error *
 
     for (size_t i = 0; i < sizeof amendments / sizeof *amendments; i++) {
         const struct amendment *one = &amendments[i];
-        struct sql_token *token =
-            release < one->fixed_in ? sql_token_find(tokens->all, one->form) : nullptr;
-        if (token == nullptr || !sql_token_find(tokens->all, one->other_form)) continue;
-        for (; token != nullptr; token = sql_token_find(token + 1, one->form))
+        if (release >= one->fixed_in || !sql_token_find(tokens->all, one->other_form)) continue;
+        for (auto token = tokens->all; (token = sql_token_find(token, one->form)); token++)
             one->amend(db, token);
     }
     return ERROR_OK;

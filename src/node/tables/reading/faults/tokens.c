@@ -32,16 +32,19 @@ static void link_tokens(struct sql_tokens *tokens)
     }
 }
 
-void sql_tokens_init(struct sql_tokens *tokens, struct slice sql)
+bool sql_tokens_init(struct sql_tokens *tokens, struct slice sql, size_t bytes_max)
 {
-    *tokens = (struct sql_tokens){.sql = sql};
-    for (size_t at = 0, capacity = 0;; tokens->count++) {
-        const struct slice text = sql_next_token(sql, &at);
-        tokens->all = memory_grow(tokens->all, tokens->count, &capacity, sizeof *tokens->all);
-        tokens->all[tokens->count] = (struct sql_token){.text = text};
-        if (text.size == 0) break;
-    }
+    size_t count = 0, at = 0;
+    while (sql_next_token(sql, &at).size > 0)
+        count++;
+    if (count > bytes_max / sizeof *tokens->all) return false;
+
+    *tokens = (struct sql_tokens){sql, memory_zero(count + 1, sizeof *tokens->all), count};
+    at = 0;
+    for (size_t i = 0; i <= count; i++)
+        tokens->all[i].text = sql_next_token(sql, &at);
     link_tokens(tokens);
+    return true;
 }
 
 void sql_tokens_deinit(struct sql_tokens *tokens)
@@ -92,11 +95,22 @@ bool sql_token_begins(const struct sql_token *token, const char *form)
     return begins(token, slice_text(form));
 }
 
+static uint32_t initial_of(struct slice text)
+{
+    return UINT32_C(1) << text.data[0] % 32; /* the same for both cases of a letter */
+}
+
+/* Most tokens are ruled out by their first character, which makes a search several times faster. */
 struct sql_token *sql_token_find(struct sql_token *token, const char *form)
 {
     const struct slice parts = slice_text(form);
+    struct slice first = slice_of(form, strcspn(form, " "));
+    uint32_t initials = first.size == 0 || *form == '!' || *form == '_' ? UINT32_MAX : 0;
+    while (first.size > 0)
+        initials |= initial_of(slice_split(&first, '|'));
+
     for (; token->next != nullptr; token++) {
-        if (begins(token, parts)) return token;
+        if ((initials & initial_of(token->text)) != 0 && begins(token, parts)) return token;
     }
     return nullptr;
 }

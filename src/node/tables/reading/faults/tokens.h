@@ -23,8 +23,9 @@ struct sql_tokens {
     size_t count;
 };
 
-/* Borrows the statement until sql_tokens_deinit. */
-void sql_tokens_init(struct sql_tokens *tokens, struct slice sql);
+/* Borrows the statement until sql_tokens_deinit. Returns false, and needs no such call, if the list
+ * would take more than bytes_max. */
+[[nodiscard]] bool sql_tokens_init(struct sql_tokens *tokens, struct slice sql, size_t bytes_max);
 void sql_tokens_deinit(struct sql_tokens *tokens);
 
 /* Returns true if a form begins at this token. A form is a list of these parts, with spaces:
@@ -34,7 +35,7 @@ void sql_tokens_deinit(struct sql_tokens *tokens);
  *   outer?      this token, if it is there            (select)   a group that has a SELECT
  *   ...         skips to the next part, in the group  (,)        a group that has a comma
  *
- * The part `(` enters a group. */
+ * The part `(` enters a group. The first part is neither optional nor `...`. */
 bool sql_token_begins(const struct sql_token *token, const char *form);
 /* Returns the first token from this one on, at any depth, at which the form begins, or null. */
 struct sql_token *sql_token_find(struct sql_token *token, const char *form);
