@@ -172,7 +172,7 @@ end
 function M:go(url) self:call("Page.navigate", '"url":' .. quoted(url)) end
 
 -- Opens `url` in a new tab, which gets a copy of this tab's sessionStorage if it has the same
--- origin. Further calls go to the new tab. The field `session` selects the tab, and can be set back.
+-- origin. Further calls go to the new tab, until the field `session` is set back.
 function M:open_tab(url)
   local before = self:call("Target.getTargets", "")
   local opens = quoted(("void window.open(%s)"):format(quoted(url)))

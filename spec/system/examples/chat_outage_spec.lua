@@ -219,7 +219,8 @@ describe("the chat example with an OpenID provider #extra", function()
     is_in "letters"
 
     -- Chromium 156 does not always cache a page on a busy machine, so these events are sent too.
-    page:eval "window.isOld = dispatchEvent(new PageTransitionEvent('pagehide', { persisted: true }))"
+    page:eval "window.isOld = true"
+    page:eval "dispatchEvent(new PageTransitionEvent('pagehide', { persisted: true }))"
     assert.equal("Chat", page:eval "document.body.innerText.trim()")
     page:eval "dispatchEvent(new PageTransitionEvent('pageshow', { persisted: true }))"
     becomes("window.isOld", "undefined")

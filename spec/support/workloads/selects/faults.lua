@@ -153,7 +153,8 @@ return {
   },
   {
     "json_group_object with a FILTER omits a NULL key",
-    "SELECT hex(json_group_object(nullif(team, 2), 0) FILTER (WHERE team = 1 OR team = 2)) FROM teams",
+    "SELECT hex(json_group_object(nullif(team, 2), 0) FILTER (WHERE team = 1 OR team = 2)) "
+      .. "FROM teams",
     [[SELECT hex('{"1":0}')]],
   },
 }

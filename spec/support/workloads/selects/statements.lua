@@ -387,7 +387,8 @@ end
 
 -- Returns { sql, arguments, plain, is_ordered }, drawn from math.random. `plain` is the statement
 -- for the oracle. It has no parameters, and avoids two forms that old releases of SQLite get wrong
--- even without indexes: json_each in a join, and a scalar subquery, which << and >> mark, with OFFSET.
+-- even without indexes: json_each in a join, and a scalar subquery, which << and >> mark, with
+-- OFFSET.
 function M.generate(from_tables)
   tables, aliases, common_tables = from_tables, 0, {}
   local result = query(2, { is_outermost = true })

@@ -62,7 +62,8 @@ local TABLES = {
 }
 
 -- Returns the list of tables { name, options, count, columns, rows }. A column is
--- { name, type, is_optional, values }, with the values that it holds, and a row is a list with gaps.
+-- { name, type, is_optional, values }, with the values that it holds, and a row is a list with
+-- gaps.
 function M.generate(seed)
   math.randomseed(seed)
   local tables = {}

@@ -1,4 +1,4 @@
--- A real node answers SELECTs as an oracle does that has no keys, indexes or statistics, both before
+-- A real node answers SELECTs as an oracle does that has no keys, indexes or statistics, before
 -- and after the node has sampled its tables. MOONCLAVE_DEPTH=10 tries 100,000 random statements.
 local cluster = require "support.cluster"
 local data = require "support.workloads.selects.tables"

@@ -67,7 +67,8 @@ describe("moonclave upgrade", function()
       assert.matches("already at level", must("upgrade", "finalize"))
 
       -- The node loads its APP at each start, although it runs the cluster's app.
-      for _, spoil in ipairs { function(path) cluster.write_file(path, "error()") end, os.remove } do
+      local function break_code(path) cluster.write_file(path, "error()") end
+      for _, spoil in ipairs { break_code, os.remove } do
         spoil(c.app)
         local words = { "upgrade", "check", "--json", "--addr=" .. c:address "n1" }
         local problem =
