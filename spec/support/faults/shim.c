@@ -71,12 +71,12 @@ static int path_has(int file, const char *part)
     return strstr(path, part) != NULL;
 }
 
-/* Returns true for the log's database and its WAL, the journal, and snapshots. Sockets and the
- * node's text log are not affected by faults. */
+/* Returns true for the log's database and its WAL, the journal, snapshots and the saved flags.
+ * Sockets and the node's text log are not affected by faults. */
 static int is_database(int file)
 {
     return path_has(file, "/moonclave.db") || path_has(file, "/journal-") ||
-           path_has(file, "/snapshot-");
+           path_has(file, "/snapshot-") || path_has(file, "/flags");
 }
 
 static int write_fails(int file)

@@ -188,6 +188,17 @@ describe("under disk and clock faults", function()
     cluster.eventually("there is space again", function() return put(leader) == 200 end)
   end)
 
+  cluster.it("a node that starts on a full disk keeps no earlier flags for a repair", function()
+    local c <close> = cluster.started { nodes = 1, wrap = shim.wrap }
+    local path = c.nodes.n1.data .. "/flags"
+    assert.matches("insecure", cluster.read_file(path))
+    c:stop "n1"
+    shim.set(c, "n1", { full = true })
+    c:launch()
+    cluster.eventually("n1 runs", function() return c:status "n1", c:log "n1" end)
+    assert.equal("", cluster.read_file(path))
+  end)
+
   cluster.it("a node treats an exceeded quota as a full disk, and resumes", function()
     local c <close> = cluster.started { nodes = 1, wrap = shim.wrap }
     local function put()
