@@ -1,6 +1,6 @@
--- Keeps the cluster's data out of the report of a deploy or a restore, which often ends up in the
--- log of a pipeline. Nothing tells a secret from other data, so a report shows only what stands in
--- the app's source, and besides that booleans, null, the empty string and the numbers 0 to 9.
+-- Keeps the cluster's data out of the report of a dry run, which often ends up in the log of a
+-- pipeline. Nothing tells a secret from other data, so a report shows only what stands in the app's
+-- source, and besides that booleans, null, the empty string and the numbers 0 to 9.
 --
 -- Everything else is replaced by a *label* such as <text #1>. Equal values get the same label, so a
 -- report still shows which values move or change.
@@ -130,6 +130,12 @@ M.NOTE = "labels such as <text #1> stand for the cluster's data: --show-calls pr
 ---Lets the mask also show the source of this bundle.
 ---@param bundle? string
 function Mask:add(bundle) self.unread[#self.unread + 1] = bundle end
+
+---Explains the labels, if there are any.
+---@param terminal { print: fun(self, text: string) }
+function Mask:print_note(terminal)
+  if self.count > 0 then terminal:print("hidden:   " .. M.NOTE) end
+end
 
 ---@private
 ---@param value string|number

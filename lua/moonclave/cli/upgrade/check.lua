@@ -11,6 +11,7 @@ local check_app = require "moonclave.cli.upgrade.app"
 local check_restart = require "moonclave.cli.upgrade.restart"
 local fail = require "moonclave.base.errors".fail
 local fsm = require "moonclave.fsmcore"
+local masks = require "moonclave.cli.deploy.mask"
 local replay = require "moonclave.cli.upgrade.replay"
 local steps = require "moonclave.cli.upgrade.steps"
 local trial = require "moonclave.cli.upgrade.trial"
@@ -84,9 +85,11 @@ local function check_members(report, leader, health)
 end
 
 -- Adds the findings of the dry run that `upgrade finalize` would make, and of the next deploy's.
-local function check_next_level(report, node, timeout)
+local function check_next_level(report, node, options)
+  local mask = masks.new({}, options.show_calls)
   local result, of_deploy =
-    trial.of_cluster(node, report.level, report.level_max, timeout, true)
+    trial.of_cluster(node, report.level, report.level_max, mask, options.timeout, true)
+  report.hidden = mask.count > 0 or nil
   for list, texts in pairs(result) do
     for _, text in ipairs(texts) do
       add(report[list], "finalize", "%s", text)
@@ -98,7 +101,7 @@ local function check_next_level(report, node, timeout)
 end
 
 ---Returns the report (report.lua). Raises an error if the node cannot provide its history.
-return function(cluster, timeout, start)
+return function(cluster, options, start)
   local node = backups.one_node(cluster)
   local status = node:rpc "status"
   if status.app.index == 0 then
@@ -136,7 +139,7 @@ return function(cluster, timeout, start)
       local api = check_app(report, node, app, succeeded)
       local levels = report.app.levels
       if levels[2] and levels[#levels] == report.level_max then
-        check_next_level(report, node, timeout)
+        check_next_level(report, node, options)
       end
       if api and report.level < steps.LEVEL then steps.check_app(report, node, app, api) end
     else

@@ -5,6 +5,8 @@
 --   replay                         if it has matched: { node, first, last, commands, timers }
 --   app                            if it was tried: { hash, levels = those at which it loads }
 --   problems, warnings, not_covered   lists of { kind, text }
+--   hidden                         true if labels stand for data in those texts
+local masks = require "moonclave.cli.deploy.mask"
 local plural = require "moonclave.base.format".plural
 
 local M = {}
@@ -52,6 +54,7 @@ function M.text(report)
     )
   end
 
+  if report.hidden then line("hidden", "%s", masks.NOTE) end
   for _, list in ipairs(LISTS) do
     for _, finding in ipairs(report[list[1]]) do
       line(list[2], "%s", finding.text)

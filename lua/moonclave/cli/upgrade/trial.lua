@@ -188,10 +188,11 @@ end
 -- Adds to job.of_deploy what would stop a deploy of the same source with this program's modules.
 local function try_deploy(job)
   local bundle = steps.with_own_modules((fsm.files(job.app.bundle)))
+  job.mask:add(bundle)
   local machine = assert(copy_at(job, job.about.level))
   local code, text = machine:upgrade(bundle, job.entry)
   trials.check_outcome(code)
-  if code ~= "ok" then return table.insert(job.of_deploy, text) end
+  if code ~= "ok" then return table.insert(job.of_deploy, job.mask:rejection(text)) end
 
   for _, one in ipairs(reviews.run(machine, "deploy", job.mask)) do
     if one.severity == "critical" then table.insert(job.of_deploy, reviews.text(one)) end
@@ -210,16 +211,13 @@ local function note_skipped(job, tried, noun)
 end
 
 local function compare_commands(job, new)
-  local tried = commands.try(
-    trials.calls_of(job.log, job.entry),
-    {
-      old = job.old,
-      new = new,
-      cache = job.cache,
-      check_outcome = trials.check_outcome,
-      mask = job.mask,
-    }
-  )
+  local tried = commands.try(trials.calls_of(job.log, job.entry), {
+    old = job.old,
+    new = new,
+    cache = job.cache,
+    check_outcome = trials.check_outcome,
+    mask = job.mask,
+  })
   local blocks = collections.set(commands.blocking(tried))
   for _, one in ipairs(tried.findings) do
     if one.kind == "breaks" or one.kind == "rejects" then
@@ -264,11 +262,12 @@ end
 -- ---- the whole dry run ----
 
 -- `job` has the `reader` and `about` of a backup, the new `level`, the `log` of recent commands, a
--- `cache` of rows, and the `result` to fill.
+-- `cache` of rows, a `mask` (../deploy/mask.lua), and the `result` to fill.
 local function compare(job)
   local about = job.about
   job.app, job.reviewed = job.reader:system(), {}
   if job.app.error then return end -- Nothing works at the old level.
+  job.mask:add(job.app.bundle)
 
   job.old = trials.restored(job.reader, about)
   job.cache.schema = rows.schema(job.old)
@@ -291,11 +290,10 @@ local function compare(job)
   compare_runs(job)
 end
 
--- Calls prepare(job), which must set what `compare` needs besides `level` and `result`, and may
--- return a value to close afterwards. Any error becomes a problem.
-local function run(level, prepare)
-  local job =
-    { level = level, result = new_result(), log = {}, of_deploy = {}, mask = masks.OFF }
+-- Calls prepare(job), which must set what `compare` needs besides `level`, `mask` and `result`,
+-- and may return a value to close afterwards. Any error becomes a problem.
+local function run(level, mask, prepare)
+  local job = { level = level, result = new_result(), log = {}, of_deploy = {}, mask = mask }
   local done, err = pcall(function()
     if level < channel.level_min or level > channel.level_max then
       fail(
@@ -319,8 +317,8 @@ end
 ---Tries the app of a cluster that runs `level` at the level `target`, with its open workflows,
 ---pending timers and recent commands. Returns a result. `timeout` is nil, or the seconds for each
 ---read. With `tries_deploy`, it also returns the texts of what would stop the app's next deploy.
-function M.of_cluster(cluster, level, target, timeout, tries_deploy)
-  return run(target, function(job)
+function M.of_cluster(cluster, level, target, mask, timeout, tries_deploy)
+  return run(target, mask, function(job)
     job.tries_deploy = tries_deploy
     if level < channel.level_min then
       fail("version", "this program does not run level %d: use the nodes' release", level)
@@ -337,11 +335,9 @@ function M.of_cluster(cluster, level, target, timeout, tries_deploy)
 end
 
 ---Tries the app of the backup file `path` at a higher `level`, with its open workflows and pending
----timers. Returns a result. With `without_rows`, its SQL tables are empty. `mask` is from
----../deploy/mask.lua.
+---timers. Returns a result. With `without_rows`, its SQL tables are empty.
 function M.of_backup(terminal, path, level, without_rows, mask)
-  return run(level, function(job)
-    job.mask = mask
+  return run(level, mask, function(job)
     job.reader, job.about = backups.read(terminal, path, nil, without_rows)
 
     -- The SQL tables may be large, so they are copied only once a row is needed.

@@ -299,11 +299,12 @@ describe("the check of a node that lags behind the leader", function()
 end)
 
 describe("a dry run at a new level that is not possible", function()
+  local OFF = require "moonclave.cli.deploy.mask".OFF
   local trial = require "moonclave.cli.upgrade.trial"
 
   it("is a problem if this program lacks one of the two levels", function()
     for _, level in ipairs { channel.level_min - 1, channel.level_max } do
-      local problem = trial.of_cluster({}, level, level + 1).problems[1]
+      local problem = trial.of_cluster({}, level, level + 1, OFF).problems[1]
       assert.matches("cannot be checked: this program does not run", problem)
     end
   end)
@@ -311,7 +312,8 @@ describe("a dry run at a new level that is not possible", function()
   it("is a problem if the state cannot be fetched", function()
     for _, err in ipairs { { code = "forbidden", message = "no role" }, "not enough memory" } do
       local node = { address = "", rpc = function() error(err, 0) end }
-      local problem = trial.of_cluster(node, channel.level_min, channel.level_max).problems[1]
+      local problem =
+        trial.of_cluster(node, channel.level_min, channel.level_max, OFF).problems[1]
       assert.matches("cannot be checked: " .. (err.message or err), problem)
     end
   end)

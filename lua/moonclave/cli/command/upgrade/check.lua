@@ -1,3 +1,5 @@
+local masks = require "moonclave.cli.deploy.mask"
+
 return {
   summary = "find out whether this program can take over a running cluster",
   usage = "[flags]",
@@ -34,9 +36,10 @@ run as you, or as the user nobody if you are root. A token of the role operate i
   moonclave upgrade check --addr 127.0.0.1:5002
 ]],
   connects = true,
+  flags = { masks.FLAG },
   run = function(options, cluster)
     local start = require "moonclave.cli.command.start"
-    local report = require "moonclave.cli.upgrade.check"(cluster, options.timeout, start)
+    local report = require "moonclave.cli.upgrade.check"(cluster, options, start)
     return report, require "moonclave.cli.upgrade.report".text(report), report.passed and 0 or 1
   end,
 }
