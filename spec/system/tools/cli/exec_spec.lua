@@ -79,7 +79,7 @@ describe("moonclave exec", function()
         ["there is no name row without --each"] = { "state.n = row" },
         ["there is no name item for orders"] = { "state.n = item", "--each=orders" },
         ["as in command.add{ ... }"] = { "add { n = 1 }" },
-      ["total is a global here"] = { "if state.n > 0 then total = 1 end state.n = total" },
+        ["total is a global here"] = { "if state.n > 0 then total = 1 end state.n = total" },
         ["count is a function here"] = { "if count then state.n = 1 end" },
       } do
         has(expect.exit(1, exec(words[1], "--yes", words[2])), problem)
