@@ -157,4 +157,34 @@ return {
       .. "FROM teams",
     [[SELECT hex('{"1":0}')]],
   },
+  {
+    "group_concat of one empty string in a window is not NULL",
+    "SELECT team, group_concat(iif(team > 3, 'x', '')) OVER w FROM teams WINDOW w AS (ORDER BY team)",
+  },
+  {
+    "IN in parentheses compares with a collation inside an expression",
+    [[SELECT customer FROM customers
+      WHERE (name IN (SELECT coalesce(name COLLATE ignore_case, 'x') FROM teams))]],
+  },
+  {
+    "IN with doubled parentheses keeps the collation of its subquery",
+    "SELECT customer FROM customers WHERE name IN ((SELECT name COLLATE ignore_case FROM teams))",
+    "SELECT customer FROM customers WHERE name IN (SELECT name COLLATE ignore_case FROM teams)",
+  },
+  {
+    "a row is IN a sorted subquery on an index with another order",
+    [[SELECT team FROM teams
+      WHERE (team * 10, 'done') IN (SELECT doc, status FROM grants ORDER BY abs(doc))]],
+  },
+  {
+    "USING matches no NULL after an IS NOT DISTINCT FROM",
+    [[SELECT count(*) FROM orders o LEFT JOIN teams t ON t.team IS NOT DISTINCT FROM o.id
+      LEFT JOIN customers c USING (team)]],
+  },
+  {
+    "an arrow finds a computed key of digits, and still a computed position",
+    [=[SELECT '{"7":5}' ->> t.name, '{"7":5}' ->> (t.name || ''), '[4,5]' ->> length(name)
+      FROM (SELECT '7' AS name) t]=],
+    "SELECT 5, 5, 5",
+  },
 }

@@ -143,7 +143,7 @@ local function subquery_condition(source, depth)
   local negation = chance(25) and "NOT " or ""
   local left, types = { pick(source.terms), chance(35) and pick(source.terms) or nil }, {}
   if chance(35) then
-    return ("%sEXISTS (%s)"):format(negation, query(depth - 1, { outer = source }).sql)
+    return ("%sEXISTS (<<%s>>)"):format(negation, query(depth - 1, { outer = source }).sql)
   end
   for i, term in ipairs(left) do
     types[i] = term.type
@@ -365,20 +365,23 @@ function query(depth, wants)
       simple_query(0, { types = types, count_max = math.min(wants.count_max or 240, 240) })
     local operator = pick { "UNION ALL", "UNION ALL", "UNION", "INTERSECT", "EXCEPT" }
     result.sql = ("%s %s %s"):format(result.sql, operator, other.sql)
+    result.count = result.count + other.count
   end
 
-  result.is_ordered = wants.is_scalar or chance(wants.is_outermost and 60 or 15)
+  -- Comparing thousands of rows would take most of the time.
+  local is_large = wants.is_outermost and result.count > 1000
+  result.is_ordered = wants.is_scalar or is_large or chance(wants.is_outermost and 60 or 15)
   if not result.is_ordered then return result end
   local order = {}
   for i, column in ipairs(result.columns) do
     table.insert(order, chance(70) and i or 1, column.name .. direction())
   end
   result.sql = result.sql .. " ORDER BY " .. table.concat(order, ", ")
-  if wants.is_scalar or chance(50) then
+  if wants.is_scalar or is_large or chance(50) then
     local offset = chance(25) and " OFFSET " .. math.random(5) or ""
     result.sql = result.sql
       .. " LIMIT "
-      .. (wants.is_scalar and 1 or pick { 1, 3, 20 })
+      .. (wants.is_scalar and 1 or pick { 1, 3, 20, 200 })
       .. offset
   end
   if wants.is_scalar then result.sql = "<<" .. result.sql .. ">>" end
@@ -387,8 +390,8 @@ end
 
 -- Returns { sql, arguments, plain, is_ordered }, drawn from math.random. `plain` is the statement
 -- for the oracle. It has no parameters, and avoids two forms that old releases of SQLite get wrong
--- even without indexes: json_each in a join, and a scalar subquery, which << and >> mark, with
--- OFFSET.
+-- even without indexes: json_each in a join, and OFFSET directly in a scalar subquery or in EXISTS.
+-- Those subqueries are marked with << and >>.
 function M.generate(from_tables)
   tables, aliases, common_tables = from_tables, 0, {}
   local result = query(2, { is_outermost = true })
@@ -401,7 +404,7 @@ function M.generate(from_tables)
   local plain = marked
     :gsub("[{}]", "")
     :gsub("json_each%b()", "list")
-    :gsub("<<", "SELECT max(c1) FROM (")
+    :gsub("<<", "SELECT * FROM (")
     :gsub(">>", ")")
   return { sql = sql, arguments = arguments, plain = plain, is_ordered = result.is_ordered }
 end

@@ -87,6 +87,13 @@ describe("a SELECT", function()
         RIGHT JOIN users c ON c.id = a.id]],
       1,
     },
+    ["the rank of a search after a RIGHT JOIN"] = {
+      "3.42",
+      "SELECT count(u.id + rank) AS n FROM users u RIGHT JOIN users_search('ann') USING (id)",
+      "use LEFT JOIN",
+      "SELECT count(u.id) AS n FROM users_search('ann') LEFT JOIN users u USING (id) WHERE rank < 0",
+      1,
+    },
     ["a JSON key of digits"] = {
       "3.47",
       [[SELECT '{"2026":5}' ->> '2026' AS n]],
@@ -115,10 +122,34 @@ describe("a SELECT", function()
     end)
   end
 
-  it("with conditions on columns before a RIGHT JOIN is not rejected", function()
-    local sql = [[SELECT count(*) AS n FROM users a
-      JOIN users b ON a.id BETWEEN 0 AND 2 AND (b.id = ? OR ? IS NULL) AND lower(b.name) = 'ann'
-      RIGHT JOIN users c ON 1 LEFT JOIN users d ON 0]]
-    assert.same({ { n = 1 } }, rows_of(sql, { 1, 1 }))
+  it("is rejected before a RIGHT JOIN only for a condition that names no column", function()
+    local from = "SELECT count(*) AS n FROM users a JOIN users b ON %s RIGHT JOIN users c ON 1"
+    for _, condition in ipairs {
+      "a.id BETWEEN 0 AND 2 AND lower(b.name) = 'ann'",
+      "a.id = b.id AND (b.id = 1 OR (?1 > 0 AND ?1 < 5))",
+      "true",
+      "a.id = b.id LEFT JOIN users d ON 0",
+    } do
+      assert.same({ { n = 1 } }, rows_of(from:format(condition), { 0 }))
+    end
+    for _, condition in ipairs { "CAST(? AS INTEGER)", "? = 'a' COLLATE ignore_case", "(?)" } do
+      local rows, err = c:sql(from:format("a.id = b.id AND " .. condition), { 0 })
+      assert.same(fsm.SQLITE >= "3.42" and { { n = 1 } } or "bad_request", rows or err.code)
+    end
+  end)
+
+  it("finds a JSON key of digits that is an argument", function()
+    local sql = [[SELECT '{"2026":5}' ->> ? AS a, '{"2026":6}' -> ?1 AS b, '[7]' ->> ? AS c]]
+    assert.same({ { a = 5, b = "6", c = 7 } }, rows_of(sql, { "2026", 0 }))
+  end)
+
+  it("keeps the indexes of an OR, and of an IN, that no fault concerns", function()
+    for _, sql in ipairs {
+      [[WITH u AS (SELECT id, (SELECT count(*) FROM users WHERE id = x.id) AS n FROM users x)
+        SELECT n FROM u WHERE id = 1 OR id = 2]],
+      "SELECT * FROM users WHERE id IN (SELECT id FROM users WHERE name = ? COLLATE ignore_case)",
+    } do
+      assert.matches("^SEARCH", machine:check_select(sql:gsub("?", ":a"))[1].detail)
+    end
   end)
 end)

@@ -7,8 +7,7 @@
  * interrupt it. The list is not part of the replicated behaviour.
  *
  * The guide's rules for portable SELECTs come from these differences between 3.40.1 and 3.54.1:
- * - `doc ->> 'a.b'` reads `b` inside `a` in 3.40, but the key "a.b" from 3.45 on. 3.40 also takes
- *   an argument of digits, as in `doc ->> :year`, for a position in a list.
+ * - `doc ->> 'a.b'` reads `b` inside `a` in 3.40, but the key "a.b" from 3.45 on.
  * - 3.40 nests a json_group_array subquery in json_object, and 3.54 quotes it as a string.
  * - 3.40 rejects ORDER BY inside group_concat, and returns NULL for %F, %G and %V in strftime.
  * - 3.54 writes the stored float 0.0009971 in JSON as 0.0009970999999999999, and
@@ -46,8 +45,8 @@ static const char allowed[] =
     "json_remove, json_replace, json_set, json_type, json_valid, jsonb, jsonb_array, "
     "jsonb_array_insert, jsonb_extract, jsonb_group_array, jsonb_group_object, jsonb_insert, "
     "jsonb_object, jsonb_remove, jsonb_replace, jsonb_set, "
-    /* text search (words.h), and feeds (expired.h) */
-    "bm25, prefixes, words, _cursor_expired, _cursor_invalid, _epoch";
+    /* text search (words.h), feeds (expired.h), and amendments (faults/faults.h) */
+    "bm25, prefixes, words, _cursor_expired, _cursor_invalid, _epoch, _json_key";
 
 /* The rejected functions for which there is better advice than the general one. */
 static const struct {

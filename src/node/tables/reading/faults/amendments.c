@@ -1,8 +1,8 @@
 /*
  * The forms that SQLite gets wrong with any choice of optimizations. See faults.h.
  *
- * An amendment only inserts text, and never changes what a statement means. So it does no harm
- * where its form matches more than the fault needs, except that it may cost the use of an index.
+ * An amendment keeps the meaning that SQL gives to a statement. So its form may match more than the
+ * fault needs, but that may cost the use of an index.
  */
 #include "node/tables/reading/faults/faults.h"
 
@@ -10,13 +10,40 @@
 
 #include <ctype.h>
 
-#define RIGHT_JOIN "right|full outer? join"
-
 /* ---- subqueries ---- */
 
 static struct sql_token *last_of(struct sql_token *token)
 {
     return token->next - 1;
+}
+
+/* Returns the group (X) of (((X))). */
+static struct sql_token *innermost(struct sql_token *group)
+{
+    while (sql_token_begins(group, "( () )"))
+        group++;
+    return group;
+}
+
+/* Returns true if the token, or any token in its group, is this name. */
+static bool has_name(const struct sql_token *token, const char *name)
+{
+    char word[ROWS_NAME_MAX] = "";
+    for (const struct sql_token *end = token->next; token < end; token++) {
+        if (sql_next_word(token->text, &(size_t){0}, word) && strcmp(word, name) == 0) return true;
+    }
+    return false;
+}
+
+static bool has_collated_result(const struct sql_token *subquery)
+{
+    bool is_result = false;
+    for (auto token = subquery + 1; token < subquery->next; token = token->next) {
+        if (sql_token_begins(token, "select|from|where|order"))
+            is_result = sql_token_begins(token, "select");
+        if (is_result && has_name(token, "collate")) return true;
+    }
+    return false;
 }
 
 /* Turns the group (X) into (SELECT * FROM (X)). */
@@ -34,33 +61,35 @@ static struct sql_token *compare_without_index(struct sql_token *in)
     return list;
 }
 
-/* If the subquery only lists columns of a table, SQLite would search an index of that one too. */
+/* For `(a, b) IN (SELECT x, y FROM t)`, SQLite would also search an index of `t`, unless the
+ * subquery is nested. It never does with one of these keywords, where nesting could alter types. */
 static void amend_row_in(sqlite3 *, struct sql_token *row)
 {
-    struct sql_token *list = compare_without_index(sql_token_find(row->next, "in"));
-    if (sql_token_begins(list, "( select") &&
-        !sql_token_begins(list, "( ... (|collate|where|group|union|intersect|except"))
+    struct sql_token *list = innermost(compare_without_index(sql_token_find(row->next, "in")));
+    if (sql_token_begins(list, "( select|with") && !has_collated_result(list) &&
+        !sql_token_begins(list, "( ... where|group|union|intersect|except"))
         nest(list);
 }
 
-static void amend_collated_in(sqlite3 *, struct sql_token *token)
+/* A collation on the left, as in `x COLLATE c IN (...)`, takes precedence and is safe. */
+static void amend_collated_in(sqlite3 *, struct sql_token *in)
 {
-    compare_without_index(token->next->next);
+    if (has_collated_result(innermost(in + 1)) && !sql_token_begins(in - 2, "collate"))
+        compare_without_index(in);
 }
 
 static void amend_doubled_parentheses(sqlite3 *, struct sql_token *in)
 {
-    struct sql_token *group = in + 2;
-    while (sql_token_begins(group, "( () )"))
-        group++;
-    if (sql_token_begins(group, "( select|with")) nest(in + 1);
+    struct sql_token *subquery = innermost(in + 1);
+    if (!sql_token_begins(subquery, "( select|with")) return;
+    for (struct sql_token *group = in + 2; group <= subquery; group++)
+        group->is_removed = last_of(group)->is_removed = true;
 }
 
-/* Only EXISTS and a scalar subquery are affected. */
+/* The fault is in scalar subqueries and EXISTS. Nesting would break a recursive table of WITH. */
 static void amend_distinct_offset(sqlite3 *, struct sql_token *group)
 {
-    if (group->previous == nullptr || !sql_token_begins(group->previous, "as|materialized|in"))
-        nest(group);
+    if (!sql_token_begins(group - 1, "as|materialized|in|from|join")) nest(group);
 }
 
 /* ---- OR ---- */
@@ -74,7 +103,35 @@ static void keep_or(sqlite3 *, struct sql_token *token)
 /* SQLite searches indexes for the alternatives only if each of them has one. */
 static void add_alternative(sqlite3 *, struct sql_token *token)
 {
-    buffer_append_text(&token->after, " +0 OR ");
+    if (token->after.size == 0) buffer_append_text(&token->after, " +0 OR ");
+}
+
+/* Returns true if a WHERE, ON or HAVING after this token has the name. */
+static bool is_in_condition(struct sql_token *token, const char *name)
+{
+    while ((token = sql_token_find(token + 1, "where|on|having")) != nullptr) {
+        for (auto part = token->next; sql_token_begins(part, "!select|order|join|)");
+             part = part->next) {
+            if (has_name(part, name)) return true;
+        }
+    }
+    return false;
+}
+
+/* The fault needs a condition on a column such as `v` in `(SELECT (SELECT ...) AS v FROM t)`. */
+static void amend_computed_column(sqlite3 *db, struct sql_token *subquery)
+{
+    char name[ROWS_NAME_MAX] = "";
+    bool is_computed = false, is_used = false;
+    for (auto token = subquery + 1; !is_used && token < subquery->next; token = token->next) {
+        is_computed |= token->has_select;
+        if (!sql_token_begins(token, ",|from")) continue;
+        is_used = is_computed && sql_next_word(token[-1].text, &(size_t){0}, name) &&
+                  is_in_condition(token, name);
+        is_computed = false;
+    }
+    for (auto token = subquery; is_used && (token = sql_token_find(token, "or")); token++)
+        add_alternative(db, token);
 }
 
 /* ---- joins ---- */
@@ -106,27 +163,18 @@ static bool is_key(sqlite3 *db, const struct sql_token *table, const char *colum
     return is_in_key;
 }
 
-static bool lists(const struct sql_token *group, const char *column)
-{
-    char name[ROWS_NAME_MAX] = "";
-    for (const struct sql_token *token = group + 1; token < group->next; token++) {
-        if (sql_next_word(token->text, &(size_t){0}, name) && strcmp(name, column) == 0)
-            return true;
-    }
-    return false;
-}
-
-/* Goes back from a USING, and nests each table that has the column in its key although an outer
- * join can make it NULL. There is no need if the joined table has it in its key too, and so has no
- * NULL to match, or if the column comes from an earlier USING. */
+/* In `a LEFT JOIN b ON ... JOIN c USING (k)`, SQLite takes b.k to be never NULL if it is in the key
+ * of `b`. So this goes back from the USING, and nests such a table. There is no need if `k` is in
+ * the key of `c` too, which then has no NULL to match, or if an earlier USING provides `k`. */
 static void nest_keyed_tables(sqlite3 *db, struct sql_token *using, const char *column)
 {
     bool is_joined_table = true, has_right_join = false;
     for (struct sql_token *token = using->previous; token != nullptr; token = token->previous) {
         const struct sql_token *before = token->previous;
-        if (sql_token_begins(token, "from")) return;
-        if (sql_token_begins(token, "using (") && lists(token + 1, column)) return;
+        if (sql_token_begins(token, "from") && !sql_token_begins(token - 1, "distinct")) return;
+        if (sql_token_begins(token, "using (") && has_name(token + 1, column)) return;
         if (before != nullptr && !sql_token_begins(before, "from|join|,")) continue;
+        if (sql_token_begins(token - 2, "distinct from")) continue;
 
         const struct sql_token *kind = before != nullptr ? before->previous : nullptr;
         if (kind != nullptr && sql_token_begins(kind, "outer")) kind = kind->previous;
@@ -135,7 +183,8 @@ static void nest_keyed_tables(sqlite3 *db, struct sql_token *using, const char *
             if (is_joined_table) return;
             if (is_outer || has_right_join) nest_table(token);
         }
-        has_right_join |= !is_joined_table && kind != nullptr && sql_token_begins(kind, RIGHT_JOIN);
+        has_right_join |=
+            !is_joined_table && kind != nullptr && sql_token_begins(kind, SQL_RIGHT_JOIN);
         is_joined_table = false;
     }
 }
@@ -148,7 +197,60 @@ static void amend_using(sqlite3 *db, struct sql_token *using)
     }
 }
 
-/* ---- JSON ---- */
+/* ---- functions ---- */
+
+/* Returns the comma after a call's first argument, or else the `)`. */
+static struct sql_token *after_first_argument(struct sql_token *name)
+{
+    struct sql_token *token = name + 2;
+    while (!sql_token_begins(token, ",|)"))
+        token = token->next;
+    return token;
+}
+
+/* No string is empty while it has this prefix, whose bytes never occur in UTF-8. */
+static void mark_strings(sqlite3 *, struct sql_token *name)
+{
+    struct sql_token *over = name + 1;
+    while (!sql_token_begins(over, "over"))
+        over = over->next;
+    buffer_append_text(&name->before, " replace(");
+    buffer_append_text(&name[1].after, "x'fffefd' || (");
+    buffer_append_text(&after_first_argument(name)->before, ")");
+    buffer_append_text(&last_of(over + 1)->after, ", x'fffefd', '')");
+}
+
+/* Turns a key that begins with a digit into a whole path, and returns any other value as it is. */
+static void call_json_key(sqlite3_context *context, int, sqlite3_value **values)
+{
+    const uint8_t *key =
+        sqlite3_value_type(values[0]) == SQLITE_TEXT ? sqlite3_value_text(values[0]) : nullptr;
+    char *path = nullptr;
+    if (key == nullptr || !isdigit(key[0]))
+        sqlite3_result_value(context, values[0]);
+    else if ((path = sqlite3_mprintf("$.\"%s\"", key)) != nullptr)
+        sqlite3_result_text(context, path, -1, sqlite3_free);
+    else
+        sqlite3_result_error_nomem(context);
+}
+
+int sql_define_amendment_functions(sqlite3 *db)
+{
+    return sqlite3_create_function(db, "_json_key", 1, SQLITE_UTF8 | SQLITE_DETERMINISTIC, nullptr,
+                                   call_json_key, nullptr, nullptr);
+}
+
+/* Passes the operand after an arrow through that function, unless it is a literal. */
+static void amend_arrow(sqlite3 *, struct sql_token *arrow)
+{
+    struct sql_token *last = arrow + 1;
+    if (strchr("'0123456789", last->text.data[0]) != nullptr) return;
+    while (sql_token_begins(last, "_ ."))
+        last += 2;
+    if (sql_token_begins(last, "_ (") || sql_is_numbered_parameter(last)) last++;
+    buffer_append_text(&arrow->after, " _json_key(");
+    buffer_append_text(&last_of(last)->after, ")");
+}
 
 /* Turns f(x, a, 1, b, 2) into f(f(x, a, 1), b, 2). */
 static void split_changes(sqlite3 *, struct sql_token *name)
@@ -164,10 +266,7 @@ static void split_changes(sqlite3 *, struct sql_token *name)
 /* Adds a FILTER that omits NULL keys, or extends the statement's own. */
 static void filter_keys(sqlite3 *, struct sql_token *name)
 {
-    struct sql_token *first = name + 2, *comma = first, *after = name[1].next;
-    while (comma < after && !slice_is(comma->text, ","))
-        comma = comma->next;
-    if (comma == after) return; /* It is not the function, but a table of WITH. */
+    struct sql_token *first = name + 2, *comma = after_first_argument(name), *after = name[1].next;
     const struct slice key =
         slice_of(first->text.data, (size_t)(comma->text.data - first->text.data));
     if (sql_token_begins(after, "filter ( where")) {
@@ -188,109 +287,43 @@ static const struct amendment {
      * (0243ca8245, d7d77eb56d, 62a3734e78). */
     {3'054'000, amend_row_in, "(,) not? in", ""},
     /* An index is searched without the subquery's collation (90687aa700). */
-    {3'055'000, amend_collated_in, "!collate _ in ( select ... collate ... from", "collate"},
+    {3'055'000, amend_collated_in, "in (select)", "collate"},
     /* Only the first row of `IN ((SELECT ...))` counts. */
     {3'041'000, amend_doubled_parentheses, "in ( (select) )", ""},
     /* A row appears although OFFSET has skipped all rows (ab63da3f1c, 066586509a, f2cdb6df7c). */
-    {3'056'000, amend_distinct_offset, "( select|with ... limit ... offset|,", "distinct"},
+    {3'056'000, amend_distinct_offset, "( ... distinct ... limit ... offset|,", ""},
 
     /* The IN that stands for an OR loses the collation (aa1579de80). */
     {3'054'000, keep_or, "or", "collate"},
     /* The searches for the alternatives also apply conditions that belong after the join
      * (56383a8608), or share one evaluation of a subquery (49141bf22b). */
-    {3'056'000, add_alternative, "or", RIGHT_JOIN},
-    {3'056'000, add_alternative, "or", "( select|with ... (select) ... from"},
+    {3'056'000, add_alternative, "or", SQL_RIGHT_JOIN},
+    {3'056'000, amend_computed_column, "( select|with ... (select) ... from", "or"},
     {3'056'000, add_alternative, "or", "(select) collate"},
 
     /* No row matches a call on the right of a RIGHT JOIN (d7ddec765c). */
-    {3'042'000, amend_joined_call, "right outer? join !( (", ""},
+    {3'042'000, amend_joined_call, SQL_JOINED_CALL, ""},
     /* A key is taken to be never NULL, and then matches the NULLs of an index (dd16539e71). */
     {3'051'000, amend_using, "using (", "left|right|full"},
 
+    /* Empty strings lose their separators, or become NULL (88c7cc0a27, e6d3c57204). */
+    {3'055'000, mark_strings, "group_concat|string_agg () filter? ()? over _", ""},
+    /* A key that begins with a digit is taken for a position in a list. */
+    {3'047'000, amend_arrow, "->|->> !case|not|-|+|~|.", ""},
     /* A change misses, or hits the wrong item, after an earlier one in the call (0ab1e25468). */
     {3'045'000, split_changes, "json_set|json_insert|json_replace (", ""},
     /* A NULL key gives invalid JSON, such as {:1} (a01b7adb13, de94ec87fc). */
-    {3'054'000, filter_keys, "json_group_object|jsonb_group_object (", ""},
+    {3'054'000, filter_keys, "json_group_object|jsonb_group_object (,)", ""},
 };
 
-/* ---- rejections ---- */
-
-static bool is_column(const struct sql_token *token)
+void sql_amend(sqlite3 *db, struct sql_tokens *tokens)
 {
-    const uint8_t first = token->text.data[0];
-    return (isalpha(first) || first >= 0x80 || strchr("_\"`[", first) != nullptr) &&
-           !sql_token_begins(token, "_ (") &&
-           !sql_token_begins(token, "or|not|is|in|like|null|isnull|notnull|true|false");
-}
-
-/* Returns true if the ON after this token has a part between ANDs that names no column. */
-static bool has_constant_condition(struct sql_token *token)
-{
-    bool has_column = false, is_between = false;
-    while (!sql_token_begins(token, "on"))
-        token = token->next;
-    for (token++;; token++) {
-        const bool is_last = sql_token_begins(token, "join|left|right|full|inner|cross");
-        const bool is_and = sql_token_begins(token, "and");
-        if (is_last || (is_and && !is_between)) {
-            if (is_last || !has_column) return !has_column;
-            has_column = false;
-        } else if (is_and || sql_token_begins(token, "between")) {
-            is_between = !is_and;
-        } else {
-            has_column |= is_column(token);
-        }
-    }
-}
-
-static bool has_key_of_digits(struct sql_token *arrow)
-{
-    const struct slice key = arrow[1].text;
-    return key.size > 1 && key.data[0] == '\'' && isdigit(key.data[1]);
-}
-
-static bool is_untestable(struct sql_token *)
-{
-    return sqlite3_compileoption_used("UNTESTABLE");
-}
-
-/* A statement is rejected if `applies` is true of a token at which the form begins. */
-static const struct rejection {
-    int fixed_in;
-    bool (*applies)(struct sql_token *token);
-    const char *form, *advice;
-} rejections[] = {
-    /* If the condition is false, the result is empty (908dec7404). */
-    {3'042'000, has_constant_condition, "!left|right|full|outer join ... on ... " RIGHT_JOIN,
-     "loses the rows of a RIGHT or FULL JOIN after an ON with a condition that names no column: "
-     "move the earlier join into a subquery"},
-    /* The text is taken for a position in a list, so an object gives NULL. */
-    {3'047'000, has_key_of_digits, "->|->> _",
-     "finds no JSON key that begins with a digit: write the whole path, as in '$.\"2026\"', or "
-     "a position in a list without quotes"},
-    {3'056'000, is_untestable, "select",
-     "was built with SQLITE_UNTESTABLE, so its faulty optimizations cannot be switched off: "
-     "install another build"},
-};
-
-enum error_code sql_amend(sqlite3 *db, struct sql_tokens *tokens, struct error *error)
-{
-    const int release = sqlite3_libversion_number();
-    for (size_t i = 0; i < sizeof rejections / sizeof *rejections; i++) {
-        const struct rejection *one = &rejections[i];
-        if (release >= one->fixed_in) continue;
-        for (auto token = tokens->all; (token = sql_token_find(token, one->form)); token++) {
-            if (one->applies(token))
-                return error_set(error, ERROR_FORBIDDEN, "SQLite %s %s", sqlite3_libversion(),
-                                 one->advice);
-        }
-    }
-
     for (size_t i = 0; i < sizeof amendments / sizeof *amendments; i++) {
         const struct amendment *one = &amendments[i];
-        if (release >= one->fixed_in || !sql_token_find(tokens->all, one->other_form)) continue;
+        if (sqlite3_libversion_number() >= one->fixed_in ||
+            !sql_token_find(tokens->all, one->other_form))
+            continue;
         for (auto token = tokens->all; (token = sql_token_find(token, one->form)); token++)
             one->amend(db, token);
     }
-    return ERROR_OK;
 }

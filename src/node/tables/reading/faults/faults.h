@@ -4,7 +4,7 @@
  *
  * 1. The faulty optimization is switched off for the statement (switches.c).
  * 2. The statement is amended to an equivalent one that SQLite gets right (amendments.c).
- * 3. The statement is rejected, with advice (amendments.c).
+ * 3. The statement is rejected, with advice (rejections.c).
  *
  * A cure depends only on the statement, the keys of its tables and the release of SQLite. It never
  * depends on rows or statistics, so a statement that passes a test is not rejected later.
@@ -22,6 +22,10 @@
 
 #include <sqlite3.h>
 
+/* Forms (tokens.h) that several cures share. */
+#define SQL_RIGHT_JOIN  "right|full outer? join"
+#define SQL_JOINED_CALL "right outer? join !( ("
+
 /* Returns the set of the optimizations that would get this statement wrong. */
 uint32_t sql_faulty_optimizations(const struct sql_tokens *tokens);
 /* Switches this set of optimizations off, and all others on. It must be in force whenever SQLite
@@ -29,8 +33,12 @@ uint32_t sql_faulty_optimizations(const struct sql_tokens *tokens);
  */
 void sql_switch_off(sqlite3 *db, uint32_t optimizations);
 
-/* Inserts text into the tokens of a statement that `db` has just compiled. Returns FORBIDDEN if
- * this SQLite cannot be made to get it right. */
-enum error_code sql_amend(sqlite3 *db, struct sql_tokens *tokens, struct error *error);
+/* The next two functions need a statement that SQLite has compiled, and rely on its syntax. */
+
+/* Returns FORBIDDEN, with advice, if this SQLite cannot be made to get the statement right. */
+enum error_code sql_check_faults(const struct sql_tokens *tokens, struct error *error);
+/* Records the amendments in the tokens. `db` must have the functions that they call. */
+void sql_amend(sqlite3 *db, struct sql_tokens *tokens);
+int sql_define_amendment_functions(sqlite3 *db); /* Returns SQLite's result code. */
 
 #endif

@@ -45,16 +45,14 @@ static const struct fault {
     /* A scalar subquery in a subquery stays NULL after a row without a match (3f23ce664e). */
     {3'042'000, FLATTENING, "left", "( select|with ... (select) ... from"},
     /* Conditions move to the wrong side of the join (bfb858c596, 86d9c2d9f3, 207269389f). */
-    {3'055'000, FLATTENING | PUSH_DOWN | SIMPLIFIED_JOIN | TRANSITIVE_CONSTRAINTS,
-     "right|full outer? join", ""},
+    {3'055'000, FLATTENING | PUSH_DOWN | SIMPLIFIED_JOIN | TRANSITIVE_CONSTRAINTS, SQL_RIGHT_JOIN,
+     ""},
     /* A join of VALUES and a UNION ALL loses rows (935f63ebc7). */
     {3'055'000, UNION_FLATTENING, "values", "union all"},
 
     /* FILTER is ignored if the start of the frame moves (c87d7bede0). */
     {3'048'000, SLIDING_WINDOW, "min|max () filter () over",
      "rows|range|groups between? !unbounded"},
-    /* Empty strings lose their separators, or become NULL (88c7cc0a27, e6d3c57204). */
-    {3'055'000, SLIDING_WINDOW, "group_concat|string_agg () filter? ()? over", ""},
 
     /* The filter takes texts of different lengths for unequal, whatever their collation. */
     {3'042'000, BLOOM_FILTER, "collate", ""},

@@ -4,6 +4,8 @@
 #include "base/memory.h"
 #include "node/tables/internal.h"
 
+#include <ctype.h>
+
 /* While a group is open, the `next` of its `(` is the group around it. */
 static void link_tokens(struct sql_tokens *tokens)
 {
@@ -115,14 +117,19 @@ struct sql_token *sql_token_find(struct sql_token *token, const char *form)
     return nullptr;
 }
 
+bool sql_is_numbered_parameter(const struct sql_token *token)
+{
+    return slice_is(token->text, "?") && token[1].text.size > 0 && isdigit(token[1].text.data[0]);
+}
+
 void sql_tokens_write_changed(const struct sql_tokens *tokens, struct buffer *out)
 {
     const uint8_t *copied = tokens->sql.data;
     for (const struct sql_token *token = tokens->all; token->next != nullptr; token++) {
-        if (token->before.size + token->after.size == 0) continue;
+        if (token->before.size + token->after.size == 0 && !token->is_removed) continue;
         buffer_append(out, copied, (size_t)(token->text.data - copied));
         buffer_append_slice(out, buffer_slice(&token->before));
-        buffer_append_slice(out, token->text);
+        buffer_append_slice(out, token->is_removed ? slice_text(" ") : token->text);
         buffer_append_slice(out, buffer_slice(&token->after));
         copied = token->text.data + token->text.size;
     }

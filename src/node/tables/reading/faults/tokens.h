@@ -1,6 +1,6 @@
 /*
- * A statement as a list of tokens, in which one can search for a form and insert text. A *group* is
- * a pair of parentheses with its contents. The statement need not be valid.
+ * A statement as a list of tokens, in which one can search for a form and record changes. A *group*
+ * is a pair of parentheses with its contents. The statement need not be valid.
  */
 #ifndef MOONCLAVE_NODE_TABLES_READING_FAULTS_TOKENS_H
 #define MOONCLAVE_NODE_TABLES_READING_FAULTS_TOKENS_H
@@ -13,7 +13,8 @@ struct sql_token {
     struct sql_token *next;
     /* The previous token or group in the same group. Null for the first one. */
     struct sql_token *previous;
-    bool has_select, has_comma;  /* of a group: a SELECT at any depth, and a comma of its own */
+    bool has_select, has_comma; /* of a group: a SELECT at any depth, and a comma of its own */
+    bool is_removed;
     struct buffer before, after; /* text to insert, which the list frees */
 };
 
@@ -40,7 +41,10 @@ bool sql_token_begins(const struct sql_token *token, const char *form);
 /* Returns the first token from this one on, at any depth, at which the form begins, or null. */
 struct sql_token *sql_token_find(struct sql_token *token, const char *form);
 
-/* Appends the statement with the inserted texts. Appends nothing if there are none. */
+/* Returns true for a `?` whose number is the next token. */
+bool sql_is_numbered_parameter(const struct sql_token *token);
+
+/* Appends the statement with its changes. Appends nothing if there are none. */
 void sql_tokens_write_changed(const struct sql_tokens *tokens, struct buffer *out);
 
 #endif
