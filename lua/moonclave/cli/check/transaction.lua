@@ -86,9 +86,9 @@ local function find_hidden(text, variables)
     if kind and not first and may_mean_variable(node, parent, kind) then first = node end
   end)
   if not first then return nil end
-  local problem = first.name
-    .. " is the node's own here, and not the REPL's variable: rename that"
-  return first.line, with_advice(problem, "value")
+  local problem = "NAME is a built-in name in a transaction, so it does not mean your variable "
+    .. "NAME. Rename the variable, for example to my_NAME"
+  return first.line, with_advice(problem:gsub("NAME", first.name), "my_" .. first.name)
 end
 
 ---Returns the line and the description of the first mistake, or nil. The node reports code that

@@ -103,13 +103,19 @@ describe("a script in the REPL", function()
     end
     for problem, parts in pairs {
       ['exec(("local price = %q; ..."):format(price))'] = { "local price = 4", "(price or 1)" },
-      ["line 2: there is no name rehearsal"] = { "rehearsal = true", "tostring(rehearsal)" },
-      ["type is the node's own"] = { 'local type = "a"', 'tostring(type == "a")' },
-      ["log is the node's own"] = { "log = false", "(log and 1 or 2)" },
-      ["state is the node's own"] = { 'local state = "a"', 'tostring(state == "a")' },
-      ["key is the node's own"] = { "local function key(id) return id end", 'key("a")' },
+      ["line 3: there is no name rehearsal"] = { "rehearsal = true", "tostring(rehearsal)" },
+      ["type is a built-in name"] = { 'local type = "a"', 'tostring(type == "a")' },
+      ["log is a built-in name"] = { "log = false", "(log and 1 or 2)" },
+      ["state is a built-in name"] = { 'local state = "a"', 'tostring(state == "a")' },
+      ["key is a built-in name"] = { "local function key(id) return id end", 'key("a")' },
     } do
       assert.matches(problem, select(2, expect.exit(1, block(parts[1], parts[2]))), 1, true)
+    end
+    for _, head in ipairs { "local price = 4", "price = 4" } do
+      for _, value in ipairs { "price", "error('no')" } do
+        local _, text = expect.exit(1, block(head, value))
+        assert.matches("line 3: .*\n  3 |   command.put", text)
+      end
     end
     assert.equal("nil\n", stored "price")
 
