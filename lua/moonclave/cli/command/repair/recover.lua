@@ -225,8 +225,8 @@ local function next_steps(about, others, flags_by_id, done)
     start_lines.line(flags, own, data)
   )
   step(
-    "Once it runs, make the snapshot from which the others join",
-    "snapshot" .. start_lines.connection(address, flags["secret-file"])
+    "Make the snapshot from which the others join",
+    "snapshot --wait" .. start_lines.connection(address, flags["secret-file"])
   )
   for _, server in ipairs(others) do
     local its = flags_by_id[server.id]
@@ -237,6 +237,9 @@ local function next_steps(about, others, flags_by_id, done)
       step(text:format(server.id), start_lines.line(its, server, folder, address))
     end
   end
+
+  add "Also change the services or config files of the other nodes, or they start on the old"
+  add "folders: give each its new data folder, and `join` instead of `peers`."
 
   local folder, copy = format.argument(about.folder), format.argument(done.copy)
   add(
