@@ -11,6 +11,8 @@ local M = {}
 local RESPONSE_S = 2.0
 local TABLES_SHOWN = 3
 local ABSENCES = collections.set { "no_answer", "silent" }
+local FLAGS = ". FLAGS are the other settings in the members' commands or config files, such as "
+  .. "--tls-cert, --tls-key, --public-http and --app-secrets"
 
 ---@class next_steps.Step
 ---@field text string  when and why to run the commands
@@ -76,7 +78,8 @@ local function add_for_members(steps, report, cluster, connection)
       start_lines.unknown(nil, credentials.given()),
       { id = id },
       "DIR",
-      leader or "LEADER"
+      leader or "LEADER",
+      "FLAGS"
     )
   end
 
@@ -85,15 +88,18 @@ local function add_for_members(steps, report, cluster, connection)
     reasons[server.id] = "Start %s. If its machine or its data is lost, replace it"
   end
   for _, problem in ipairs(report.problems) do
-    if problem.remedy == "replace_node" then reasons[problem.id] = "Stop %s, and replace it" end
+    if problem.remedy == "replace_node" then
+      reasons[problem.id] = "Stop %s, and check its --data and its mount. If they were wrong, "
+        .. "start it on the right folder. Otherwise replace it"
+    end
   end
   for _, id in ipairs(collections.keys(reasons)) do
-    local text = reasons[id]:format(id) .. " with a node whose DIR is empty"
+    local text = reasons[id]:format(id) .. " with a node whose DIR is empty" .. FLAGS
     add(steps, text, "member remove " .. format.argument(id) .. connection, join(id))
   end
 
   if #report.servers < 3 and report.remedy == "add_capacity" and not next(reasons) then
-    add(steps, "Add nodes until there are three", join "ID")
+    add(steps, "Add nodes until there are three" .. FLAGS, join "ID")
   end
 end
 

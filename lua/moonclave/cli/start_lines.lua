@@ -69,8 +69,9 @@ end
 ---@param server { id: string, labels: string[]? }  as in a data folder's list of members
 ---@param data string  the data folder
 ---@param join? string  the address of a member, if the node is to join
+---@param rest? string  a last word, which stands for the flags that are not known
 ---@return string
-function M.line(flags, server, data, join)
+function M.line(flags, server, data, join, rest)
   local all = collections.merge(
     collections.merge({}, flags),
     { id = server.id, data = data, join = join }
@@ -87,6 +88,7 @@ function M.line(flags, server, data, join)
     if type(all[name]) == "string" then words[#words + 1] = format.argument(all[name]) end
     all[name] = nil
   end
+  words[#words + 1] = rest
   return ("%s >>%s 2>&1 &"):format(
     table.concat(words, " "),
     format.argument(server.id .. ".log")

@@ -167,7 +167,11 @@ local function add_warnings(lines, status)
     " is behind with the SQL tables, as while it builds an index: SELECTs of new rows wait"
   )
 
-  warn(status.wiped, " has lost its data: remove it, then let it join again")
+  warn(
+    status.wiped,
+    " has lost its data: check its --data and its mount. If the data is gone, remove it, then "
+      .. "let it join again"
+  )
   warn(
     status.insecure,
     " was started with --insecure: every client that reaches it has full control"

@@ -146,9 +146,12 @@ describe("moonclave health", function()
       "degraded: 1 of 1 voters, no failure can be survived: that takes at least three voters\n"
         .. "remedy: add_capacity. Add the disk space, memory, workers or voters that are lacking. "
         .. "See `moonclave help problems/add_capacity`.\n"
-        .. "next: Add nodes until there are three:\n  moonclave start --join "
+        .. "next: Add nodes until there are three. FLAGS are the other settings in the members' "
+        .. "commands or config files, such as --tls-cert, --tls-key, --public-http and "
+        .. "--app-secrets:\n  moonclave start --join "
         .. c:address "n1"
-        .. " --id ID --addr HOST:PORT --http-port PORT --data DIR --insecure >>ID.log 2>&1 &\n",
+        .. " --id ID --addr HOST:PORT --http-port PORT --data DIR "
+        .. "--insecure FLAGS >>ID.log 2>&1 &\n",
     }, { code, text })
   end)
 

@@ -597,7 +597,9 @@ static enum error_code adopt(struct host *host, const struct hello *hello, struc
         /* The code is not WIPED, which would mean that the other node has lost its data. */
         host_lost_its_data(host, hello->identity.id);
         return error_set(error, ERROR_ID_MISMATCH,
-                         "%s lost its data: remove it from the cluster and let it join again", id);
+                         "%s lost its data: check its --data and its mount. If the data is gone, "
+                         "remove it from the cluster and let it join again",
+                         id);
     }
 
     bool uninitialized = host->bootstrap->stage == BOOTSTRAP_GATHERING ||

@@ -109,8 +109,12 @@ describe("an operator at the REPL", function()
     operator:enter "health()"
     operator:paste("member remove", nil, agree)
     local n3 = c.nodes.n3
-    local values =
-      { ["HOST:PORT"] = c:address "n3", PORT = n3.http_port, DIR = shell.quote(n3.data) }
+    local values = {
+      ["HOST:PORT"] = c:address "n3",
+      PORT = n3.http_port,
+      DIR = shell.quote(n3.data),
+      FLAGS = "",
+    }
     local _ <close> = operator:start("start %-%-join", values)
     await_health(c, "^healthy")
     assert.matches("^healthy: 3 of 3 voters", operator:enter "health()")

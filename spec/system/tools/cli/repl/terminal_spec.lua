@@ -289,10 +289,11 @@ n4: Connection refused
 remedy: check_machine. Check that the process runs, and check its machine's
   network, disk and clock. See `moonclave help problems/check_machine`.
 next: Start n4. If its machine or its data is lost, replace it with a node
-  whose DIR is empty:
+  whose DIR is empty. FLAGS are the other settings in the members' commands or
+  config files, such as --tls-cert, --tls-key, --public-http and --app-secrets:
   moonclave member remove n4
   moonclave start --join 127.0.0.1:25002 --id n4 --addr HOST:PORT --http-port PO
-RT --data DIR --insecure >>n4.log 2>&1 &
+RT --data DIR --insecure FLAGS >>n4.log 2>&1 &
 -- 20.3 ms
 n2 leader t3 #10>]]
 

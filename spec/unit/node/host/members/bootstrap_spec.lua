@@ -263,7 +263,10 @@ describe("a wiped node", function()
     local w <close> = wiped()
     local text = expect.failure("wiped", w:connect("n3", "n1"))
     assert.is_truthy(text:find "lost its data")
-    assert.are.equal(1, w.n3:logged "error .*n3, lost its data.* Remove n3 .* join again")
+    assert.are.equal(
+      1,
+      w.n3:logged "error .*n3, lost its data.*%-data.* remove n3 .* join again"
+    )
     w:connect("n3", "n2")
     assert.are.equal(1, w.n3:logged "lost its data") -- It is logged only once.
   end)
