@@ -115,9 +115,6 @@ int sql_restrict_icu(sqlite3 *db);
 /* Returns a static text that says why a SELECT is not supported, or null. The statement has no zero
  * byte. Sets *unites_star if it combines `SELECT *` with UNION ALL. */
 const char *sql_check_syntax(struct slice sql, bool *unites_star);
-/* Returns the number of the tables that the statement's WITH clauses define. Named windows have the
- * same syntax, and count too. */
-size_t sql_count_common_tables(struct slice sql);
 bool sql_names_index(struct slice sql); /* Returns true if the statement has INDEXED BY. */
 /* Advances *at past the next word, parameter, quoted text, arrow or other character, and returns
  * it. Skips comments. The result is borrowed from the statement, and is empty at its end. */

@@ -159,7 +159,8 @@ return {
   },
   {
     "group_concat of one empty string in a window is not NULL",
-    "SELECT team, group_concat(iif(team > 3, 'x', '')) OVER w FROM teams WINDOW w AS (ORDER BY team)",
+    [[SELECT team, group_concat(iif(team > 3, 'x', '')) OVER w FROM teams
+      WINDOW w AS (ORDER BY team)]],
   },
   {
     "IN in parentheses compares with a collation inside an expression",

@@ -13,7 +13,8 @@ local TABLES = {
   {
     name = "grants",
     columns = "team integer, doc integer, level integer, customer integer?, status string?",
-    options = [[key = { "team", "doc", "level" }, indexes = { { "status", "doc" }, { "customer" } }]],
+    options = [[key = { "team", "doc", "level" },
+      indexes = { { "status", "doc" }, { "customer" } }]],
     count = 240,
     row = function(i)
       local doc = i % 4 + 1

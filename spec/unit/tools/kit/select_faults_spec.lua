@@ -91,7 +91,7 @@ describe("a SELECT", function()
       "3.42",
       "SELECT count(u.id + rank) AS n FROM users u RIGHT JOIN users_search('ann') USING (id)",
       "use LEFT JOIN",
-      "SELECT count(u.id) AS n FROM users_search('ann') LEFT JOIN users u USING (id) WHERE rank < 0",
+      "SELECT count(u.id + rank) AS n FROM users_search('ann') LEFT JOIN users u USING (id)",
       1,
     },
     ["a JSON key of digits"] = {

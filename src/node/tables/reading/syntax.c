@@ -37,11 +37,12 @@ static bool is_in_word(uint8_t byte)
 static char read_word(struct slice sql, size_t *at)
 {
     const size_t start = *at;
-    const bool is_number = isdigit(sql.data[start]);
+    const int initial = tolower(sql.data[start]);
+    const bool is_number = isdigit(initial);
     while (*at < sql.size && (is_in_word(sql.data[*at]) || (is_number && sql.data[*at] == '.')))
         ++*at;
     for (size_t i = 0; i < sizeof keywords / sizeof *keywords; i++) {
-        if (strlen(keywords[i].word) == *at - start &&
+        if (keywords[i].word[0] == initial && strlen(keywords[i].word) == *at - start &&
             strncasecmp(keywords[i].word, (const char *)sql.data + start, *at - start) == 0)
             return keywords[i].kind;
     }
@@ -134,24 +135,4 @@ bool sql_names_index(struct slice sql)
     const bool found = memmem(shape.data, shape.size, "ib", 2) != NULL;
     buffer_deinit(&shape);
     return found;
-}
-
-/* Ignores the case of the token, and any quotes around it. */
-static bool is_word(struct slice token, const char *word)
-{
-    char found[ROWS_NAME_MAX];
-    size_t at = 0;
-    return sql_next_word(token, &at, found) && strcmp(found, word) == 0;
-}
-
-size_t sql_count_common_tables(struct slice sql)
-{
-    size_t count = 0, at = 0;
-    struct slice previous = slice_text(""), token;
-    while ((token = sql_next_token(sql, &at)).size > 0) {
-        if (token.data[0] == '(' && (is_word(previous, "as") || is_word(previous, "materialized")))
-            count++;
-        previous = token;
-    }
-    return count;
 }

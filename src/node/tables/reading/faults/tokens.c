@@ -36,15 +36,17 @@ static void link_tokens(struct sql_tokens *tokens)
 
 bool sql_tokens_init(struct sql_tokens *tokens, struct slice sql, size_t bytes_max)
 {
-    size_t count = 0, at = 0;
-    while (sql_next_token(sql, &at).size > 0)
-        count++;
-    if (count > bytes_max / sizeof *tokens->all) return false;
-
-    *tokens = (struct sql_tokens){sql, memory_zero(count + 1, sizeof *tokens->all), count};
-    at = 0;
-    for (size_t i = 0; i <= count; i++)
-        tokens->all[i].text = sql_next_token(sql, &at);
+    *tokens = (struct sql_tokens){.sql = sql};
+    for (size_t at = 0, capacity = 0;; tokens->count++) {
+        /* The capacity doubles when the list grows. */
+        if (tokens->count > bytes_max / 2 / sizeof *tokens->all) {
+            memory_free(tokens->all);
+            return false;
+        }
+        tokens->all = memory_grow(tokens->all, tokens->count, &capacity, sizeof *tokens->all);
+        tokens->all[tokens->count] = (struct sql_token){.text = sql_next_token(sql, &at)};
+        if (tokens->all[tokens->count].text.size == 0) break;
+    }
     link_tokens(tokens);
     return true;
 }
@@ -75,11 +77,11 @@ static bool fits(const struct sql_token *token, struct slice part)
     return false;
 }
 
-static bool begins(const struct sql_token *token, struct slice form)
+bool sql_token_begins(const struct sql_token *token, const char *form)
 {
-    while (form.size > 0) {
-        const bool skips = slice_take_prefix(&form, "... ");
-        struct slice part = slice_split(&form, ' ');
+    for (struct slice rest = slice_text(form); rest.size > 0;) {
+        const bool skips = slice_take_prefix(&rest, "... ");
+        struct slice part = slice_split(&rest, ' ');
         const bool is_optional = part.data[part.size - 1] == '?';
         part.size -= is_optional;
         while (skips && !fits(token, part) && token->next != nullptr && token->text.data[0] != ')')
@@ -92,27 +94,22 @@ static bool begins(const struct sql_token *token, struct slice form)
     return true;
 }
 
-bool sql_token_begins(const struct sql_token *token, const char *form)
+static uint32_t bit_of(int initial)
 {
-    return begins(token, slice_text(form));
-}
-
-static uint32_t initial_of(struct slice text)
-{
-    return UINT32_C(1) << text.data[0] % 32; /* the same for both cases of a letter */
+    return UINT32_C(1) << initial % 32; /* the same for both cases of a letter */
 }
 
 /* Most tokens are ruled out by their first character, which makes a search several times faster. */
 struct sql_token *sql_token_find(struct sql_token *token, const char *form)
 {
-    const struct slice parts = slice_text(form);
-    struct slice first = slice_of(form, strcspn(form, " "));
-    uint32_t initials = first.size == 0 || *form == '!' || *form == '_' ? UINT32_MAX : 0;
-    while (first.size > 0)
-        initials |= initial_of(slice_split(&first, '|'));
+    uint32_t initials = *form == 0 || *form == '!' || *form == '_' ? UINT32_MAX : bit_of(*form);
+    for (const char *at = form; *at > ' '; at++) {
+        if (*at == '|') initials |= bit_of(at[1]);
+    }
 
     for (; token->next != nullptr; token++) {
-        if ((initials & initial_of(token->text)) != 0 && begins(token, parts)) return token;
+        if ((initials & bit_of(token->text.data[0])) != 0 && sql_token_begins(token, form))
+            return token;
     }
     return nullptr;
 }
