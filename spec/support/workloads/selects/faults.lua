@@ -66,6 +66,11 @@ return {
       JOIN customers c USING (team)]],
   },
   {
+    "USING matches no NULL after a LEFT JOIN in a statement that also has a RIGHT JOIN",
+    [[SELECT count(*) FROM (SELECT b.team FROM teams a RIGHT JOIN teams b USING (team)) t
+      LEFT JOIN customers c ON c.team = t.team + 5 CROSS JOIN teams USING (name)]],
+  },
+  {
     "min obeys its FILTER in a sliding window",
     [[SELECT team, min(team) FILTER (WHERE team % 2)
       OVER (ORDER BY team ROWS BETWEEN 2 PRECEDING AND 1 FOLLOWING) FROM teams]],

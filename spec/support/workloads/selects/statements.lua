@@ -9,6 +9,7 @@ local M = {}
 
 -- The oracle has no index, so a join or a correlated subquery may compare only so many pairs.
 local PAIRS_MAX = 30000
+local COLLATION = " COLLATE ignore_case"
 local SMALL_NUMBERS = { 0, 1, 2, 3, 4, 10 }
 local COMPARISONS = { "=", "=", "=", "=", "<", "<=", ">", ">=", "<>", "IS", "IS NOT" }
 local JOINS = { "JOIN", "JOIN", "JOIN", "CROSS JOIN", "LEFT JOIN", "LEFT JOIN", "LEFT JOIN" }
@@ -81,7 +82,7 @@ local function partner(term, terms)
 end
 
 local function collated(term, sql)
-  return is_text(term) and chance(15) and sql .. " COLLATE ignore_case" or sql
+  return is_text(term) and chance(15) and sql .. COLLATION or sql
 end
 
 local function expression(source, depth)
@@ -95,7 +96,8 @@ local function expression(source, depth)
     term,
     pick {
       ("coalesce(%s, %s)"):format(term.sql, constant(term)),
-      ("CASE WHEN %s THEN %s END"):format(condition(source, 0), term.sql),
+      -- A collation would also apply to the value, and make its order ambiguous.
+      ("CASE WHEN %s THEN %s END"):format(condition(source, 0):gsub(COLLATION, ""), term.sql),
       is_text(term) and term.sql .. " || 'x'" or term.sql .. " + 1",
     }
   )
@@ -223,10 +225,11 @@ local function joined(left, right, depth)
   source.count = left.count * right.count
   if other and chance(95) then
     local namesakes = filter(left.terms, function(one) return one.name == term.name end)
+    local has_list = left.sql:find "json_each" -- It has a column `id` too.
     constraint = ("ON %s = %s"):format(term.sql, collated(other, other.sql))
     if chance(30) then
       constraint = constraint .. pick { " AND ", " AND ", " OR " } .. condition(source, depth)
-    elseif #namesakes == 1 and chance(25) then
+    elseif #namesakes == 1 and chance(25) and not (term.name == "id" and has_list) then
       constraint = "USING (" .. term.name .. ")"
     end
     source.count = math.max(left.count, right.count, source.count // 6)

@@ -66,8 +66,9 @@ describe("a SELECT", function()
   )
 
   it("matches a text search on the right of a RIGHT JOIN", function()
-    local sql = "SELECT u.id FROM users u RIGHT JOIN users_search('ann') s ON s.id = u.id"
-    assert.same({ { id = 1 } }, rows_of(sql))
+    local sql = [[SELECT u.id, rank() OVER () AS n
+      FROM users u RIGHT JOIN users_search('ann') s ON s.id = u.id]]
+    assert.same({ { id = 1, n = 1 } }, rows_of(sql))
   end)
 
   it("reports its own mistakes in its own words", function()

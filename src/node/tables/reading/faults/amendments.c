@@ -303,8 +303,9 @@ static const struct amendment {
 
     /* No row matches a call on the right of a RIGHT JOIN (d7ddec765c). */
     {3'042'000, amend_joined_call, SQL_JOINED_CALL, ""},
-    /* A key is taken to be never NULL, and then matches the NULLs of an index (dd16539e71). */
-    {3'051'000, amend_using, "using (", "left|right|full"},
+    /* A key is taken to be never NULL, and then matches the NULLs of an index (dd16539e71).
+     * From 3.51 on, that happens only while switches.c keeps a LEFT JOIN from being simplified. */
+    {3'055'000, amend_using, "using (", "left|right|full"},
 
     /* Empty strings lose their separators, or become NULL (88c7cc0a27, e6d3c57204). */
     {3'055'000, mark_strings, "group_concat|string_agg () filter? ()? over _", ""},

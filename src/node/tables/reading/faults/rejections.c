@@ -72,7 +72,7 @@ static const struct rejection {
      "loses the rows of a RIGHT or FULL JOIN after an ON with a condition that names no column: "
      "move the earlier join into a subquery"},
     /* The amendment for this form would hide these columns. */
-    {3'042'000, nullptr, SQL_JOINED_CALL, "rowid|_rowid_|oid|rank|bm25",
+    {3'042'000, nullptr, SQL_JOINED_CALL, "rowid|_rowid_|oid|rank !(",
      "matches no row of a function on the right of a RIGHT JOIN: name it first, and use LEFT JOIN"},
     /* An amendment would silently break `list ->> '1'`, which works only by the same fault. */
     {3'047'000, has_key_of_digits, "->|->> _", "",
