@@ -289,7 +289,7 @@ describe("an archive of three nodes", function()
   cluster.it("makes a new cluster that is restored from it ask for an archiver", function()
     local new <close> = cluster.new { nodes = 1, app = false }
     new:launch()
-    cluster.eventually("n1 leads", function() return new:log("n1"):find "without an app" end)
+    cluster.eventually("n1 leads", function() return new:log("n1"):find "has no app" end)
     local text = must("restore", place, "--to=latest", "--yes", "--addr=" .. new:address "n1")
     assert.matches('"expected":true', new:status "n1")
     assert.matches("is not archived", text)

@@ -352,7 +352,8 @@ describe("documents", function()
         end
         return state
       end]]
-    local report = must("deploy", write_app(nil, nil, migration), "--dry-run", "--json")
+    local app = write_app(nil, nil, migration)
+    local report = must("deploy", app, "--dry-run", "--show-calls", "--json")
     local found = json.decode(report).rows[1]
     assert.same({ 1, "docs.d003.body" }, { found.changed, found.first[1].path })
     assert.matches(":[1]}", found.first[1].after, 1, true)

@@ -164,7 +164,7 @@ describe("a finding that predicts a wrong result", function()
   cluster.it("leaves a new cluster of nodes with --auto-join waiting for an app", function()
     local _ <close> =
       start(false, { wrap = checking, flags = { "--auto-join", write(SHARES) } })
-    cluster.eventually("n1 waits", function() return c:log("n1"):find "without an app" end)
+    cluster.eventually("n1 waits", function() return c:log("n1"):find "has no app" end)
     has(c:log "n1", SHARED)
     deploy(0, COPIES, "--first")
   end)
