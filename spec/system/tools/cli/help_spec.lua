@@ -329,7 +329,7 @@ describe("manual pages", function()
         true
       )
       local file =
-        'return { id = "n1", addr = "127.0.0.1:5001", http_port = 9091, app = "examples/kv",'
+        'return { id = "n1", addr = "127.0.0.1:5001", http_port = 9091, data = "/srv/n1",'
       assert.matches(file, text, 1, true)
       assert.matches("`peers`%s+may%s+be%s+a%s+list", text)
     end
