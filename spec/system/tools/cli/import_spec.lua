@@ -500,7 +500,7 @@ describe("an import into SQL tables with rules", function()
     must("import", "--abandon", "--yes")
     must("deploy", path "lax.lua", "--yes")
     says(0, "imported", import(lines, "--mode=replace"))
-    says(1, "{ owner = 77 }", online("deploy", path "app.lua", "--yes"))
+    says(1, "{ owner = 77 }", online("deploy", path "app.lua", "--yes", "--show-calls"))
     says(0, "imported", import('{"table":"desks","rows":[]}\n', "--mode=replace"))
     -- The log still has a call that breaks the rule, and the dry run objects to its rejection.
     must("deploy", path "app.lua", "--yes", "--force")
