@@ -146,7 +146,8 @@ describe("the advice in the REPL", function()
       local report = { leads = true, voters = 3, problems = { { code = "silent", id = "n3" } } }
       report.servers =
         { { id = "n1" }, { id = "n2" }, { id = "n3", votes = true, responds = responds } }
-      return require "moonclave.cli.next_steps".of(report, {}, "")
+      local connected = { client = { leader = function() end } }
+      return require "moonclave.cli.next_steps".of(report, connected, "")
     end
     assert.equal("moonclave member remove n3", steps(false)[1].commands[1])
     assert.same({}, steps(true))
