@@ -97,6 +97,9 @@ describe("with an app that reads an index,", function()
   cluster.it("a dry run reads the node's index, and one that the deploy adds", function()
     local second = c.folder .. "/second.lua"
     cluster.write_file(second, (APP:gsub("return fsm$", SECOND)))
-    assert.matches(LISTED .. ", 40", run("deploy", second, "--dry-run", "--show-calls", address))
+    assert.matches(
+      LISTED .. ", 40",
+      run("deploy", second, "--dry-run", "--show-calls", address)
+    )
   end)
 end)
