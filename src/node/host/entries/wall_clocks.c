@@ -160,10 +160,11 @@ void wall_clocks_begin_leading(struct host *host)
     host->clock->outages.checked = false;
 }
 
+/* A new leader does not put off its first comparison, which gives a new cluster its date. */
 static bool own_clock_has_jumped(const struct host *host)
 {
     const struct member *own = host_is_leader(host) ? member_find(host, host->identity.id) : NULL;
-    return own != NULL && own->clock.heard &&
+    return own != NULL && own->clock.heard && host->clock->asked &&
            clock_offset_us(host, host->ports.wall_ms(host->ports.context)) >
                own->clock.ahead_us + CLOCK_STALE_US;
 }
