@@ -7,6 +7,7 @@ local listing = require "moonclave.workflows.listing"
 local postponed = require "moonclave.workflows.postponed"
 local replay = require "moonclave.workflows.replay"
 local runs = require "moonclave.workflows.runs"
+local sha256 = require "moonclave.sha256"
 local values = require "moonclave.runner.values"
 
 local queries = {}
@@ -76,6 +77,14 @@ local function waits_of(world, run, steps)
   return waits, signals
 end
 
+-- Returns a text that changes whenever a decision to retry, cancel or rerun the workflow may have
+-- become outdated. The ordinary progress of a running workflow does not change it.
+function queries.revision(run)
+  local is_ordinary = run.status == "running" and not (run.failing_calls or run.has_returned)
+  local progress = is_ordinary and "" or key(run.round) .. (not run.ended and run.steps or "")
+  return sha256.hex(key(run.started, run.status, run.cancel or "") .. progress):sub(1, 8)
+end
+
 -- Unlike `get`, this replays nothing, and does not change with each step. So it is cheap to follow.
 function queries.result(world, query)
   local run = runs.get(world.state, query.id)
@@ -90,7 +99,7 @@ function queries.get(world, query)
   for i, event in ipairs(signals) do
     signals[i] = { name = event.signal, value = values.decode(event.result) }
   end
-  shown.waits, shown.signals = waits, signals
+  shown.waits, shown.signals, shown.revision = waits, signals, queries.revision(run)
   local total = count(world.state.children, { prefix = key(run.id) })
   shown.child_count = total > 0 and total or nil
   return shown
@@ -104,6 +113,7 @@ function queries.list(world, query)
     end
     local run = runs.find(world.state, id)
     local shown = run.ended and runs.show_outcome(run) or runs.show(run)
+    shown.revision = queries.revision(run)
     shown.waits = waits_of(world, run, run.ended and {} or history.decode(run.steps))
     page[#page + 1], bytes =
       shown, bytes + (run.ended and #(run.result or run.error or "") or runs.size(run))

@@ -272,15 +272,15 @@ describe("a workflow", function()
     assert.same({ "", {} }, { (problems.of(c)), listed(), (get()) })
   end)
 
-  it("starts again after an outage only with flows.retry and its id", function()
+  it("starts again after an outage only with flows.rerun and its id", function()
     start(OUTAGE)
     deploy(true)
-    local advice = "again with flows.retry.* uses new idempotency keys"
+    local advice = "again with flows.rerun.* uses new idempotency keys"
     assert.matches(advice, select(2, c:retry "flows").message)
     assert(c:command("flows.retry", { name = "main" }))
     c:run(2)
     assert.same({ "failed: charge undo refund", 1 }, { outcome(), #listed() })
-    assert(c:command("flows.retry", { id = "w" }))
+    assert(c:command("flows.rerun", { id = "w" }))
     c:run(2)
     assert.same({ "done: charge undo refund charge", {} }, { outcome(), listed() })
   end)
