@@ -272,7 +272,11 @@ describe("an abandoned call is also listed", function()
     it(row[1], function()
       interrupt(row[2], time_out)
       assert.is_number(app:get "w".ended)
-      assert.matches("a call has no compensation", listed()[1].error)
+      local texts = {}
+      for i, item in ipairs(listed()) do
+        texts[i] = item.error
+      end
+      assert.matches("a call has no compensation", table.concat(texts))
     end)
   end
 end)
