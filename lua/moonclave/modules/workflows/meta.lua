@@ -18,9 +18,8 @@ type.
 ---  each action, by the action's name.
 ---@field keep_ms? integer How long the id and result of a workflow are kept after it ends, in
 ---  milliseconds. The default is one day. A failed or cancelled workflow also keeps its steps.
----@field remembered_max? integer The number of ended workflows of each name that get
----  [new idempotency keys](actions.md#keys-when-a-workflow-runs-again) if they are started again
----  with the same id and input, 10,000 by default.
+---@field remembered_max? integer The number of ended workflows of each name whose
+---  [rounds](actions.md#keys-when-a-workflow-runs-again) are remembered exactly, 10,000 by default.
 ---@field on_end? string The name of a command to run whenever a workflow ends. It receives the
 ---  workflow, and runs in the same transaction. The workflow has its `steps`, so the command can
 ---  store a permanent record. A finished child that is compensated later ends a second time, as
@@ -92,7 +91,8 @@ type.
 ---@class moonclave.workflows.call_options: moonclave.workflows.retry_options
 ---@field compensation? string|moonclave.workflows.compensation|false The command or action that
 ---  reverses the call. It also runs if the call is [abandoned](workflows.md#abandoned-calls).
----  `false` declares that the call is [harmless](workflows.md#calls-without-a-compensation).
+---  `false` declares that the call is [harmless](workflows.md#calls-without-a-compensation). A
+---  deploy stops if a call has neither.
 
 ---The options of `flow:child`. A `compensation` runs before those of the child's own steps.
 ---@class moonclave.workflows.child_options: moonclave.workflows.step_options

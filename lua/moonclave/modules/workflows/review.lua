@@ -22,6 +22,8 @@ local UNDECLARED = "from this deploy on, `moonclave failures` keeps each workflo
   .. "before they expire"
 local KEYS = "a repeated call keeps its idempotency key only if the code makes the same calls as "
   .. "before. Otherwise another service may execute the call twice"
+local FORGOTTEN = ". So may a start that a client repeats, with a chance of one in a million for "
+  .. "each workflow that has ended since the backup, because remembered_max has been reached"
 
 -- A *group* counts workflows, and has a line for each of the first.
 local function new_group() return { count = 0, lines = {} } end
@@ -124,7 +126,7 @@ function reviews.restore(state)
       "workflow",
       "will continue from the backup, and repeat later steps"
     ),
-    { code = "keys", severity = "note", message = KEYS },
+    { code = "keys", severity = "note", message = KEYS .. (state.floors and FORGOTTEN or "") },
   }
 end
 

@@ -16,6 +16,8 @@ local function ids(calls)
   return table.concat(list, " ")
 end
 
+local CALLING = 'function flows.define.main(flow) flow:call "x" end'
+
 describe("a workflow's call", function()
   it(
     "is retried with the same key after its worker dies, and only one answer counts",
@@ -144,9 +146,8 @@ describe("a workflow's call", function()
     end
   )
 
-  it("has a new key while its workflow is among the last remembered_max that ended", function()
-    local app =
-      apps.new('function flows.define.main(flow) flow:call "x" end', "{ remembered_max = 2 }")
+  it("has a new key even if more than remembered_max workflows have ended since", function()
+    local app = apps.new(CALLING, "{ remembered_max = 2 }")
     local keys = {}
     for i, id in ipairs { "a", "b", "a", "c", "b" } do
       app:start(id)
@@ -156,7 +157,22 @@ describe("a workflow's call", function()
       keys[i] = call.key
     end
     assert.not_equal(keys[1], keys[3])
-    assert.equal(keys[2], keys[5])
+    assert.not_equal(keys[2], keys[5])
+    assert.matches("one in a million", app:review "restore".keys.message)
+  end)
+
+  it("has a new key for each of many customers who are billed in turn", function()
+    local app, keys = apps.new(CALLING, "{ remembered_max = 5 }"), {}
+    for _ = 1, 3 do
+      for customer = 1, 300 do
+        app:start("c" .. customer)
+        local call = app:take "x"[1]
+        assert.is_nil(keys[call.key])
+        keys[call.key] = true
+        app:answer(call, {})
+        app:must("flows.delete", { id = "c" .. customer })
+      end
+    end
   end)
 
   it("has a new key each week if its workflow always has the same id and input", function()
@@ -171,35 +187,33 @@ describe("a workflow's call", function()
     end
   end)
 
-  it(
-    "replaces an abandoned call with the same key, 10,000 ended workflows later #extra",
-    function()
-      local app = apps.new(
-        [[
+  it("has another key than an abandoned call, 10,000 ended workflows later #extra", function()
+    local app = apps.new(
+      [[
       function flows.define.main(flow, is_brief)
         return is_brief or flow:call("x", nil, { compensation = false })
       end
       function fsm.commands.many(_, name, ctx)
         for _ = 1, 100 do flows.start { id = "w" .. ctx.new_id(), name = name, input = 1 } end
       end]],
-        "{ keep_ms = 100, actions = { x = { concurrency = 1 } } }"
-      )
-      app:start "w"
-      local abandoned = app:take "x"[1]
-      app:must("flows.cancel", { id = "w", force = true })
-      for _ = 1, 100 do
-        app:must("many", "main")
-      end
-      app:pass(100)
-      app:start "w"
-      local call = app:take "x"[1]
-      assert.equal(abandoned.key, call.key)
-      assert.is_nil(app:answer(call, { result = "paid" }))
-      assert.equal("paid", app:get "w".result)
-      app:pass(30000)
-      assert.same({}, app.machine:state().flows.lanes)
+      "{ keep_ms = 100, actions = { x = { concurrency = 1 } } }"
+    )
+    app:start "w"
+    local abandoned = app:take "x"[1]
+    app:must("flows.cancel", { id = "w", force = true })
+    for _ = 1, 100 do
+      app:must("many", "main")
     end
-  )
+    app:pass(100)
+    app:start "w"
+    app:answer(abandoned, { result = "too late" })
+    local call = app:take "x"[1]
+    assert.not_equal(abandoned.key, call.key)
+    assert.is_nil(app:answer(call, { result = "paid" }))
+    assert.equal("paid", app:get "w".result)
+    app:pass(30000)
+    assert.same({}, app.machine:state().flows.lanes)
+  end)
 
   it("doubles its pause after each failure, and fails after its max attempts", function()
     local app = caller()
