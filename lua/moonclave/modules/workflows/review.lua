@@ -1,7 +1,6 @@
 -- The module's review function: what a deploy, a removal or a restore means for the open workflows.
 local calls = require "moonclave.workflows.calls"
 local health = require "moonclave.runner.health"
-local undeclared = require "moonclave.workflows.undeclared"
 
 local plural = health.plural
 
@@ -14,12 +13,6 @@ local EXHAUSTED = "the deploy does not resume %s, because an action has no attem
   .. "repeat those actions, run `moonclave failures %s --retry --all` afterwards"
 local UNSEEN = "%s of the action %s failed while the workflow was already suspended. A workflow "
   .. "whose action has no attempts left stays suspended: check `moonclave failures %s` afterwards"
-local UNDECLARED = "from this deploy on, `moonclave failures` keeps each workflow that fails, is "
-  .. "cancelled or times out after a call without a compensation, until you dismiss it. Workflows "
-  .. "in the cluster would have been listed for %s. Give each a compensation, or the option "
-  .. "{ compensation = false } if its effect is harmless. To keep a call as it is, deploy with "
-  .. "--force. That does not list the workflows that have already ended, so check their effects "
-  .. "before they expire"
 local KEYS = "a repeated call keeps its idempotency key only if the code makes the same calls as "
   .. "before. Otherwise another service may execute the call twice"
 local FORGOTTEN = ". So may a start that a client repeats, with a chance of one in a million for "
@@ -63,21 +56,10 @@ local function add_unseen_failures(problems, state, ctx)
   return problems
 end
 
-local function add_undeclared(problems, world)
-  local lines = undeclared.find(world)
-  problems[#problems + 1] = {
-    code = "undeclared_calls",
-    severity = "critical",
-    count = #lines,
-    message = UNDECLARED:format(plural(#lines, "call")),
-    detail = table.concat(lines, "\n"),
-  }
-end
-
 local reviews = {}
 
 -- deploy.lua has just filled state.unfit.
-function reviews.deploy(state, ctx, world)
+function reviews.deploy(state, ctx)
   local unfit, still_unfit, exhausted = new_group(), new_group(), new_group()
   for id, reason in pairs(state.unfit or {}) do
     add_to(state.runs.suspended[id] and still_unfit or unfit, id, reason)
@@ -91,7 +73,6 @@ function reviews.deploy(state, ctx, world)
     problem_of(exhausted, "exhausted", "suspended workflow", EXHAUSTED, ctx.name),
   }
   problems[1].severity = "critical"
-  add_undeclared(problems, world)
   return add_unseen_failures(problems, state, ctx)
 end
 
@@ -131,5 +112,5 @@ function reviews.restore(state)
 end
 
 return function(world, occasion)
-  return reviews[occasion] and reviews[occasion](world.state, world.ctx, world)
+  return reviews[occasion] and reviews[occasion](world.state, world.ctx)
 end

@@ -20,20 +20,17 @@ local HARMLESS = "{ compensation = false }"
 
 local folder, has_release, old, app
 
--- Returns the problem that would stop the deploy, if there is one.
 local function deploy(bundle, is_rollback, skips_on_deploy)
   local entry = app:entry()
   entry.is_rollback, entry.skips_on_deploy = is_rollback, skips_on_deploy
   assert.equal("ok", (app.machine:upgrade(bundle, entry)))
-  local problem = app:review "deploy".undeclared_calls
   app:pass()
-  return problem
 end
 
 -- Deploys the current module.
 local function upgrade(options, skips_on_deploy)
   local source = workflows.source(SOURCE:format(options))
-  return deploy(assert(machines.bundle { ["fsm.lua"] = source }), nil, skips_on_deploy)
+  deploy(assert(machines.bundle { ["fsm.lua"] = source }), nil, skips_on_deploy)
 end
 
 -- Starts a workflow, and answers its call unless that is in a race. Returns the call.
@@ -66,48 +63,6 @@ describe("with the workflows of 1.1.0,", function()
     end)
   end
 
-  for what, how in pairs { ["a failed workflow"] = "wait", ["an open race"] = "race" } do
-    case(("only the first deploy stops for the call of %s"):format(what), function()
-      local call = start("w", how)
-      app:pass(10000)
-      local problem = upgrade "nil"
-      assert.equal("critical", problem.severity)
-      assert.matches("compensation = false.*%-%-force", problem.message)
-      local detail = 'the call "mail" in the workflow main (fsm.lua:5), 1 found: w (key %s)'
-      assert.equal(detail:format(call.key), problem.detail)
-      assert.is_nil(upgrade "nil")
-    end)
-
-    case(("the deploy goes on if it declares the call of %s"):format(what), function()
-      start("w", how)
-      app:pass(10000)
-      assert.is_nil(upgrade(HARMLESS))
-    end)
-  end
-
-  case("the deploy goes on if it gives the call a compensation", function()
-    start "w"
-    app:pass(10000)
-    assert.is_nil(upgrade '{ compensation = "undo" }')
-  end)
-
-  case("the deploy names the call among more workflows than it can search", function()
-    for i = 1, 40 do
-      start("w" .. i)
-    end
-    app:pass(10000)
-    local source = workflows.source(SOURCE:format "nil", "{ instructions_max = 20000 }")
-    assert.equal(1, deploy(assert(machines.bundle { ["fsm.lua"] = source })).count)
-  end)
-
-  case("the first deploy after a rollback stops again", function()
-    upgrade "nil"
-    deploy(old, true)
-    start "w"
-    app:pass(10000)
-    assert.equal(1, upgrade "nil".count)
-  end)
-
   case("the dry run's round trip finds a rollback exact", function()
     start "w"
     upgrade "nil"
@@ -117,10 +72,10 @@ describe("with the workflows of 1.1.0,", function()
     assert.same(before, app.machine:state().flows)
   end)
 
-  case("an open workflow does not stop the deploy, and is listed when it fails", function()
+  case("an open workflow is listed when it fails", function()
     local call = start "w"
     start("calling", "race")
-    assert.is_nil(upgrade "nil")
+    upgrade "nil"
     app:pass(10000)
     assert.matches(call.key, listed()[1].error)
   end)
@@ -177,7 +132,6 @@ describe("with the workflows of 1.1.0,", function()
     start "deleted"
     app:pass(10000)
     app:must("flows.delete", { id = "deleted" })
-    upgrade(HARMLESS)
     start "open"
 
     deploy(old, true)
