@@ -125,6 +125,7 @@ local EVENTS = {
   function(cluster, id) cluster:command("flows.cancel", { id = id }) end,
   function(cluster, id) cluster:command("flows.cancel", { id = id, force = true }) end,
   function(cluster, id) cluster:command("flows.retry", { id = id }) end,
+  function(cluster, id) cluster:command("flows.rerun", { id = id }) end,
   function(cluster) cluster:retry "flows" end,
   work_through_failures,
 }
@@ -179,6 +180,7 @@ local function disturb(cluster, service, ids)
   service.is_faulty = true
   for _, id in ipairs(ids) do
     cluster:command("flows.retry", { id = id })
+    cluster:command("flows.rerun", { id = id })
   end
   for _ = 1, 5 do
     table.insert(ids, "o" .. #ids + 1)

@@ -218,13 +218,13 @@ describe("a scheduled workflow", function()
   end)
 end)
 
-describe("a failed run whose workflow an operator has retried with flows.retry", function()
+describe("a failed run whose workflow an operator has retried with flows.rerun", function()
   local WORKFLOW = { id = "ann-2030-01-01T01:00:00Z" }
 
   local function retry_workflow()
     first_run("failed", true)
     pass_minutes(2)
-    app:must("flows.retry", WORKFLOW)
+    app:must("flows.rerun", WORKFLOW)
     assert.equal("ann 01:00", paid())
     set("@yearly", "bob")
   end

@@ -80,13 +80,13 @@ describe("examples/billing", function()
     assert.same({ "acme 180", "acme 3" }, sent)
   end)
 
-  it("does not send an invoice under a second key after a cancel and a retry", function()
+  it("does not send an invoice under a second key after a cancel and a rerun", function()
     service_status = 500
     go_to_next_month()
     local id = c:query("flows.list", {}).workflows[1].id
     assert(c:command("flows.cancel", { id = id, force = true }))
     c:run(10)
-    local _, err = c:command("flows.retry", { id = id })
+    local _, err = c:command("flows.rerun", { id = id })
     assert.matches("send_invoice %(key", err.message)
   end)
 

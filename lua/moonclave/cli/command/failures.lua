@@ -167,9 +167,46 @@ local function with_warnings(text, warnings)
   return table.concat(parts, ". ")
 end
 
+-- Returns the chosen items as they are now. Only the items of a module have warnings, or can come
+-- to mean other work under the same id.
+local function chosen_items(cluster, options)
+  local kind, chosen, items, page = options[1], {}, {}, {}
+  if kind:find ":" then return items end
+  for i = 2, #options do
+    chosen[tostring(options[i])] = true
+  end
+  repeat
+    page =
+      call(cluster, "query", "$failures", { kind = kind, after = page.after, limit = BATCH })
+    for _, item in ipairs(page.items) do
+      if options.all or chosen[tostring(item.id)] then
+        items[#items + 1], chosen[tostring(item.id)] = item, nil
+      end
+    end
+  until not page.after or not (options.all or next(chosen))
+  return items
+end
+
+local function is_workflows(cluster, kind)
+  return (cluster:rpc "app".kinds or {})[kind] == "workflows"
+end
+
+-- An app keeps its modules until its next deploy. Up to 1.2.0, the workflows module cancels a
+-- suspended workflow that is dismissed, and has a warning only for that.
+local function check_nothing_is_cancelled(cluster, options)
+  if not (options.all and is_workflows(cluster, options[1])) then return end
+  if not change_chosen(cluster, "dismiss", options, true).warnings[1] then return end
+  errors.fail(
+    "conflict",
+    "not done: the app has an older workflows module, with which --all would cancel the suspended "
+      .. "workflows. Deploy the app again, or name the items"
+  )
+end
+
 local function describe_dismissal(cluster, options)
   local tried = change_chosen(cluster, "dismiss", options, true)
   local text = ("this gives up %s of %s"):format(plural(tried.count, "item"), options[1])
+  if tried.rejected[1] then text = ("%s, and leaves %d"):format(text, #tried.rejected) end
   local command = options[1]:match "^timer:(.*)"
   if command and not collections.set(cluster:rpc "app".commands)[command] then
     text = text .. ", and ends those of the timers that repeat"
@@ -181,25 +218,24 @@ local function describe_dismissal(cluster, options)
       module
     )
   end
+
+  -- The entry of a workflow may name other calls than when the operator has listed it.
+  local is_named = not options.all and is_workflows(cluster, options[1])
+  for _, item in ipairs(is_named and chosen_items(cluster, options) or {}) do
+    text = ("%s. %s: %s"):format(
+      text,
+      printer.line(item.id, true),
+      printer.line(item.error, true)
+    )
+  end
   return with_warnings(text, tried.warnings)
 end
 
--- Returns the warning of each chosen item that has one. Only the items of a module can.
 local function retry_warnings(cluster, options)
-  local kind, chosen, warnings, page = options[1], {}, {}, {}
-  if kind:find ":" then return warnings end
-  for i = 2, #options do
-    chosen[tostring(options[i])] = true
+  local warnings = {}
+  for _, item in ipairs(chosen_items(cluster, options)) do
+    warnings[#warnings + 1] = item.warning
   end
-  repeat
-    page =
-      call(cluster, "query", "$failures", { kind = kind, after = page.after, limit = BATCH })
-    for _, item in ipairs(page.items) do
-      if options.all or chosen[tostring(item.id)] then
-        warnings[#warnings + 1], chosen[tostring(item.id)] = item.warning, nil
-      end
-    end
-  until not page.after or not (options.all or next(chosen))
   return warnings
 end
 
@@ -212,6 +248,7 @@ end
 local function change(cluster, action, options)
   -- A warning may ask for something to be done after the retry, so it is also shown with --yes.
   local warnings = action == "retry" and retry_warnings(cluster, options) or {}
+  if action == "dismiss" then check_nothing_is_cancelled(cluster, options) end
   if action == "dismiss" and not options.yes then
     cluster:confirm_unchanged(function() return describe_dismissal(cluster, options) end)
   elseif warnings[1] then
@@ -254,8 +291,8 @@ lists the items of that kind.
   moonclave failures emails 17 18 --dismiss
 
 A retry runs the work again in the background, with the app's current code. Dismissing gives the
-work up for good, and ends a repeating timer if the app no longer has its command. You need the role
-`operate`.
+work up for good, and ends a repeating timer if the app no longer has its command. It never cancels
+a workflow, so a suspended one stays listed. You need the role `operate`.
 ]],
   topic = "timers",
   connects = true,

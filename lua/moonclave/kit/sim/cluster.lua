@@ -559,8 +559,8 @@ function cluster:retry(kind, id) return change_failures(self, "$failures.retry",
 ---@return moonclave.error? err
 function cluster:dismiss(kind, id) return change_failures(self, "$failures.dismiss", kind, id) end
 
----Unstable. Returns the distinct warnings of `dismiss` with the same arguments, such as the
----workflows that it can compensate, and changes nothing.
+---Unstable. Returns the distinct warnings that a module of your own has for `dismiss` with the
+---same arguments, and changes nothing.
 ---@param kind string
 ---@param id? integer|string
 ---@return string[]? warnings

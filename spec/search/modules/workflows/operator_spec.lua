@@ -41,7 +41,7 @@ local MISTAKES = {
     "if not (must_stay or world.cut) then return end",
     "if true then return end",
   },
-  ["a dismissal does not name the parent"] = {
+  ["the advice to cancel does not name the parent"] = {
     "a dismissal has compensated more than it named (invoice",
     "workflows/commands",
     "run = parent and runs.find(state, parent)",
@@ -220,7 +220,7 @@ local function run_failures(run, options)
   function cluster.left() return 1 end
   local is_done, result = pcall(failures_command.run, options, cluster)
   if not is_done and result.code ~= "conflict" then error(result.message or result, 0) end
-  return is_done and result or nil, question
+  return is_done and result or nil, is_done and question or result.message
 end
 
 -- Returns the failed work as a list, and also by its labels.
@@ -251,6 +251,10 @@ end
 
 local function dismiss(run, failure)
   local is_done, question = run_failures(run, { failure.kind, failure.id, dismiss = true })
+  if not is_done and question:find "give it up with flows.cancel" then
+    is_done =
+      must(outcome(run.machine:apply(next_entry(run), "flows.cancel", { id = failure.id })))
+  end
   if not is_done then return end
   local named = { failure.label }
   for label in question:gmatch "%f[%w]w%d+%f[^%w/]" do

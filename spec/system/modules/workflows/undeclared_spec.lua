@@ -91,11 +91,11 @@ describe("with the workflows of 1.1.0,", function()
     start "w"
     app:pass(10000)
     upgrade "nil"
-    local _, err = app:command("flows.retry", { id = "w" })
+    local _, err = app:command("flows.rerun", { id = "w" })
     assert.matches("repeat its call of mail.* flows.delete, and flows.start", err.message)
 
     upgrade(HARMLESS)
-    assert.equal("running", app:must("flows.retry", { id = "w" }).status)
+    assert.equal("running", app:must("flows.rerun", { id = "w" }).status)
   end)
 
   for what, is_open in pairs { ["are listed after the deploy"] = true, ["had ended"] = false } do
@@ -109,7 +109,7 @@ describe("with the workflows of 1.1.0,", function()
         app:pass(10000)
       end
       upgrade "nil"
-      local _, err = app:command("flows.retry", { id = "w" })
+      local _, err = app:command("flows.rerun", { id = "w" })
       assert.matches(
         is_open and "lists the child w/" or "the calls of its children",
         err.message
@@ -122,7 +122,7 @@ describe("with the workflows of 1.1.0,", function()
     app:signal("w", "confirmed")
     app:pass(1000)
     upgrade(HARMLESS)
-    local _, err = app:command("flows.retry", { id = "w" })
+    local _, err = app:command("flows.rerun", { id = "w" })
     assert.matches("has not kept its 1 unread signals", err.message)
   end)
 

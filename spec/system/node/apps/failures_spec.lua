@@ -1,5 +1,6 @@
 -- Background work that fails on real nodes, and `moonclave failures`.
 local cluster = require "support.cluster"
+local releases = require "support.compatibility.releases"
 local secret = require "moonclave.secret"
 local shell = require "support.shell"
 
@@ -85,7 +86,12 @@ describe("background work that fails", function()
     has(run(c, "failures", "cron", "report", "--dismiss"), "add --yes to confirm")
     has(run(c, "failures", "cron", "--dismiss"), "give either the ids of the items, or --all")
     has(run(c, "failures", "timer:wrok", "--retry", "--all"), "there is no kind 'timer:wrok'")
-    has(run(c, "failures", "flows", "--dismiss", "--all"), "and runs its compensations")
+    has(run(c, "failures", "flows", "--dismiss", "--all"), "0 items of flows, and leaves 1")
+    has(
+      run(c, "failures", "flows", "--dismiss", "--all", "--yes"),
+      "give it up with flows.cancel"
+    )
+    c:http("n1", "POST", "/v1/command/flows.cancel", '{"id":"order-1"}')
     assert.not_matches("workflow", (run(c, "failures", "jobs", "--dismiss", "--all")))
     has(run(c, "failures", "work"), "write timer:work")
     local output, code = run(c, "failures", "cron", "other", "report", "--dismiss", "--yes")
@@ -93,7 +99,7 @@ describe("background work that fails", function()
     has(output, 'dismissed: 1\nnot dismissed: "the kind cron has no failed item other"')
     local input = 'failures("timer:work", 1, { dismiss = true, yes = true })'
     has(select(2, cluster.moonclave("repl", c:address "n1", "-e", input)), "dismissed: 1")
-    for _, kind in ipairs { "flows", "jobs", "leases", "outbox" } do
+    for _, kind in ipairs { "jobs", "leases", "outbox" } do
       has(run(c, "failures", kind, "--dismiss", "--all", "--yes"), "dismissed: 1")
     end
     await_kinds(c, "")
@@ -101,7 +107,7 @@ describe("background work that fails", function()
   end)
 
   cluster.it(
-    "is named by the deploy that leaves it, and by the question that dismisses it",
+    "is named by the deploy that leaves it, and by a dismissal that leaves it",
     function()
       local folder <close> = shell.folder()
       local app = [[
@@ -127,9 +133,26 @@ describe("background work that fails", function()
         "does not resume 1 suspended workflow, because an action has no attempts left"
       )
       has(report, "moonclave failures flows --retry --all")
-      has(run(c, "failures", "flows", "--dismiss", "--all"), '"w" (bill) with 3 children')
+      has(run(c, "failures", "flows", "--dismiss", "--all", "--yes"), "(bill) with 3 children")
     end
   )
+
+  cluster.it("is not all dismissed if the module of 1.2.0 would cancel a workflow", function()
+    local folder <close> = shell.folder()
+    if not releases.pin_modules("1.2.0", folder.path) then return pending "no history" end
+    shell.write(
+      folder.path .. "/fsm.lua",
+      [[
+      local fsm = require "moonclave.fsm" { version = 1 }
+      fsm.use("flows", require "moonclave.workflows").define.order = function() error "a bug" end
+      return fsm]]
+    )
+    local c <close> = cluster.started { nodes = 1, app = folder.path }
+    c:http("n1", "POST", "/v1/command/flows.start", '{"id":"w","name":"order"}')
+    has(run(c, "failures", "flows", "--dismiss", "--all", "--yes"), "an older workflows module")
+    assert.not_matches("cancel", c:http("n1", "GET", "/v1/query/flows.get?id=w").body)
+    assert.matches('"w": ".*a bug.*cancels it', (run(c, "failures", "flows", "w", "--dismiss")))
+  end)
 
   cluster.it("asks before a retry restarts a schedule's workflow #extra", function()
     local folder <close> = shell.folder()

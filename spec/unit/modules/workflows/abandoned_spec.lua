@@ -168,11 +168,11 @@ describe("a call without a compensation, whose earlier steps are compensated,", 
     assert.same({ "debit credit", {} }, { app:notes(), listed() })
   end)
 
-  -- The attempt may have paid before it met the bug, and only the dismissal runs the credit.
-  it("is listed once more if it has suspended a workflow that is then dismissed", function()
+  -- The attempt may have paid before it met the bug, and only the cancel runs the credit.
+  it("is listed once more if it has suspended a workflow that is then cancelled", function()
     local call = interrupt("payout()", function() end, { failure = "a bug", final = true })
     assert.equal("suspended", app:get "w".status)
-    app:must("$failures.dismiss", { kind = "flows", all = true })
+    app:must("flows.cancel", { id = "w" })
     app:pass(10)
     assert.matches("outcome is unknown", assert_is_listed(call).error)
 
@@ -180,9 +180,9 @@ describe("a call without a compensation, whose earlier steps are compensated,", 
     assert.same({}, listed())
   end)
 
-  it("stays listed after flows.retry and flows.delete", function()
+  it("stays listed after flows.rerun and flows.delete", function()
     local call = interrupt("payout()", cancel)
-    assert.equal("conflict", app:rejection("flows.retry", { id = "w" }))
+    assert.equal("conflict", app:rejection("flows.rerun", { id = "w" }))
     assert.is_true(app:must("flows.delete", { id = "w" }))
     assert.matches(call.key, listed()[1].error)
 

@@ -207,7 +207,8 @@ describe("a workflow", function()
 
   it("compensates faulty actions after a cancel, and does not repeat them", function()
     start(group("all", call(), call { ms = 100 }))
-    operate "dismiss"
+    assert(c:command("flows.cancel", { id = "w" }))
+    c:run(2)
     assert.matches(": charge undo undo refund$", outcome())
     assert.same({ 2, 0, {} }, { #keys(), c:query("flows.counts").calls, listed() })
   end)

@@ -96,7 +96,7 @@ describe("flow:child", function()
       { "no", "failed", "cancelled", id },
       { app:notes(), run.status, run.error.code, run.error.child }
     )
-    assert.equal("ended", app:rejection("flows.retry", { id = id }))
+    assert.equal("ended", app:rejection("flows.rerun", { id = id }))
   end)
 
   it("waits for a child that is suspended, and for one that restarts", function()
@@ -117,7 +117,7 @@ describe("flow:child", function()
       local app = started(main 'if input then return end flow:child("item", "a", { id = "c" })')
       local first = app:take "work"[1]
       answer(app, first, { error = { code = "no" } })
-      app:must("flows.retry", { id = "w" })
+      app:must("flows.rerun", { id = "w" })
       local second = settle(app):take "work"[1]
       assert.same({ "c", "c", false }, { first.id, second.id, first.key == second.key })
       app:start "other"

@@ -32,6 +32,65 @@ before_each(function()
   succeed "reserve"
 end)
 
+describe("a dismissal", function()
+  before_each(function()
+    app = workflows.new [[
+      function flows.define.main(flow, order)
+        flow:call("charge", nil, { compensation = "refund" })
+        flow:wait("shipped", 1000)
+        if order.has_bug then flow:command "typo" end
+        error { code = "not_shipped" }
+      end]]
+    for _, id in ipairs { "ended", "suspended" } do
+      app:start(id, { has_bug = id == "suspended" })
+      succeed "charge"
+    end
+    app:pass(1000)
+    decline "refund"
+    app:must("flows.retry", { id = "ended", skip = true })
+  end)
+
+  it("of all entries clears those that have ended, and names the others", function()
+    local reply = app:must("$failures.dismiss", { kind = "flows", all = true })
+    assert.same({ 1, 1 }, { reply.count, #reply.rejected })
+    assert.equal("suspended", reply.rejected[1].id)
+    app:pass()
+    assert.equal("suspended", app:get "suspended".status)
+    app:assert_no_calls()
+  end)
+
+  it("of one entry does not cancel a workflow that has been suspended since", function()
+    local asked = { kind = "flows", id = "suspended" }
+    assert.equal("conflict", app:rejection("$failures.dismiss", asked))
+    app:pass()
+    app:assert_no_calls()
+  end)
+
+  it("is advised for a skipped refund, and compensation = false is not", function()
+    local text = app:query("$failures", { kind = "flows" }).items[1].error
+    assert.matches("^a compensation was skipped.*compensation refund was skipped", text)
+    assert.not_matches("compensation = false", text)
+  end)
+end)
+
+describe("the advice for a branch that has lost", function()
+  it("fits a call and a command, whose compensations have not run", function()
+    for _, step in ipairs { 'call("charge", {}', 'command("note", { text = "paid" }' } do
+      app = workflows.new(([[
+        function fsm.commands.refund() end
+        function flows.define.main(flow)
+          local function pay() flow:%s, { compensation = "refund" }) flow:wait "never" end
+          flow:first { pay, function() flow:sleep(1000) end }
+        end]]):format(step))
+      app:start "w"
+      if step:find "^call" then succeed "charge" end
+      app:pass(1000)
+      local text = app:query("$failures", { kind = "flows" }).items[1].error
+      assert.matches("^a branch was given up[^:]*:[^:]*into a child: ", text)
+    end
+  end)
+end)
+
 describe("a skip that is sent twice", function()
   before_each(decline_refund)
 

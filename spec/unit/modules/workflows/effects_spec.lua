@@ -110,7 +110,7 @@ describe("a call whose first attempt is rejected with the code of an outage", fu
   for _, code in ipairs(codes) do
     it("is compensated, or else prevents a retry: " .. code, function()
       assert.equal("true", rejected(code, '{ compensation = "undo" }'):notes())
-      assert.equal("conflict", rejected(code, "{}"):rejection("flows.retry", { id = "w" }))
+      assert.equal("conflict", rejected(code, "{}"):rejection("flows.rerun", { id = "w" }))
     end)
   end
 end)
@@ -142,9 +142,9 @@ describe("a call whose compensation an operator skips", function()
 
       local item = app:query("$failures", { kind = "flows" }).items[1]
       assert.matches(("key %s%%).*%s.*refuse was skipped"):format(call.key, row[3]), item.error)
-      assert.equal("conflict", app:rejection("flows.retry", { id = "w" }))
+      assert.equal("conflict", app:rejection("flows.rerun", { id = "w" }))
       app:must("$failures.dismiss", { kind = "flows", all = true })
-      assert.equal("running", app:must("flows.retry", { id = "w" }).status)
+      assert.equal("running", app:must("flows.rerun", { id = "w" }).status)
     end)
   end
 end)
@@ -265,14 +265,14 @@ describe("a call whose second attempt is rejected", function()
     assert_is_listed(second)
   end)
 
-  it("stops flows.retry until it is dismissed", function()
+  it("stops flows.rerun until it is dismissed", function()
     begin 'flow:call "charge"'
     local key = answer_twice()
-    assert.equal("conflict", app:rejection("flows.retry", { id = "w" }))
+    assert.equal("conflict", app:rejection("flows.rerun", { id = "w" }))
     assert_is_listed(key, "failed")
 
     dismiss()
-    assert.equal("running", app:must("flows.retry", { id = "w" }).status)
+    assert.equal("running", app:must("flows.rerun", { id = "w" }).status)
   end)
 
   it("stays listed when a later suspension of the workflow is dismissed", function()

@@ -92,7 +92,7 @@ describe("flows.list", function()
       app:signal(id, "go", false)
     end
     app:must("flows.delete", { id = "b" })
-    app:must("flows.retry", { id = "d" })
+    app:must("flows.rerun", { id = "d" })
     assert.equal("f d", listed(app, { name = "main" }))
     app:pass(1000)
     assert.equal("d", listed(app, { name = "main" }))

@@ -15,7 +15,7 @@ local function settle(app)
   end
 end
 
-describe("the dry run of a dismissal", function()
+describe("the rejected dismissal of a suspended child", function()
   local BILLS = [[
     function flows.define.invoice(flow, n)
       if n == 3 then flow:command "typo" end
@@ -24,37 +24,22 @@ describe("the dry run of a dismissal", function()
     function flows.define.region(flow) return flow:map("invoice", { 1, 2, 3, 4, 5 }) end
     function flows.define.main(flow) return flow:child("region", nil, { id = "north" }) end]]
 
-  local function preview(app, asked)
-    asked.kind, asked.dry_run = "flows", true
-    return app:command("$failures.dismiss", asked)
-  end
-
   it("names every ancestor that the failure of a child reaches, and changes nothing", function()
     local app = workflows.new(BILLS)
     app:start "w"
     settle(app)
     local id = listed(app)[1].id
-    local expected = preview(app, { id = id }).warnings
-    assert.equal(1, #expected)
+    local _, err = app:command("$failures.dismiss", { kind = "flows", id = id })
     local names = 'of "north" (region) with 5 children, "w" (main) with 1 child, and of any'
-    assert.matches(names, expected[1], 1, true)
-    assert.same(expected, preview(app, { all = true }).warnings)
+    assert.matches(names, err.message, 1, true)
     settle(app)
     assert.same({ "suspended", "" }, { app:get(id).status, app:notes() })
-    assert.same(expected, operate(app, "dismiss", id).warnings)
+    app:must("flows.cancel", { id = id })
     settle(app)
     assert.same(
       { "failed", "refund refund refund refund" },
       { app:get("w").status, app:notes() }
     )
-  end)
-
-  it("names a shared parent once", function()
-    local app = workflows.new((BILLS:gsub("n == 3", "n >= 3")))
-    app:must("flows.start", { id = "north", name = "region" })
-    settle(app)
-    local reply = preview(app, { all = true })
-    assert.same({ 3, 1 }, { reply.count, #reply.warnings })
   end)
 end)
 
@@ -254,7 +239,7 @@ local function assert_kept(app, id, pattern)
   assert.same({ {} }, { listed(app), (app:query("flows.get", { id = id })) })
 end
 
-describe("dismissing a workflow whose bug directly follows a call", function()
+describe("cancelling a workflow whose bug directly follows a call", function()
   it("leaves it listed, and then advises a cancel with force, which compensates", function()
     local app = workflows.new [[
       function fsm.commands.refund(state) table.insert(state.notes, "refunded") end
@@ -266,7 +251,7 @@ describe("dismissing a workflow whose bug directly follows a call", function()
     local function dismiss()
       return app:command("$failures.dismiss", { kind = "flows", id = "w" })
     end
-    assert.matches("stays listed if its bug also stops the cancel", dismiss().warnings[1])
+    app:must("flows.cancel", { id = "w" })
     app:pass(1)
     assert.matches("flows.cancel with force", select(2, dismiss()).message)
     app:must("flows.cancel", { id = "w", force = true })

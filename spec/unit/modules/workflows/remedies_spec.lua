@@ -121,10 +121,9 @@ local OPEN_WORKFLOWS = {
     each = 10,
   },
   {
-    "a dismissal compensates suspended workflows",
+    "cancel compensates suspended workflows",
     "flow:add_compensation 'refund' flow:now() error 'a bug'",
     each = 1,
-    remedy = function(id) app:command("$failures.dismiss", { kind = "flows", id = id }) end,
   },
   {
     "retry skips the compensation at which a cancel has stopped",

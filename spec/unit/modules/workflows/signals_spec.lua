@@ -77,7 +77,7 @@ describe("a signal is not listed", function()
   end)
 end)
 
-describe("flows.retry", function()
+describe("flows.rerun", function()
   local ORDER = [[mail()
     if not flow:query "is_stocked" then error { code = "sold_out" } end
     return { wait(), wait(), flow:wait("paid", 1000) or "no more" }]]
@@ -88,13 +88,13 @@ describe("flows.retry", function()
       start(ORDER)
       app:signal("w", "paid", "first")
       app:pass(5000)
-      app:must("flows.retry", { id = "w" })
+      app:must("flows.rerun", { id = "w" })
       app:signal("w", "paid", "second")
       app:pass(5000)
       assert.same({ "failed", 2 }, { app:get "w".status, app:get "w".unread })
 
       app:must("note", { text = "stocked" })
-      app:must("flows.retry", { id = "w" })
+      app:must("flows.rerun", { id = "w" })
       app:pass(5000)
       app:pass(5000)
       assert.same({ "first", "second", "no more" }, app:get "w".result)
@@ -107,7 +107,7 @@ describe("flows.retry", function()
       app:signal("w", "paid", ("x"):rep(250000))
     end
     app:pass(5000)
-    local _, err = app:command("flows.retry", { id = "w" })
+    local _, err = app:command("flows.rerun", { id = "w" })
     assert.matches(
       "has not kept its 5 unread signals.* flows.delete, and flows.start",
       err.message

@@ -606,7 +606,7 @@ describe("compensations", function()
     return app
   end
 
-  it("run newest first when the workflow fails, and flows.retry restarts it", function()
+  it("run newest first when the workflow fails, and flows.rerun restarts it", function()
     local app = charged()
     assert.same(
       { "compensating", "last" },
@@ -619,7 +619,7 @@ describe("compensations", function()
       { "p1", "last first", "declined" },
       { refund.input, app:notes(), app:get "w".error.code }
     )
-    assert.equal("running", app:must("flows.retry", { id = "w" }).status)
+    assert.equal("running", app:must("flows.rerun", { id = "w" }).status)
     assert.equal(1, #app:take "charge")
   end)
 

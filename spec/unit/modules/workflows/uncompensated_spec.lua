@@ -169,7 +169,7 @@ describe("a call without a compensation", function()
   end)
 end)
 
-describe("flows.retry", function()
+describe("flows.rerun", function()
   for whose, body in pairs {
     ["the workflow w"] = "pay(flow) fail()",
     ["the child c"] = 'flow:child("failing", nil, { id = "c" })',
@@ -177,13 +177,13 @@ describe("flows.retry", function()
   } do
     it(("is rejected until the call of %s is dismissed"):format(whose), function()
       local key = run(body)[1]
-      local _, err = app:command("flows.retry", { id = "w" })
+      local _, err = app:command("flows.rerun", { id = "w" })
       assert.equal("conflict", err.code)
       assert.matches(("lists %s.*%s"):format(whose, key), err.message)
       app:assert_no_calls()
 
       dismiss()
-      app:must("flows.retry", { id = "w" })
+      app:must("flows.rerun", { id = "w" })
       app:pass(10)
       app:pass(10)
       assert.not_equal(key, app:take "pay"[1].key)
@@ -193,16 +193,16 @@ describe("flows.retry", function()
   it("is rejected until the note of a deleted child is dismissed", function()
     run 'flow:child("failing", nil, { id = "c" })'
     app:must("flows.delete", { id = "c" })
-    assert.equal("conflict", app:rejection("flows.retry", { id = "w" }))
+    assert.equal("conflict", app:rejection("flows.rerun", { id = "w" }))
     dismiss()
-    assert.equal("running", app:must("flows.retry", { id = "w" }).status)
+    assert.equal("running", app:must("flows.rerun", { id = "w" }).status)
   end)
 
   it("is rejected if the compensations of earlier rounds have run", function()
     run [[if input then fail() end
       flow:call("pay", nil, { compensation = "undo" })
       flow:restart(true, { compensations = "keep" })]]
-    local _, err = app:command("flows.retry", { id = "w" })
+    local _, err = app:command("flows.rerun", { id = "w" })
     assert.matches("flows.start with the input of the first round", err.message)
   end)
 end)
@@ -225,7 +225,7 @@ describe("flows.delete", function()
       assert.matches(key, note.error)
       assert.is_false(app:must("flows.delete", { id = note.id }))
       local code = app:get(note.id).status == "done" and "ended" or "conflict"
-      assert.equal(code, app:rejection("flows.retry", { id = note.id }))
+      assert.equal(code, app:rejection("flows.rerun", { id = note.id }))
       dismiss()
       assert.same({ {}, {} }, { listed(), app:query("flows.list").workflows })
     end)

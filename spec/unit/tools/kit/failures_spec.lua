@@ -33,6 +33,10 @@ function fsm.commands.every(_, _, ctx) return ctx.every(10000, "work") end
 function fsm.commands.cancel(_, args, ctx) return ctx.cancel(args.id) end
 function fsm.queries.runs(state) return state.runs end
 function flows.define.once(flow) flow:command("work", {}) end
+function flows.define.overtaken(flow)
+  local function unserved() flow:call("typo", {}, { compensation = false }) end
+  flow:first { unserved, function() flow:sleep(1000) end }
+end
 function flows.define.undone(flow)
   flow:add_compensation("work", {})
   error { code = "given_up" }
@@ -273,14 +277,24 @@ describe("failed background work", function()
   )
 
   it("is previewed with the warnings of a dismissal, and stays listed", function()
-    local c <close> = start { code = "broken", status = 500 }
-    assert(c:command("flows.start", { id = "a", name = "once" }))
-    assert(c:command("flows.start", { id = "b", name = "once" }))
-    local warning = "dismissing a suspended workflow cancels it, and runs its compensations. "
-      .. "It stays listed if its bug also stops the cancel"
-    assert.same({ warning }, c:preview_dismissal("flows", "b"))
-    assert.same({ warning }, c:preview_dismissal "flows")
-    assert.equal("flows 2", kinds(c))
+    local own = [[fsm.use("own", {
+      init = function() return { "a", "b" } end,
+      failures = {
+        items = function(state) return state end,
+        describe = function() return {} end,
+        retry = function() end,
+        dismiss = function(state, id)
+          state[id] = nil
+          return { warning = "a letter is lost" }
+        end,
+      },
+    })
+    return fsm]]
+    shell.write(folder.path .. "/fsm.lua", (APP:gsub("return fsm", own)))
+    local c <close> = sim.cluster { app = folder.path, nodes = 1 }
+    assert.same({ "a letter is lost" }, c:preview_dismissal("own", 2))
+    assert.same({ "a letter is lost" }, c:preview_dismissal "own")
+    assert.equal("own 2", kinds(c))
   end)
 
   it("of a queue does not include a job that ends with an expected error", function()
@@ -354,32 +368,32 @@ describe("failed background work", function()
     end)
   end)
 
-  it(
-    "of workflows is dismissed by cancelling them, which never skips a compensation",
-    function()
-      local c <close> = start "broken"
-      c:command("flows.start", { id = "1", name = "undone" })
-      c:command("flows.start", { id = "2", name = "once" })
-      assert.equal("flows 2", kinds(c))
-      assert.matches(
-        "workflow 1 is suspended while it ends",
-        select(2, c:dismiss "flows").message
-      )
-      c:run(1)
-      assert.equal("cancelled", c:query("flows.get", { id = "2" }).status)
-      correct(c)
-      assert.equal(1, c:retry("flows", 1))
-      c:run(1)
-      assert.same({ 1, "" }, { #c:query "runs", kinds(c) })
-    end
-  )
+  it("of workflows is not dismissed while they are suspended", function()
+    local c <close> = start "broken"
+    c:command("flows.start", { id = "1", name = "undone" })
+    c:command("flows.start", { id = "2", name = "once" })
+    assert.equal("flows 2", kinds(c))
+    assert.matches(
+      "workflow 1 is suspended while it ends",
+      select(2, c:dismiss "flows").message
+    )
+    c:run(1)
+    assert.equal("suspended", c:query("flows.get", { id = "2" }).status)
+    assert.equal("cancelled", c:command("flows.cancel", { id = "2" }).status)
+    correct(c)
+    assert.equal(1, c:retry("flows", 1))
+    c:run(1)
+    assert.same({ 1, "" }, { #c:query "runs", kinds(c) })
+  end)
 
   it("is changed on all pages, although an item of the first is rejected #extra", function()
     local c <close> = start "broken"
     c:command("flows.start", { id = "a", name = "undone" })
     for i = 1, 60 do
-      c:command("flows.start", { id = "b" .. i, name = "once" })
+      c:command("flows.start", { id = "b" .. i, name = "overtaken" })
     end
+    c:run(5)
+    assert.equal("flows 61", kinds(c))
     assert.matches("workflow a is suspended", select(2, c:dismiss "flows").message)
     c:run(1)
     assert.equal("flows 1", kinds(c))

@@ -303,7 +303,7 @@ return {
     dismiss_workflow "Unreversed",
     signal("Charged", "Go"),
     finished("Charged", "failed"),
-    { "flows.retry", { id = "Charged" }, rejects = "conflict" },
+    { "flows.rerun", { id = "Charged" }, rejects = "conflict" },
     dismiss_workflow "Charged",
     signal("Impatient", "Go"),
     finished("Impatient", "done"),

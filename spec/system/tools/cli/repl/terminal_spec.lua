@@ -529,7 +529,7 @@ n3  127.0..  voter  follo..     11    0    17 ms]]
           .. "\n1 +now +%- +done +%d+\n2 +wait +answer +done"
       )
       shows('flows.cancel{ id = "a01" }.status', '\n"cancelled"')
-      shows('flows.retry{ id = "a01" }.status', '\n"running"')
+      shows('flows.rerun{ id = "a01" }.status', '\n"running"')
       shows('flows.start{ id = "poll", name = "survey" }', 'status = "running"')
       shows(
         'flows.get{ id = "poll" }',
