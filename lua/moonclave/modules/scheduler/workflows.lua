@@ -8,7 +8,7 @@ local CHECK_PAUSE_MAX_MS = 600000
 -- A schedule whose runs all replace each other does no work. This many cancels in a row fail a run.
 local CANCELS_REPORTED = 3
 
-local GONE = "the workflow %s is not kept (keep_ms), and its work may have been done by %s.retry. "
+local GONE = "the workflow %s is not kept (keep_ms), and its work may have been done by %s.rerun. "
   .. "If it was not, call %s with the run's arguments, a new id, and due = %d in the input. "
   .. "Then dismiss this run"
 
@@ -178,8 +178,9 @@ function M.retry(name, task, ctx)
   -- If the run has never started a workflow, the id is taken by somebody else's.
   if err and err.code == "already_started" and not task.is_unstarted then
     if err.workflow.status == "done" then return true end
-    result, err =
-      ctx._attempt("command", M.module_of(task.command, ctx) .. ".retry", { id = arguments.id })
+    local command = M.module_of(task.command, ctx)
+      .. (err.workflow.ended and ".rerun" or ".retry")
+    result, err = ctx._attempt("command", command, { id = arguments.id })
   end
   if not err then follow(name, task, arguments.id, ctx) end
   return result, err

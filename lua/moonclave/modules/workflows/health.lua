@@ -10,7 +10,7 @@ local REMEDY = "%s.get shows why. Deploy a correction, or use %s.retry (with `sk
 local KEPT = "workflows have ended after a step could not succeed, have a call that nothing "
   .. "undoes, or have missed a signal: `moonclave failures %s` shows why. Correct the cause, and "
   .. "dismiss each there. One that has failed and is not a child or deleted can also be "
-  .. "started again with %s.retry, which uses new idempotency keys"
+  .. "started again with %s.rerun, which uses new idempotency keys"
 
 local function add_suspended(problems, state, ctx)
   local remedy, left = REMEDY:format(ctx.name, ctx.name, ctx.name), count(state.runs.suspended)
