@@ -50,10 +50,20 @@ function M.key(run, step)
   return sha256.hex(key(run.origin, run.round, step.label or step.place, step.name)):sub(1, 32)
 end
 
+-- A call from a restored backup may have had attempts in the history that was discarded.
+local function is_restored(ctx, call) return (call.epoch or 0) ~= ctx.epoch end
+
+---Returns true unless it is certain that no attempt of the call has begun.
+function M.may_have_begun(world, call_key)
+  return runner.has_begun(world, call_key)
+    or is_restored(world.ctx, world.state.calls[call_key])
+end
+
 ---Queues the call of a step. `input` is JSON text, and `given` has the options of the call.
 function M.add(world, run, step, input, given)
   local call = { id = run.id, place = step.place, label = step.label, input = input }
   local call_key, ended = M.key(run, step), run.failed_call
+  call.epoch = world.ctx.epoch ~= 0 and world.ctx.epoch or nil
   if ended and ended.key == call_key then claims.carry(ended, call) end
   if step.kind == "compensation" then call.is_compensation = true end
   runner.add(world, call_key, step.name, call, given)
@@ -144,16 +154,17 @@ end
 -- Returns the JSON text of a call's rejection. An action rejects only an attempt that has had no
 -- effect. That says nothing about its earlier attempts, and neither does the rejection of a command
 -- or query that the action has sent.
-local function rejection_of(call, text)
+local function rejection_of(ctx, call, text)
   local err = json.decode(text)
-  local is_proof = call.attempt == 1 and not (err.from_cluster or OUTAGES[err.code])
+  local is_first = call.attempt == 1 and not is_restored(ctx, call)
+  local is_proof = is_first and not (err.from_cluster or OUTAGES[err.code])
   if is_select(call) or is_proof then return text end
   err.outcome_unknown = true
   return json.encode(err)
 end
 
 ---Returns the event that tells a workflow about the ending of its call.
-function M.event_of(ending)
+function M.event_of(ending, ctx)
   local call = ending.call
   local err = ending.failure
     and values.encode {
@@ -176,7 +187,7 @@ function M.event_of(ending)
     place = call.place,
     input = call.has_new_input and (call.input or "null") or nil,
     result = ending.result,
-    error = err or ending.error and rejection_of(call, ending.error),
+    error = err or ending.error and rejection_of(ctx, call, ending.error),
     unknown = err and true,
   }
 end

@@ -169,6 +169,165 @@ describe("a call without a compensation", function()
   end)
 end)
 
+describe("a deploy that declares a call harmless", function()
+  local function declare(body)
+    assert(app:deploy(SOURCE:format("false", body)))
+    app:pass(10)
+  end
+
+  for what, row in pairs {
+    ["a failure"] = { "pay(flow) fail()" },
+    ["a cancel"] = { 'pay(flow) flow:wait "never"' },
+    ["a lost race"] = { 'timed(function() pay(flow) flow:wait "never" end)' },
+    ["a caught call_failed"] = { "moonclave.try(pay, flow)", LOST },
+    ["a failed child"] = { 'try("child", "failing")' },
+    ["more calls than the list can name"] = { "for _ = 1, 25 do pay(flow) end fail()" },
+  } do
+    it("clears the entry of " .. what .. ", which then expires", function()
+      run(row[1], row[2])
+      assert.equal(1, #listed())
+      assert(app:deploy(SOURCE:format("nil", row[1])))
+      assert.equal(1, #listed())
+      declare(row[1])
+      assert.same({}, listed())
+      app:pass(86400000)
+      assert.same({}, app:query("flows.list").workflows)
+    end)
+  end
+
+  for what, body in pairs {
+    ["another call"] = 'flow:call "pay" pay(flow) fail()',
+    ["a call beyond the text"] = 'for _ = 1, 25 do pay(flow) end flow:call "pay" fail()',
+    ["a finished child"] = 'for _ = 1, 20 do pay(flow) end flow:child "other" fail()',
+  } do
+    it("keeps an entry that also stands for " .. what, function()
+      body = body .. ' end function flows.define.other(flow) flow:call "pay"'
+      run(body)
+      local before = all_errors()
+      declare(body)
+      assert.equal(before, all_errors())
+      assert.matches("has succeeded", before)
+    end)
+  end
+
+  it("keeps the entry of an outage, without the call", function()
+    run("pay(flow)", LOST)
+    declare "pay(flow)"
+    assert.matches("^compensated after call_failed", all_errors())
+  end)
+
+  it("clears more entries than one timer takes, and frees the ids of the old ones", function()
+    run "pay(flow) fail()"
+    for i = 1, 250 do
+      app:start("w" .. i)
+      app:answer(app:take "pay"[1], { result = true })
+    end
+    app:pass(86400000)
+    declare "pay(flow) fail()"
+    app:pass(10)
+    assert.same({}, listed())
+    assert.equal("running", app:start "w".status)
+  end)
+end)
+
+describe("a step with a compensation in a branch that is given up", function()
+  local function race(work) return ('timed(function() %s flow:wait "never" end)'):format(work) end
+
+  for what, body in pairs {
+    ["a timeout"] = race "pay(flow)",
+    ["a caught failure of its branch"] = "moonclave.try(timed, function() pay(flow) fail() end)",
+    ["a caught failure of a parallel branch"] = 'try("all", { function() pay(flow) end, '
+      .. "function() flow:sleep(1000) fail() end })",
+    ["a restart that drops it"] = "if input then return end "
+      .. race "pay(flow)"
+      .. ' flow:restart(true, { compensations = "drop" })',
+    ["a restart that keeps it"] = "if input then return end "
+      .. race "pay(flow)"
+      .. ' flow:restart(true, { compensations = "keep" })',
+    ["the timeout of a finished child"] = race 'flow:child "pay"',
+    ["the timeout of a finished grandchild"] = race 'flow:child("parent", "pay")',
+    ["the timeout of a finished map"] = race 'flow:map("pay", { 1, 2 })',
+    ["a timeout inside a child"] = 'if not input then return flow:child("main", true) end '
+      .. race "pay(flow)",
+  } do
+    it("is listed with its key after " .. what, function()
+      local keys = run(body, PAID, '"undo"')
+      app:pass(2 * 86400000)
+      for _, key in ipairs(keys) do
+        local text = ("pay %%(key %s%%) has succeeded in a branch .* undo has not run"):format(
+          key
+        )
+        assert.matches(text, all_errors())
+      end
+      assert.equal(#keys, #listed())
+      assert.not_matches("compensation = false", all_errors())
+    end)
+  end
+
+  for what, work in pairs {
+    ["undo (step 2.1.1)"] = 'flow:command("undo", {}, { compensation = "undo" })',
+    ["add_compensation (step 2.1.1)"] = 'flow:add_compensation "undo"',
+  } do
+    it(("is listed as %s, also after a delete"):format(what), function()
+      run("pay(flow) " .. race(work), PAID, "false")
+      app:must("flows.delete", { id = "w" })
+      assert.is_true(contains(all_errors(), what))
+    end)
+  end
+
+  for what, body in pairs {
+    ["its branch wins"] = "timed(function() pay(flow) end)",
+    ["it precedes the race"] = "pay(flow) " .. race "",
+    ["the workflow then fails"] = race "pay(flow)" .. " fail()",
+    ["a later round fails"] = "if input then fail() end "
+      .. race "pay(flow)"
+      .. ' flow:restart(true, { compensations = "keep" })',
+    ["its child is cancelled"] = 'timed(function() flow:child "waiting" end)',
+    ["the parent compensates its child"] = 'if not input then flow:child("main", true) fail() end '
+      .. race "pay(flow)",
+  } do
+    it("is not listed if " .. what, function()
+      run(body, PAID, '"undo"')
+      assert.same({}, listed())
+    end)
+  end
+end)
+
+describe("a call that was waiting in a restored backup", function()
+  local function restore(compensation)
+    app = workflows.new(SOURCE:format(compensation, "pay(flow)"))
+    local key = app:start "w" and app:get "w".waits[1].key
+    app.fence_offset = 1 << 33
+    return key
+  end
+
+  it("is listed if it is cancelled, because it may have been made since", function()
+    local key = restore "nil"
+    app:must("flows.cancel", { id = "w" })
+    assert.matches(key .. "%) had begun", all_errors())
+  end)
+
+  for what, finish in pairs {
+    ["cancelled"] = function() app:must("flows.cancel", { id = "w" }) end,
+    ["rejected"] = function() app:answer(app:take "pay"[1], { error = { code = "no" } }) end,
+  } do
+    it("is compensated if it is " .. what, function()
+      local key = restore '"refund"'
+      finish()
+      local step = app:take "refund"[1].input
+      assert.same({ key, true }, { step.key, step.outcome_unknown })
+    end)
+
+    it(("is unlike a later call that is %s, which has had no effect"):format(what), function()
+      app = workflows.new(SOURCE:format('"refund"', "pay(flow)"))
+      app.fence_offset = 1 << 33
+      app:start "w"
+      finish()
+      app:assert_no_calls()
+    end)
+  end
+end)
+
 describe("flows.rerun", function()
   for whose, body in pairs {
     ["the workflow w"] = "pay(flow) fail()",
