@@ -13,6 +13,7 @@ local try = require "moonclave_client.try"
 local REPORT_S = 10 -- after its grace period, a stopping worker has this long to report outcomes
 local IDLE_S = 1 -- an idle slot notices a stop after this time
 local VALUE_BYTES_MAX = 256 * 1024
+local INTERRUPTED = "the attempt was interrupted, and may have had its effect"
 local FATAL =
   { unauthorized = true, forbidden = true, no_such_command = true, bad_response = true }
 local UNACCEPTABLE = { bad_request = true, too_large = true, command_failed = true }
@@ -39,6 +40,11 @@ local function trusted_s(attempt)
   return attempt.call.lease_ms / 1000 * clock.TRUST_SHARE - attempt.age()
 end
 
+-- Returns the answer for an attempt that is given up. A release would repeat an only attempt.
+local function interruption_of(call)
+  return call.once and { failure = INTERRUPTED } or { release = true }
+end
+
 -- Returns nil while an attempt may continue, and otherwise the answer that it gets if it ends
 -- without an outcome. When a lease ends, another worker may take its place under the action's
 -- concurrency limit. Without such a limit the attempt continues, because a late result counts.
@@ -53,7 +59,7 @@ local function verdict_of(self, attempt)
     or overtime_s(self) >= 0
     or call.limited and trusted_s(attempt) <= 0
   then
-    attempt.verdict = { release = true }
+    attempt.verdict = interruption_of(call)
   end
   return attempt.verdict
 end
@@ -78,7 +84,7 @@ local function renew_if_due(self, attempt)
   if err then return log(self, "a lease was not renewed: %s", tostring(err)) end
   attempt.age = age
   if reply.rejected[1] then
-    attempt.verdict = verdict_of(self, attempt) or { release = true }
+    attempt.verdict = verdict_of(self, attempt) or interruption_of(call)
   end
 end
 

@@ -65,7 +65,7 @@ end
 local function finish(attempt, outcome, value)
   if not open[attempt.serial] then return end
   open[attempt.serial] = nil
-  protected(attempt.on_end, outcome, value, attempt.is_disturbed)
+  protected(attempt.on_end, outcome, value, attempt.is_disturbed, not attempt.may_have_run)
 end
 
 local isolated = native.post
@@ -127,8 +127,9 @@ function Attempt:cannot_start() return isolated and isolated.cannot_start(self) 
 ---all attempts of a call. `timeout_ms` does not include the wait for a free process. An attempt
 ---that `is_urgent` may get a spare process if all others are blocked.
 ---
----`on_end(outcome, value, is_disturbed)` is called once, never within `start` or `stop`, and must
----not wait. The outcomes are:
+---`on_end(outcome, value, is_disturbed, has_not_begun)` is called once, never within `start` or
+---`stop`, and must not wait. `has_not_begun` is true if the function has certainly not run, and is
+---always nil before 1.3.0. The outcomes are:
 ---  "returned"  with the function's result. If `is_disturbed`, another attempt has blocked its
 ---              process meanwhile, so a failure may not be this attempt's fault
 ---  "failed"    with a text: it has raised an error, timed out or crashed its process
@@ -152,7 +153,7 @@ function M.start(given)
   if drain_until_ms then
     halt(attempt, 0, "released")
   elseif not isolated then
-    attempt.began_ms = now_ms()
+    attempt.began_ms, attempt.may_have_run = now_ms(), true
     attempt.exchange = native.spawn(
       function() finish(attempt, call(attempt.name, attempt.argument)) end
     )

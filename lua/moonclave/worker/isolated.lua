@@ -128,7 +128,7 @@ local function send(process, attempt)
     return native.spawn(function() finish(attempt, "failed", problem) end)
   end
   process.attempts[last_id], process.last_id = attempt, last_id
-  attempt.process, attempt.id = process, last_id
+  attempt.process, attempt.id, attempt.may_have_run = process, last_id, true
 end
 
 -- An attempt that was stopped in the queue has no process, so attempts.lua has ended it.
@@ -264,6 +264,7 @@ local function receive_report(process, report)
       attempt.began_ms = attempt.began_ms or now_ms()
     elseif attempt.id <= recalled_id then
       detach(attempt)
+      attempt.may_have_run = nil
       table.insert(recalled, attempt)
     end
   end

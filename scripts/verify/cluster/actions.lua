@@ -1,7 +1,7 @@
 -- Runs workflows on three nodes with default settings. A few of them have an action that hangs,
 -- blocks its process or fails, and there are regular deploys and kills of the leader. The checks:
 --
---   - Every healthy workflow is done, although its calls have only one attempt each.
+--   - Every healthy workflow is done, which shows that none of its attempts has failed.
 --   - A route of api.lua answers in time on every node that is running.
 --   - `moonclave health` names each bad action, and no other; flows.list has the bad workflows.
 local cluster = require "support.cluster"

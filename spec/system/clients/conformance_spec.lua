@@ -1087,7 +1087,7 @@ describe("every client library #extra", function()
       return sent ~= 2 and response
     end)
     for _, body in ipairs { { fail = 0 }, { wait = true, stop = true } } do
-      ask("command/" .. t.client .. ".push", { body = body, attempts = 1 })
+      ask("command/" .. t.client .. ".push", { body = body, attempts = body.wait and 2 or 1 })
     end
     local options = { module = t.client, concurrency = 1, lease = 600, grace = 0 }
     t.start("worker", "job", nil, options, proxy.url):join()
@@ -1095,6 +1095,12 @@ describe("every client library #extra", function()
       { pushed = 2, done = 1, ready = 1, dead = 0 },
       ask("query/" .. t.client .. ".counts", {})
     )
+  end)
+
+  scenario("fails an only attempt that outlasts the grace period", function(t)
+    local id = call(t, { wait = true, stop = true }, { attempts = 1 })
+    t.start("worker", t.name, nil, { grace = 0 }):join()
+    assert.same({ "call_failed", true }, { outcome(id).code, outcome(id).outcome_unknown })
   end)
 
   scenario(

@@ -139,6 +139,46 @@ describe("a queue", function()
 end)
 
 describe("a job that a worker has taken", function()
+  -- Takes a job, which a change of leader then interrupts. Returns the number of dead letters.
+  local function interrupt(app)
+    app:must "jobs.take"
+    app.term = (app.term or 1) + 1
+    app:pass(30000)
+    return app:query "jobs.counts".dead
+  end
+
+  it("is a dead letter after its only attempt is interrupted, also in a retry", function()
+    for options, attempts in pairs { ["{ attempts = 1 }"] = false, ["{}"] = 1 } do
+      local app = queue(options)
+      local id = app:must("jobs.push", { attempts = attempts or nil })
+      app:must("jobs.release", { id = id, token = app:must "jobs.take".token })
+      assert.equal(1, interrupt(app))
+      app:must("jobs.retry", { id = id })
+      assert.equal(1, interrupt(app))
+    end
+  end)
+
+  it("is repeated if the retry of a job with several attempts is interrupted", function()
+    local app = queue "{}"
+    local id = app:must "jobs.push"
+    for _ = 1, 2 do
+      local job = app:must "jobs.take"
+      local answer = { key = job.key, token = job.token, error = { code = "no" } }
+      app:must("jobs.work", { answers = { answer } })
+      app:must("jobs.retry", { id = id })
+      assert.equal(0, interrupt(app))
+    end
+  end)
+
+  it("is a dead letter if its only attempt was running in a restored backup", function()
+    local app = queue '{ attempts = 1, action = "a" }'
+    app:must "jobs.push"
+    app:must("jobs.work", { actions = { "job" }, supervised = true })
+    app.fence_offset = 1 << 32
+    app:pass(30000)
+    assert.same({ pushed = 1, ready = 0, done = 0, dead = 1 }, app:query "jobs.counts")
+  end)
+
   it("stays a dead letter if a restore comes before its late ack", function()
     local app = queue "{ attempts = 1 }"
     local attempt = { id = app:must "jobs.push", token = app:must "jobs.take".token }

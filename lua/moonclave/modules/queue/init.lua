@@ -245,6 +245,7 @@ return function(name, given)
     local dead = copy(state.dead[id]) or reject("not_found", "there is no such dead letter")
     local job =
       claims.carry(dead, { id = id, input = dead.input, input_bytes = dead.input_bytes })
+    job.is_repeatable = not calls.is_once(world(state, ctx), dead) or nil
     local own =
       { attempts = 1, timeout_ms = dead.timeout_ms, group = select(2, unkey(dead.lane)) }
     state.dead[id] = nil

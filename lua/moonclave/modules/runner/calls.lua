@@ -22,6 +22,9 @@
 -- fault if its worker answers with `waits`, as it does for a SELECT. `postponed` counts those
 -- attempts since the last failure.
 --
+-- An *only attempt* (M.is_once) is not repeated if it may have begun. Its expired lease is always a
+-- failure, and workers release it only if they have not begun it.
+--
 -- `world` has the module's `state` and `ctx`, the `options` for options.of_action, and optionally
 -- `decode`, which turns a call's stored input into the input for a worker. If it has
 -- `on_failing`, then on_failing(state, call, is_failing) is called when a call enters or leaves
@@ -47,6 +50,7 @@ local PAUSE_MS_MAX, PAUSE_GROWTH_MAX = 60000, 120
 -- The first pause after a temporary error, whatever the call's retry_ms.
 local POSTPONED_PAUSE_MS = 1000
 local RETRY_AFTER_MS_MAX = 3600000
+local SILENCE_MS = 60000 -- how long an only attempt waits for a silent worker on the leader
 local BATCH_BYTES = 1 << 20 -- a worker gets no further call after inputs of this size
 -- A call whose attempts are lost or released this often is reported as failing, although it was not
 -- at fault. It may kill its node, or take longer than the time between two deploys.
@@ -75,6 +79,14 @@ function M.action_of(call) return (unkey(call.lane)) end
 -- Returns an option of a call, or else that of its action.
 local function option(world, call, name)
   return call[name] or options.of_action(world.options, M.action_of(call))[name]
+end
+
+---Returns true if a call has `attempts = 1`, and so its effect must not be repeated. A SELECT has
+---no effect, and an owner may give a single attempt to a call that `is_repeatable`.
+function M.is_once(world, call)
+  return option(world, call, "attempts") == 1
+    and not call.is_repeatable
+    and not M.action_of(call):find "^select:"
 end
 
 -- ---- lanes ----
@@ -350,6 +362,7 @@ local function begin_attempt(world, batch, action, call_key, is_first)
     timeout_ms = call.timeout_ms or limits.timeout_ms,
     limited = limits.concurrency < math.maxinteger or nil,
     first = worker.reserve and is_first or nil,
+    once = (call.attempts or limits.attempts) == 1 and M.is_once(world, call) or nil,
   }
 end
 
@@ -588,7 +601,7 @@ end
 ---The attempt may have killed its worker, so it is at fault, with two exceptions. A supervised
 ---worker would have reported that, so its silence means that its node has gone. And after a change
 ---of leader, any worker may have lost the reply that gave it the call. An attempt that is known
----to have run to its end always counts.
+---to have run to its end always counts, and so does an only attempt.
 function M.end_lease(world, call_key)
   local call, ctx = world.state.calls[call_key], world.ctx
   local ends = ctx.due + ctx.downtime - call.downtime
@@ -603,8 +616,13 @@ function M.end_lease(world, call_key)
     local failure = timeout_of(world, call) or "no worker answered within the lease"
     return fail(world, call_key, call, failure)
   end
+
+  local may_answer = call.term == ctx.term and call.expired ~= call.token
   call.expired = call.token
-  return hand_back(world, call_key, call)
+  if not M.is_once(world, call) then return hand_back(world, call_key, call) end
+  if not may_answer then return fail(world, call_key, call, values.INTERRUPTED) end
+  -- The worker's node still leads, so the cluster may only be rejecting its commands.
+  call.downtime, call.timer = ctx.downtime, ctx.after(SILENCE_MS, "end_lease", call_key)
 end
 
 -- If the cluster has rejected a worker's commands for longer than a lease, the worker still has the

@@ -36,7 +36,8 @@ M.EXCESS_PERCENT = { outcomes = 20, renewals = 100, ending = 100 }
 ---@field waiting_for? string With `renew`, `"space"` says that the outcome cannot be stored yet.
 ---  The unstable `"process"` says that the attempt cannot start.
 ---@field release? boolean The worker returns the call unfinished, for example because it is
----  shutting down.
+---  shutting down. The call is then repeated, so report a `failure` instead if it is marked `once`
+---  and its action has begun.
 
 ---The arguments of `work`.
 ---@class runner.work
@@ -144,8 +145,9 @@ function M.mount(module, world_of, on_end)
 
   -- For workers: accepts `answers`, and then takes up to `take` calls of `actions`. Returns the
   -- `calls`, each with its `action`, `input`, `key`, `token`, `id`, `attempt`, `failures`,
-  -- `lease_ms` and `timeout_ms`, and says whether `more` may be ready. The list `rejected` has a
-  -- `key`, `token`, `code` and `message` for each answer that was not accepted.
+  -- `lease_ms` and `timeout_ms`, and with `once` if it has `attempts = 1`. The response also says
+  -- whether `more` may be ready. Its list `rejected` has a `key`, `token`, `code` and `message` for
+  -- each answer that was not accepted.
   --
   -- Workflows and queues both have `work` and `ready`, but `work` is internal in a queue that has
   -- the option `action`. The rule `"flows.*"` does not open `flows.work`.

@@ -5,6 +5,9 @@ local json = require "moonclave.json"
 
 local M = {}
 
+---The failure of an only attempt that has ended without an outcome, through no fault of its own.
+M.INTERRUPTED = "the attempt was interrupted, and may have had its effect"
+
 local BYTES_MAX = 256 << 10
 local MESSAGE_BYTES_MAX = 1000
 local INTEGER_KEY = "%$integer:(%-?%d+)"

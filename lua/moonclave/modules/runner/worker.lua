@@ -55,12 +55,15 @@ local function name_of(attempt) return attempt.key .. " " .. attempt.token end
 
 -- ---- attempts ----
 
--- Takes an outcome of moonclave.worker.attempts, and returns the same values as action.lua.
-local function answer_of(outcome, value, is_disturbed)
+-- Takes a call and an outcome of moonclave.worker.attempts, and returns the same values as
+-- action.lua. A release would repeat the call, so an only attempt gets one only if it has not run.
+local function answer_of(call, outcome, value, is_disturbed, has_not_begun)
   if outcome == "failed" then return { failure = values.cut(value) }, #value end
-  if
-    outcome ~= "returned" or is_disturbed and value.answer.failure and not value.answer.final
-  then
+  if outcome ~= "returned" then
+    local may_repeat = has_not_begun or not call.once
+    return may_repeat and { release = true } or { failure = values.INTERRUPTED }, 0
+  end
+  if is_disturbed and not call.once and value.answer.failure and not value.answer.final then
     return { release = true }, 0
   end
   return value.answer, value.bytes, value.is_of_fsm
@@ -125,7 +128,7 @@ function Worker:start(call, sent_ms)
     timeout_ms = call.timeout_ms,
     on_end = function(...)
       running.attempt = nil
-      self:post(running, answer_of(...))
+      self:post(running, answer_of(call, ...))
     end,
   }
 end

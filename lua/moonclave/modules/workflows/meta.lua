@@ -46,7 +46,7 @@ type.
 ---@field per_ms? integer The period to which `rate` applies, in milliseconds. The default is 1,000.
 ---@field attempts? integer The number of failed attempts after which the step raises `call_failed`.
 ---  By default, a call is retried indefinitely. An attempt that a deploy or a crash of its node
----  interrupts has not failed, so an action can run twice even with `attempts = 1`.
+---  interrupts has not failed, except with `attempts = 1`.
 ---@field timeout_ms? integer The time after which an attempt is stopped and counts as failed, in
 ---  milliseconds. The default is 600,000. Its lease can then no longer be renewed. `http.request`
 ---  has a separate `timeout_ms`.

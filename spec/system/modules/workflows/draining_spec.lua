@@ -1,6 +1,5 @@
 -- api.actions on real nodes: attempts that run during a deploy, a stop or a change of leader, and
--- attempts beside one that blocks. Every call may fail only once, so a workflow that finishes has
--- not used up an attempt.
+-- attempts beside one that blocks. Every call has only one attempt, unless a spec gives it more.
 local cluster = require "support.cluster"
 local json = require "moonclave.json"
 local shell = require "support.shell"
@@ -9,7 +8,10 @@ local sim = require "moonclave.sim"
 local FSM = [[
 local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
-function flows.define.main(flow, action) return flow:call(action, nil, { attempts = 1 }) end
+function flows.define.main(flow, action)
+  local attempts = flow.id:find "twice" and 2 or 1
+  return flow:call(action, nil, { attempts = attempts, compensation = false })
+end
 function fsm.commands.open(state) state.is_open = true return true end
 function fsm.commands.enter(state) return state.is_open or error { code = "closed", status = 503 } end
 return fsm]]
@@ -58,8 +60,8 @@ describe("running attempts", function()
         answer and answer.body
     end)
   end
-  local function start(node, action)
-    post(node, "/v1/command/flows.start", { id = action, name = "main", input = action })
+  local function start(node, action, id)
+    post(node, "/v1/command/flows.start", { id = id or action, name = "main", input = action })
   end
   local function get(node, id) return post(node, "/v1/query/flows.get", { id = id }) end
   local function result_of(node, id)
@@ -108,6 +110,12 @@ describe("running attempts", function()
     assert.same({ "old", "old" }, { result_of(node, "waits"), result_of(node, "blocks") })
     assert.equal("blocks 1, waits 1", notes())
   end
+  local function assert_interrupted()
+    for _, id in ipairs { "waits", "blocks" } do
+      local err = cluster.eventually(id .. " fails", function() return get("n1", id).error end)
+      assert.same({ "call_failed", true }, { err.code, err.outcome_unknown })
+    end
+  end
 
   cluster.it("finish after a deploy, while the new version takes new calls", function()
     local _ <close> = begin(1, 60000)
@@ -136,12 +144,17 @@ describe("running attempts", function()
     go()
   end)
 
-  cluster.it("are handed back after a deploy if they outlast the stop timeout", function()
+  cluster.it("that outlast a deploy's stop timeout are repeated, or else fail", function()
     local _ <close> = begin(1, 100)
+    start("n1", "waits", "waits twice")
+    start("n1", "blocks", "blocks twice")
+    noted "blocks 1, blocks 1, waits 1, waits 1"
     deploy()
-    noted "blocks 1, blocks 2, waits 1, waits 2"
+    assert_interrupted()
+    noted "blocks 1, blocks 1, blocks 2, waits 1, waits 1, waits 2"
     go()
-    assert.same({ "new", "new" }, { result_of("n1", "waits"), result_of("n1", "blocks") })
+    assert.equal("new", result_of("n1", "waits twice"))
+    assert.equal("new", result_of("n1", "blocks twice"))
   end)
 
   cluster.it("that cannot load api.lua are reported, and follow the leader #extra", function()
@@ -175,18 +188,23 @@ describe("running attempts", function()
     assert.equal(0, (cluster.wait(c.nodes[old].process)))
   end)
 
-  cluster.it("are handed back before a node ends after SIGINT", function()
+  cluster.it("are answered before a node ends after SIGINT, and fail only if begun", function()
     local _ <close> = begin(1, 60000)
+    start("n1", "waits", "waits twice")
+    noted "blocks 1, waits 1, waits 1"
+    cluster.write_file(folder .. "/broken", "")
+    start("n1", "quick")
+    cluster.eventually("it cannot begin", function() return c:log "n1":find "no database" end)
     c:signal("n1", "sigint")
     assert.equal(0, (cluster.wait(c.nodes.n1.process)))
+    os.remove(folder .. "/broken")
     c:launch "n1"
     -- A call that was not handed back would still be leased for its first attempt.
-    for _, id in ipairs { "waits", "blocks" } do
-      local call = get("n1", id).waits[1]
-      assert(not call.leased or call.attempt > 1, json.encode(call))
-    end
+    local call = get("n1", "waits twice").waits[1]
+    assert(not call.leased or call.attempt > 1, json.encode(call))
+    assert_interrupted()
     go()
-    assert.same({ "old", "old" }, { result_of("n1", "waits"), result_of("n1", "blocks") })
+    assert.same({ "old", "old" }, { result_of("n1", "waits twice"), result_of("n1", "quick") })
   end)
 
   cluster.it("finish after a transfer of leadership", function()
@@ -217,13 +235,13 @@ describe("attempts in the test kit", function()
     write("old", 5000, 60000)
     local c <close> = sim.cluster { app = folder.path }
     for _, action in ipairs { "short", "long" } do
-      c:command("flows.start", { id = action, name = "main", input = action })
+      c:command("flows.start", { id = action .. " twice", name = "main", input = action })
     end
     c:run(1)
     write("new", 0, 0)
     assert(c:deploy(folder.path))
     c:run(11)
-    assert.equal("old", c:query("flows.get", { id = "short" }).result)
-    assert.equal("new", c:query("flows.get", { id = "long" }).result)
+    assert.equal("old", c:query("flows.get", { id = "short twice" }).result)
+    assert.equal("new", c:query("flows.get", { id = "long twice" }).result)
   end)
 end)

@@ -8,7 +8,7 @@ local shell = require "support.shell"
 
 local FSM = [[
 local fsm = require "moonclave.fsm" { version = 1 }
-fsm.use("jobs", require "moonclave.queue", { action = "pay", attempts = 1 })
+fsm.use("jobs", require "moonclave.queue", { action = "pay", attempts = 2 })
 fsm.declare = { credit = { arguments = { id = "string", by = "string" } } }
 function fsm.init() return { debits = {}, credits = {}, unmatched = {} } end
 local function count(counts, name) counts[name] = (counts[name] or 0) + 1 end
@@ -152,7 +152,7 @@ describe("the commands of api.lua", function()
       assert.matches("a restore has replaced the data", response.body)
     end
     assert.same({ "timeout", "timeout", "timeout" }, json.decode(catches().body))
-    await_credit "job" -- Its only allowed failure is not used up.
+    await_credit "job"
     assert.same({ early = 1, job = 2 }, get "debits")
 
     for _, path in ipairs { "/pay/early", "/pay/late" } do

@@ -57,7 +57,7 @@ describe("a workflow's call", function()
 
   it("is repeated without a failure if a restore comes before its outcome", function()
     for _, outcome in ipairs { { result = "undone" }, { error = { code = "undone" } } } do
-      local app = caller "{ lease_ms = 1000, attempts = 1 }"
+      local app = caller "{ lease_ms = 1000, attempts = 2 }"
       app:start "w"
       local first = app:take "x"[1]
       app.fence_offset = 1 << 32
@@ -332,6 +332,7 @@ end)
 
 describe("an attempt", function()
   local ONCE = "{ attempts = 1, concurrency = 1, lease_ms = 1000, timeout_ms = 5000 }"
+  local TWICE = ONCE:gsub("attempts = 1", "attempts = 2")
 
   it("that succeeds after its lease has ended completes the call", function()
     local app = caller "{ lease_ms = 1000 }"
@@ -424,20 +425,46 @@ describe("an attempt", function()
   end)
 
   it("is a failure if its worker dies, but not if the leader or its node was lost", function()
-    local app = caller(ONCE)
+    local app = caller(TWICE)
     app:start "w"
     app:must("flows.work", { actions = { "x" }, supervised = true })
     app:pass(1000)
     assert.equal(2, app:take "x"[1].attempt)
     app.term = 2
     app:pass(1000)
-    assert.equal(3, app:take "x"[1].attempt)
+    local third = app:take "x"[1]
+    assert.same({ 3, 0 }, { third.attempt, third.failures })
     app:pass(1000)
-    assert.matches("no worker answered within the lease", app:get "w".error.message)
+    assert.matches("no worker answered within the lease", app:get "w".waits[1].failure)
+  end)
+
+  it("that is the only one has an unknown outcome if the leader or its node is lost", function()
+    for _, is_supervised in ipairs { false, true } do
+      local app = caller(ONCE)
+      app:start "w"
+      app:must("flows.work", { actions = { "x" }, supervised = is_supervised })
+      app.term = 2
+      app:pass(1000)
+      local err = app:get "w".error
+      assert.same({ "call_failed", true }, { err.code, err.outcome_unknown })
+      app:assert_no_calls()
+    end
+  end)
+
+  it("that is the only one waits a minute for a silent worker on the leader", function()
+    local app = caller(ONCE)
+    for _, id in ipairs { "late", "lost" } do
+      app:start(id)
+      local call = app:must("flows.work", { actions = { "x" }, supervised = true }).calls[1]
+      app:pass(1000)
+      app:pass(id == "late" and 59000 or 60000)
+      assert.equal(id == "lost" and "call_ended" or nil, app:answer(call, { result = 1 }))
+    end
+    assert.same({ "done", "failed" }, { app:get "late".status, app:get "lost".status })
   end)
 
   it("gets an expired lease back, unless another attempt has taken its place", function()
-    local app, work = caller(ONCE), { actions = { "x" }, supervised = true }
+    local app, work = caller(TWICE), { actions = { "x" }, supervised = true }
     app:start "w"
     app:start "other"
     local call = app:must("flows.work", work).calls[1]
@@ -453,7 +480,7 @@ describe("an attempt", function()
   end)
 
   it("is not a failure if it is lost in a failover, even after its timeout_ms", function()
-    local app = caller "{ attempts = 1, timeout_ms = 5000 }"
+    local app = caller "{ attempts = 2, timeout_ms = 5000 }"
     app:start "w"
     app:take "x"
     app.term = 2

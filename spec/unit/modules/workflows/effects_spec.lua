@@ -12,7 +12,7 @@ function fsm.commands.claim(state)
 end
 function fsm.queries.approval() error { code = "not_approved" } end
 function flows.define.pay(flow, action)
-  flow:call(action, nil, { attempts = 1, compensation = "reverse" })
+  flow:call(action, nil, { attempts = action == "claiming" and 2 or 1, compensation = "reverse" })
 end
 return fsm]]
 
@@ -68,11 +68,12 @@ local function status_later(c)
   return assert(c:query("flows.get", { id = "w" })).status
 end
 
-describe("an action with attempts = 1, whose node is killed,", function()
-  it("runs again", function()
+describe("an action whose node is killed", function()
+  it("is compensated and listed, and does not run again, if it has attempts = 1", function()
     local c, requests = start "plain"
     c:crash(c:leader())
-    assert.same({ "done", { "transfer", "transfer" } }, { status_later(c), requests })
+    assert.same({ "failed", { "transfer", "reverse_if_sent" } }, { status_later(c), requests })
+    assert.equal("w", c:failures "flows"[1].id)
   end)
 
   it("has its effect at most once if it first sends a command that claims the work", function()

@@ -30,6 +30,7 @@ FILE_ERRORS = (
     FileExistsError, FileNotFoundError, IsADirectoryError, NotADirectoryError, PermissionError
 )
 RELEASE = {"release": True}
+INTERRUPTED = {"failure": "the attempt was interrupted, and may have had its effect"}
 
 
 class Rejection(Exception):
@@ -55,7 +56,8 @@ class Call:
         self._token: int = fields["token"]
         self._fields, self._age, self._elapsed = fields, age, stopwatch()
         self._cancelled: Stopwatch | None = None
-        self._verdict: dict[str, Any] = RELEASE  # the answer if a cancelled action has no outcome
+        # The answer if a cancelled action has no outcome. A release would repeat an only attempt.
+        self._verdict: dict[str, Any] = INTERRUPTED if fields.get("once") else RELEASE
         self._is_told = False  # The action has seen its cancellation, and may have stopped halfway.
         self._renewal: dict[str, Any] = {"renew": True}
 
@@ -64,9 +66,9 @@ class Call:
         self._is_told = self._cancelled is not None
         return self._is_told
 
-    def _cancel(self, verdict: dict[str, Any]) -> None:
+    def _cancel(self, verdict: dict[str, Any] | None = None) -> None:
         if not self._cancelled:
-            self._verdict, self._cancelled = verdict, stopwatch()
+            self._verdict, self._cancelled = verdict or self._verdict, stopwatch()
 
     def _lease_used(self) -> float:
         return self._age() * 1000 / self._fields["lease_ms"]
@@ -166,7 +168,7 @@ class Worker:
             self._ended.set()
             with self._changed:
                 for call in self._running:
-                    call._cancel(RELEASE)
+                    call._cancel()
         if self._error:
             raise self._error
 
@@ -211,7 +213,7 @@ class Worker:
             elif call._elapsed() * 1000 >= limit:
                 call._cancel({"failure": f"the attempt took longer than its timeout_ms of {limit}"})
             elif overtime >= 0 or call._must_stop():
-                call._cancel(RELEASE)
+                call._cancel()
 
     def _perform(self, call: Call) -> None:
         if self._stopped or self._ended.is_set() or call._must_stop():
@@ -283,7 +285,7 @@ class Worker:
             for call in due:
                 call._age = age
                 if rejected.pop((call.key, call._token), None):
-                    call._cancel(RELEASE)
+                    call._cancel()
             for fields in reply["calls"]:
                 call = Call(fields, age)
                 self._running.add(call)
