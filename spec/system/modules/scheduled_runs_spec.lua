@@ -221,10 +221,10 @@ end)
 describe("a failed run whose workflow an operator has retried with flows.rerun", function()
   local WORKFLOW = { id = "ann-2030-01-01T01:00:00Z" }
 
-  local function retry_workflow()
+  local function retry_workflow(modules)
     first_run("failed", true)
     pass_minutes(2)
-    app:must("flows.rerun", WORKFLOW)
+    app:must(modules == "rc2" and "flows.retry" or "flows.rerun", WORKFLOW)
     assert.equal("ann 01:00", paid())
     set("@yearly", "bob")
   end
@@ -238,7 +238,7 @@ describe("a failed run whose workflow an operator has retried with flows.rerun",
   for modules, test in pairs { current = it, rc2 = it_with_rc2 } do
     test("cannot be retried once the workflow has expired: data of " .. modules, function()
       start(modules)
-      retry_workflow()
+      retry_workflow(modules)
       app:deploy "current"
       app:pass(25 * HOUR)
       assert.error_matches(retry, "conflict: .*flows.start.* due = " .. ONE_O_CLOCK)

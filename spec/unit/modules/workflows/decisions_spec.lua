@@ -32,6 +32,18 @@ before_each(function()
   succeed "reserve"
 end)
 
+describe("a retry that is sent twice", function()
+  it("does not start the workflow again that the first one has ended", function()
+    decline_refund()
+    app:must("flows.retry", { id = "w" })
+    succeed "refund"
+    succeed "release"
+    assert.equal("ended", app:rejection("flows.retry", { id = "w" }))
+    assert.equal("cancelled", app:get "w".status)
+    app:assert_no_calls()
+  end)
+end)
+
 describe("a dismissal", function()
   before_each(function()
     app = workflows.new [[
