@@ -122,7 +122,8 @@ function flows.define.bill(flow, period)
   local end_ms = timezones.time(period.zone, next_month) * 1000
   flow:sleep(math.max(end_ms - flow:now(), 0))
   local cents = flow:command("close_month", { tenant = period.tenant, month = period.month })
-  flow:call("send_invoice", { tenant = period.tenant, month = period.month, cents = cents })
+  local invoice = { tenant = period.tenant, month = period.month, cents = cents }
+  flow:call("send_invoice", invoice, { irreversible = true })
   period.month = month_at(period.zone, end_ms)
   return flow:restart(period)
 end

@@ -41,7 +41,7 @@ return function(fsm, flows)
     return flows.start { id = batch.id, name = "pay_sellers", input = payouts }
   end
 
-  -- Returns false if the batch was started again by flows.retry, and this seller has been paid.
+  -- Returns false if the batch was started again by flows.rerun, and this seller has been paid.
   function fsm.commands.debit(state, payout)
     if state.transferred[payout.id] then return false end
     local left = (state.owed[payout.seller] or 0) - payout.cents

@@ -151,7 +151,8 @@ function fsm.commands.pick(_, _, ctx)
 end
 
 function flows.define.ship(flow, order)
-  flow:call("book_parcel", { order = order.id, lines = flow:select("packing_list", order) })
+  local parcel = { order = order.id, lines = flow:select("packing_list", order) }
+  flow:call("book_parcel", parcel, { irreversible = true })
   flow:command("shipped", order)
 end
 

@@ -96,6 +96,7 @@ local function check_findings(report, app)
     if gate.stops(one) and not known:find(place) then
       local text = "`moonclave check` predicts a wrong result, so this app could found no new "
         .. "cluster: %s"
+      if gate.is_never_excused(one) then text = "the next deploy would stop: %s" end
       add(report.warnings, "finding", text, gate.text_of(one))
     end
   end

@@ -63,7 +63,7 @@ end
 -- ---- for the parent ----
 
 -- The id depends only on the parent's origin and round, and on the step.
--- It is therefore the same after a restore, and differs after flow:restart and flows.retry.
+-- It is therefore the same after a restore, and differs after flow:restart and flows.rerun.
 local function default_id(run, step, seed)
   local hash = sha256.hex(seed)
   local id = ("%s/%s-%s"):format(run.id, step.place, hash:sub(1, 8))

@@ -91,8 +91,9 @@ type.
 ---@class moonclave.workflows.call_options: moonclave.workflows.retry_options
 ---@field compensation? string|moonclave.workflows.compensation|false The command or action that
 ---  reverses the call. It also runs if the call is [abandoned](workflows.md#abandoned-calls).
----  `false` declares that the call is [harmless](workflows.md#calls-without-a-compensation). A
----  deploy stops if a call has neither.
+---  `false` declares that the call is [harmless](workflows.md#calls-without-a-compensation).
+---@field irreversible? true In place of `compensation`, declares that a person must look at the
+---  effect if the workflow fails. It is then [listed](workflows.md#calls-without-a-compensation).
 
 ---The options of `flow:child`. A `compensation` runs before those of the child's own steps.
 ---@class moonclave.workflows.child_options: moonclave.workflows.step_options

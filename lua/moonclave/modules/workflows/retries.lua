@@ -1,4 +1,4 @@
--- Decides whether flows.retry may start a failed or cancelled workflow again. Its calls then get
+-- Decides whether flows.rerun may start a failed or cancelled workflow again. Its calls then get
 -- new keys, so each effect that was not compensated would happen a second time.
 --
 --   run.examined  the round in which effects.lua and signals.lua have seen the workflow fail or be
@@ -10,10 +10,10 @@ local kept = require "moonclave.workflows.kept"
 
 local M = {}
 
-local LISTED = "`moonclave failures %s` lists %s, and a retry would repeat its calls under new "
-  .. "keys: %s. Settle that, dismiss the entry, and then use %s.retry"
+local LISTED = "`moonclave failures %s` lists %s, and a rerun would repeat its calls under new "
+  .. "keys: %s. Settle that, dismiss the entry, and then use %s.rerun"
 local UNEXAMINED = "the workflow %s has ended before calls without a compensation were listed, "
-  .. "and a retry would repeat %s: check what has had its effect"
+  .. "and a rerun would repeat %s: check what has had its effect"
 local START_AGAIN = ". Then use %s.delete, and %s.start with the same id and input"
 
 ---Returns the reason why an ended workflow without a parent must not start again, or nil.
@@ -37,7 +37,7 @@ function M.objection(world, run, find_run)
   local is_examined, steps = run.examined == run.round, history.decode_folded(run.steps)
   for _, step in ipairs(steps) do
     if step.done and step.place:find "^%-" then -- flow:restart has kept this compensation.
-      local text = "the workflow %s has compensated its earlier rounds, and a retry would repeat "
+      local text = "the workflow %s has compensated its earlier rounds, and a rerun would repeat "
         .. "only the last: use %s.delete, and %s.start with the input of the first round"
       return text:format(run.id, module, module)
     elseif children.is_step(step) and not is_examined then
@@ -51,7 +51,7 @@ function M.objection(world, run, find_run)
   end
 
   if run.unread and not (is_examined and run.signals) then
-    local text = "the workflow %s has not kept its %d unread signals, so a retry would miss them: "
+    local text = "the workflow %s has not kept its %d unread signals, so a rerun would miss them: "
       .. "prepare to send them again"
     return (text .. START_AGAIN):format(run.id, run.unread, module, module)
   end

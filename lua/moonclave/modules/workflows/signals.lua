@@ -3,7 +3,7 @@
 -- is decided at the end, because until then the workflow may wait again.
 --
 --   run.unread           the number of unread signals of an ended workflow
---   run.signals          their events, if flows.retry can start the workflow again
+--   run.signals          their events, if flows.rerun can start the workflow again
 --   run.timed_out[name]  true if the last wait for that name has timed out in an earlier round
 local history = require "moonclave.workflows.history"
 local kept = require "moonclave.workflows.kept"

@@ -211,7 +211,7 @@ describe("the bug of an action that ends after a deploy", function()
 local fsm = require "moonclave.fsm" {}
 local flows = fsm.use("flows", require "moonclave.workflows")
 fsm.use("jobs", require "moonclave.queue", { action = "job" })
-function flows.define.order(flow, action) flow:call(action, {}, { attempts = 1 }) end
+function flows.define.order(flow, action) flow:call(action, {}, { attempts = 1, irreversible = true }) end
 function fsm.init() return { begun = 0 } end
 function fsm.commands.begin(state) state.begun = state.begun + 1 end
 function fsm.commands.release(state) state.is_released = true end

@@ -176,7 +176,7 @@ describe("`upgrade check` on a cluster of 1.1.0 #extra", function()
       "set api.authenticate_cache_ms = 5000",
       "could found no new cluster: Policy.lua: ",
       "next deploy will close flows.work, because ",
-      'next deploy would stop: flows: .*the call "mail" in the workflow main',
+      "next deploy would stop: fsm.lua:4: the call of `mail` does not say",
       "next deploy would stop: fsm.lua:%d+: .* timer for `tick`",
     } do
       assert.matches(expected, text)

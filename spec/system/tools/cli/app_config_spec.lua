@@ -7,7 +7,7 @@ local sim = require "moonclave.sim"
 local FSM = [[
 local fsm = require "moonclave.fsm" { version = 1 }
 local flows = fsm.use("flows", require "moonclave.workflows")
-function flows.define.greet(flow) return flow:call "greet" end
+function flows.define.greet(flow) return flow:call("greet", nil, { irreversible = true }) end
 function fsm.init(config) return { n = config.shop.first } end
 function fsm.commands.add(state) state.n = state.n + 1 end
 return fsm]]

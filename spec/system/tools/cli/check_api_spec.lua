@@ -22,8 +22,8 @@ local QUEUE = 'fsm.use("jobs", require "moonclave.queue", { action = "nothing" }
 local WORKFLOW = [[
 local flows = fsm.use("flows", require "moonclave.workflows")
 function flows.define.order(flow)
-  flow:call("returned", {})
-  local reply = flow:call("judged_later", {})
+  flow:call("returned", {}, { irreversible = true })
+  local reply = flow:call("judged_later", {}, { irreversible = true })
   assert(reply.status == 200)
 end]]
 

@@ -468,7 +468,8 @@ describe("moonclave check", function()
 
   it("notes a mistyped action, but not one whose worker may be elsewhere", function()
     local fsm = require "support.units.workflows".source(
-      'function flows.define.a(f) f:call "mail"\nf:call("charge") end'
+      'function flows.define.a(f) f:call("mail", nil, { irreversible = true })\n'
+        .. 'f:call("charge", nil, { irreversible = true }) end'
     )
     local api = "local api = { actions = {} } function api.actions.%s() end return api"
     local code, lines = check { ["fsm.lua"] = fsm, ["api.lua"] = api:format "chrage" }
@@ -510,13 +511,13 @@ describe("moonclave check", function()
     local fsm =
       require "support.units.workflows".source [[local function pay(flow) pcall(flow.now, flow) end
       function flows.define.a(f, order)
-        pcall(f.call, f, "charge")
-        xpcall(function() f:call "charge" end, tostring)
+        pcall(f.call, f, "charge", nil, { irreversible = true })
+        xpcall(function() f:call("charge", nil, { irreversible = true }) end, tostring)
         pcall(pay, f)
         local function both() f:all { function() pay(f) end } end
         pcall(function() both() end)
         pcall(function() return order.name:upper() .. f.id end)
-        moonclave.try(function() f:call("charge", pcall(tonumber, order)) end)
+        moonclave.try(function() f:call("charge", pcall(tonumber, order), { irreversible = true }) end)
         pcall(pay, f) -- check: ignore
       end
       pcall(function() return function(flow) flow:sleep(1) end end)]]

@@ -179,7 +179,7 @@ describe("a finding that predicts a wrong result", function()
     deploy(
       0,
       [[local flows = fsm.use("flows", require "moonclave.workflows")
-      function flows.define.order(flow) flow:call "pay" end
+      function flows.define.order(flow) flow:call("pay", nil, { irreversible = true }) end
       function fsm.commands.buy(_, _, ctx)
         flows.start { type = "order", id = "" .. ctx.new_id() }
       end]]
@@ -187,11 +187,24 @@ describe("a finding that predicts a wrong result", function()
     assert.is_nil(io.open(c.folder .. "/ran"))
   end)
 
+  cluster.it(
+    "stops a deploy with an undeclared call, even if the running version has it",
+    function()
+      local source = [[local flows = fsm.use("flows", require "moonclave.workflows")
+      function flows.define.join(flow) flow:call("mail", 1, %s) end]]
+      local _ <close> = start(source:format "nil")
+      has(deploy(1, source:format "{}"), "the call of `mail` does not say", "[compensation]")
+      deploy(0, source:format "{ compensation = false }")
+      expect.exit(0, cluster.moonclave("rollback", "--yes", "--addr=" .. c:address "n1"))
+    end
+  )
+
   cluster.it("stops a deploy that removes an action which a workflow still calls", function()
     local flows = 'local flows = fsm.use("flows", require "moonclave.workflows") '
     local function with_actions(fields)
       shell.write(folder.path .. "/api.lua", ("return { actions = { %s } }"):format(fields))
-      return flows .. 'function flows.define.order(flow) flow:call "pay" end'
+      return flows
+        .. 'function flows.define.order(flow) flow:call("pay", nil, { irreversible = true }) end'
     end
     local _ <close> = start(with_actions "pay = function() end, unused = function() end")
     local text = deploy(1, with_actions "")

@@ -22,7 +22,7 @@ fsm.sql = { tables = { receipts = {
 fsm.use("mail", { version = 1, sql = { tables = { unsent = { key = { "n" }, columns = { n = "integer" } } } } })
 function fsm.init() return { orders = {}, notes = {} } end
 function fsm.migrate(state) return state end
-function flows.define.pay(flow, id) return flow:call("charge", id) end
+function flows.define.pay(flow, id) return flow:call("charge", id, { irreversible = true }) end
 function fsm.commands.order(state, a, ctx)
   for _, id in ipairs(a.ids) do
     state.orders[id], state.notes[id] = { cents = a.cents }, a.cents
@@ -596,7 +596,7 @@ describe("a call that has no attempts left", function()
       path "stuck/fsm.lua",
       [[local fsm = require "moonclave.fsm" { version = 1 }
       local flows = fsm.use("flows", require "moonclave.workflows")
-      function flows.define.pay(flow, action) flow:call(action, nil, { attempts = 1 }) end
+      function flows.define.pay(flow, action) flow:call(action, nil, { attempts = 1, irreversible = true }) end
       return fsm]]
     )
     shell.write(path "stuck/api.lua", "return { actions = { broken = function() typo() end } }")

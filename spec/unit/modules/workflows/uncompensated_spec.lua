@@ -162,6 +162,14 @@ describe("a call without a compensation", function()
     assert.matches("outcome is unknown. Also compensated after call_failed", all_errors())
   end)
 
+  it("is listed if it is declared irreversible, which excludes a compensation", function()
+    local key = run 'flow:call("pay", nil, { irreversible = true }) fail()'[1]
+    assert.matches(key, all_errors())
+    local both = 'flow:call("pay", nil, { irreversible = true, compensation = false })'
+    app = workflows.new(SOURCE:format("nil", both))
+    assert.matches("either compensation or irreversible", app:start "w".problem)
+  end)
+
   it("is the only step that can be declared harmless", function()
     app =
       workflows.new(SOURCE:format("nil", 'flow:child("pay", nil, { compensation = false })'))

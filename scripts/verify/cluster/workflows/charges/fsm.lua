@@ -23,7 +23,9 @@ end
 
 flows.define.plain = charge
 
-function flows.define.uncompensated(flow, order) return flow:call("charge", order) end
+function flows.define.uncompensated(flow, order)
+  return flow:call("charge", order, { irreversible = true })
+end
 
 function flows.define.returned(flow, order)
   charge(flow, order)

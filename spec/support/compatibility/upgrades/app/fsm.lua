@@ -28,7 +28,7 @@ end
 function flows.define.order(flow, order)
   flow:sleep(50)
   if order.waits then flow:wait "finish" end
-  flow:command("count", flow:call("echo", "workflows"))
+  flow:command("count", flow:call("echo", "workflows")) -- check: ignore, for older modules
 end
 
 local function read(ctx, name) return (ctx.sql.get("registers", { name = name }) or {}).value end
