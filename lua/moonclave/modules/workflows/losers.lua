@@ -6,7 +6,7 @@
 -- later. It is therefore listed only when its compensations are discarded.
 --
 --   run.given_up[place]  true for each such compensation that is still kept
---   group.is_given_up    the group's step is in such a branch, or belongs to a child of such a group
+--   group.is_given_up    the group's step, or that of an ancestor, is in such a branch
 local children = require "moonclave.workflows.children"
 local compensations = require "moonclave.workflows.compensations"
 local history = require "moonclave.workflows.history"

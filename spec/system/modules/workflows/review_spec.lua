@@ -19,9 +19,8 @@ local API = [[return { actions = { ship = function() return "shipped" end } }]]
 
 -- The workflow waits for a worker that never comes.
 local function paying(who)
-  return ('function flows.define.main(flow) flow:call("pay", %q, { irreversible = true }) end'):format(
-    who
-  )
+  local call = 'flow:call("pay", %q, { irreversible = true })'
+  return ("function flows.define.main(flow) " .. call .. " end"):format(who)
 end
 
 for module, files in pairs { ["moonclave.workflows"] = {}, [renamed.NAME] = renamed.files() } do
@@ -145,8 +144,8 @@ function fsm.commands.save(_, given, ctx) ctx.sql.put("notes", { id = given.id, 
     cluster.it(
       "a removal warns of the open workflows, which finish when it is undone",
       function()
-        local source =
-          'function flows.define.main(flow) flow:wait "go" flow:call("ship", nil, { irreversible = true }) end'
+        local source = 'function flows.define.main(flow) flow:wait "go" '
+          .. 'flow:call("ship", nil, { irreversible = true }) end'
         local _ <close> = start(source, 2)
         write(nil)
         has(deploy(0, "--keep-data"), "warning   flows: 2 open workflows will not continue")

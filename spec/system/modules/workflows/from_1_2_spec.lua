@@ -1,0 +1,125 @@
+-- Workflows that the module of 1.2.0 has begun, after the next deploy and after its rollback.
+local machines = require "native.machine"
+local releases = require "support.compatibility.releases"
+local shell = require "support.shell"
+local workflows = require "support.units.workflows"
+
+local SOURCE = [[
+  local function charge(flow) flow:call("charge", nil, { compensation = "refund" }) end
+  local function wait(flow) return flow:wait("go", 86400000) end
+  function flows.define.calling(flow) charge(flow) end
+  function flows.define.waiting(flow) charge(flow) wait(flow) end
+  function flows.define.parent(flow) flow:child "calling" flow:map("calling", { 1, 2 }) wait(flow) end
+  function flows.define.losing(flow)
+    flow:first { function() charge(flow) flow:wait "never" end, function() flow:sleep(10) end }
+  end
+  function flows.define.holding(flow) flow:child "losing" wait(flow) end
+  function flows.define.failing(flow) charge(flow) wait(flow) error { code = "no" } end
+  function flows.define.rounds(flow, again)
+    charge(flow)
+    if again then return wait(flow) end
+    flow:restart(true, { compensations = "keep" })
+  end
+  function flows.define.main(flow) flow:call("mail", nil, %s) error { code = "not_confirmed" } end]]
+local OPEN = { "calling", "waiting", "parent", "holding", "failing", "rounds" }
+local OPTIONS = "{ remembered_max = 3 }"
+
+local folder, has_release, old, app, keys
+
+local function deploy(bundle, is_rollback)
+  local entry = app:entry()
+  entry.is_rollback = is_rollback
+  assert.same({ "ok" }, { (app.machine:upgrade(bundle, entry)) })
+end
+
+local function upgrade()
+  local source = workflows.source(SOURCE:format "{ compensation = false }", OPTIONS)
+  deploy(assert(machines.bundle { ["fsm.lua"] = source }))
+end
+
+-- Answers calls for some rounds. Each key may come only once.
+local function work(rounds)
+  for _ = 1, rounds do
+    app:pass(10)
+    for _, call in ipairs(app:take("charge", "refund", "mail")) do
+      assert.is_nil(keys[call.key], call.id)
+      keys[call.key], keys[call.action] = true, (keys[call.action] or 0) + 1
+      app:answer(call, { result = true })
+    end
+  end
+end
+
+local function listed() return app:query("$failures", { kind = "flows" }).items end
+
+describe("with the workflows of 1.2.0,", function()
+  setup(function()
+    folder = shell.folder()
+    has_release = releases.pin_modules("1.2.0", folder.path)
+    shell.write(folder.path .. "/fsm.lua", workflows.source(SOURCE:format "nil", OPTIONS))
+    old = assert(machines.bundle(folder.path))
+  end)
+  teardown(function() folder.remove() end)
+
+  local function case(title, test)
+    it(title, function()
+      if not has_release then pending "git lacks the commit of 1.2.0" end
+      app =
+        setmetatable({ machine = machines.new(), index = 0, time = 1700000000000 }, workflows)
+      keys = {}
+      assert.equal("ok", (app.machine:load(old, {}, app:entry())))
+      test()
+    end)
+  end
+
+  for _, rolls_back in ipairs { false, true } do
+    case("open ones finish after a " .. (rolls_back and "rollback" or "deploy"), function()
+      for stage = 0, 3 do
+        for _, name in ipairs(OPEN) do
+          app:must("flows.start", { id = name .. stage, name = name })
+        end
+        work(stage < 3 and 1 or 0)
+      end
+      upgrade()
+      work(2)
+      if rolls_back then deploy(old, true) end
+      work(8)
+      for _, workflow in ipairs(app:query("flows.list", { status = "running" }).workflows) do
+        app:signal(workflow.id, "go")
+      end
+      work(3)
+      local counts = app:query "flows.counts"
+      assert.same(
+        { 0, 0, 0, 4 },
+        { counts.running, counts.suspended, counts.calls, counts.failed }
+      )
+      assert.same({ 36, 4 }, { keys.charge, keys.refund })
+    end)
+  end
+
+  case(
+    "a declaration clears the listed ones, and does not stop a rollback meanwhile",
+    function()
+      app:start "w"
+      work(1)
+      upgrade()
+      deploy(old, true)
+      app:pass()
+      assert.equal(1, #listed())
+      upgrade()
+      app:pass()
+      assert.same({}, listed())
+    end
+  )
+
+  case("one that was forgotten before the deploy gets new keys", function()
+    for _, is_upgraded in ipairs { false, true } do
+      if is_upgraded then upgrade() end
+      for i = 1, 5 do
+        app:must("flows.start", { id = "w" .. i, name = "calling" })
+        work(1)
+        app:must("flows.delete", { id = "w" .. i })
+      end
+    end
+    assert.equal(10, keys.charge)
+  end)
+end)
