@@ -11,7 +11,7 @@ local SOURCE = [[
   function flows.define.waiting(flow) charge(flow) wait(flow) end
   function flows.define.parent(flow) flow:child "calling" flow:map("calling", { 1, 2 }) wait(flow) end
   function flows.define.losing(flow)
-    flow:first { function() charge(flow) flow:wait "never" end, function() flow:sleep(10) end }
+    flow:first { function() charge(flow) flow:wait "never" end, function() flow:sleep(9000) end }
   end
   function flows.define.holding(flow) flow:child "losing" wait(flow) end
   function flows.define.failing(flow) charge(flow) wait(flow) error { code = "no" } end
@@ -83,6 +83,8 @@ describe("with the workflows of 1.2.0,", function()
       work(2)
       if rolls_back then deploy(old, true) end
       work(8)
+      app:pass(9000)
+      work(2)
       for _, workflow in ipairs(app:query("flows.list", { status = "running" }).workflows) do
         app:signal(workflow.id, "go")
       end
@@ -93,6 +95,7 @@ describe("with the workflows of 1.2.0,", function()
         { counts.running, counts.suspended, counts.calls, counts.failed }
       )
       assert.same({ 36, 4 }, { keys.charge, keys.refund })
+      assert.equal(rolls_back and 0 or 4, #listed()) -- The old module lists no losing branch.
     end)
   end
 
