@@ -973,6 +973,17 @@ return function(app)
     local function owner_of(name) return host.owners[name] end
     local function options_of(name) return mounts[name] and mounts[name].options end
 
+    -- Returns a text that names the schedule whose command is running, or nil. `prepare` returns
+    -- the whole state for any query.
+    local function running_schedule()
+      for _, mount in ipairs(mounts) do
+        local name = mount.name
+        local own = mount.module.kind == "scheduler"
+          and prepare(true, name .. "." .. REVIEW)[name]
+        if own and own.running then return key(name, own.running) end
+      end
+    end
+
     for _, mount in ipairs(mounts) do
       check_level(mount, level)
       check_handle(mount)
@@ -980,7 +991,7 @@ return function(app)
       mount.ctx = context_of(mount, calls, module_context(mount.name))
       mount.ctx.error_kind, mount.ctx.is_expected = error_kind, is_expected
       mount.ctx._attempt, mount.ctx._owner_of = attempt, owner_of
-      mount.ctx._options_of = options_of
+      mount.ctx._options_of, mount.ctx._running_schedule = options_of, running_schedule
       add_module(app, mount, assembly, host.owners)
       for own, check in pairs(mount.module.checks or {}) do
         host.checks[mount.name .. "." .. own] = check

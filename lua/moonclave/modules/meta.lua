@@ -92,6 +92,9 @@
 ---  module.
 ---- `"restore"`: the function of the backup's app receives the backup's state. It cannot read SQL
 ---  rows.
+---- `"release"`: `moonclave restore --release` asks for held work that may repeat an effect. A
+---  `critical` problem stops it, as does a warning if the app uses the time, new ids or random
+---  numbers.
 ---@class moonclave.module.occasion: string
 
 ---Unstable. The file that `api` names is the module's *worker half*, which is deployed with the app

@@ -57,8 +57,8 @@ local MISTAKES = {
   {
     "queue",
     "leaves a retried job dead",
-    "    state.dead[id] = nil\n",
-    "",
+    "state.dead[id] = nil\n    calls.add",
+    "calls.add",
     "accounted",
     first = 2, -- In seed 1, one_place catches the mistake first.
   },

@@ -110,6 +110,17 @@ function M:review(occasion)
   return by_code
 end
 
+---Returns what would stop `moonclave restore --release`, as one text. `bundle` is the app's.
+function M:objections_to_release(bundle)
+  local function exec(request)
+    return outcome(self.machine:apply(self:entry(), "$exec", request, nil, "admin.test"))
+  end
+  return table.concat(
+    require("moonclave.cli.archive.release").objections(bundle, nil, exec),
+    "\n"
+  )
+end
+
 function M:notes() return table.concat(must(self:query "notes"), " ") end
 
 ---Takes all calls of the actions that are ready.

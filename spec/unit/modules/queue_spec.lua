@@ -68,6 +68,37 @@ describe("a queue", function()
     )
   end)
 
+  it("lists its open jobs in pages, without those that were deleted", function()
+    local app, ids, statuses = queue "{}", {}, {}
+    for i = 1, 4 do
+      ids[i] = app:must("jobs.push", { body = i, delay_ms = i == 4 and 1000 or 0 })
+    end
+    local taken = app:must "jobs.take"
+    app:must("jobs.delete", { id = app:must "jobs.take".id })
+    local page = {}
+    repeat
+      page = app:query("jobs.list", { limit = 1, after = page.after })
+      for _, job in ipairs(page.jobs) do
+        statuses[job.body] = job.status
+      end
+    until not page.after
+    assert.same({ "taken", nil, "ready", "delayed" }, statuses)
+    assert.same(
+      { { id = ids[1], key = taken.key, body = 1, status = "taken", attempt = 1 } },
+      app:query("jobs.list", { id = ids[1] }).jobs
+    )
+    assert.same({}, app:query("jobs.list", { id = ids[2] }).jobs)
+  end)
+
+  it("ends a page of large jobs early", function()
+    local app = queue "{}"
+    for _ = 1, 8 do
+      app:must("jobs.push", { body = ("x"):rep(250000) })
+    end
+    local page = app:query "jobs.list"
+    assert.same({ 5, 3 }, { #page.jobs, #app:query("jobs.list", { after = page.after }).jobs })
+  end)
+
   it("without an action accepts only bodies that the command work can return", function()
     local app, body = queue "{}", {}
     for i = 1, 500000 do
@@ -221,6 +252,79 @@ describe("a job that a worker has taken", function()
   end)
 end)
 
+describe("a job that a timer pushes", function()
+  local SOURCE = [[
+    local jobs = fsm.use("jobs", require "moonclave.queue", { retry_ms = 1 })
+    function fsm.commands.plan(_, _, ctx) ctx.after(10, "pay") end
+    function fsm.commands.pay(_, _, context) for _ = 1, 4 do jobs.push { body = %s } end end]]
+
+  local function planned(body)
+    local app = apps.new(SOURCE:format(body))
+    app:must "plan"
+    return app
+  end
+  local function work(app) return app:must("jobs.work", { actions = { "job" } }).calls[1] end
+  local function answer(app, call, fields)
+    fields.key, fields.token = call.key, call.token
+    assert.same({}, app:must("jobs.work", { answers = { fields }, take = 0 }).rejected)
+  end
+
+  -- Lets the timer run after a restore, and returns the objections to a release.
+  local function restore(app, body)
+    app.fence_offset, app.holds_work = 1 << 32, true
+    app:pass(5000)
+    local bundle = machines.bundle { ["fsm.lua"] = apps.source(SOURCE:format(body)) }
+    return app:objections_to_release(bundle)
+  end
+
+  it("has its old key after a restore, so the release need not stop", function()
+    local before, after = planned "9", planned "9"
+    before:pass(10)
+    assert.equal("", restore(after, "9"))
+    after.holds_work = false
+    for _ = 1, 4 do
+      assert.equal(work(before).key, work(after).key)
+    end
+  end)
+
+  it("stops the release if the app uses a value that the restore has changed", function()
+    for body, name in pairs {
+      ["context.time // 86400000"] = "time",
+      ["context.new_id() % 10"] = "new_id",
+      ["math.random(9)"] = "random",
+    } do
+      local app = planned(body)
+      local text = restore(app, body)
+      assert.matches(("^jobs: 4 jobs .* because fsm.lua:3 uses `%s`"):format(name), text)
+      for _, job in ipairs(app:query "jobs.list".jobs) do
+        assert.matches(tostring(job.id), text)
+        app:must("jobs.delete", { id = job.id })
+      end
+      assert.equal("", restore(app, body))
+    end
+  end)
+
+  it(
+    "stops the release if it has only one attempt, as does such a job in the backup",
+    function()
+      local app = planned "9, attempts = 1"
+      app:must("jobs.push", { attempts = 1 })
+      app:must "jobs.push"
+      assert.matches("^jobs: 5 jobs with attempts = 1", restore(app, "9"))
+    end
+  )
+
+  it("is completed by a late success after it has become a dead letter", function()
+    local app = planned "9, attempts = 1"
+    app:pass(10)
+    local call = work(app)
+    app:pass(30000)
+    assert.equal(1, app:query "jobs.counts".dead)
+    answer(app, call, {})
+    assert.same({ pushed = 4, ready = 3, dead = 0, done = 1 }, app:query "jobs.counts")
+  end)
+end)
+
 describe("a job that nobody has taken", function()
   it("is not completed by an ack with the token 0", function()
     local c <close> =
@@ -254,7 +358,7 @@ describe("the functions of the queue and the other modules", function()
       local a, lock, w = { name = "a" }, { name = "a", owner = "ann" }, { id = "w" }
       assert(locks.acquire(lock) and locks.holder(a) and locks.release(lock) and quota.take(a))
       assert(cron.set { name = "a", cron = "@daily", command = "use" } and cron.delete(a))
-      assert(flows.start { id = "w", name = "main" } and flows.cancel(w) and flows.retry(w))
+      assert(flows.start { id = "w", name = "main" } and flows.cancel(w) and flows.rerun(w))
       assert(flows.signal { id = "w", name = "go" } and flows.work { take = 0 })
       local call = flows.work { actions = { "x" } }.calls[1]
       assert(flows.work { answers = { { key = call.key, token = call.token, result = 7 } } })

@@ -2,12 +2,13 @@
 -- its attempts. Outside workers run jobs with `work`, as the client libraries do, or one at a time
 -- with `take` and `ack`. With the option `action`, that function of api.actions runs them.
 --
---   state.calls[key_of(id)]  a job that is delayed, ready or taken
---   state.dead[id]           a dead letter: the job's last record, with the `failure`
+--   state.calls[key]  a job that is delayed, ready or taken. keys.lua finds it by its id
+--   state.dead[id]    a dead letter: the job's last record, with the `failure`
 local calls = require "moonclave.runner.calls"
 local claims = require "moonclave.runner.claims"
 local failures = require "moonclave.failures"
 local health = require "moonclave.queue.health"
+local keys = require "moonclave.queue.keys"
 local options = require "moonclave.runner.options"
 local review = require "moonclave.queue.review"
 local runner = require "moonclave.runner"
@@ -17,12 +18,10 @@ local ACTION = "job" -- the runner's name for all jobs, whichever function runs 
 local DEFAULTS = { attempts = 3, retry_ms = 1000 }
 local EXCESS_PERCENT = 10
 local LARGE_BODY_BYTES = 256 -- of JSON
+local PAGE_BYTES = 1 << 20 -- a page of `list` gets no further job after bodies of this size
 local YEAR_MS = 365 * 24 * 60 * 60 * 1000
 
 local function init() return calls.init { dead = {}, pushed = 0, done = 0 } end
-
--- Returns the key of a job's call, which workers send to other services as an idempotency key.
-local function key_of(state, id) return state.salt and state.salt .. "-" .. id or tostring(id) end
 
 -- Version 1 looks for a job under its id alone, so it can only take over a state without a salt.
 local function roll_back_to_1(state, ctx)
@@ -33,6 +32,7 @@ local function roll_back_to_1(state, ctx)
 end
 
 local function optional(min, max) return { type = "integer?", min = min, max = max } end
+local LIMIT = { type = "integer", default = 50, min = 1, max = 500 }
 local ATTEMPT = { arguments = { id = "integer", token = "integer" } }
 
 ---The arguments of `push`.
@@ -67,11 +67,10 @@ local DECLARE = {
   },
   retry = { arguments = { id = "integer" } },
   delete = { arguments = { id = "integer" } },
-  dead = {
-    arguments = {
-      after = "integer?",
-      limit = { type = "integer", default = 50, min = 1, max = 500 },
-    },
+  dead = { arguments = { after = "integer?", limit = LIMIT } },
+  list = {
+    access = "operate",
+    arguments = { id = "integer?", after = "string?", limit = LIMIT },
   },
 }
 
@@ -85,6 +84,11 @@ local function reason_of(ending, ctx)
   return values.cut(values.text_of(err))
 end
 
+local function count_done(state, id)
+  state.done = state.done + 1
+  keys.forget(state, id)
+end
+
 local function on_end(world, endings)
   local state = world.state
   for _, ending in ipairs(endings) do
@@ -94,7 +98,7 @@ local function on_end(world, endings)
         failure, nil, nil, nil, nil
       state.dead[job.id] = job
     else
-      state.done = state.done + 1
+      count_done(state, job.id)
     end
   end
 end
@@ -102,27 +106,53 @@ end
 -- A dead letter is done if one of its attempts succeeds after all.
 local function on_late_success(world, call_key, token)
   local state = world.state
-  local dead = state.dead[math.tointeger(tonumber(call_key:match "%d*$")) or 0]
+  local dead = state.dead[keys.id_of(state, call_key) or 0]
   if
-    not dead
-    or key_of(state, dead.id) ~= call_key
-    or not (claims.is_newest(world, dead, token) or claims.is_earlier(world, dead, token))
+    not (
+      dead and (claims.is_newest(world, dead, token) or claims.is_earlier(world, dead, token))
+    )
   then
     return false
   end
-  state.dead[dead.id], state.done = nil, state.done + 1
+  state.dead[dead.id] = nil
+  count_done(state, dead.id)
   return true
+end
+
+local function place_of(state, call_key)
+  local id = keys.id_of(state, call_key)
+  return id and keys.place_of(state, id) or call_key
+end
+
+-- Gives a job that a timer pushes its key, and notes what review.lua needs. `text` is its body.
+local function add_timer_key(state, job, command, text, ctx)
+  local schedule = ctx._running_schedule()
+  local run = key(state.salt or ctx.name, schedule or ctx.timer, ctx.due)
+  keys.derive(state, job, run, key(command.group or "", command.delay_ms or 0, text or ""))
+  if ctx.epoch > 0 then review.note_push(job, text or "", ctx) end
+end
+
+-- Returns an open job as `list` shows it.
+local function show(state, job)
+  return {
+    id = job.id,
+    key = keys.key_of(state, job),
+    body = job.input,
+    status = job.leased and "taken" or job.ticket and "ready" or "delayed",
+    attempt = job.attempt,
+    from_timer = job.first_key and true,
+  }
 end
 
 -- Returns the job on which a worker reports, unless it is done or was deleted.
 local function open_job(state, id)
-  local job = state.calls[key_of(state, id)]
+  local job = state.calls[keys.place_of(state, id)]
   return job and not job.dropped and job or nil
 end
 
 -- Passes a worker's report to the runner, and rejects the command if the report does not count.
 local function report(world, command, answer)
-  answer.key, answer.token = key_of(world.state, command.id), command.token
+  answer.key, answer.token = keys.place_of(world.state, command.id), command.token
   world.ctx.exceed_limit(runner.EXCESS_PERCENT.outcomes)
   local ending, code, message = calls.answer(world, answer)
   if code == "timed_out" then reject(code, message) end
@@ -145,7 +175,13 @@ return function(name, given)
   local limits = options.complete_action(place, given, DEFAULTS, { action = options.TEXT })
   local all_limits = { actions = { [ACTION] = limits } }
   local function world(state, ctx)
-    return { state = state, ctx = ctx, options = all_limits, on_late_success = on_late_success }
+    return {
+      state = state,
+      ctx = ctx,
+      options = all_limits,
+      on_late_success = on_late_success,
+      place_of = place_of,
+    }
   end
 
   -- A lease adds a little to the state, and workers must be able to empty a queue that fills it.
@@ -160,7 +196,7 @@ return function(name, given)
     init = init,
     rollback = { [2] = roll_back_to_1 },
     health = health,
-    review = review,
+    review = function(state, occasion, ctx) return review.run(world(state, ctx), occasion) end,
     declare = copy(DECLARE),
     commands = {},
     queries = {},
@@ -175,7 +211,10 @@ return function(name, given)
   M.declare.take = { access = limits.action and "operate", arguments = DECLARE.take.arguments }
   M.declare.ready = { arguments = { actions = work.actions } }
 
-  function M.on_deploy(state, ctx) calls.apply_limits(world(state, ctx)) end
+  function M.on_deploy(state, ctx)
+    calls.apply_limits(world(state, ctx))
+    keys.tidy(state)
+  end
 
   -- Adds a job, and returns its id. No other job gets that id, even after a restore. A full state
   -- rejects this command, but workers may exceed the limit by 10%, so they can still empty the
@@ -189,7 +228,8 @@ return function(name, given)
     if text and #text > LARGE_BODY_BYTES and type(job.input) == "table" then
       job.input_bytes = #text
     end
-    calls.add(world(state, ctx), key_of(state, id), ACTION, job, command)
+    if ctx.timer then add_timer_key(state, job, command, text, ctx) end
+    calls.add(world(state, ctx), keys.plain(state, id), ACTION, job, command)
     state.pushed = state.pushed + 1
     return id
   end
@@ -245,11 +285,12 @@ return function(name, given)
     local dead = copy(state.dead[id]) or reject("not_found", "there is no such dead letter")
     local job =
       claims.carry(dead, { id = id, input = dead.input, input_bytes = dead.input_bytes })
+    job.first_key, job.key = dead.first_key, dead.key
     job.is_repeatable = not calls.is_once(world(state, ctx), dead) or nil
     local own =
       { attempts = 1, timeout_ms = dead.timeout_ms, group = select(2, unkey(dead.lane)) }
     state.dead[id] = nil
-    calls.add(world(state, ctx), key_of(state, id), ACTION, job, own)
+    calls.add(world(state, ctx), keys.place_of(state, id), ACTION, job, own)
     return true
   end
 
@@ -260,8 +301,9 @@ return function(name, given)
     if not state.dead[id] and not open_job(state, id) then
       reject("not_found", "there is no such job")
     end
-    calls.drop(world(state, ctx), key_of(state, id))
-    state.dead[id], state.done = nil, state.done + 1
+    calls.drop(world(state, ctx), keys.place_of(state, id))
+    state.dead[id] = nil
+    count_done(state, id)
     return true
   end
 
@@ -284,6 +326,28 @@ return function(name, given)
       dead = count(state.dead),
       done = state.done,
     }
+  end
+
+  -- Returns a page of the open `jobs` in no particular order, or only the job with an
+  -- `id`. Each has its `id`, `body` and idempotency `key`, the number of its latest `attempt`, and
+  -- the `status` "delayed", "ready" or "taken". It has `from_timer` if a timer has pushed it. To
+  -- get the next page, pass the response's `after`.
+  function M.queries.list(state, query)
+    local jobs, bytes, last = moonclave.array {}, 0, nil
+    if query.id then
+      local job = open_job(state, query.id)
+      jobs[1] = job and show(state, job)
+      return { jobs = jobs }
+    end
+    for call_key, job in range(state.calls, { after = query.after }) do
+      if #jobs == query.limit or bytes >= PAGE_BYTES then
+        return { jobs = jobs, after = last }
+      end
+      if not job.dropped then jobs[#jobs + 1] = show(state, job) end
+      local size = job.input_bytes or type(job.input) == "string" and #job.input or 0
+      bytes, last = bytes + size, call_key
+    end
+    return { jobs = jobs }
   end
 
   -- Returns a page of dead letters as `jobs`, each with its `id`, `body` and last `failure`. To get

@@ -33,6 +33,9 @@
 -- on_bug(state, call) follows each attempt that has reported a bug and is not the last. If it has
 -- `on_dropped_bug`, then on_dropped_bug(state, call, failure) follows a bug of a dropped call.
 --
+-- If a call has a `first_key`, workers get that key in place of the one under which it was added.
+-- place_of(state, key) must then return the key under which such a call is stored.
+--
 -- A function that ends a call returns its *ending*, unless the call was dropped. That is a table
 -- with the `call`, which is no longer in the state, and one of `result` and `error` (JSON text; no
 -- result is nil) and `failure` (why the last permitted attempt has failed). A failure `is_bug` if
@@ -330,10 +333,30 @@ local function size_of(value)
   return bytes
 end
 
+-- Stores a call that has left its queue under another key.
+local function move(state, action, from, to)
+  local call = state.calls[from]
+  state.calls[from], state.calls[to] = nil, call
+  if not call.failed_at then return end
+  state.retrying[key(action, call.failed_at, from)] = nil
+  state.retrying[key(action, call.failed_at, to)] = to
+end
+
 -- Begins the next attempt of a call that has left its queue, and appends the call to `batch` as a
 -- worker receives it.
 local function begin_attempt(world, batch, action, call_key, is_first)
   local call, limits = world.state.calls[call_key], options.of_action(world.options, action)
+
+  -- A call must be stored under the key with which its worker answers.
+  local own_key = call.first_key
+  if own_key then
+    if call.attempt == 0 then call.key = own_key end
+    own_key = call.key
+  end
+  if own_key and own_key ~= call_key and not batch.answers_by_id then
+    move(world.state, action, call_key, own_key)
+    call, call_key = world.state.calls[own_key], own_key
+  end
 
   -- An input that the operator has accepted applies from this attempt on.
   if call.next_attempt then
@@ -351,7 +374,7 @@ local function begin_attempt(world, batch, action, call_key, is_first)
   if batch.bytes then batch.bytes = batch.bytes + (call.input_bytes or size_of(input)) end
   if world.decode then input = world.decode(input) end
   batch.calls[#batch.calls + 1] = {
-    key = call_key,
+    key = own_key or call_key,
     token = token,
     attempt = attempt,
     failures = call.failures,
@@ -420,7 +443,7 @@ end
 ---an attempt that has killed its process.
 function M.take_one(world, action, worker)
   if world.ctx._holds_work then reject_held() end
-  local batch = { worker = worker, calls = {} }
+  local batch = { worker = worker, calls = {}, answers_by_id = true }
   take_turn(world, batch, action, 1, 1)
   return batch.calls[1]
 end
@@ -705,6 +728,10 @@ function M.answer(world, answer, lease_ms)
   if answer.error then answer = classified(world, answer) end
   local call_key = answer.key
   local call = world.state.calls[call_key]
+  if not call and world.place_of then
+    call_key = world.place_of(world.state, call_key)
+    call = world.state.calls[call_key]
+  end
 
   if is_overtaken(world, call, answer) then
     return nil, "lease_ended", "the lease is from before a restore, recovery or import"
@@ -783,6 +810,10 @@ function M.answer_all(world, answers, lease_ms)
 end
 
 -- ---- for monitoring ----
+
+---Returns true for an only attempt that is waiting. If it is from a restored backup, it may have
+---been made since. An attempt that was running needs no review, because it fails.
+function M.may_repeat_once(world, call) return not call.leased and M.is_once(world, call) end
 
 -- Returns the actions with a call that has been failing, ready or running since before a time, in
 -- that order, and true if the search was not completed.

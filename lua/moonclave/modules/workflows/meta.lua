@@ -119,8 +119,7 @@ type.
 ---function in `api.actions` receives it as its second argument.
 ---@class moonclave.workflows.call
 ---@field key string An idempotency key to send to other services. It is the same in every attempt:
----  32 hexadecimal digits in a workflow. In a queue it ends with the id of the job, and has at most
----  33 characters.
+---  32 hexadecimal digits in a workflow. In a queue it has at most 33 characters.
 ---@field attempt integer The number of this attempt, starting at 1. Attempts that were released or
 ---  lost are also counted.
 ---@field failures integer Unstable. The number of earlier attempts that count towards the

@@ -79,8 +79,8 @@ local MISTAKES = {
   {
     "counts an attempt that a deploy has cut off",
     "worker",
-    "return { release = true }, 0\n  end",
-    "return { failure = outcome }, 0\n  end",
+    "may_repeat = has_not_begun or not call.once",
+    "may_repeat = false",
     "counted as failed",
   },
   {
