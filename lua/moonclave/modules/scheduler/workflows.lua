@@ -1,6 +1,7 @@
 -- Schedules whose command starts a workflow. Each run gets its own id, and the time for which it
 -- is due. `schedule.workflow` is { module, id, started } for the workflow of the last run. It
--- also has `replaced` if overlap = "replace" has cancelled the runs before it: their number.
+-- also has `replaced` if overlap = "replace" has cancelled the runs before it: their number. It has
+-- `was_held` while such a cancel waits for `moonclave restore --release`.
 local M = {}
 
 local PAUSE_MIN_MS, PAUSE_MAX_MS = 1000, 60000
@@ -80,9 +81,15 @@ end
 ---If the schedule has to wait for the workflow of its last run, returns the milliseconds until it
 ---should look again. The pause grows with the age of that workflow.
 function M.pause_ms(schedule, ctx)
-  local waits = M.module_of(schedule.command, ctx) and (schedule.overlap or "wait") == "wait"
-  if not waits or not is_open(schedule.workflow, ctx) then return nil end
-  return pause_for(schedule.workflow, ctx, PAUSE_MAX_MS)
+  local last, overlap = schedule.workflow, schedule.overlap or "wait"
+  if not (last and M.module_of(schedule.command, ctx)) then return nil end
+
+  -- A workflow that was held may have finished in the history that a restore has discarded. So it
+  -- gets time to finish again, before a cancel compensates its work.
+  local spares = overlap == "replace" and (ctx._holds_work or last.was_held)
+  if not (overlap == "wait" or spares) or not is_open(last, ctx) then return nil end
+  if spares then last.was_held = ctx._holds_work end
+  return spares and PAUSE_MAX_MS or pause_for(last, ctx, PAUSE_MAX_MS)
 end
 
 ---Checks the workflow of a run, which is { name, due, task, workflow }. Returns a message if the
