@@ -160,6 +160,17 @@ function M.reported(app_health)
   return problems, zones
 end
 
+-- Work that waits for `moonclave restore --release` is no fault of the app.
+local function without_held_work(problems)
+  local others = {}
+  for _, problem in ipairs(problems) do
+    local owner, code = problem.code:match "^(.*)%.(.*)$"
+    local is_held = owner ~= "app" and (code == "not_taken" or code == "schedule_late")
+    if not is_held then others[#others + 1] = problem end
+  end
+  return others
+end
+
 -- ---- new indexes, references and fills ----
 
 local function add_builds(problems, app_health)
@@ -378,6 +389,7 @@ function M.problems(status)
   -- The state of a node that is not ready may be out of date.
   local app_health = status.ready and status.app_health or {}
   local problems, zones = M.reported(app_health)
+  if status.work_held then problems = without_held_work(problems) end
   add_failing_calls(problems, status)
   if status.ready then add_outdated_zones(problems, status, zones) end
   add_builds(problems, app_health)
@@ -385,7 +397,7 @@ function M.problems(status)
   add_imports(problems, app_health)
   add_stopped_runs(problems, app_health)
   add_kept_timers(problems, app_health)
-  add_waiting_timers(problems, app_health)
+  if not status.work_held then add_waiting_timers(problems, app_health) end
   if status.ready then add_dormant_modules(problems, status) end
   add_undeployed_app(problems, status)
   add_late_timers(problems, status)

@@ -471,6 +471,22 @@ describe("the health rules", function()
     assert.matches("work_held n2: runs 1.1.0, which would run the held", problems(status))
   end)
 
+  it("do not blame the app for work that waits for the end of a hold", function()
+    local status = healthy()
+    local function reported(code) return { result = { { code = code, message = "waits" } } } end
+    status.app_health.functions = {
+      cron = reported "schedule_late",
+      flows = reported "suspended",
+      jobs = reported "not_taken",
+    }
+    status.app_health.failed_timers =
+      { sweep = { count = 1, pending = true, due_ms = 0, failed_ms = 3600000 } }
+    local function codes() return (problems(status):gsub("[? ][^\n]*", "")) end
+    assert.equal("cron.schedule_late\nflows.suspended\njobs.not_taken\ntimer_failed", codes())
+    status.work_held = true
+    assert.equal("work_held\nflows.suspended", codes())
+  end)
+
   it("treat a replicated time as a note unless it is more than a minute ahead", function()
     local status = healthy()
     for off_ms, text in pairs {
